@@ -1,80 +1,560 @@
-//! A server or a client agent, behind one interface.
+//! One agent: its components, and the events that pass between them.
 
-use tribune_base::id::ClusterId;
-use tribune_base::time::Instant;
-use tribune_local::LocalServices;
+use std::sync::Arc;
 
-use crate::client::Client;
+use tribune_api::agent::{AgentCall, NodeFacts, Stats};
+use tribune_api::error::Error;
+use tribune_base::id::{ClusterId, ServerId};
+use tribune_base::rng::Rng;
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::{Change, Member, MemberEvent};
+use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
+use tribune_raft as raft;
+use tribune_state::Store;
+
+use crate::call::Call;
+use crate::config::Config;
+use crate::cx::Cx;
+use crate::event::Event;
 use crate::input::Input;
-use crate::node::Node;
+use crate::leave::Leave;
+use crate::local::LocalSync;
+use crate::membership::user_event::UserEvents;
+use crate::membership::{Membership, PoolEvent, ServerTags};
 use crate::output::Output;
+use crate::pending::{Pending, PendingOperatorCall, PendingRead, RequestId, ServerRequest};
+use crate::pool_kind::PoolKind;
+use crate::reply::Reply;
+use crate::rpc::calls::{CallResult, Origin, Target};
+use crate::rpc::{self, IncomingId, RpcError};
+use crate::server::Server;
 use crate::view::{View, ViewVersion};
 
-/// One agent. See the [crate documentation](crate) for the contract.
+/// One agent of a datacenter: a server, or a client agent. See the [crate documentation](crate) for the
+/// contract.
 #[derive(Debug)]
-pub enum Agent {
-    /// A server, which has the replicated state.
-    Server(Box<Node>),
-    /// A client agent, which forwards requests to servers.
-    Client(Box<Client>),
+pub struct Agent {
+    /// What all components use.
+    cx: Cx,
+    /// The gossip pools.
+    membership: Membership,
+    events: UserEvents,
+    /// The services and checks of this agent.
+    local: LocalSync,
+    /// `None` until the agent leaves or stops.
+    leave: Option<Leave>,
+    /// `None`: a client agent.
+    server: Option<Box<Server>>,
 }
 
-macro_rules! either {
-    ($self:ident, $agent:ident => $call:expr) => {
-        match $self {
-            Self::Server($agent) => $call,
-            Self::Client($agent) => $call,
-        }
-    };
+/// What an agent finds on its disk and in its configuration when it starts.
+#[derive(Debug, Default)]
+pub struct Restored {
+    /// The state in the newest snapshot.
+    pub store: Store,
+    /// The log, and the metadata of the snapshot.
+    pub raft: raft::Restored,
+    /// The servers that remain after a quorum was lost for good. This server has a log and is one of them.
+    pub recover: Option<raft::Configuration>,
+    /// The services and checks that clients have registered.
+    pub files: Vec<PersistedFile>,
+    /// The services in the configuration.
+    pub services: Vec<ServiceDefinition>,
+    /// The checks in the configuration.
+    pub checks: Vec<CheckDefinition>,
 }
 
-#[allow(missing_docs)] // Each method is documented at `Node`.
 impl Agent {
+    /// An agent that continues where `restored` ends. `seed` determines all of its random numbers.
+    pub fn new(config: Config, restored: Restored, seed: u64, now: Instant) -> Self {
+        let Restored { store, raft, recover, files, services, checks } = restored;
+        let mut rng = Rng::stream(seed, "node");
+        let mut wan_rng = Rng::stream(seed, "wan");
+        let pool_seeds = (rng.draw(), wan_rng.draw());
+        let mut cx = Cx::new(config, rng, &mut wan_rng, now);
+        let registered = (files, services, checks);
+        let is_server = cx.config().server;
+        let mut this = Self {
+            membership: Membership::new(&cx, pool_seeds),
+            events: UserEvents::default(),
+            local: LocalSync::new(cx.config(), registered, seed, now),
+            leave: None,
+            server: is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed))),
+            cx,
+        };
+        this.announce();
+        this
+    }
+
+    /// Processes one input. [`poll_output`](Self::poll_output) returns the consequences.
     pub fn handle(&mut self, now: Instant, input: Input) {
-        either!(self, it => it.handle(now, input));
+        let Self { cx, membership, local, server, .. } = self;
+        cx.advance(now);
+        match input {
+            Input::Request { id, call, wait_max } => self.request(id, call, wait_max),
+            Input::Cancel(id) => self.cancel(id),
+            Input::Packet { pool, from, packet } => membership.on_packet(now, pool, from, packet),
+            Input::KeysDone { pool, order, outcome } => {
+                membership.on_keys_done(now, pool, order, outcome);
+            }
+            Input::Response { id, result } => cx.on_response(id, result),
+            Input::Call { id, call } => self.on_call(id, call),
+            Input::Checked { run, outcome } => local.checked(now, run, outcome),
+            Input::Saved(change) => local.saved(cx, change),
+            Input::Stop => self.stop(),
+            input => {
+                if let Some(server) = server {
+                    server.handle(cx, local, input);
+                }
+            }
+        }
     }
 
+    /// Executes what is due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
-        either!(self, it => it.handle_timeout(now));
+        let Self { cx, membership, events, local, leave, server } = self;
+        cx.advance(now);
+        if let Some(server) = server {
+            server.handle_raft_timeout(cx);
+        }
+        local.handle_timeout(now);
+        membership.handle_timeout(cx);
+        cx.handle_timeout();
+        for id in cx.pending.overdue(now) {
+            let pending = cx.pending.take(id).expect("a deadline belongs to a request");
+            cx.finish(id, pending.expire(local.services()));
+        }
+        events.handle_timeout(cx);
+        if let Some(server) = server {
+            server.handle_timeout(cx, membership, leave.is_some());
+        }
+        self.advance_leave();
     }
 
+    /// When [`handle_timeout`](Self::handle_timeout) has to be called.
     pub fn poll_timeout(&self) -> Instant {
-        either!(self, it => it.poll_timeout())
+        let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
+        let server = self.server.as_ref().map_or(Instant::NEVER, |it| it.poll_timeout());
+        let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
+        self.cx.poll_timeout().min(self.local.poll_timeout()).min(pools).min(leave).min(server)
     }
 
+    /// The next output. `None`: the caller can wait for the next input.
     pub fn poll_output(&mut self) -> Option<Output> {
-        either!(self, it => it.poll_output())
+        if !self.cx.has_output() {
+            self.settle();
+            if let Some(server) = &self.server {
+                server.check_invariants(&self.cx);
+            }
+        }
+        self.cx.pop_output()
     }
 
+    /// Passes events between the components until there are none left. A component's output is never an
+    /// output of the agent by itself.
+    fn settle(&mut self) {
+        for _ in 0..ROUNDS_MAX {
+            if !self.pass_events() {
+                return;
+            }
+        }
+        panic!("the components of this agent cause events without an end");
+    }
+
+    /// Passes on the events that there are, in a fixed order. Returns whether there were any.
+    fn pass_events(&mut self) -> bool {
+        let mut any = false;
+        self.announce();
+        while let Some(output) = self.server.as_mut().and_then(|it| it.poll_raft()) {
+            any = true;
+            let Self { cx, membership, local, server, .. } = self;
+            if let Some(server) = server {
+                server.on_raft(cx, membership, local, output);
+            }
+            self.advance_leave();
+        }
+        while let Some(request) = self.local.poll(&mut self.cx) {
+            any = true;
+            match &mut self.server {
+                Some(server) => server.sync(&mut self.cx, &mut self.local, request),
+                None => LocalSync::call_server(&mut self.cx, request),
+            }
+        }
+        for pool in [PoolKind::Lan, PoolKind::Wan] {
+            while let Some(event) = self.membership.poll(&mut self.cx, pool) {
+                any = true;
+                self.on_pool_event(pool, event);
+            }
+        }
+        if let Some(server) = &mut self.server {
+            server.send_proposals(&mut self.cx);
+        }
+        while let Some(result) = self.cx.poll_call_result() {
+            any = true;
+            self.on_call_result(result);
+        }
+        any
+    }
+
+    /// Announces in the member tags what has changed about this server.
+    fn announce(&mut self) {
+        if let Some(server) = &mut self.server {
+            let leaves = self.leave.as_ref().is_some_and(Leave::is_for_good);
+            server.announce(&self.cx, &mut self.membership, leaves);
+        }
+    }
+
+    /// Executes a call of a client.
+    fn request(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
+        let Self { cx, membership, events, local, server, .. } = self;
+        if cx.config().requests_max <= cx.pending.len() + events.len() + membership.request_count()
+        {
+            return cx.fail(id, Error::Overloaded);
+        }
+        let result = match call {
+            Call::Write(write) => {
+                let request = ServerRequest::Write(write, cx.leader_deadline(wait_max));
+                return self.start(id, request);
+            }
+            Call::Read { read, seen } => {
+                let request = ServerRequest::Read(PendingRead::new(cx, read, seen, wait_max));
+                return self.start(id, request);
+            }
+            Call::Operator { call, pretty, request } => {
+                let leader_deadline = cx.leader_deadline(wait_max);
+                let call = PendingOperatorCall { call, pretty, request, leader_deadline };
+                return self.start(id, ServerRequest::OperatorCall(call));
+            }
+            Call::Agent(AgentCall::Leave) => return self.leave(id),
+            Call::Agent(call) => {
+                let server = server.as_deref();
+                return local.call(cx, id, call, |cx, it| facts(cx, membership, server, it));
+            }
+            Call::Reload(reload) => return local.reload(cx, id, *reload),
+            Call::Join { pool, addrs } => return membership.join(cx, pool, id, addrs),
+            Call::Events(list) => return events.list(cx, id, list),
+            Call::Forward { forward, wait } => return cx.forward(id, forward, wait),
+            Call::Keyring(call) if server.is_some() => {
+                return membership.query_keyring(cx, id, call);
+            }
+            Call::Keyring(_) => Err(Error::ServersOnly),
+            Call::Alone { pool } => {
+                let misses_servers = match server {
+                    Some(server) => server.misses_servers(cx),
+                    None => !cx.directory.knows_own_server(),
+                };
+                let misses_servers = misses_servers && pool == PoolKind::Lan;
+                membership.is_alone(pool).map(|it| Reply::Alone(it || misses_servers))
+            }
+            Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
+            Call::ForceLeave { pool, node, prune } => {
+                membership.force_leave(cx, pool, &node, prune)
+            }
+            Call::FireEvent(fire) => membership.fire(cx.now(), fire),
+        };
+        cx.finish(id, result);
+    }
+
+    /// Executes a request that needs the replicated state.
+    fn start(&mut self, id: RequestId, request: ServerRequest) {
+        match &mut self.server {
+            Some(server) => server.start(&mut self.cx, &mut self.membership, id, request),
+            // The edges of a client agent forward these requests.
+            None => self.cx.fail(id, Error::NotReady),
+        }
+    }
+
+    /// The client has closed its connection.
+    fn cancel(&mut self, id: RequestId) {
+        self.cx.pending.take(id);
+        self.cx.cancel_call(id);
+        self.events.cancel(id);
+        self.membership.cancel(id);
+        if let Some(server) = &mut self.server {
+            server.cancel(id);
+        }
+    }
+
+    /// Executes a call of another agent. Client agents answer only members of their pool.
+    fn on_call(&mut self, id: IncomingId, call: rpc::Call) {
+        let Self { cx, membership, server, .. } = self;
+        let result = match (call, server) {
+            (rpc::Call::Exchange { pool, from, payload }, _) => {
+                let reply = membership.on_exchange(cx.now(), pool, from, payload);
+                reply.ok_or(RpcError::Denied)
+            }
+            (call, Some(server)) => return server.on_call(cx, id, call),
+            (_, None) => Err(RpcError::Denied),
+        };
+        cx.push(Output::Respond { to: id, result });
+    }
+
+    /// A call to another agent has ended.
+    fn on_call_result(&mut self, CallResult { origin, target, result }: CallResult) {
+        let Self { cx, membership, local, leave, server, .. } = self;
+        match (origin, server) {
+            (Origin::Client(id), _) => self.on_forwarded(id, &target, result),
+            (Origin::Exchange(pool, id), _) => {
+                membership.exchanged(cx.now(), pool, id, result.ok());
+            }
+            (Origin::Sync(id), _) => local.on_sync_result(cx, id, result),
+            (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
+            (Origin::Removal, _) => {
+                let response = result.and_then(rpc::Reply::into_response);
+                if let Some(leave) = leave {
+                    leave.on_removal(response.is_ok_and(|it| it.status == 200));
+                }
+                self.advance_leave();
+            }
+            (origin, Some(server)) => {
+                server.on_call_result(cx, membership, local, CallResult { origin, target, result });
+            }
+            (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),
+        }
+    }
+
+    /// Another agent has answered a client's request, or the call has failed.
+    fn on_forwarded(
+        &mut self,
+        id: RequestId,
+        target: &Target,
+        result: Result<rpc::Reply, RpcError>,
+    ) {
+        let Self { cx, server, .. } = self;
+        // The client may have cancelled its request.
+        let Some(pending) = cx.pending.take(id) else { return };
+        match (result.and_then(rpc::Reply::into_response), pending, server) {
+            (Ok(response), ..) => cx.reply(id, response),
+            // The next leader may answer.
+            (Err(error), Pending::ForwardedOperatorCall(call), Some(server))
+                if !error.maybe_executed() && !error.is_final() =>
+            {
+                server.hold(cx, id, ServerRequest::OperatorCall(call));
+            }
+            (Err(error), ..) => cx.fail(id, cx.client_error(target, error)),
+        }
+    }
+
+    fn on_pool_event(&mut self, pool: PoolKind, event: PoolEvent) {
+        let Self { cx, membership, events, local, leave, .. } = self;
+        match event {
+            PoolEvent::Member(event) => {
+                cx.event(Event::member(pool, &event));
+                match pool {
+                    PoolKind::Lan => self.on_member(&event),
+                    PoolKind::Wan => membership.on_wan_member(cx, &event),
+                }
+            }
+            PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
+            PoolEvent::Joined(id, result) => cx.finish(id, result),
+            PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
+            PoolEvent::RemoteKeyring(query, order) => {
+                membership.on_remote_keyring(cx, query, order);
+            }
+            PoolEvent::Exchange { id, to, call, timeout } => {
+                let (target, origin) = (Target::Address(to), Origin::Exchange(pool, id));
+                cx.call(call, target, origin, cx.now() + timeout);
+            }
+            PoolEvent::Left => {
+                if let Some(leave) = leave {
+                    leave.on_left(pool);
+                }
+                self.advance_leave();
+            }
+        }
+    }
+
+    /// A member of this datacenter has changed.
+    fn on_member(&mut self, event: &MemberEvent) {
+        let Self { cx, membership, local, server, .. } = self;
+        local.set_member_count(cx.now(), membership.lan().live_count());
+        match server {
+            Some(server) => server.on_member(cx, membership, event),
+            None => on_member_of_client(cx, local, event),
+        }
+    }
+
+    /// Leaves the datacenter, and then stops.
+    fn leave(&mut self, id: RequestId) {
+        let now = self.cx.now();
+        let leave = self.leave.get_or_insert_with(|| Leave::new(now));
+        leave.leave_for_good(&mut self.cx, id);
+        self.advance_leave();
+    }
+
+    /// Stops. The other agents expect this one back.
+    fn stop(&mut self) {
+        let now = self.cx.now();
+        let stop_max = self.cx.config().raft.election_timeout;
+        self.leave.get_or_insert_with(|| Leave::new(now)).stop_before(now + stop_max);
+        self.advance_leave();
+    }
+
+    fn advance_leave(&mut self) {
+        if let Some(leave) = &mut self.leave {
+            let consensus = self.server.as_mut().map(|it| it.consensus_mut());
+            leave.advance(&mut self.cx, &mut self.membership, consensus);
+        }
+    }
+
+    /// The version of the [view](Self::view). It changes whenever the view does.
     pub fn version(&self) -> ViewVersion {
-        either!(self, it => it.version())
+        let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
+        let coordinates = self.cx.directory.coordinates_version();
+        ViewVersion { coordinates, is_leaving: self.leave.is_some(), ..version }
     }
 
+    /// A snapshot of the agent, from which other threads answer requests.
     pub fn view(&self) -> View {
-        either!(self, it => it.view())
+        let config = self.cx.config();
+        let mut view = View {
+            is_server: config.server,
+            is_leaving: self.leave.is_some(),
+            started: config.started,
+            coordinates: Arc::clone(self.cx.directory.coordinates()),
+            ..View::new(Arc::clone(&config.context))
+        };
+        if let Some(server) = &self.server {
+            server.show(&self.cx, &mut view);
+        }
+        view
     }
 
+    /// The ids that this server's cluster has had, the current one last. Client agents call the servers of
+    /// any cluster, and have none.
     pub fn clusters(&self) -> &[ClusterId] {
-        either!(self, it => it.clusters())
+        self.server.as_ref().map_or(&[], |it| &it.raft().configuration().clusters)
+    }
+}
+
+/// Access without HTTP, for simulators and tests.
+impl Agent {
+    fn server(&self) -> &Server {
+        self.server.as_ref().expect("the agent is a client agent")
     }
 
-    pub fn local(&self) -> &LocalServices {
-        either!(self, it => it.local())
+    /// The Raft state of this server.
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn raft(&self) -> &raft::Node {
+        self.server().raft()
     }
 
+    /// The replicated state, as far as this server has applied it.
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn store(&self) -> &Store {
+        self.server().store()
+    }
+
+    /// Proposes a change of the Raft configuration.
+    ///
+    /// # Errors
+    ///
+    /// As [`raft::Node::propose_configuration`].
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn change_configuration(
+        &mut self,
+        now: Instant,
+        change: raft::Change,
+    ) -> Result<(), raft::ChangeError> {
+        self.cx.advance(now);
+        let server = self.server.as_mut().expect("the agent is a client agent");
+        server.consensus_mut().change(&mut self.cx, change).map(drop)
+    }
+
+    /// Transfers the leadership to `to`, or to the voter with the most complete log.
+    ///
+    /// # Errors
+    ///
+    /// As [`raft::Node::transfer`].
+    ///
+    /// # Panics
+    ///
+    /// The agent is a client agent.
+    pub fn transfer(
+        &mut self,
+        now: Instant,
+        to: Option<ServerId>,
+    ) -> Result<(), raft::TransferError> {
+        self.cx.advance(now);
+        let server = self.server.as_mut().expect("the agent is a client agent");
+        server.consensus_mut().update(&mut self.cx, |raft, now| raft.transfer(now, to))
+    }
+
+    /// The services and checks that are registered with this agent.
+    pub const fn local(&self) -> &LocalServices {
+        self.local.services()
+    }
+
+    /// The members of the LAN pool.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.membership.lan().members()
+    }
+
+    /// Whether a request is a blocking query that waits for a change of the data, and not for a leader or a
+    /// quorum.
+    pub fn is_parked(&self, id: RequestId) -> bool {
+        self.cx.pending.is_parked(id)
+    }
+
+    /// The number of requests without a reply.
     pub fn waiting(&self) -> usize {
-        either!(self, it => it.waiting())
+        self.cx.pending.len()
     }
 }
 
-impl From<Node> for Agent {
-    fn from(node: Node) -> Self {
-        Self::Server(Box::new(node))
+/// A member of the datacenter of a client agent has changed. Only servers matter.
+fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) {
+    let MemberEvent { member, change, .. } = event;
+    let id = ServerId::from(member.id);
+    let is_alive = matches!(change, Change::Join | Change::Update);
+    let Some(tags) = ServerTags::of(member).filter(|_| is_alive) else {
+        if cx.directory.remove(id) {
+            cx.on_server_failed(id);
+        }
+        return;
+    };
+    let datacenter = cx.config().datacenter.clone();
+    let replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
+    replaced.iter().for_each(|it| cx.on_server_failed(*it));
+    local.retry_sync(cx.now());
+    if *change == Change::Join || !replaced.is_empty() {
+        local.compare_with_server(cx.now());
+    }
+    cx.on_server_joined();
+}
+
+/// The facts about this agent that the API shows.
+fn facts(
+    cx: &Cx,
+    membership: &Membership,
+    server: Option<&Server>,
+    local: &LocalServices,
+) -> NodeFacts {
+    NodeFacts {
+        members: membership.lan().shown_members(),
+        members_wan: membership.shown_members(PoolKind::Wan).unwrap_or_default(),
+        coordinate: membership.coordinate(),
+        meta: local.config().meta.clone(),
+        stats: Stats {
+            services: local.services().count(),
+            checks: local.checks().count(),
+            lan: membership.lan().stats(),
+            wan: membership.stats(PoolKind::Wan),
+            known_servers: cx.directory.own_servers().count(),
+            server: server.map(|it| it.stats(cx)),
+        },
+        ..cx.config().facts()
     }
 }
 
-impl From<Client> for Agent {
-    fn from(client: Client) -> Self {
-        Self::Client(Box::new(client))
-    }
-}
+/// More rounds than any input needs.
+const ROUNDS_MAX: usize = 1_000;

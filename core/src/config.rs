@@ -29,6 +29,8 @@ pub struct Config {
     pub serf_lan_port: u16,
     /// The WAN pool, which has the servers of all datacenters. `None` if this agent is not in it.
     pub wan: Option<Wan>,
+    /// Whether the agent is a server. Otherwise, it is a client agent.
+    pub server: bool,
     /// The datacenter of the agent.
     pub datacenter: String,
     /// The settings that the API uses.
@@ -98,7 +100,7 @@ pub struct Wan {
     pub encryption: Encryption,
 }
 
-/// The keys to copy from another datacenter. See `leader/replication.rs`.
+/// The keys to copy from another datacenter. See `server/leadership/kv_replication.rs`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KvReplication {
     /// The other datacenter.
@@ -123,26 +125,10 @@ impl Config {
         }
     }
 
-    /// The member tags of a server.
-    pub(crate) fn server_tags(&self) -> BTreeMap<String, String> {
-        let mut tags = self.tags("consul");
-        let mut tag = |name: &str, value: String| tags.insert(name.to_owned(), value);
-        tag("acls", "0".to_owned());
-        tag("format", FORMAT.to_string());
-        tag("port", self.server_port.to_string());
-        tag("raft_vsn", "3".to_owned());
-        if let Some(wan) = &self.wan {
-            tag("wan_join_port", wan.port.to_string());
-            if wan.address != self.ip() {
-                tag("wan_join_addr", wan.address.to_string());
-            }
-        }
-        if 1 < self.bootstrap_expect {
-            tag("expect", self.bootstrap_expect.to_string());
-        } else if self.bootstrap_expect == 1 {
-            tag("bootstrap", "1".to_owned());
-        }
-        tags
+    /// Where this agent listens for calls of other agents, as `host:port`.
+    pub(crate) fn rpc_address(&self) -> String {
+        let (host, port) = (&self.address, self.server_port);
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
     /// The name in the WAN pool of the server `node` of this datacenter.
@@ -150,12 +136,9 @@ impl Config {
         format!("{node}.{}", self.datacenter)
     }
 
-    /// The member tags of a client agent.
-    pub(crate) fn client_tags(&self) -> BTreeMap<String, String> {
-        self.tags("node")
-    }
-
-    fn tags(&self, role: &str) -> BTreeMap<String, String> {
+    /// The member tags of this agent when it starts.
+    pub(crate) fn tags(&self) -> BTreeMap<String, String> {
+        let role = if self.server { "consul" } else { "node" };
         let tags = [
             ("build", format!("{}:{}", self.version, self.revision)),
             ("dc", self.datacenter.clone()),
@@ -166,7 +149,31 @@ impl Config {
             ("vsn_max", "3".to_owned()),
             ("vsn_min", "2".to_owned()),
         ];
-        tags.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+        let tags =
+            tags.into_iter().chain(self.server.then(|| self.server_tags()).into_iter().flatten());
+        tags.map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// The member tags that only servers have.
+    fn server_tags(&self) -> Vec<(&'static str, String)> {
+        let mut tags = vec![
+            ("acls", "0".to_owned()),
+            ("format", FORMAT.to_string()),
+            ("port", self.server_port.to_string()),
+            ("raft_vsn", "3".to_owned()),
+        ];
+        if let Some(wan) = &self.wan {
+            tags.push(("wan_join_port", wan.port.to_string()));
+            if wan.address != self.ip() {
+                tags.push(("wan_join_addr", wan.address.to_string()));
+            }
+        }
+        match self.bootstrap_expect {
+            0 => {}
+            1 => tags.push(("bootstrap", "1".to_owned())),
+            expect => tags.push(("expect", expect.to_string())),
+        }
+        tags
     }
 
     /// The facts about this agent that the API shows, as far as the configuration has them.
@@ -179,7 +186,7 @@ impl Config {
             version: self.version.clone(),
             revision: self.revision.clone(),
             build_date: self.build_date.clone(),
-            server: false,
+            server: self.server,
             address: self.ip(),
             tagged_addresses: self.agent.tagged_addresses.clone(),
             meta: self.agent.meta.clone(),
@@ -190,11 +197,6 @@ impl Config {
             stats: Stats::default(),
         }
     }
-}
-
-/// Joins an address and a port: `10.0.0.1:8300`, `[::1]:8300`.
-pub(crate) fn host_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// How long the answer to a DNS question may take. The client has repeated the question by then.

@@ -1,4 +1,4 @@
-//! What a node can be told.
+//! Inputs: the events that the shell reports to the agent.
 
 use std::net::SocketAddr;
 
@@ -16,56 +16,56 @@ use crate::pool_kind::PoolKind;
 use crate::rpc::{self, CallId, IncomingId, Reply, RpcError};
 use crate::wire::Wire;
 
-/// Something that happened outside.
+/// An event that the shell reports to the agent.
 #[derive(Debug)]
 pub enum Input {
-    /// A client wants something that the [view](crate::View) could not answer by itself.
+    /// A client has sent a request that the [view](crate::View) could not answer.
     Request {
-        /// Identifies the reply. The shell does not use a number twice.
+        /// Identifies the reply. The shell uses each id only once.
         id: RequestId,
-        /// What the client wants.
+        /// The request.
         call: Call,
         /// How long the agent that has forwarded the request waits. `None`: the client has sent it to this
         /// agent.
         wait_max: Option<Duration>,
     },
-    /// The client is gone: nobody waits for this answer any more.
+    /// A client has closed its connection and no longer needs the reply.
     Cancel(RequestId),
-    /// The answer rendered at `index` is the one these clients already have.
+    /// The new answer of [`Render`](crate::Output::Render) equals the one that the clients have.
     Unchanged {
-        /// Who was to be served.
+        /// The requests of the clients.
         ids: Vec<RequestId>,
-        /// The state it was rendered from.
+        /// The index of the new answer.
         index: Index,
     },
-    /// These clients have their answer.
+    /// The clients of [`Render`](crate::Output::Render) have got their answer.
     Rendered(Vec<RequestId>),
-    /// Another agent says something.
+    /// Another server has sent a message.
     Message {
-        /// Who.
+        /// The sender.
         from: ServerId,
-        /// What.
+        /// The message.
         message: Wire,
     },
-    /// A packet of a pool has come in.
+    /// A member of a pool has sent a packet.
     Packet {
-        /// Of which.
+        /// The pool.
         pool: PoolKind,
-        /// From where.
+        /// The address of the sender.
         from: SocketAddr,
-        /// What.
+        /// The packet.
         packet: Bytes,
     },
-    /// [`Output::Keys`](crate::Output::Keys) has been carried out, or has not.
+    /// The result of [`Output::Keys`](crate::Output::Keys).
     KeysDone {
-        /// In which pool.
+        /// The pool.
         pool: PoolKind,
-        /// Which order it was.
+        /// Identifies the operation.
         order: u64,
-        /// The keys there are, if they were asked for, the primary one first. Why not, otherwise.
+        /// The listed keys, the primary one first, or the reason for the failure.
         outcome: KeysOrWhy,
     },
-    /// A call of this agent has a result, or certainly gets none.
+    /// A call of this agent to another one has ended.
     Response {
         /// As in [`Output::Call`](crate::Output::Call).
         id: CallId,
@@ -81,65 +81,66 @@ pub enum Input {
     },
     /// The result of a call of another agent is no longer needed.
     CallCancelled(IncomingId),
-    /// A connection is closed, and with it all calls that it carried to this agent.
+    /// A connection was closed. The results of the calls that it carried to this agent are no longer needed.
     HangUp {
-        /// Which connection, as in [`IncomingId`].
+        /// The connection, as in [`IncomingId`].
         connection: u64,
     },
-    /// The piece of a snapshot that [`ReadSnapshot`](crate::Output::ReadSnapshot) asked for.
+    /// The result of [`ReadSnapshot`](crate::Output::ReadSnapshot).
     SnapshotRead {
-        /// Who it is for.
+        /// The server that needs the piece.
         to: ServerId,
-        /// Which snapshot.
+        /// The last entry in the snapshot.
         last: LogId,
-        /// Where the piece begins.
+        /// The position of the piece in the file.
         offset: u64,
-        /// The piece, and whether the snapshot ends with it; `None` if there is no such snapshot.
+        /// The piece, and whether the snapshot ends with it. `None`: the snapshot no longer exists.
         piece: Option<(Bytes, bool)>,
     },
     /// The piece of [`WriteSnapshot`](crate::Output::WriteSnapshot) is in the temporary file.
     SnapshotWritten {
-        /// Which snapshot.
+        /// The last entry in the snapshot.
         last: LogId,
-        /// Where the piece ends.
+        /// The position after the piece.
         end: u64,
     },
     /// The snapshot of [`InstallSnapshot`](crate::Output::InstallSnapshot) is durable.
     SnapshotInstalled {
-        /// Which snapshot.
+        /// The last entry in the snapshot.
         last: LogId,
-        /// The state it holds.
+        /// The state in the snapshot.
         store: Box<Store>,
     },
-    /// The file of [`InstallSnapshot`](crate::Output::InstallSnapshot) is damaged. What was there
-    /// before still is.
+    /// The temporary file of [`InstallSnapshot`](crate::Output::InstallSnapshot) is damaged. The previous
+    /// snapshot remains.
     SnapshotDamaged {
-        /// Which snapshot.
+        /// The last entry in the snapshot.
         last: LogId,
     },
-    /// The agent is to stop: say [`Stop`](crate::Output::Stop) when others can go on without it.
+    /// An operator stops the agent. [`Output::Stop`](crate::Output::Stop) follows when the other agents can
+    /// continue without it.
     Stop,
-    /// Every log batch up to and including this one is durable.
+    /// All batches of the log up to this one are durable.
     Persisted(PersistSeq),
-    /// The disk is full: what is proposed from now on would wait for room. The text tells an
-    /// operator which disk, and what to do.
+    /// The disk is full, so new log entries would have to wait. The text tells operators which disk, and what
+    /// they can do.
     NoSpace(String),
-    /// There is room again.
+    /// The disk has space again.
     Space,
     /// A snapshot of the state is durable.
     SnapshotSaved {
-        /// The last entry in it, and the configuration there.
+        /// The last entry in the snapshot, and the configuration there.
         meta: SnapshotMeta,
-        /// Its size in bytes.
+        /// The size in bytes.
         len: u64,
     },
     /// A health check has run.
     Checked {
-        /// Which run of which check.
+        /// Identifies the run.
         run: RunId,
-        /// How it went.
+        /// The outcome.
         outcome: CheckOutcome,
     },
-    /// Everything this agent registered, up to this change, is durable.
+    /// All registrations of this agent up to this change are durable.
     Saved(ChangeSeq),
 }

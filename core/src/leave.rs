@@ -1,195 +1,183 @@
-//! Going: so that those who stay notice as little as possible.
+//! How an agent leaves its datacenter, or stops, without a disturbance for the other agents.
+//!
+//! A server first leaves consensus: a leader transfers its leadership. If the server leaves for good, the next
+//! leader removes it from the Raft configuration. Then the members of its pools learn that it has left.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_base::time::{Duration, Instant};
 
-use crate::node::Node;
+use crate::cx::Cx;
+use crate::membership::Membership;
 use crate::output::Output;
 use crate::pending::{Pending, RequestId};
 use crate::pool_kind::PoolKind;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, Forward, Recipient, Request};
+use crate::server::consensus::Consensus;
 
-/// A server on its way out.
+/// The steps of an agent that leaves or stops.
 #[derive(Debug)]
 pub(crate) struct Leave {
-    /// Whether the cluster is to go on without it for good.
+    /// Whether the agent leaves for good. Otherwise the other agents expect it back.
     for_good: bool,
-    /// When it stops, whether everything is in order or not.
+    /// The clients that get a response when the agent has left.
+    clients: Vec<RequestId>,
+    step: Step,
+    /// When the next step begins at the latest.
     deadline: Instant,
-    /// Who asked for it, and waits.
-    asked_by: Option<RequestId>,
-    /// Whether the leader has been asked to remove this server, and has not answered.
-    removal_pending: bool,
-    /// When to look again.
-    next: Instant,
-    /// Whether the cluster has let go.
-    done: bool,
-    /// Whether it has told the pools.
-    told: bool,
-    /// In which of them others do not know it yet, as far as can be.
-    staying: BTreeSet<PoolKind>,
-    /// Whether it has stopped.
-    stopped: bool,
+}
+
+#[derive(Debug)]
+enum Step {
+    /// The other servers continue without this one.
+    Consensus { retry_at: Instant, removal: Removal },
+    /// The members of these pools learn that this agent has left.
+    Pools(BTreeSet<PoolKind>),
+    /// The shell stops the agent.
+    Done,
+}
+
+/// How far the removal of this server from the Raft configuration is.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Removal {
+    Missing,
+    Requested,
+    /// The leader has removed this server, which may not have received the entry.
+    Confirmed,
 }
 
 impl Leave {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            for_good: false,
+            clients: Vec::new(),
+            step: Step::Consensus { retry_at: now, removal: Removal::Missing },
+            deadline: now + CONSENSUS_MAX,
+        }
+    }
+
+    /// Leaves for good. The client gets a response when that is done.
+    pub(crate) fn leave_for_good(&mut self, cx: &mut Cx, client: RequestId) {
+        self.for_good = true;
+        self.clients.push(client);
+        cx.pending.wait(client, Pending::Leave, Instant::NEVER);
+    }
+
+    /// Takes the next step at `deadline` at the latest.
+    pub(crate) fn stop_before(&mut self, deadline: Instant) {
+        self.deadline = self.deadline.min(deadline);
+    }
+
+    /// Whether the agent leaves for good.
+    pub(crate) const fn is_for_good(&self) -> bool {
+        self.for_good
+    }
+
     pub(crate) fn poll_timeout(&self) -> Instant {
-        if self.told { self.deadline } else { self.next.min(self.deadline) }
-    }
-}
-
-impl Node {
-    /// Whether this server is going for good.
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.leave.as_ref().is_some_and(|it| it.for_good)
+        match self.step {
+            Step::Consensus { retry_at, .. } => retry_at.min(self.deadline),
+            Step::Pools(_) => self.deadline,
+            Step::Done => Instant::NEVER,
+        }
     }
 
-    /// Stop; the cluster stays as it is, and expects this server back.
-    pub(crate) fn stop(&mut self) {
-        self.go(None, false, self.raft.config().election_timeout);
-    }
-
-    /// Leave the cluster, then stop.
-    pub(crate) fn leave(&mut self, asked_by: RequestId) {
-        self.go(Some(asked_by), true, LEAVE_MAX);
-    }
-
-    fn go(&mut self, asked_by: Option<RequestId>, for_good: bool, patience: Duration) {
-        let (now, deadline) = (self.now, self.now + patience);
-        if let Some(before) = &mut self.leave {
-            before.deadline = before.deadline.min(deadline);
-            if let Some(id) = asked_by {
-                self.reply(id, Response::empty(200));
+    /// Takes the next steps, as far as they are possible. `consensus`: the agent is a server.
+    pub(crate) fn advance(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        consensus: Option<&mut Consensus>,
+    ) {
+        let now = cx.now();
+        if let Step::Consensus { retry_at, removal } = &mut self.step {
+            let has_left = consensus
+                .is_none_or(|it| leave_consensus(cx, it, self.for_good, retry_at, removal));
+            if !has_left && now < self.deadline {
+                return;
             }
-            return;
+            let pools = if self.for_good { membership.leave(now) } else { Vec::new() };
+            self.step = Step::Pools(pools.into_iter().collect());
+            self.deadline = now + POOLS_MAX;
         }
-        let leave = Leave {
-            for_good,
-            deadline,
-            asked_by,
-            removal_pending: false,
-            next: now,
-            done: false,
-            told: false,
-            staying: BTreeSet::new(),
-            stopped: false,
-        };
-        self.leave = Some(leave);
-        if let Some(id) = asked_by {
-            self.pending.wait(id, Pending::Leave, Instant::NEVER);
-        }
-        self.go_on_leaving();
-    }
-
-    /// Take the next step out, if it is time.
-    pub(crate) fn go_on_leaving(&mut self) {
-        let Some(leave) = self.leave.as_ref().filter(|it| !it.stopped) else { return };
-        if leave.told {
-            if leave.deadline <= self.now {
-                self.left();
-            }
-            return;
-        }
-        let configuration = self.raft.configuration();
-        let own = self.raft.id();
-        let needed = configuration.voters.keys().any(|it| *it != own);
-        let member = configuration.is_member(own) && !leave.done;
-        let finished = if leave.for_good { !member } else { !self.raft.is_leader() };
-        if !needed || finished || leave.deadline <= self.now {
-            return self.gone();
-        }
-        if self.now < leave.next {
-            return;
-        }
-        let (for_good, removal_pending) = (leave.for_good, leave.removal_pending);
-        if self.raft.is_leader() {
-            // Refused while it is at it, or while nobody can take over: tried again until the end.
-            let _ = self.raft.transfer(self.now, None);
-        } else if for_good && !removal_pending {
-            self.ask_to_be_removed();
-        }
-        if let Some(leave) = &mut self.leave {
-            leave.next = self.now + LEAVE_STEP;
-        }
-    }
-
-    fn ask_to_be_removed(&mut self) {
-        if self.other_leader().is_none() {
-            return;
-        }
-        let request = OwnedRequest {
-            method: Method::Delete,
-            path: "/v1/operator/raft/peer".to_owned(),
-            query: format!("id={}", self.config.id),
-            token: None,
-            body: bytes::Bytes::new(),
-            asker: Default::default(),
-        };
-        if let Some(leave) = &mut self.leave {
-            leave.removal_pending = true;
-        }
-        let request = Request::Http(request);
-        let call = Call::Forward(Forward { request, recipient: Recipient::Leader });
-        self.call(call, Target::Leader, Origin::Removal, self.now + LEAVE_MAX);
-    }
-
-    /// The leader has removed this server from the cluster, or has not.
-    pub(crate) fn on_removal_answered(&mut self, removed: bool) {
-        if let Some(leave) = &mut self.leave {
-            leave.removal_pending = false;
-            leave.done = removed;
-        }
-        self.go_on_leaving();
-    }
-
-    /// Consensus goes on without this server. So does the pool, as soon as it has heard of it.
-    fn gone(&mut self) {
-        let Some(leave) = &mut self.leave else { return };
-        if leave.for_good && !leave.told {
-            leave.told = true;
-            leave.deadline = self.now + TELL_MAX;
-            leave.staying.insert(PoolKind::Lan);
-            if let Some(wan) = &mut self.wan {
-                leave.staying.insert(PoolKind::Wan);
-                wan.leave(self.now);
-            }
-            return self.gossip.leave(self.now);
-        }
-        self.left();
-    }
-
-    /// Others in one of the pools know that this server is gone.
-    pub(crate) fn left_pool(&mut self, pool: PoolKind) {
-        let Some(leave) = &mut self.leave else { return };
-        leave.staying.remove(&pool);
-        if leave.staying.is_empty() {
-            self.left();
-        }
-    }
-
-    /// Everybody knows that this server is gone, or has had the time to hear of it.
-    fn left(&mut self) {
-        let Some(leave) = &mut self.leave else { return };
-        leave.stopped = true;
-        leave.deadline = Instant::NEVER;
-        leave.next = Instant::NEVER;
-        if let Some(id) = leave.asked_by.take()
-            && self.pending.take(id).is_some()
+        if let Step::Pools(pools) = &self.step
+            && (pools.is_empty() || self.deadline <= now)
         {
-            self.reply(id, Response::empty(200));
+            self.step = Step::Done;
+            for client in self.clients.drain(..) {
+                if cx.pending.take(client).is_some() {
+                    cx.reply(client, Response::empty(200));
+                }
+            }
+            cx.push(Output::Stop);
         }
-        self.outputs.push_back(Output::Stop);
+    }
+
+    /// The leader has removed this server from the Raft configuration, or the call has failed.
+    pub(crate) const fn on_removal(&mut self, removed: bool) {
+        if let Step::Consensus { removal, .. } = &mut self.step {
+            *removal = if removed { Removal::Confirmed } else { Removal::Missing };
+        }
+    }
+
+    /// The members of a pool know that this agent has left.
+    pub(crate) fn on_left(&mut self, pool: PoolKind) {
+        if let Step::Pools(pools) = &mut self.step {
+            pools.remove(&pool);
+        }
     }
 }
 
-/// How long leaving may take. Then the server stops, and the cluster finds out by itself.
-const LEAVE_MAX: Duration = Duration::from_secs(5);
+/// Has the other servers continue without this one. Returns whether they do.
+fn leave_consensus(
+    cx: &mut Cx,
+    consensus: &mut Consensus,
+    for_good: bool,
+    retry_at: &mut Instant,
+    removal: &mut Removal,
+) -> bool {
+    let (configuration, own) = (consensus.raft().configuration(), consensus.raft().id());
+    let is_alone = configuration.voters.keys().all(|it| *it == own);
+    let is_member = configuration.is_member(own) && *removal != Removal::Confirmed;
+    let has_left = if for_good { !is_member } else { !consensus.raft().is_leader() };
+    if is_alone || has_left {
+        return true;
+    }
+    if cx.now() < *retry_at {
+        return false;
+    }
+    *retry_at = cx.now() + RETRY;
+    if consensus.raft().is_leader() {
+        // This fails while no other server can lead.
+        _ = consensus.update(cx, |raft, now| raft.transfer(now, None));
+    } else if for_good && *removal == Removal::Missing && consensus.other_leader().is_some() {
+        *removal = Removal::Requested;
+        request_removal(cx);
+    }
+    false
+}
 
-/// How long the pool may take to hear that this server is gone.
-const TELL_MAX: Duration = Duration::from_secs(15);
+/// Has the leader remove this server from the Raft configuration.
+fn request_removal(cx: &mut Cx) {
+    let request = Request::Http(OwnedRequest {
+        method: Method::Delete,
+        path: "/v1/operator/raft/peer".to_owned(),
+        query: format!("id={}", cx.config().id),
+        token: None,
+        body: Bytes::new(),
+        asker: Default::default(),
+    });
+    let call = Call::Forward(Forward { request, recipient: Recipient::Leader });
+    cx.call(call, Target::Leader, Origin::Removal, cx.now() + CONSENSUS_MAX);
+}
 
-/// How often the next step is tried.
-const LEAVE_STEP: Duration = Duration::from_millis(100);
+/// How long a server may take to leave consensus. The other servers then notice that it has failed.
+const CONSENSUS_MAX: Duration = Duration::from_secs(5);
+
+/// How long the members of the pools may take to learn that the agent has left.
+const POOLS_MAX: Duration = Duration::from_secs(15);
+
+/// The time between two attempts to leave consensus.
+const RETRY: Duration = Duration::from_millis(100);

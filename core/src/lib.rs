@@ -1,29 +1,28 @@
 //! One agent as a pure state machine that composes all protocols.
 //!
-//! [`Node`] is a server and [`Client`] a client agent. [`Agent`] is either of them, so the shell drives
-//! both in the same way. A call hands the agent one input and produces all consequences, in a fixed
-//! order. The agent reads no clock and no source of randomness, uses no file and no socket, starts no
-//! thread and never waits.
+//! [`Agent`] is a server or a client agent. The shell drives both in the same way: it hands the agent one
+//! input and executes all consequences, in a fixed order. The agent reads no clock and no source of
+//! randomness, uses no file and no socket, starts no thread and never waits.
 //!
 //! ```text
 //!   handle(now, input) ────┐                  ┌─> Persist, Send      (the log, other agents)
-//!   handle_timeout(now) ───┼──> [   Node   ] ─┼─> Reply, Serve       (clients)
-//!                          │     raft         ├─> RunCheck, Save     (this machine)
-//!                          │     state        ├─> SaveSnapshot, ForgetLog
-//!                          │     agent        ├─> Packet             (the gossip pools)
-//!                          │     gossip       └─> Event              (operators)
+//!   handle_timeout(now) ───┼──> [  Agent   ] ─┼─> Reply, Render      (clients)
+//!                          │     membership   ├─> RunCheck, Save     (this machine)
+//!                          │     local        ├─> SaveSnapshot, ForgetLog
+//!                          │     server       ├─> Packet             (the gossip pools)
+//!                          │                  └─> Event              (operators)
 //! ```
 //!
 //! # The contract with the caller
 //!
-//! 1. After any number of inputs, drain [`Node::poll_output`] until it returns `None`. Inputs that are
+//! 1. After any number of inputs, drain [`Agent::poll_output`] until it returns `None`. Inputs that are
 //!    passed in together share their consequences: one log batch, and one message to each peer.
 //! 2. Outputs are independent of each other: execute them in any order and in parallel.
-//! 3. After a drain that changed [`Node::version`], publish [`Node::view`] before any reply leaves, so
+//! 3. After a drain that changed [`Agent::version`], publish [`Agent::view`] before any reply leaves, so
 //!    that a client sees its own write in its next read.
 //! 4. `now` never goes back.
-//! 5. Every output that asks for something is answered by an input. An answer that never comes is a
-//!    crash, not an error.
+//! 5. Report the result of every output that has one as an input. If the result never comes, the shell must
+//!    have crashed.
 //!
 //! # How requests travel
 //!
@@ -41,33 +40,22 @@
 //!
 //! # Where to start reading
 //!
-//! [`Node::handle`] dispatches all inputs, and [`apply`] has the effects of committed entries. [`rpc`] has
-//! the table of calls between agents; its `calls` sends them, and `callee` executes them. The other files
-//! connect two protocols each and contain no rule of either.
+//! [`Agent::handle`] dispatches all inputs. Each component owns its fields: `membership` has the gossip
+//! pools, `local` the services and checks of this agent, and `server` consensus and the replicated state.
+//! What all of them use, such as the clients that wait for a reply, is in `cx`. [`rpc`] has the calls
+//! between agents.
 
 #![forbid(unsafe_code)]
 
 mod agent;
-pub mod apply;
-pub mod bootstrap;
 mod call;
-mod callee;
-mod client;
 pub mod config;
-mod discovery;
+mod cx;
 pub mod event;
-mod failover;
-mod fired;
-mod forward;
-mod gossip;
 pub mod input;
-mod keys;
-mod leader;
 mod leave;
 mod local;
-pub mod node;
-mod observe;
-mod operator;
+mod membership;
 pub mod output;
 mod pending;
 mod pool_kind;
@@ -75,24 +63,21 @@ mod render;
 mod reply;
 pub mod request;
 pub mod rpc;
-mod serve;
-mod stats;
+mod server;
 pub mod view;
-mod wan;
 pub mod wire;
 
-pub use agent::Agent;
+pub use agent::{Agent, Restored};
 pub use call::Call;
-pub use client::Client;
 pub use config::{Config, Encryption};
 pub use event::Event;
 pub use input::Input;
-pub use node::{Node, Restored};
 pub use output::Output;
 pub use pending::RequestId;
 pub use pool_kind::PoolKind;
 pub use render::{Answer, Answers, Question, RenderJob, Rendered, Uncached, digest};
 pub use reply::Reply;
 pub use request::Step;
+pub use server::bootstrap;
 pub use view::{Freshness, View, ViewVersion};
 pub use wire::Wire;

@@ -1,110 +1,229 @@
-//! This agent's own services and checks → disk and catalog.
+//! The services and checks of this agent, and their way to the disk and the catalog.
 
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::http::Response;
-use tribune_base::time::Instant;
-use tribune_local::{self as agent, CatalogRows, ChangeSeq, Reload, SyncFailed, SyncId};
-use tribune_state::{Command, Entry};
+use tribune_base::time::{Duration, Instant};
+use tribune_local::{
+    self as local, CatalogRows, ChangeSeq, CheckDefinition, CheckOutcome, LocalServices,
+    PersistedFile, Reload, RunId, ServiceDefinition, SyncFailed, SyncId,
+};
+use tribune_state::{Command, Entry, Node, Outcome, Registration};
 
-use crate::gossip::Gossip;
-use crate::node::Node;
-use crate::output::{Output, Wish};
-use crate::pending::{Pending, Proposer, RequestId};
+use crate::config::Config;
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::output::Output;
+use crate::pending::{Pending, RequestId};
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::{Call, Reply, RpcError};
 
-impl Node {
-    /// A client asks about this agent itself, or changes what it offers.
-    pub(crate) fn agent_call(&mut self, id: RequestId, call: AgentCall) {
-        if matches!(call, AgentCall::Leave) {
-            return self.leave(id);
-        }
-        if self.pending.waits_for_news(self.now, id, &call, &self.local) {
+/// The services and checks that are registered with this agent.
+#[derive(Debug)]
+pub(crate) struct LocalSync {
+    services: LocalServices,
+}
+
+/// What the data directory and the configuration register with an agent.
+pub(crate) type Registered = (Vec<PersistedFile>, Vec<ServiceDefinition>, Vec<CheckDefinition>);
+
+/// What the synchronisation with the catalog needs from the servers.
+#[derive(Debug)]
+pub(crate) enum SyncRequest {
+    /// Commit changes of the catalog.
+    Sync { id: SyncId, commands: Vec<Command> },
+    /// Read the rows of this node.
+    ReadCatalog { id: SyncId },
+}
+
+impl LocalSync {
+    pub(crate) fn new(config: &Config, registered: Registered, seed: u64, now: Instant) -> Self {
+        let (files, services, checks) = registered;
+        let mut local = LocalServices::new(config.agent.clone(), seed, now);
+        local.restore(now, files, services, checks);
+        Self { services: local }
+    }
+
+    /// The services and checks, for reading.
+    pub(crate) const fn services(&self) -> &LocalServices {
+        &self.services
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        self.services.handle_timeout(now);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.services.poll_timeout().unwrap_or(Instant::NEVER)
+    }
+
+    /// The number of members in the pool has changed. Agents of a large pool synchronise less often.
+    pub(crate) fn set_member_count(&mut self, now: Instant, count: usize) {
+        self.services.set_member_count(now, count);
+    }
+
+    /// A synchronisation that failed may succeed now.
+    pub(crate) fn retry_sync(&mut self, now: Instant) {
+        self.services.retry_sync(now);
+    }
+
+    /// There is a new server. Its catalog may differ from that of the last one.
+    pub(crate) fn compare_with_server(&mut self, now: Instant) {
+        self.services.compare_with_server(now);
+    }
+
+    /// Executes a client's call about this agent.
+    pub(crate) fn call(
+        &mut self,
+        cx: &mut Cx,
+        id: RequestId,
+        call: AgentCall,
+        facts: impl FnOnce(&Cx, &LocalServices) -> NodeFacts,
+    ) {
+        let now = cx.now();
+        if cx.pending.waits_for_local_change(now, id, &call, &self.services) {
             return;
         }
-        let facts = self.facts();
-        let (response, change) =
-            tribune_api::agent::perform(call, &mut self.local, &facts, self.now);
+        let facts = facts(cx, &self.services);
+        let (response, change) = tribune_api::agent::perform(call, &mut self.services, &facts, now);
         match change {
-            None => self.reply(id, response),
-            Some(change) => self.reply_settled(id, change, response),
+            None => cx.reply(id, response),
+            Some(change) => self.reply_when_settled(cx, id, change, response),
         }
     }
 
-    /// The configuration was read again.
-    pub(crate) fn reload(&mut self, id: RequestId, reload: Reload) {
-        let change = self.local.reload(self.now, reload);
-        self.reply_settled(id, change, Response::empty(200));
+    /// Applies the services and checks of a new configuration.
+    pub(crate) fn reload(&mut self, cx: &mut Cx, id: RequestId, reload: Reload) {
+        let change = self.services.reload(cx.now(), reload);
+        self.reply_when_settled(cx, id, change, Response::empty(200));
     }
 
-    /// Who is told "registered" may look it up at once, and keeps it over a crash.
-    fn reply_settled(&mut self, id: RequestId, change: ChangeSeq, response: Response) {
-        let deadline = self.now + self.config.settle_max;
-        self.pending.wait(id, Pending::Settling { change, response }, deadline);
-        self.settle();
+    /// Replies once a change is on the disk and in the catalog, so that the client finds its service in the next
+    /// request and after a crash.
+    fn reply_when_settled(
+        &mut self,
+        cx: &mut Cx,
+        id: RequestId,
+        change: ChangeSeq,
+        response: Response,
+    ) {
+        let deadline = cx.now() + cx.config().settle_max;
+        cx.pending.wait(id, Pending::Settling { change, response }, deadline);
+        self.settle(cx);
     }
 
-    /// Answer those whose change is safe.
-    pub(crate) fn settle(&mut self) {
-        let settled = self.pending.take_settled(&self.local);
-        self.reply_all(settled);
-    }
-
-    pub(crate) fn on_local(&mut self, output: agent::Output) {
-        match Output::of_local(output) {
-            Ok(output) => self.outputs.push_back(output),
-            Err(Wish::Sync { id, commands }) => self.sync(id, commands),
-            Err(Wish::ReadCatalog { id }) => self.read_catalog(id),
+    /// Replies to the clients whose change is settled.
+    pub(crate) fn settle(&self, cx: &mut Cx) {
+        for (id, response) in cx.pending.take_settled(&self.services) {
+            cx.reply(id, response);
         }
     }
 
-    fn sync(&mut self, id: SyncId, commands: Vec<Command>) {
-        let entry = Entry::from(commands);
-        if self.other_leader().is_some() {
-            return self.forward(entry.encode(), Proposer::Sync(id));
-        }
-        let proposed =
-            self.leads() && !self.no_space && self.propose(entry, Proposer::Sync(id)).is_ok();
-        if !proposed {
-            self.local.synced(self.now, id, Err(SyncFailed));
+    /// A check has run.
+    pub(crate) fn checked(&mut self, now: Instant, run: RunId, outcome: CheckOutcome) {
+        self.services.checked(now, run, outcome);
+    }
+
+    /// All registrations up to a change are on the disk.
+    pub(crate) fn saved(&mut self, cx: &mut Cx, change: ChangeSeq) {
+        self.services.saved(cx.now(), change);
+        self.settle(cx);
+    }
+
+    /// The catalog has changes of this agent, or they have failed.
+    pub(crate) fn synced(
+        &mut self,
+        now: Instant,
+        id: SyncId,
+        outcomes: Result<Vec<Outcome>, SyncFailed>,
+    ) {
+        self.services.synced(now, id, outcomes);
+    }
+
+    /// Compares the services and checks with the catalog's rows of this node.
+    pub(crate) fn compare(&mut self, cx: &mut Cx, id: SyncId, rows: Registration) {
+        let node = (!rows.node.is_empty()).then(|| Node {
+            id: rows.id,
+            name: rows.node,
+            address: rows.address,
+            datacenter: rows.datacenter,
+            tagged_addresses: rows.tagged_addresses,
+            meta: rows.node_meta,
+            ..Node::default()
+        });
+        let rows = CatalogRows { node, services: rows.services, checks: rows.checks };
+        self.services.catalog_read(cx.now(), id, &rows);
+        self.settle(cx);
+    }
+
+    /// Executes the outputs of the services, up to the next request to the servers.
+    pub(crate) fn poll(&mut self, cx: &mut Cx) -> Option<SyncRequest> {
+        loop {
+            let output = match self.services.poll_output()? {
+                local::Output::RunCheck { run, spec, timeout, .. } => {
+                    Output::RunCheck { run, spec, timeout }
+                }
+                local::Output::StopCheck { run } => Output::StopCheck { run },
+                local::Output::Save { seq, writes } => Output::Save { seq, writes },
+                local::Output::Event(event) => Output::Event(Event::Agent(event)),
+                local::Output::Sync { id, commands } => {
+                    return Some(SyncRequest::Sync { id, commands });
+                }
+                local::Output::ReadCatalog { id } => return Some(SyncRequest::ReadCatalog { id }),
+            };
+            cx.push(output);
         }
     }
 
-    /// The agent wants to compare itself with the catalog.
-    fn read_catalog(&mut self, id: SyncId) {
-        // A follower's state will do: what it does not show yet is written again, which changes
-        // nothing.
-        if !self.leads() && self.other_leader().is_none() {
-            return self.local.synced(self.now, id, Err(SyncFailed));
-        }
-        let snapshot = self.store.view();
-        let name = &self.config.name;
-        let (_, services) = snapshot.all().node_services(name);
-        let rows = CatalogRows {
-            node: snapshot.all().node(name).1.cloned(),
-            services: services
-                .map_or_else(Vec::new, |it| it.services.into_iter().cloned().collect()),
-            checks: snapshot.all().node_checks(name).1.into_iter().cloned().collect(),
+    /// Sends a request of a client agent to a server.
+    pub(crate) fn call_server(cx: &mut Cx, request: SyncRequest) {
+        let node = cx.config().name.clone();
+        let (call, origin) = match request {
+            SyncRequest::Sync { id, commands } => {
+                (Call::Sync { node, command: Entry::from(commands).encode() }, Origin::Sync(id))
+            }
+            SyncRequest::ReadCatalog { id } => (Call::ReadNode(node), Origin::ReadCatalog(id)),
         };
-        self.local.catalog_read(self.now, id, &rows);
-        self.settle();
+        cx.call(call, Target::AnyServer, origin, cx.now() + SYNC_MAX);
     }
 
-    /// The local agent's deadline.
-    pub(crate) fn local_timeout(&self) -> Instant {
-        self.local.poll_timeout().unwrap_or(Instant::NEVER)
+    /// A server has committed the changes of a client agent, or the call has failed.
+    pub(crate) fn on_sync_result(
+        &mut self,
+        cx: &mut Cx,
+        id: SyncId,
+        result: Result<Reply, RpcError>,
+    ) {
+        let result = result.and_then(|reply| match reply {
+            Reply::Committed(mut results) => results.pop().unwrap_or(Err(RpcError::Unsupported)),
+            Reply::Response(_) | Reply::Node(_) | Reply::Exchange { .. } => {
+                Err(RpcError::Unsupported)
+            }
+        });
+        let is_unknown = result.as_ref().is_err_and(|it| it.maybe_executed());
+        let outcomes = result.map(|it| it.outcomes).map_err(|_| SyncFailed);
+        self.synced(cx.now(), id, outcomes);
+        // The catalog may have the change or not. Compare at once.
+        if is_unknown {
+            self.services.retry_sync(cx.now());
+        }
+        self.settle(cx);
     }
 
-    /// What the API tells about this agent.
-    fn facts(&self) -> NodeFacts {
-        let config = &self.config;
-        let members = self.gossip.shown();
-        NodeFacts {
-            server: true,
-            members_wan: self.wan.as_ref().map_or_else(Vec::new, Gossip::shown),
-            coordinate: self.gossip.coordinate(),
-            members,
-            stats: self.stats(),
-            meta: self.local.config().meta.clone(),
-            ..config.facts()
+    /// A server has returned the catalog's rows of a client agent's node, or the call has failed.
+    pub(crate) fn on_catalog_result(
+        &mut self,
+        cx: &mut Cx,
+        id: SyncId,
+        result: Result<Reply, RpcError>,
+    ) {
+        match result {
+            Ok(Reply::Node(rows)) => self.compare(cx, id, *rows),
+            Ok(Reply::Response(_) | Reply::Committed(_) | Reply::Exchange { .. }) | Err(_) => {
+                self.synced(cx.now(), id, Err(SyncFailed));
+            }
         }
     }
 }
+
+/// How long servers may take to commit a change or to return rows. This is longer than an election.
+const SYNC_MAX: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! What a node asks of its shell.
+//! Outputs: what the shell does for the agent.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use tribune_api::error::Error;
 use tribune_api::keyring::KeyOrder;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
-use tribune_local::{self as agent, ChangeSeq, CheckSpec, RunId, SyncId};
+use tribune_local::{ChangeSeq, CheckSpec, RunId};
 use tribune_raft::{Persist, SnapshotMeta};
-use tribune_state::{Command, Snapshot};
+use tribune_state::Snapshot;
 
 use crate::event::Event;
 use crate::pending::RequestId;
@@ -20,24 +20,24 @@ use crate::reply::Reply;
 use crate::rpc::{self, Call, CallId, Channel, IncomingId, RpcError};
 use crate::wire::Wire;
 
-/// One thing for the shell to do. None needs another to happen first; replies and renderings need
-/// the view to be published, which is no output.
+/// An action for the shell. Actions are independent of each other. Before the shell replies or renders, it
+/// publishes the view.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant)] // A snapshot is a handful of pointers; boxing them buys nothing.
+#[allow(clippy::large_enum_variant)] // A snapshot is only a few pointers.
 pub enum Output {
-    /// Make this durable, then say [`Persisted`](crate::Input::Persisted).
+    /// Make a batch of the log durable, and then report [`Persisted`](crate::Input::Persisted).
     Persist(Persist),
-    /// Deliver a message to another server. It may be lost, reordered or duplicated.
+    /// Send a message to another server. It may be lost, reordered or duplicated.
     Send {
-        /// Where the recipient listens, as `host:port`.
+        /// The address of the recipient, as `host:port`.
         to: Arc<str>,
-        /// What to say.
+        /// The message.
         message: Wire,
     },
-    /// Call another agent, and report the result as a [`Response`](crate::Input::Response). If the
-    /// connection breaks, or none can be opened, that is a result, too.
+    /// Call another agent, and report the result as a [`Response`](crate::Input::Response). A connection that
+    /// breaks or cannot be opened is a result, too.
     Call {
-        /// Where the recipient listens, as `host:port`.
+        /// The address of the recipient, as `host:port`.
         to: Arc<str>,
         /// Identifies the result.
         id: CallId,
@@ -48,66 +48,66 @@ pub enum Output {
     },
     /// Tell the recipient of a [`Call`](Self::Call) that its result is no longer needed.
     CancelCall {
-        /// Where the recipient listens.
+        /// The address of the recipient.
         to: Arc<str>,
         /// The connection that carried the call.
         channel: Channel,
-        /// Which call.
+        /// Identifies the call.
         id: CallId,
     },
     /// Return the result of a call that another agent made, over the connection that carried it.
     Respond {
-        /// Which call.
+        /// Identifies the call.
         to: IncomingId,
         /// Its result.
         result: Result<rpc::Reply, RpcError>,
     },
-    /// Send a packet of a pool. Loss and reordering are fine, and so is a second copy.
+    /// Send a packet to a member of a pool. It may be lost, reordered or duplicated.
     Packet {
-        /// Of which.
+        /// The pool.
         pool: PoolKind,
-        /// To whom.
+        /// The address of the recipient.
         to: SocketAddr,
-        /// What.
+        /// The packet.
         bytes: Bytes,
     },
-    /// Do something with the keys of a pool, then say [`KeysDone`](crate::Input::KeysDone).
+    /// List or change the encryption keys of a pool, and then report [`KeysDone`](crate::Input::KeysDone).
     Keys {
-        /// Of which.
+        /// The pool.
         pool: PoolKind,
-        /// To be returned.
+        /// Identifies the result.
         order: u64,
-        /// What to do.
+        /// The operation.
         what: KeyOrder,
     },
-    /// Read a piece of a durable snapshot, then say [`SnapshotRead`](crate::Input::SnapshotRead).
+    /// Read a piece of a durable snapshot, and then report [`SnapshotRead`](crate::Input::SnapshotRead).
     ReadSnapshot {
-        /// Who it is for.
+        /// The server that needs the piece.
         to: ServerId,
-        /// Which snapshot: the last entry it includes.
+        /// The last entry in the snapshot, which identifies it.
         last: LogId,
         /// The first byte to read.
         offset: u64,
-        /// How many bytes, unless the snapshot ends before.
+        /// The number of bytes. The snapshot may end before.
         len: u64,
     },
-    /// Write a piece of a snapshot into a temporary file, then say
-    /// [`SnapshotWritten`](crate::Input::SnapshotWritten). Offset zero starts a new file. Pieces
-    /// come in order and are written in order.
+    /// Write a piece of a snapshot into a temporary file, and then report
+    /// [`SnapshotWritten`](crate::Input::SnapshotWritten). Offset zero starts a new file. Execute these outputs
+    /// in their order.
     WriteSnapshot {
-        /// Which snapshot: the last entry it includes.
+        /// The last entry in the snapshot, which identifies it.
         last: LogId,
-        /// Where the piece belongs.
+        /// The position of the piece in the file.
         offset: u64,
         /// The piece.
         data: Bytes,
     },
-    /// The temporary file is complete: make it durable, make it *the* snapshot, read the state from
-    /// it and say [`SnapshotInstalled`](crate::Input::SnapshotInstalled).
+    /// The temporary file is complete. Make it durable, replace the snapshot by it, read the state from it, and
+    /// report [`SnapshotInstalled`](crate::Input::SnapshotInstalled).
     InstallSnapshot(SnapshotMeta),
-    /// Send the reply to a client.
+    /// Send a reply to a client.
     Reply {
-        /// The client's request.
+        /// Identifies the client's request.
         id: RequestId,
         /// The result of its call.
         result: Result<Reply, Error>,
@@ -115,68 +115,43 @@ pub enum Output {
     /// Evaluate a query once, and send the answer to all clients that wait for it. Report the end as
     /// [`Rendered`](crate::Input::Rendered) or [`Unchanged`](crate::Input::Unchanged).
     Render(RenderJob),
-    /// Write a snapshot to disk, then say [`SnapshotSaved`](crate::Input::SnapshotSaved).
+    /// Write a snapshot to the disk, and then report [`SnapshotSaved`](crate::Input::SnapshotSaved).
     SaveSnapshot {
-        /// What it covers.
+        /// The last entry in the snapshot, and the configuration there.
         meta: SnapshotMeta,
         /// The state.
         snapshot: Snapshot,
     },
-    /// Entries up to and including this one are in a durable snapshot: the log may forget them.
+    /// Remove the beginning of the log, which is in a durable snapshot.
     ForgetLog {
-        /// The last of them.
+        /// The last entry to remove.
         through: Index,
     },
-    /// Run a health check, then say [`Checked`](crate::Input::Checked), whatever happens.
+    /// Run a health check, and then report [`Checked`](crate::Input::Checked) in any case.
     RunCheck {
-        /// Which run.
+        /// Identifies the run.
         run: RunId,
-        /// What to do.
+        /// The check.
         spec: CheckSpec,
-        /// How long it may take; passing it is an outcome.
+        /// How long the check may take.
         timeout: Duration,
     },
-    /// Nobody waits for this run any more: it may be given up.
+    /// The outcome of a run is no longer needed.
     StopCheck {
-        /// Which run.
+        /// Identifies the run.
         run: RunId,
     },
-    /// Make this agent's registrations durable, then say [`Saved`](crate::Input::Saved).
+    /// Make registrations of this agent durable, and then report [`Saved`](crate::Input::Saved).
     Save {
-        /// The last change in it.
+        /// The last change in the files.
         seq: ChangeSeq,
-        /// Files to write, or to remove, relative to the data directory.
+        /// The files to write, or to remove if there is no content. The paths are relative to the data directory.
         writes: Vec<(String, Option<Bytes>)>,
     },
-    /// The log says what [`Restored::recover`](crate::Restored::recover) said: do not say it again.
+    /// The configuration of [`Restored::recover`](crate::Restored::recover) is in the log. Do not pass it again.
     Recovered,
-    /// Tell the operator.
+    /// Write an event to the log for operators.
     Event(Event),
-    /// Stop: this agent was asked to leave, and every promise is kept.
+    /// Stop. The agent has left its datacenter or has prepared the other agents for its stop.
     Stop,
-}
-
-/// What the local agent wants that is no shell's business: the catalog is the servers'.
-#[derive(Debug)]
-pub(crate) enum Wish {
-    /// Commit these.
-    Sync { id: SyncId, commands: Vec<Command> },
-    /// Read its rows.
-    ReadCatalog { id: SyncId },
-}
-
-impl Output {
-    /// What the local agent wants of the shell, or else of the servers.
-    pub(crate) fn of_local(wanted: agent::Output) -> Result<Self, Wish> {
-        Ok(match wanted {
-            agent::Output::RunCheck { run, spec, timeout, .. } => {
-                Self::RunCheck { run, spec, timeout }
-            }
-            agent::Output::StopCheck { run } => Self::StopCheck { run },
-            agent::Output::Save { seq, writes } => Self::Save { seq, writes },
-            agent::Output::Event(event) => Self::Event(Event::Agent(event)),
-            agent::Output::Sync { id, commands } => return Err(Wish::Sync { id, commands }),
-            agent::Output::ReadCatalog { id } => return Err(Wish::ReadCatalog { id }),
-        })
-    }
 }

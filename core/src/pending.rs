@@ -8,7 +8,7 @@ use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::operator::OperatorCall;
 use tribune_api::plan::{Read, Write, WriteAnswer};
 use tribune_api::query::Failover;
-use tribune_base::id::{Index, LogId, SessionId};
+use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, SyncId};
 
@@ -22,83 +22,108 @@ pub struct RequestId(pub u64);
 #[derive(Debug)]
 pub(crate) enum Pending {
     /// A leader.
-    Leader(Held),
+    Leader(ServerRequest),
     /// The commit of its log entry by this server. The fields are the form of the response.
     Commit { answer: WriteAnswer, pretty: bool },
     /// The commit of the renewal of a session. `pretty`: the client wants indented JSON.
     Renewal { session: SessionId, pretty: bool },
     /// The commit of its log entry by the leader. If this leader fails, the write waits for another one until
     /// the given time.
-    Forward(Write, Instant),
+    ForwardedWrite(Write, Instant),
     /// The response of the leader.
-    Asked(Question),
+    ForwardedOperatorCall(PendingOperatorCall),
     /// The commit of a change of the Raft configuration.
-    Reconfigure,
+    ConfigurationChange,
     /// Another leader. `pretty`: the client wants indented JSON.
-    HandOver { pretty: bool },
-    /// The removal of this server from the cluster.
+    LeaderTransfer { pretty: bool },
+    /// The end of this agent.
     Leave,
     /// The confirmation by a quorum that the leader still leads.
-    Confirmation(Waiting),
+    Confirmation(PendingRead),
     /// The state after the entry at `index`.
-    Apply { index: Index, waiting: Waiting },
+    Apply { index: Index, read: PendingRead },
     /// A change of the state.
-    Change(Waiting),
+    Change(PendingRead),
     /// A datacenter that has instances of a prepared query.
     Failover(Box<Failover>),
     /// The shell, which renders the answer.
-    Rendering(Waiting),
+    Rendering(PendingRead),
     /// The response of another agent.
-    Elsewhere,
+    Forwarded,
     /// The disk and the catalog, which must have a change of this agent's services. The response is ready.
     Settling { change: ChangeSeq, response: Response },
     /// A change of a service of this agent, which the client has already seen.
-    Known(ServiceLook),
+    LocalChange(ServiceLook),
 }
 
 impl Pending {
-    /// Returns the response at the deadline of a request that waits for this agent's own services or checks.
-    pub(crate) fn overdue(self, local: &LocalServices) -> Option<Response> {
-        if let Self::Known(look) = self {
-            return Some(look.answer(local));
+    /// The result at the deadline of a request.
+    pub(crate) fn expire(self, local: &LocalServices) -> Result<Response, Error> {
+        match self {
+            Self::LocalChange(look) => Ok(look.answer(local)),
+            // The catalog gets the change later. A change that is not on the disk may be lost.
+            Self::Settling { change, response } if local.is_settled(change).saved => Ok(response),
+            Self::Leader(_) | Self::Confirmation(_) | Self::Apply { .. } => {
+                Err(Error::NoClusterLeader)
+            }
+            Self::Settling { .. }
+            | Self::Commit { .. }
+            | Self::Renewal { .. }
+            | Self::ForwardedWrite(..)
+            | Self::ConfigurationChange
+            | Self::LeaderTransfer { .. } => Err(Error::Timeout),
+            Self::Change(_)
+            | Self::Rendering(_)
+            | Self::Forwarded
+            | Self::ForwardedOperatorCall(_)
+            | Self::Failover(_)
+            | Self::Leave => unreachable!("other components have the deadline of {self:?}"),
         }
-        let Self::Settling { change, response } = self else { return None };
-        // The catalog gets the change later. A change that is not on the disk may be lost.
-        let saved = local.is_settled(change).saved;
-        Some(if saved { response } else { Error::Timeout.into() })
     }
 }
 
-/// A request to repeat as soon as there is a leader.
+/// A request that a server executes. If that takes a leader, the request waits for one.
 #[derive(Debug)]
-pub(crate) enum Held {
+pub(crate) enum ServerRequest {
+    /// The write, and until when it waits for a leader.
     Write(Write, Instant),
-    Read(Waiting),
-    Operator(Question),
+    Read(PendingRead),
+    OperatorCall(PendingOperatorCall),
+}
+
+impl ServerRequest {
+    /// Until when the request waits for a leader.
+    pub(crate) const fn leader_deadline(&self) -> Instant {
+        match self {
+            Self::Write(_, deadline) => *deadline,
+            Self::Read(read) => read.leader_deadline,
+            Self::OperatorCall(call) => call.leader_deadline,
+        }
+    }
 }
 
 /// A call about the servers, which the leader executes.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct PendingOperatorCall {
     pub(crate) call: OperatorCall,
     /// Whether the client wants indented JSON.
     pub(crate) pretty: bool,
     /// The request for the leader. `None`: only this server may execute the call.
     pub(crate) request: Option<OwnedRequest>,
     /// Until when the call waits for a leader.
-    pub(crate) hold_until: Instant,
+    pub(crate) leader_deadline: Instant,
 }
 
 /// A read without an answer.
 #[derive(Clone, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingRead {
     pub(crate) read: Read,
     /// A hash of the answer the client has.
     pub(crate) seen: Option<u64>,
     /// When the client gets the current answer, even if nothing has changed.
-    pub(crate) patience: Instant,
+    pub(crate) deadline: Instant,
     /// Until when the read waits for a leader or a quorum.
-    pub(crate) hold_until: Instant,
+    pub(crate) leader_deadline: Instant,
 }
 
 /// The proposer of a log entry, which gets its outcomes.
@@ -121,9 +146,6 @@ pub(crate) struct PendingRequests {
     pending: BTreeMap<RequestId, (Pending, Instant)>,
     /// Invariant: exactly the deadlines of `pending` that are not [`Instant::NEVER`].
     deadlines: BTreeSet<(Instant, RequestId)>,
-    /// The proposers of uncommitted entries. Invariant: each client among them is in `pending`, or has
-    /// cancelled its request.
-    proposed: BTreeMap<LogId, Proposer>,
     /// How many requests wait for `Pending::Apply`. With this, a commit costs nothing while there are none.
     applying: usize,
     /// How many requests wait for this agent's own services.
@@ -143,7 +165,7 @@ impl PendingRequests {
 
     /// Stores a request that waits for a change of a local service. Returns `false` if `call` is not such a
     /// request, or the service has already changed.
-    pub(crate) fn waits_for_news(
+    pub(crate) fn waits_for_local_change(
         &mut self,
         now: Instant,
         id: RequestId,
@@ -153,7 +175,7 @@ impl PendingRequests {
         let AgentCall::Service(look) = call else { return false };
         let waits = look.is_known(local);
         if waits {
-            self.wait(id, Pending::Known(look.clone()), now + look.wait);
+            self.wait(id, Pending::LocalChange(look.clone()), now + look.wait);
         }
         waits
     }
@@ -169,26 +191,26 @@ impl PendingRequests {
     fn count(&mut self, pending: &Pending, change: isize) {
         let count = match pending {
             Pending::Apply { .. } => &mut self.applying,
-            Pending::Settling { .. } | Pending::Known(_) => &mut self.local,
+            Pending::Settling { .. } | Pending::LocalChange(_) => &mut self.local,
             Pending::Leader(_)
             | Pending::Commit { .. }
             | Pending::Renewal { .. }
-            | Pending::Forward(..)
-            | Pending::Asked(_)
-            | Pending::Reconfigure
-            | Pending::HandOver { .. }
+            | Pending::ForwardedWrite(..)
+            | Pending::ForwardedOperatorCall(_)
+            | Pending::ConfigurationChange
+            | Pending::LeaderTransfer { .. }
             | Pending::Leave
             | Pending::Confirmation(_)
             | Pending::Failover(_)
             | Pending::Change(_)
             | Pending::Rendering(_)
-            | Pending::Elsewhere => return,
+            | Pending::Forwarded => return,
         };
         *count = count.strict_add_signed(change);
     }
 
     /// Whether any request waits for an entry to be applied.
-    pub(crate) fn waits_for_apply(&self) -> bool {
+    pub(crate) const fn waits_for_apply(&self) -> bool {
         self.applying != 0
     }
 
@@ -204,11 +226,11 @@ impl PendingRequests {
         };
         let ids = self.waiting(|it| {
             matches!(it, Pending::Settling { change, .. } if settled(*change))
-                || matches!(it, Pending::Known(look) if !look.is_known(local))
+                || matches!(it, Pending::LocalChange(look) if !look.is_known(local))
         });
         let taken = ids.into_iter().map(|id| match self.take(id) {
             Some(Pending::Settling { response, .. }) => (id, response),
-            Some(Pending::Known(look)) => (id, look.answer(local)),
+            Some(Pending::LocalChange(look)) => (id, look.answer(local)),
             other => unreachable!("{id:?} has settled, and waits for {other:?}"),
         });
         taken.collect()
@@ -227,22 +249,6 @@ impl PendingRequests {
     /// Whether a request has no reply.
     pub(crate) fn is_waiting(&self, id: RequestId) -> bool {
         self.pending.contains_key(&id)
-    }
-
-    /// Stores the proposer of the entry `at`.
-    pub(crate) fn propose(&mut self, at: LogId, proposer: Proposer) {
-        let before = self.proposed.insert(at, proposer);
-        assert!(before.is_none(), "{at} was proposed twice");
-    }
-
-    /// Removes and returns the proposer of the entry `at`. `None`: another server proposed it.
-    pub(crate) fn committed(&mut self, at: LogId) -> Option<Proposer> {
-        self.proposed.remove(&at)
-    }
-
-    /// Removes and returns the proposers of all uncommitted entries. Another leader may still commit these.
-    pub(crate) fn abandon_proposed(&mut self) -> Vec<Proposer> {
-        std::mem::take(&mut self.proposed).into_values().collect()
     }
 
     /// The number of requests without a reply.

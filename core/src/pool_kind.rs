@@ -1,22 +1,22 @@
-//! The two pools that a server is in.
+//! The gossip pools.
 
 use minicbor::{Decode, Encode};
 
-/// One of the pools that an agent may be in: packets, exchanges and commands say which they are about.
+/// A gossip pool.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
 #[cbor(index_only)]
 pub enum PoolKind {
-    /// All agents of a datacenter.
+    /// The pool of all agents of one datacenter.
     #[default]
     #[n(1)]
     Lan,
-    /// The servers of all datacenters.
+    /// The pool of the servers of all datacenters.
     #[n(2)]
     Wan,
 }
 
 impl PoolKind {
-    /// How the API calls it.
+    /// The name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Lan => "lan",

@@ -336,6 +336,16 @@ impl Reply {
         };
         Ok(Self::Response(Box::new(response)))
     }
+
+    /// The response of a forwarded request.
+    pub(crate) fn into_response(self) -> Result<Response, RpcError> {
+        match self {
+            Self::Response(response) => Ok(*response),
+            Self::Committed(_) | Self::Node(_) | Self::Exchange { .. } => {
+                Err(RpcError::Unsupported)
+            }
+        }
+    }
 }
 
 impl Frame {

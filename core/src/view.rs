@@ -83,6 +83,28 @@ impl Freshness {
             Consistency::Consistent => self.lease_until == Some(Instant::NEVER),
         }
     }
+
+    /// The metadata for a response at `now`, which tell the client how fresh it is.
+    pub(crate) fn meta(
+        &self,
+        now: Instant,
+        index: Index,
+        consistency: Consistency,
+        known_leader: bool,
+    ) -> ReadMeta {
+        let last_contact = match self.current_as_of {
+            _ if self.leads || bug!(K13) => Duration::ZERO,
+            Some(at) => now.since(at),
+            None => Duration::ZERO,
+        };
+        let effective = match consistency {
+            Consistency::Default => Effective::Leader,
+            Consistency::Consistent => Effective::Consistent,
+            Consistency::Stale => Effective::Stale,
+        };
+        let (index, effective) = (index.max(Index(1)), Some(effective));
+        ReadMeta { index, known_leader, last_contact, effective }
+    }
 }
 
 impl View {
@@ -118,21 +140,6 @@ impl View {
 
     /// The metadata for a response at `now`, which tell the client how fresh it is.
     pub fn meta(&self, now: Instant, index: Index, consistency: Consistency) -> ReadMeta {
-        let last_contact = match self.freshness.current_as_of {
-            _ if self.freshness.leads || bug!(K13) => Duration::ZERO,
-            Some(at) => now.since(at),
-            None => Duration::ZERO,
-        };
-        let effective = match consistency {
-            Consistency::Default => Effective::Leader,
-            Consistency::Consistent => Effective::Consistent,
-            Consistency::Stale => Effective::Stale,
-        };
-        ReadMeta {
-            index: index.max(Index(1)),
-            known_leader: self.leader_addr.is_some(),
-            last_contact,
-            effective: Some(effective),
-        }
+        self.freshness.meta(now, index, consistency, self.leader_addr.is_some())
     }
 }

@@ -10,10 +10,10 @@ use crate::rpc::Channel;
 /// One message from one server to another.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
 pub enum Wire {
-    /// Consensus, in the cluster that the sender belongs to.
+    /// A Raft message. The sender belongs to this cluster.
     #[n(1)]
     Raft(#[n(0)] ClusterId, #[n(1)] raft::Message),
-    /// Beginning a cluster, or joining one.
+    /// A message of servers that begin or join a cluster.
     #[n(2)]
     Bootstrap(#[n(0)] BootstrapMessage),
 }

@@ -172,7 +172,10 @@ fn consensus() -> impl Iterator<Item = (&'static str, Message)> {
     let install = Message::InstallSnapshot { term, meta, offset: 7, data, done: true };
     [
         ("pre-vote", Message::RequestPreVote { term, last_log }),
-        ("pre-voted", Message::RequestPreVoteResponse { term, asked: Term(4), granted: true }),
+        (
+            "pre-voted",
+            Message::RequestPreVoteResponse { term, request_term: Term(4), granted: true },
+        ),
         ("vote", Message::RequestVote { term, last_log, transfer: Some(1) }),
         ("voted", Message::RequestVoteResponse { term, granted: true }),
         ("append", append),

@@ -1,5 +1,5 @@
-//! Access control. The text of a policy gives rules or an error, and the decisions by any rules agree with a naive
-//! model.
+//! Access control. Parsing any text as a policy gives rules or an error. Decisions by the rules of the input
+//! agree with a naive model.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -26,7 +26,7 @@ fuzz_target!(|input: (&str, Vec<(u8, &[u8])>, &[u8])| {
     }
 });
 
-/// A rule whose resource, scope and access follow from `kind`.
+/// Returns a rule with the resource, scope and access that `kind` selects.
 fn rule(kind: u8, name: &[u8]) -> (Resource, Vec<u8>, Scope, Access) {
     let kind = usize::from(kind);
     let resource = Resource::ALL[kind % 12].1;

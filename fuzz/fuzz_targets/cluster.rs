@@ -32,7 +32,7 @@ fn planted() -> Option<tribune_base::bug::Bug> {
 fn run(bytes: &[u8]) {
     let mut cluster = Cluster::new();
     for event in bytes.as_chunks::<2>().0.iter().take(EVENTS_MAX) {
-        cluster.happen(event[0], event[1]);
+        cluster.execute(event[0], event[1]);
     }
 }
 
@@ -40,8 +40,9 @@ struct Cluster {
     now: Instant,
     servers: Vec<Server>,
     /// The messages in transit, with their senders and receivers.
-    mail: VecDeque<(ServerId, ServerId, Message)>,
-    count: u64,
+    messages: VecDeque<(ServerId, ServerId, Message)>,
+    /// The number of events so far.
+    event_count: u64,
     /// The leader of each term. Invariant: there is only one.
     leaders: BTreeMap<Term, ServerId>,
     /// All entries that a server has applied. Invariant: all servers apply the same.
@@ -65,8 +66,8 @@ impl Cluster {
         let mut this = Self {
             now: Instant::START,
             servers: (1..=3).map(start).collect(),
-            mail: VecDeque::new(),
-            count: 0,
+            messages: VecDeque::new(),
+            event_count: 0,
             leaders: BTreeMap::new(),
             history: Vec::new(),
         };
@@ -80,15 +81,16 @@ impl Cluster {
         this
     }
 
-    fn happen(&mut self, what: u8, whom: u8) {
-        self.count += 1;
-        let (at, choice) = (usize::from(whom % 3), whom / 3);
-        match what % 12 {
-            0 | 1 => self.deliver(usize::from(whom)),
-            2 => _ = self.take(usize::from(whom)),
+    /// Executes the event of this kind. `selector` selects the server or message, and details of the event.
+    fn execute(&mut self, kind: u8, selector: u8) {
+        self.event_count += 1;
+        let (at, choice) = (usize::from(selector % 3), selector / 3);
+        match kind % 12 {
+            0 | 1 => self.deliver(usize::from(selector)),
+            2 => _ = self.take(usize::from(selector)),
             3 => {
-                let letter = self.take(usize::from(whom));
-                self.mail.extend(letter.into_iter().flat_map(|it| [it.clone(), it]));
+                let message = self.take(usize::from(selector));
+                self.messages.extend(message.into_iter().flat_map(|it| [it.clone(), it]));
             }
             4 | 5 => self.persist(at),
             6 => self.now = self.now + Duration::from_millis(10) * u32::from(choice),
@@ -96,17 +98,18 @@ impl Cluster {
             8 => self.crash(at, choice),
             9 => self.settle(),
             10 => {
-                let payload = Bytes::from(self.count.to_string());
+                let payload = Bytes::from(self.event_count.to_string());
                 _ = self.servers[at].node.propose(self.now, payload);
                 self.drain(at);
             }
-            _ => self.administrate(at, choice),
+            _ => self.administer(at, choice),
         }
     }
 
+    /// Removes a message from those in transit.
     fn take(&mut self, nth: usize) -> Option<(ServerId, ServerId, Message)> {
-        let nth = nth % self.mail.len().max(1);
-        self.mail.remove(nth)
+        let nth = nth % self.messages.len().max(1);
+        self.messages.remove(nth)
     }
 
     fn deliver(&mut self, nth: usize) {
@@ -134,20 +137,20 @@ impl Cluster {
         self.drain(at);
     }
 
-    /// Restarts a server. The disk has kept `survivors % 4` of the unconfirmed writes.
-    fn crash(&mut self, at: usize, survivors: u8) {
+    /// Restarts a server. Its disk keeps the first `kept % 4` of the unconfirmed writes.
+    fn crash(&mut self, at: usize, kept: u8) {
         let server = &mut self.servers[at];
-        for persist in server.writes.drain(..).take(usize::from(survivors % 4)) {
+        for persist in server.writes.drain(..).take(usize::from(kept % 4)) {
             write(&mut server.disk, persist);
         }
         let disk = std::mem::take(&mut server.disk);
-        *server = Server::start(server.id, disk, self.count, self.now);
+        *server = Server::start(server.id, disk, self.event_count, self.now);
         // The server has never written anything, so no other server has received a message that depends on
         // its disk.
         if server.disk == Restored::default() {
             let members = (1..=3).map(|it| (ServerId(it), String::new()));
-            let begun = server.node.bootstrap(self.now, Configuration::of_voters(members));
-            begun.expect("the disk is empty");
+            let started = server.node.bootstrap(self.now, Configuration::of_voters(members));
+            started.expect("the disk is empty");
         }
         self.drain(at);
     }
@@ -160,23 +163,25 @@ impl Cluster {
         }
     }
 
-    fn administrate(&mut self, at: usize, choice: u8) {
-        let (now, whom) = (self.now, ServerId(u128::from(choice % 3) + 1));
+    /// Transfers the leadership or changes the members of the group.
+    fn administer(&mut self, at: usize, choice: u8) {
+        let (now, target) = (self.now, ServerId(u128::from(choice % 3) + 1));
         let node = &mut self.servers[at].node;
         match choice / 3 % 6 {
             0 => _ = node.transfer(now, None),
-            1 => _ = node.transfer(now, Some(whom)),
-            2 => _ = node.propose_configuration(now, Change::Demote(whom)),
-            3 => _ = node.propose_configuration(now, Change::Promote(whom)),
-            4 => _ = node.propose_configuration(now, Change::Remove(whom)),
+            1 => _ = node.transfer(now, Some(target)),
+            2 => _ = node.propose_configuration(now, Change::Demote(target)),
+            3 => _ = node.propose_configuration(now, Change::Promote(target)),
+            4 => _ = node.propose_configuration(now, Change::Remove(target)),
             _ => {
-                let change = Change::AddVoter { id: whom, address: String::new() };
+                let change = Change::AddVoter { id: target, address: String::new() };
                 _ = node.propose_configuration(now, change);
             }
         }
         self.drain(at);
     }
 
+    /// Executes the outputs of a server.
     fn drain(&mut self, at: usize) {
         while let Some(output) = self.servers[at].node.poll_output() {
             let id = self.servers[at].id;
@@ -188,8 +193,8 @@ impl Cluster {
                     self.check_log(at);
                 }
                 Output::Send { to, message } => {
-                    if self.mail.len() < MAIL_MAX {
-                        self.mail.push_back((id, to, message));
+                    if self.messages.len() < MESSAGES_MAX {
+                        self.messages.push_back((id, to, message));
                     }
                 }
                 Output::Commit(entries) => {
@@ -220,7 +225,7 @@ impl Cluster {
         server.applied += 1;
         assert_eq!(entry.id.index, Index(server.applied as u64), "applied out of order");
         match self.history.get(server.applied - 1) {
-            Some(agreed) => assert_eq!(*agreed, entry, "{} disagrees", server.id),
+            Some(agreed) => assert_eq!(*agreed, entry, "{} applied another entry", server.id),
             None => self.history.push(entry),
         }
     }
@@ -266,5 +271,5 @@ fn append(log: &mut Vec<Entry>, persist: &Persist) {
 
 /// The maximum number of events in a run. This is enough for complex cases, and keeps a run short.
 const EVENTS_MAX: usize = 2_000;
-const MAIL_MAX: usize = 256;
+const MESSAGES_MAX: usize = 256;
 const SETTLE_MAX: usize = 24;

@@ -29,12 +29,12 @@ fuzz_target!(|bytes: &[u8]| {
         let from = identity(kind >> 4 & 3).addr;
         match kind & 15 {
             0 => pool.handle_packet(now, from, Bytes::copy_from_slice(input)),
-            1..=3 => pool.handle_packet(now, from, headed(input)),
+            1..=3 => pool.handle_packet(now, from, with_header(input)),
             4 => drop(pool.handle_exchange(now, from, Bytes::copy_from_slice(input))),
-            5 => drop(pool.handle_exchange(now, from, headed(input))),
+            5 => drop(pool.handle_exchange(now, from, with_header(input))),
             6 | 7 => {
                 if let Some(id) = exchanges.pop() {
-                    let answer = (kind & 1 == 0).then(|| headed(input));
+                    let answer = (kind & 1 == 0).then(|| with_header(input));
                     pool.exchanged(now, id, answer);
                 }
             }
@@ -61,7 +61,7 @@ fuzz_target!(|bytes: &[u8]| {
 });
 
 /// Adds the header of a packet or message of this pool to `bytes`.
-fn headed(bytes: &[u8]) -> Bytes {
+fn with_header(bytes: &[u8]) -> Bytes {
     let header = [cbor::encode(&VERSION), cbor::encode(&"dc1")].concat();
     [&header[..], bytes].concat().into()
 }

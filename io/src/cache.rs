@@ -82,7 +82,7 @@ impl Cached {
         view: &View,
         (query, visibility, pretty): Question<'_>,
     ) -> Option<&mut Answer> {
-        if !self.is_about(view) {
+        if !self.matches(view) {
             return None;
         }
         self.answers.get_mut(visibility)?[usize::from(pretty)].get_mut(query)
@@ -95,7 +95,7 @@ impl Cached {
         if view.snapshot.index() < self.index || LEN_MAX < len {
             return;
         }
-        if !self.is_about(view) || LEN_MAX < self.len + len {
+        if !self.matches(view) || LEN_MAX < self.len + len {
             *self = Self {
                 index: view.snapshot.index(),
                 coordinates: Arc::clone(&view.coordinates),
@@ -109,7 +109,8 @@ impl Cached {
         }
     }
 
-    fn is_about(&self, view: &View) -> bool {
+    /// Whether the answers were rendered from this view.
+    fn matches(&self, view: &View) -> bool {
         let same = self.index == view.snapshot.index() || bug!(K16);
         same && Arc::ptr_eq(&self.coordinates, &view.coordinates)
     }
@@ -217,14 +218,14 @@ mod tests {
     }
 
     /// The coordinates of all views, except where a test replaces them.
-    static PLACES: LazyLock<Arc<Coordinates>> = LazyLock::new(Arc::default);
+    static COORDINATES: LazyLock<Arc<Coordinates>> = LazyLock::new(Arc::default);
 
     fn set(store: &mut Store, key: &str) -> View {
         let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), Bytes::new());
         let command = Command::Kv(kv::Command::Set { key, value, flags: 0 });
         store.apply(store.index().next(), &command.into());
         let view = View::new(Arc::new(Context::new("dc1", "n1")));
-        View { snapshot: store.snapshot(), coordinates: Arc::clone(&PLACES), ..view }
+        View { snapshot: store.snapshot(), coordinates: Arc::clone(&COORDINATES), ..view }
     }
 
     const fn all(query: &Query) -> Question<'_> {

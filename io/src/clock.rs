@@ -37,7 +37,7 @@ impl Clock {
     }
 }
 
-/// Returns the wall-clock time. A node reads it once, at its start, and then adds the monotonic
+/// Returns the wall-clock time. An agent reads it once, at its start, and then adds the monotonic
 /// time since.
 pub fn wall() -> WallTime {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

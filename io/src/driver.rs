@@ -1,9 +1,10 @@
-//! The loop that turns outputs into effects and effects into inputs, and decides nothing.
+//! The event loop of an agent. It executes the outputs of the [`Agent`] and returns the results as inputs.
+//! The [`Agent`] makes all decisions.
 //!
-//! It is the same under tokio and in the simulator; what it drives is behind [`Wal`], [`Storage`],
-//! [`Checks`] and [`Net`]. One task owns the node: everybody else talks to it through a
-//! [`NodeHandle`]. The connections to other servers are tasks of the same runtime, which in
-//! production is one thread: what arrives there reaches the node without crossing to another.
+//! The loop is the same in production and in the simulator, because it uses the disk, the network and
+//! the checks only through [`Wal`], [`Storage`], [`Net`] and [`Checks`]. One task owns the [`Agent`], and
+//! other tasks send it messages through a [`NodeHandle`]. The connections to other agents are tasks of the
+//! same runtime, which has one thread in production. So frames reach the [`Agent`] without a thread switch.
 
 mod snapshots;
 
@@ -37,7 +38,7 @@ use crate::dns;
 use crate::entropy::Ids;
 use crate::forwarded::ForwardedRequests;
 use crate::gossip::{Guard, Kind, Packet, Packets};
-use crate::handle::{Client, NodeHandle, ToNode};
+use crate::handle::{Client, NodeHandle, ToAgent};
 use crate::log;
 use crate::meter::RaftTimes;
 use crate::net::Net;
@@ -45,23 +46,24 @@ use crate::raft_log;
 use crate::rpc::{self, CallResult, Pool, Received, Responses, Rpc};
 use crate::wal::{self, Wal};
 
-/// Where a node keeps what is not in its log.
+/// The files of an agent besides its log.
 pub trait Storage: Clone + Send + Sync + 'static {
-    /// Write files, or remove them; durable when it returns. Names are relative.
+    /// Writes files, and removes those without content. All changes are durable when this returns. Names
+    /// are relative to the data directory.
     fn save(
         &self,
         writes: Vec<(String, Option<Bytes>)>,
     ) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Write a snapshot; durable when it returns. Returns its size in bytes.
+    /// Writes a snapshot, and returns its size in bytes when it is durable.
     fn save_snapshot(
         &self,
         meta: SnapshotMeta,
         snapshot: Snapshot,
     ) -> impl Future<Output = io::Result<u64>> + Send;
 
-    /// Read `len` bytes of a durable snapshot, or what is left of it, and whether it ends with them.
-    /// `None` if there is no such snapshot any more.
+    /// Reads `len` bytes of a snapshot, or the rest of it. The second value tells whether the snapshot
+    /// ends there. Returns `None` if the snapshot does not exist any more.
     fn read_snapshot(
         &self,
         last: LogId,
@@ -69,8 +71,8 @@ pub trait Storage: Clone + Send + Sync + 'static {
         len: u64,
     ) -> impl Future<Output = io::Result<Option<(Bytes, bool)>>> + Send;
 
-    /// Write a piece of another server's snapshot into a temporary file. Offset zero starts a new
-    /// file; the others follow in order.
+    /// Writes a piece of another server's snapshot to a temporary file. Offset zero starts a new file, and
+    /// the other pieces follow in order.
     fn write_snapshot_piece(
         &self,
         last: LogId,
@@ -78,26 +80,26 @@ pub trait Storage: Clone + Send + Sync + 'static {
         data: Bytes,
     ) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Make the temporary file *the* snapshot, durable when it returns, and read back what it says.
-    /// A file that is not whole is [`io::ErrorKind::InvalidData`].
+    /// Makes the temporary file the newest snapshot, durably, and returns the state in it. The error for a
+    /// damaged or incomplete file is [`io::ErrorKind::InvalidData`].
     fn install_snapshot(
         &self,
         meta: SnapshotMeta,
     ) -> impl Future<Output = io::Result<Store>> + Send;
 }
 
-/// Runs health checks. Always has an outcome.
+/// Runs health checks. Each run has an outcome.
 pub trait Checks: Clone + Send + Sync + 'static {
-    /// Run one, for at most `timeout`.
+    /// Runs one check for at most `timeout`.
     fn run(&self, spec: CheckSpec, timeout: Duration) -> impl Future<Output = CheckOutcome> + Send;
 }
 
-/// An [`Agent`] and everything it needs to run.
+/// An [`Agent`] with its disk, its connections and its waiting clients.
 pub struct Driver<W, S, C, N: Net> {
-    node: Agent,
+    agent: Agent,
     handle: NodeHandle,
     clock: Clock,
-    queue: mpsc::UnboundedReceiver<ToNode>,
+    queue: mpsc::UnboundedReceiver<ToAgent>,
     wal: W,
     wal_events: mpsc::UnboundedReceiver<wal::Event>,
     storage: S,
@@ -109,83 +111,86 @@ pub struct Driver<W, S, C, N: Net> {
     results: mpsc::UnboundedReceiver<CallResult>,
     /// Calls and messages of other agents.
     received: mpsc::Receiver<Received>,
-    /// The ways back to agents whose calls have no response yet, by connection.
+    /// For each connection over which another agent has made calls, the queue of the responses.
     callers: BTreeMap<u64, Responses>,
     forwarded: ForwardedRequests,
     server: rpc::Server,
     rpc: Rpc,
     raft_times: RaftTimes,
-    /// The pool of the datacenter.
+    /// The packets of the LAN pool.
     gossip: Packets<N::Udp>,
+    /// The keys of the LAN pool.
     guard: Guard,
-    /// The pool of all datacenters, if this agent is in it, and its guard.
+    /// The packets and the keys of the WAN pool, if this agent is a member.
     wan: Option<(Packets<N::Udp>, Guard)>,
     packets: mpsc::Receiver<Packet>,
-    /// Invariant: there until the driver runs.
+    /// Invariant: `Some` until the driver runs.
     packets_to: Option<mpsc::Sender<Packet>>,
     listeners: Vec<N::Listener>,
-    /// Whether there are others.
+    /// Whether this agent has sent anything to another agent, or received anything from one.
     has_peers: bool,
-    /// What renders answers and runs checks: never the node's own thread.
+    /// The runtime that renders answers, runs checks and writes files. It has threads of its own.
     edge: Handle,
     /// One permit for each answer that may be rendered at the same time.
     render_jobs: Arc<Semaphore>,
+    /// The clients that wait for a reply.
     clients: BTreeMap<RequestId, Client>,
     outputs: Vec<Output>,
     /// The version of the published view.
     version: Option<ViewVersion>,
 }
 
-/// What a [`Driver`] is made of, besides its node.
+/// The components of a [`Driver`], except its agent.
 pub struct Parts<W, S, C, N: Net> {
-    /// Keeps the node's promises.
+    /// The write-ahead log.
     pub wal: W,
-    /// Says which are kept.
+    /// The reports of the write-ahead log.
     pub wal_events: mpsc::UnboundedReceiver<wal::Event>,
-    /// Keeps everything else.
+    /// The files besides the log.
     pub storage: S,
-    /// Runs checks.
+    /// Runs health checks.
     pub checks: C,
-    /// Reaches other servers.
+    /// Opens connections to other agents.
     pub net: N,
-    /// Speaks for this one.
+    /// The preamble and the limits of connections between agents.
     pub rpc: Rpc,
-    /// Where others connect.
+    /// The listeners for connections of other agents.
     pub listeners: Vec<N::Listener>,
-    /// Where the pool's packets come in.
+    /// The socket of the LAN pool.
     pub gossip: N::Udp,
-    /// What those have to pass, and the exchanges over streams.
+    /// Encrypts and decrypts the messages of the LAN pool.
     pub guard: Guard,
-    /// The same, of the pool where all datacenters meet, if this agent is in it.
+    /// The socket and the guard of the WAN pool, if this agent is a member.
     pub wan: Option<(N::Udp, Guard)>,
-    /// What everything random in the shell follows from.
+    /// Determines the random pauses between attempts to connect to another agent.
     pub seed: u64,
-    /// Where the ids of new rows come from.
+    /// The source of the ids of new rows.
     pub ids: Ids,
-    /// Where answers are rendered and checks run.
+    /// The runtime that renders answers, runs checks and writes files.
     pub edge: Handle,
     /// The DNS settings, for questions that other agents forward.
     pub dns: dns::Settings,
 }
 
-/// Why a node stopped.
+/// Why an agent stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Stopped {
-    /// It was asked to.
+    /// Another task has called [`NodeHandle::stop`], or the agent has left the cluster.
     #[error("asked to stop")]
     Asked,
-    /// The log could not be written. What is on the disk is unknown, so nothing more may be
-    /// acknowledged: a flush that succeeds later would not bring back what this one dropped.
+    /// The log could not be written. The content of the disk is now unknown, so the agent must not confirm
+    /// any further write: a later flush can succeed although the data of the failed one is lost.
     #[error(
-        "the write-ahead log failed: {0}. Repair the disk and restart the agent, which then recovers the log"
+        "the write-ahead log failed: {0}. Repair the disk and restart the agent, which then \
+         recovers the log"
     )]
     Log(io::Error),
 }
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
-    /// A driver for `node`, whose time `clock` counts.
-    pub fn new(node: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, NodeHandle) {
-        let (handle, queue) = NodeHandle::new(clock, parts.ids, node.view());
+    /// Returns a driver for `agent`, and a handle for other tasks. `clock` gives the time of the agent.
+    pub fn new(agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, NodeHandle) {
+        let (handle, queue) = NodeHandle::new(clock, parts.ids, agent.view());
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
         let (incoming, received) = mpsc::channel(RECEIVED_MAX);
         let (ended, results) = mpsc::unbounded_channel();
@@ -197,7 +202,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             (Packets::new(PoolKind::Wan, socket, guard.clone()), guard)
         };
         let driver = Self {
-            node,
+            agent,
             handle: handle.clone(),
             clock,
             queue,
@@ -230,7 +235,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         (driver, handle)
     }
 
-    /// Run until asked to stop, or until the log fails.
+    /// Runs until the agent stops or the log fails.
     pub async fn run(mut self) -> Stopped {
         let mut listening = JoinSet::new();
         for listener in std::mem::take(&mut self.listeners) {
@@ -242,8 +247,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             listening.spawn(self.gossip.clone().receive(packets));
         }
-        let stopped = self.turn_until_stopped().await;
-        // Callers get the responses to what is done.
+        let stopped = self.run_until_stopped().await;
+        // Send the responses that are ready.
         let flushed = async {
             for responses in self.callers.values() {
                 responses.flush().await;
@@ -255,29 +260,30 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         stopped
     }
 
-    async fn turn_until_stopped(&mut self) -> Stopped {
+    async fn run_until_stopped(&mut self) -> Stopped {
         let mut requests = Vec::with_capacity(BATCH_MAX);
         let mut received = Vec::with_capacity(RECEIVED_MAX);
         loop {
-            // Drain before waiting: an output left behind is a promise forgotten.
-            if self.perform() {
+            // Execute all outputs before waiting. An output that stays behind would be delayed until the
+            // next input.
+            if self.execute_outputs() {
                 return Stopped::Asked;
             }
             if self.has_peers {
-                // Connections live in this thread, and have something to do now.
+                // The tasks of the connections share this thread. They have frames to send now.
                 tokio::task::yield_now().await;
             }
 
-            // `biased`, because the default draws lots, and with entropy that is not ours. First
-            // comes who can wait least: a late heartbeat costs an election, a late request nothing
-            // but a moment.
+            // `biased` polls the branches in this order. Without it, tokio starts at a random branch, which
+            // does not follow from the seed of a simulation. The most urgent input comes first: a late
+            // heartbeat can cause an election.
             tokio::select! {
                 biased;
-                () = self.clock.sleep_until(self.node.poll_timeout()) => {
-                    self.node.handle_timeout(self.clock.now());
+                () = self.clock.sleep_until(self.agent.poll_timeout()) => {
+                    self.agent.handle_timeout(self.clock.now());
                 }
                 Some(event) = self.wal_events.recv() => {
-                    if let Err(error) = self.on_wal(event) {
+                    if let Err(error) = self.on_wal_event(event) {
                         return Stopped::Log(error);
                     }
                 }
@@ -286,10 +292,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 Some(result) = self.results.recv() => self.on_result(result),
                 _ = self.queue.recv_many(&mut requests, BATCH_MAX) => {}
             }
-            // Whoever it was that had something: everybody has a turn, so that nobody starves. And
-            // many at once: they share one log batch.
+            // Drain every queue after each wake-up, so that none starves. Requests that arrive together
+            // share one log batch.
             while let Ok(event) = self.wal_events.try_recv() {
-                if let Err(error) = self.on_wal(event) {
+                if let Err(error) = self.on_wal_event(event) {
                     return Stopped::Log(error);
                 }
             }
@@ -314,21 +320,21 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         }
     }
 
-    fn on_wal(&mut self, event: wal::Event) -> io::Result<()> {
+    fn on_wal_event(&mut self, event: wal::Event) -> io::Result<()> {
         let now = self.clock.now();
         match event {
             wal::Event::Persisted(seq) => {
                 self.raft_times.persisted(now, seq, self.handle.meter());
-                self.node.handle(now, Input::Persisted(PersistSeq(seq)));
+                self.agent.handle(now, Input::Persisted(PersistSeq(seq)));
             }
-            wal::Event::NoSpace(advice) => self.node.handle(now, Input::NoSpace(advice)),
-            wal::Event::Space => self.node.handle(now, Input::Space),
+            wal::Event::NoSpace(advice) => self.agent.handle(now, Input::NoSpace(advice)),
+            wal::Event::Space => self.agent.handle(now, Input::Space),
             wal::Event::Failed(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Another agent has sent something, or has closed its connection.
+    /// Passes on the frames that another agent has sent, or the end of its connection.
     fn on_received(&mut self, received: Received) {
         self.has_peers = true;
         let now = self.clock.now();
@@ -337,9 +343,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 (connection, from, frames, responses)
             }
             Received::Closed { connection } => {
-                self.forwarded.hang_up(connection);
+                self.forwarded.cancel_all(connection);
                 if self.callers.remove(&connection).is_some() {
-                    self.node.handle(now, Input::HangUp { connection });
+                    self.agent.handle(now, Input::HangUp { connection });
                 }
                 return;
             }
@@ -348,14 +354,14 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             match frame {
                 Frame::Message(message) => {
                     if self.version.is_some_and(|it| it.leads) {
-                        self.raft_times.heard(now, from, self.handle.meter());
+                        self.raft_times.on_message(now, from, self.handle.meter());
                     }
-                    self.node.handle(now, Input::Message { from, message });
+                    self.agent.handle(now, Input::Message { from, message });
                 }
                 Frame::Cancel(call) => {
                     let id = IncomingId { connection, call };
                     if !self.forwarded.cancel(id) {
-                        self.node.handle(now, Input::CallCancelled(id));
+                        self.agent.handle(now, Input::CallCancelled(id));
                     }
                 }
                 Frame::Request { id, wait_ms, call: Call::Forward(forward) } => {
@@ -364,12 +370,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                     let id = IncomingId { connection, call: id };
                     self.forwarded.start(from, id, wait, forward, &responses);
                 }
-                Frame::Request { id, call, .. } => match self.opened(call) {
+                Frame::Request { id, call, .. } => match self.decrypt(call) {
                     Some(call) => {
                         self.handle.meter().count(Counter::RpcRequest, 1);
                         self.callers.entry(connection).or_insert_with(|| responses.clone());
                         let id = IncomingId { connection, call: id };
-                        self.node.handle(now, Input::Call { id, call });
+                        self.agent.handle(now, Input::Call { id, call });
                     }
                     None => responses.send(id, Err(RpcError::Denied)),
                 },
@@ -378,7 +384,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         }
     }
 
-    /// Calls another agent. What pools exchange is sealed like their packets.
+    /// Sends a call to another agent. The exchanges of a gossip pool are encrypted like its packets.
     fn call(&mut self, to: &Arc<str>, id: CallId, wait: Duration, mut call: Call) {
         if let Call::Exchange { pool, payload, .. } = &mut call {
             if let Some(guard) = self.guard(*pool) {
@@ -414,75 +420,77 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         }
     }
 
-    /// A call as its sender made it. `None`, if the sender does not have the pool's key.
-    fn opened(&self, mut call: Call) -> Option<Call> {
+    /// Decrypts a call, if it is an exchange of a gossip pool. Returns `None` if the keys of the pool
+    /// cannot decrypt it.
+    fn decrypt(&self, mut call: Call) -> Option<Call> {
         if let Call::Exchange { pool, payload, .. } = &mut call {
             *payload = self.guard(*pool)?.open(Kind::Request, std::mem::take(payload))?;
         }
         Some(call)
     }
 
-    /// A call of this agent has ended.
+    /// Passes on the result of a call of this agent.
     fn on_result(&mut self, (id, mut result): CallResult) {
         if let Ok(calls::Reply::Exchange { pool, payload }) = &mut result {
             let sealed = std::mem::take(payload);
             match self.guard(*pool).and_then(|it| it.open(Kind::Answer, sealed)) {
-                Some(opened) => *payload = opened,
+                Some(plain) => *payload = plain,
                 None => result = Err(RpcError::Denied),
             }
         } else if result.is_err() {
             self.handle.meter().count(Counter::ClientRpcFailed, 1);
         }
-        self.node.handle(self.clock.now(), Input::Response { id, result });
+        self.agent.handle(self.clock.now(), Input::Response { id, result });
     }
 
-    /// Carry out an order about the keys, which may have to wait for the disk.
+    /// Executes an operator's command about the gossip keys, on another thread if it may wait for the
+    /// disk.
     fn change_keys(&self, pool: PoolKind, order: u64, what: KeyOrder) {
         let guard = self.guard(pool).cloned().unwrap_or_default();
         let (on_disk, messages) = (guard.is_on_disk(), self.messages());
-        let done = move || {
-            let outcome = guard.carry_out(&what);
-            _ = messages.send(ToNode::Report(Input::KeysDone { pool, order, outcome }));
+        let execute = move || {
+            let outcome = guard.execute(&what);
+            _ = messages.send(ToAgent::Report(Input::KeysDone { pool, order, outcome }));
         };
         if on_disk {
-            self.edge.spawn_blocking(done);
+            self.edge.spawn_blocking(execute);
         } else {
-            done();
+            execute();
         }
     }
 
     fn on_packet(&mut self, Packet { pool, from, bytes: packet }: Packet) {
         let input = Input::Packet { pool, from, packet };
-        self.node.handle(self.clock.now(), input);
+        self.agent.handle(self.clock.now(), input);
     }
 
-    fn on_message(&mut self, message: ToNode) {
+    fn on_message(&mut self, message: ToAgent) {
         let now = self.clock.now();
         match message {
-            ToNode::Request { id, call, wait_max, client } => {
+            ToAgent::Request { id, call, wait_max, client } => {
                 self.clients.insert(id, client);
-                self.node.handle(now, Input::Request { id, call, wait_max });
+                self.agent.handle(now, Input::Request { id, call, wait_max });
             }
-            ToNode::Report(input) => {
+            ToAgent::Report(input) => {
                 if let Input::Cancel(id) = &input {
                     self.clients.remove(id);
                 }
-                self.node.handle(now, input);
+                self.agent.handle(now, input);
             }
-            ToNode::Unchanged { clients, index } => {
+            ToAgent::Unchanged { clients, index } => {
                 let ids = clients.iter().map(|(id, _)| *id).collect();
-                // Those who have gone meanwhile have said so already.
+                // A client that has disconnected in the meantime has already cancelled its request.
                 self.clients.extend(clients.into_iter().filter(|(_, it)| !it.is_closed()));
-                self.node.handle(now, Input::Unchanged { ids, index });
+                self.agent.handle(now, Input::Unchanged { ids, index });
             }
-            ToNode::Stop => self.node.handle(now, Input::Stop),
+            ToAgent::Stop => self.agent.handle(now, Input::Stop),
         }
     }
 
-    /// Perform everything the node asks for. True, if it asks to stop.
-    fn perform(&mut self) -> bool {
-        while let Some(output) = self.node.poll_output() {
-            // The disk is slow: it starts first.
+    /// Executes all outputs of the agent. Returns whether the agent stops.
+    fn execute_outputs(&mut self) -> bool {
+        while let Some(output) = self.agent.poll_output() {
+            // The disk takes the most time, so it starts first.
             if let Output::Persist(batch) = &output {
                 self.measure(batch);
                 self.wal.submit(raft_log::batch(batch));
@@ -491,23 +499,23 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
         }
         // Publish the view before any reply, so that a client sees its own write in its next read.
-        let version = self.node.version();
+        let version = self.agent.version();
         if self.version != Some(version) {
             self.version = Some(version);
-            self.handle.shared().view.store(Arc::new(self.node.view()));
-            self.rpc.set_clusters(self.node.clusters());
+            self.handle.shared().view.store(Arc::new(self.agent.view()));
+            self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());
             self.raft_times.applied(now, version.applied, version.leads, meter);
         }
         let mut stop = false;
         for output in std::mem::take(&mut self.outputs) {
             stop |= matches!(output, Output::Stop);
-            self.perform_one(output);
+            self.execute(output);
         }
         stop
     }
 
-    /// Begins to measure how long the batch takes.
+    /// Starts to measure how long the batch takes.
     fn measure(&mut self, batch: &Persist) {
         let leads = self.version.is_some_and(|it| it.leads);
         let proposed = batch.entries.last().filter(|_| leads).map(|it| it.id.index);
@@ -517,9 +525,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         self.raft_times.persist(self.clock.now(), batch.seq.0, proposed);
     }
 
-    fn perform_one(&mut self, output: Output) {
+    fn execute(&mut self, output: Output) {
         match output {
-            Output::Persist(_) => unreachable!("handed to the log before"),
+            Output::Persist(_) => unreachable!("batches are submitted to the log first"),
             Output::Send { to, message } => {
                 self.send(&to, message.channel(), &Frame::Message(message));
             }
@@ -550,19 +558,22 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 let (checks, messages) = (self.checks.clone(), self.messages());
                 self.edge.spawn(async move {
                     let outcome = checks.run(spec, timeout).await;
-                    let _ = messages.send(ToNode::Report(Input::Checked { run, outcome }));
+                    let _ = messages.send(ToAgent::Report(Input::Checked { run, outcome }));
                 });
             }
-            // Its outcome is ignored when it comes: no run is worth interrupting.
+            // The run continues, and the agent ignores its outcome.
             Output::StopCheck { .. } => {}
             Output::Save { seq, writes } => {
                 let (storage, messages) = (self.storage.clone(), self.messages());
                 self.edge.spawn(async move {
                     while let Err(error) = storage.save(writes.clone()).await {
-                        error!(%error, "cannot write the registrations of services and checks to the data directory; trying again");
+                        error!(
+                            %error,
+                            "cannot write the registrations of services and checks; trying again"
+                        );
                         tokio::time::sleep(SAVE_RETRY).await;
                     }
-                    let _ = messages.send(ToNode::Report(Input::Saved(seq)));
+                    let _ = messages.send(ToAgent::Report(Input::Saved(seq)));
                 });
             }
             Output::Recovered => {
@@ -583,12 +594,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     fn reply(&mut self, id: RequestId, result: Result<tribune_core::Reply, Error>) {
         if let Some(client) = self.clients.remove(&id) {
-            // The client may have gone at this very moment.
+            // This fails if the client has disconnected.
             let _ = client.send(result);
         }
     }
 
-    /// Renders the answer for all clients that wait for it, in a task of the edge.
+    /// Renders the answer for all clients that wait for it, in a task of the `edge` runtime.
     fn render(&mut self, job: RenderJob) {
         let clients: Vec<_> = job
             .ids
@@ -599,15 +610,15 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let (now, handle, messages) = (self.clock.now(), self.handle.clone(), self.messages());
         let jobs = Arc::clone(&self.render_jobs);
         self.edge.spawn(async move {
-            let _turn = jobs.acquire().await;
+            let _permit = jobs.acquire().await;
             let answer = match job.run(&view, now, handle.answers()) {
                 Rendered::Answer(answer) => answer,
                 Rendered::Unchanged(index) => {
-                    let _ = messages.send(ToNode::Unchanged { clients, index });
+                    let _ = messages.send(ToAgent::Unchanged { clients, index });
                     return;
                 }
             };
-            let _ = messages.send(ToNode::Report(Input::Rendered(job.ids)));
+            let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
             answer_all(clients, &answer).await;
         });
     }
@@ -615,7 +626,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     fn save_snapshot(&self, meta: SnapshotMeta, snapshot: Snapshot) {
         let (storage, messages) = (self.storage.clone(), self.messages());
         self.edge.spawn(async move {
-            // The log keeps everything until it succeeds.
+            // The log keeps all entries until the snapshot is saved.
             let len = loop {
                 match storage.save_snapshot(meta.clone(), snapshot.clone()).await {
                     Ok(len) => break len,
@@ -623,62 +634,61 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 tokio::time::sleep(SAVE_RETRY).await;
             };
-            let _ = messages.send(ToNode::Report(Input::SnapshotSaved { meta, len }));
+            let _ = messages.send(ToAgent::Report(Input::SnapshotSaved { meta, len }));
         });
     }
 
-    fn messages(&self) -> mpsc::UnboundedSender<ToNode> {
+    fn messages(&self) -> mpsc::UnboundedSender<ToAgent> {
         self.handle.shared().messages.clone()
     }
 }
 
-/// Answer clients that all wait for the same. Thousands of them, woken at once, would all be ahead of
-/// a client that asks next, so other tasks have a turn in between.
+/// Sends the same answer to all `clients`. There may be thousands, so this yields to other tasks in
+/// between. Otherwise the next request would wait until all of these clients have their answer.
 async fn answer_all(clients: Vec<(RequestId, Client)>, answer: &Answer) {
     let mut len = 0;
     for (_, client) in clients {
-        // The client may be gone.
+        // This fails if the client has disconnected.
         let _ = client.send(Ok(tribune_core::Reply::Answer(answer.clone())));
         len += answer.response.body.len() + RESPONSE_OVERHEAD_LEN;
-        if WAKE_LEN_MAX <= len {
+        if YIELD_LEN <= len {
             len = 0;
             tokio::task::yield_now().await;
         }
     }
 }
 
-/// The bytes of responses that are handed to clients before other tasks have a turn.
-const WAKE_LEN_MAX: usize = 256 << 10;
+/// The number of bytes after which [`answer_all`] yields to other tasks.
+const YIELD_LEN: usize = 256 << 10;
 
-/// What it costs to write a response besides its body, in bytes that could be written instead.
+/// The cost of a response besides its body, as the number of bytes that could be written in the same
+/// time.
 const RESPONSE_OVERHEAD_LEN: usize = 8 << 10;
 
-/// Answers that are rendered and handed out at once. Others wait.
+/// The maximum number of answers that are rendered and sent at the same time. Others wait.
 const RENDER_JOBS_MAX: usize = 16;
 
-/// How long to leave a disk alone that could not take a file. It is full, most likely, and an
-/// operator has read why.
+/// How long to wait before another attempt to write a file. The disk is probably full.
 const SAVE_RETRY: Duration = Duration::from_secs(5);
 
-/// An operator's word on who the servers are, in the data directory.
+/// The file in the data directory with which an operator replaces the list of servers.
 pub const PEERS: &str = "raft/peers.json";
 
-/// How long peers may take to receive what this node said last.
+/// How long a stopping agent waits until other agents have received its last frames.
 const CLOSE_MAX: Duration = Duration::from_millis(200);
 
-/// Reads of connections that may wait to be taken in, and that are taken in at once.
+/// The maximum number of [`Received`] values that wait, and that the agent handles in one turn.
 const RECEIVED_MAX: usize = 64;
 
-/// Packets that may wait. More are lost, as they may be on their way.
+/// The maximum number of gossip packets that wait. Further ones are dropped, which gossip tolerates.
 const PACKETS_MAX: usize = 4_096;
 
-/// Requests taken from the queue at once. They share a log batch, and everything urgent waits for
-/// no more than these.
+/// The maximum number of requests that the agent handles in one turn. They share a log batch, and more
+/// urgent inputs wait for them.
 const BATCH_MAX: usize = 256;
 
-/// All of them wait on the same threads as every other client.
 #[tokio::test]
-async fn other_tasks_have_a_turn_while_many_clients_are_answered() {
+async fn other_tasks_run_while_many_clients_are_answered() {
     let (clients, answers): (Vec<_>, Vec<_>) = (0..1_000)
         .map(|id| {
             let (client, answer) = tokio::sync::oneshot::channel();
@@ -689,12 +699,12 @@ async fn other_tasks_have_a_turn_while_many_clients_are_answered() {
         let response = tribune_api::http::Response::json(200, vec![b'x'; 64 << 10]);
         answer_all(clients, &response.into()).await;
     });
-    let mut turns = 0;
+    let mut yields = 0;
     while !answering.is_finished() {
-        turns += 1;
+        yields += 1;
         tokio::task::yield_now().await;
     }
-    assert!(200 < turns, "{turns} turns");
+    assert!(200 < yields, "other tasks ran only {yields} times");
     for answer in answers {
         let answer = Answer::from(answer.await.unwrap().unwrap());
         assert_eq!(answer.response.status, 200);

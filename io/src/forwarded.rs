@@ -1,7 +1,7 @@
 //! Requests that other agents have forwarded to this one.
 //!
-//! Each has a task, which takes the same steps as for a client of this agent and returns the response over
-//! the connection of the request. The task ends when the other agent no longer needs the response.
+//! A task handles each request like a request of one of this agent's clients, and returns the response over
+//! the connection of the request. The task is cancelled when the other agent no longer needs the response.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +24,11 @@ pub(crate) struct ForwardedRequests {
     node: NodeHandle,
     /// The DNS settings of this agent.
     dns: Settings,
-    /// Where answers are rendered.
+    /// The runtime that renders answers.
     edge: Handle,
     tasks: JoinSet<IncomingId>,
     running: BTreeMap<IncomingId, (ServerId, AbortHandle)>,
-    /// Invariant: how many of `running` each agent has, without zeros.
+    /// The number of requests in `running` for each agent. Invariant: none is zero.
     counts: BTreeMap<ServerId, usize>,
 }
 
@@ -58,8 +58,8 @@ impl ForwardedRequests {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
         *count += 1;
-        // This thread executes changes, so it also plans them: that saves two changes of the thread. Answers
-        // are rendered elsewhere, because they take longer.
+        // The agent executes changes on this thread. Planning them here too saves two thread switches.
+        // Answers are rendered on other threads, because that takes longer.
         let changes = forward.request.changes();
         let runtime = if changes { Handle::current() } else { self.edge.clone() };
         let (node, dns, responses) = (self.node.clone(), self.dns.clone(), responses.clone());
@@ -71,14 +71,14 @@ impl ForwardedRequests {
         self.running.insert(id, (from, task));
     }
 
-    /// Ends a request whose response is no longer needed. Returns false if there is no such request.
+    /// Cancels a request whose response is no longer needed. Returns false if there is no such request.
     pub(crate) fn cancel(&mut self, id: IncomingId) -> bool {
         let task = self.remove(id);
         task.inspect(AbortHandle::abort).is_some()
     }
 
-    /// Ends the requests of a connection that is closed.
-    pub(crate) fn hang_up(&mut self, connection: u64) {
+    /// Cancels all requests of a closed connection.
+    pub(crate) fn cancel_all(&mut self, connection: u64) {
         let first = IncomingId { connection, call: CallId(0) };
         let last = IncomingId { connection, call: CallId(u64::MAX) };
         let ids: Vec<_> = self.running.range(first..=last).map(|(id, _)| *id).collect();
@@ -98,7 +98,7 @@ impl ForwardedRequests {
     }
 }
 
-/// Answers a request, or returns the reason why another agent should be asked.
+/// Answers a request, or returns an error if another agent should answer it.
 async fn answer(
     node: &NodeHandle,
     dns: &Settings,
@@ -119,16 +119,16 @@ async fn answer(
     let answer = match step {
         Step::Done(answer) => Ok(answer),
         Step::Submit(call) => node.submit_within(call, Some(wait)).await.map(Answer::from),
-        Step::Join { .. } => unreachable!("agents forward no such request"),
+        Step::Join { .. } => unreachable!("agents do not forward join requests"),
     };
     Reply::to_forward(match answer {
-        Ok(answer) => Ok(whole(answer).await),
+        Ok(answer) => Ok(render_all(answer).await),
         Err(error) => Err(error),
     })
 }
 
 /// Renders the whole body of an answer, and yields to other tasks after each piece.
-async fn whole(answer: Answer) -> Response {
+async fn render_all(answer: Answer) -> Response {
     let Answer { mut response, pieces: Some(pieces) } = answer else { return answer.response };
     let mut body = BytesMut::new();
     for piece in *pieces {

@@ -1,4 +1,4 @@
-//! Access to a node from other tasks: a view for reads, and a queue for requests.
+//! Access to the agent from other tasks: a view for reads, and a queue for requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use crate::clock::Clock;
 use crate::entropy::Ids;
 use crate::meter::Meter;
 
-/// A handle to a node. It gives access to the node's view, and sends the node those requests that
+/// A handle to an agent. It gives access to the agent's view, and sends the agent those requests that
 /// the view cannot answer. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
@@ -33,20 +33,20 @@ pub(crate) struct Shared {
     ids: Ids,
     pub(crate) meter: Meter,
     next_id: AtomicU64,
-    pub(crate) messages: mpsc::UnboundedSender<ToNode>,
+    pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
 }
 
-/// A message in the node's queue.
+/// A message in the agent's queue.
 #[derive(Debug)]
-pub(crate) enum ToNode {
-    /// A request. The node's reply goes to `client`.
+pub(crate) enum ToAgent {
+    /// A request. The agent's reply goes to `client`.
     Request { id: RequestId, call: Call, wait_max: Option<Duration>, client: Client },
     /// An input from another task, such as the result of its work.
     Report(Input),
     /// The answer was rendered again for these clients, and it equals the one that they already
     /// have.
     Unchanged { clients: Vec<(RequestId, Client)>, index: tribune_base::id::Index },
-    /// Stops the node as soon as the other agents can continue without it. Clients that still wait
+    /// Stops the agent as soon as the other agents can continue without it. Clients that still wait
     /// then receive an error, and the outcome of their writes is unknown.
     Stop,
 }
@@ -55,13 +55,13 @@ pub(crate) enum ToNode {
 pub(crate) type Client = oneshot::Sender<Result<Reply, Error>>;
 
 impl NodeHandle {
-    /// Returns a handle and the queue that receives its requests. Readers see `view` until the node
+    /// Returns a handle and the queue that receives its requests. Readers see `view` until the agent
     /// has started.
     pub(crate) fn new(
         clock: Clock,
         ids: Ids,
         view: View,
-    ) -> (Self, mpsc::UnboundedReceiver<ToNode>) {
+    ) -> (Self, mpsc::UnboundedReceiver<ToAgent>) {
         let (messages, queue) = mpsc::unbounded_channel();
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
@@ -85,42 +85,43 @@ impl NodeHandle {
         &self.shared.meter
     }
 
-    /// Returns the current time on the node's clock.
+    /// Returns the current time on the agent's clock.
     pub fn now(&self) -> Instant {
         self.shared.clock.now()
     }
 
-    /// Takes the first step of a client's request, from the newest view. `from`: another agent has forwarded
-    /// the request, and these agents may answer it.
+    /// Takes the first step of a client's request, with the newest view. If another agent has forwarded the
+    /// request, `from` says which agents may answer it.
     pub fn step(&self, request: &Request<'_>, from: Option<&Recipient>) -> Step {
         let new_id = || self.shared.ids.draw();
         request::step(request, from, &self.view(), self.now(), self.answers(), new_id)
     }
 
-    /// Submits a call to the node and waits for its reply. Dropping the future cancels the call.
+    /// Submits a call to the agent and waits for its reply. Dropping the future cancels the call.
     ///
     /// # Errors
     ///
-    /// The call failed, or the node is stopping.
+    /// The call failed, or the agent is stopping.
     pub async fn submit(&self, call: Call) -> Result<Reply, Error> {
         self.submit_within(call, None).await
     }
 
-    /// Submits a call for a request that another agent has forwarded, and for which it waits `wait_max`.
+    /// Submits a call like [`submit`](Self::submit). If another agent has forwarded the request, that agent
+    /// waits for `wait_max`.
     pub(crate) async fn submit_within(
         &self,
         call: Call,
         wait_max: Option<Duration>,
     ) -> Result<Reply, Error> {
         let id = RequestId(self.shared.next_id.fetch_add(1, Ordering::Relaxed));
-        // A write that is in progress when the node stops may already be on the disk.
+        // A write that is in progress when the agent stops may already be on the disk.
         let unanswered = if call.changes() { Error::LeadershipLost } else { Error::ShuttingDown };
         let (client, reply) = oneshot::channel();
-        let message = ToNode::Request { id, call, wait_max, client };
+        let message = ToAgent::Request { id, call, wait_max, client };
         self.shared.messages.send(message).map_err(|_| Error::ShuttingDown)?;
-        let mut abandoned = Abandoned { shared: Some(&self.shared), id };
+        let mut cancel = CancelOnDrop { shared: Some(&self.shared), id };
         let result = reply.await.map_err(|_| unanswered)?;
-        abandoned.shared = None;
+        cancel.shared = None;
         result
     }
 
@@ -131,10 +132,10 @@ impl NodeHandle {
         fnv1a(&count.to_le_bytes())
     }
 
-    /// Asks the node to stop.
+    /// Tells the agent to stop.
     pub fn stop(&self) {
-        // This fails only if the node has already stopped.
-        let _ = self.shared.messages.send(ToNode::Stop);
+        // This fails only if the agent has already stopped.
+        let _ = self.shared.messages.send(ToAgent::Stop);
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -142,16 +143,17 @@ impl NodeHandle {
     }
 }
 
-/// Cancels a request when it is dropped, unless the node has replied.
-struct Abandoned<'a> {
+/// Cancels a request when it is dropped, unless the agent has replied.
+struct CancelOnDrop<'a> {
+    /// `None` after the reply.
     shared: Option<&'a Shared>,
     id: RequestId,
 }
 
-impl Drop for Abandoned<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared {
-            let _ = shared.messages.send(ToNode::Report(Input::Cancel(self.id)));
+            let _ = shared.messages.send(ToAgent::Report(Input::Cancel(self.id)));
         }
     }
 }

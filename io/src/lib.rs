@@ -1,21 +1,21 @@
-//! Runs an agent: connects a pure [`Node`](tribune_core::Node) to sockets, disk, clock, random
-//! numbers and processes.
+//! Runs an [`Agent`](tribune_core::Agent): connects it to sockets, disk, clock, random numbers and
+//! processes.
 //!
-//! This crate executes the node's outputs and returns the results as inputs. The node makes all
+//! This crate executes the agent's outputs and returns the results as inputs. The agent makes all
 //! decisions. The crate is generic over the network and the disk: production uses [`net::TokioNet`]
 //! and [`wal::MappedWal`], and tests use simulated ones. All other code is the same in both.
 //!
 //! ```text
 //!   connections ──> [ http ] ──┐   view    ┌── [ dns ] <── packets
 //!                              ├──<─────<──┤
-//!                              └──> queue ─┴──> [ driver ] ──> Node
+//!                              └──> queue ─┴──> [ driver ] ──> Agent
 //!                                                  │
 //!                     [ wal ] <── batches ─────────┼──> [ check ], [ storage ]
 //! ```
 //!
 //! # Where to start reading
 //!
-//! [`driver`] runs the event loop of the node, and other tasks reach the node through [`handle`].
+//! [`driver`] runs the event loop of the agent, and other tasks reach the agent through [`handle`].
 //! [`http`] and [`dns`] serve clients.
 
 #![deny(unsafe_code)]

@@ -13,7 +13,7 @@ pub struct Connections {
     per_address_max: Arc<AtomicUsize>,
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
     /// A permit for each connection that may still be opened, from any address.
-    coordinates: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// The permission for one connection. Dropping it makes room for another.
@@ -21,7 +21,7 @@ pub struct Connections {
 pub(crate) struct Admitted {
     from: IpAddr,
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Which limit a refused connection would exceed.
@@ -41,7 +41,7 @@ impl Connections {
         Self {
             per_address_max: Arc::new(AtomicUsize::new(per_address_max)),
             by_address: Arc::default(),
-            coordinates: Arc::new(Semaphore::new(max)),
+            permits: Arc::new(Semaphore::new(max)),
         }
     }
 
@@ -52,7 +52,7 @@ impl Connections {
         Self {
             per_address_max: Arc::new(AtomicUsize::new(per_address_max)),
             by_address: Arc::default(),
-            coordinates: Arc::clone(&self.coordinates),
+            permits: Arc::clone(&self.permits),
         }
     }
 
@@ -70,10 +70,9 @@ impl Connections {
         if max != 0 && max <= count {
             return Err(Refusal::Address);
         }
-        let place =
-            Arc::clone(&self.coordinates).try_acquire_owned().map_err(|_| Refusal::Agent)?;
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Refusal::Agent)?;
         by_address.insert(from, count + 1);
-        Ok(Admitted { from, by_address: Arc::clone(&self.by_address), _place: place })
+        Ok(Admitted { from, by_address: Arc::clone(&self.by_address), _permit: permit })
     }
 }
 

@@ -21,10 +21,10 @@ use crate::rpc::Rpc;
 pub struct Meter {
     counters: [AtomicU64; Counter::COUNT],
     timers: [OnceLock<Box<Times>>; Timer::COUNT],
-    /// By the number of the endpoint. Most endpoints are never used.
+    /// The durations of HTTP requests, by the number of the endpoint. Most endpoints are never used.
     requests: Vec<OnceLock<Box<Times>>>,
     intervals: Mutex<Intervals>,
-    /// Counts what is lost between agents.
+    /// Its counters are part of the metrics.
     rpc: OnceLock<Rpc>,
 }
 
@@ -89,9 +89,9 @@ impl Meter {
         self.timers[timer as usize].get_or_init(Times::new).add(duration, n);
     }
 
-    /// Includes what is lost on the connections of `rpc`.
+    /// Includes the counters of `rpc` from now on.
     pub(crate) fn set_rpc(&self, rpc: Rpc) {
-        // A process has only one.
+        // A process has only one `Rpc`, so this cannot fail.
         _ = self.rpc.set(rpc);
     }
 
@@ -148,7 +148,7 @@ impl Meter {
         let mut counters: Vec<_> =
             self.counters.iter().map(|it| it.load(Ordering::Relaxed)).collect();
         if let Some(counts) = self.rpc.get().map(Rpc::counts) {
-            let lost = [
+            let of_rpc = [
                 (Counter::RpcCrowded, &counts.crowded),
                 (Counter::RpcDroppedFull, &counts.dropped_full),
                 (Counter::RpcDroppedLate, &counts.dropped_late),
@@ -157,7 +157,7 @@ impl Meter {
                 (Counter::RpcUnfit, &counts.unfit),
                 (Counter::RpcUnknown, &counts.unknown),
             ];
-            lost.iter().for_each(|(counter, count)| counters[*counter as usize] = count.get());
+            of_rpc.iter().for_each(|(counter, count)| counters[*counter as usize] = count.get());
         }
         Measures {
             counters,
@@ -174,22 +174,24 @@ fn memory() -> Option<(u64, u64)> {
     Some((pages.next()? * 4_096, pages.next()? * 4_096))
 }
 
-/// Log entries on their way from the proposal to the commit, and the contact to followers. The driver
-/// reports what it sees.
+/// Measures how long log entries take to become durable and committed, and how often followers send
+/// messages. The driver reports each event.
 #[derive(Debug, Default)]
 pub(crate) struct RaftTimes {
-    /// Batches that are not durable yet.
+    /// Batches that are not durable yet, each with the time when its write started.
     unsaved: VecDeque<(u64, Instant)>,
-    /// The last entries of batches that this leader has proposed.
+    /// The last entry of each batch that this leader has proposed, with the time of the proposal.
     uncommitted: VecDeque<(Index, Instant)>,
+    /// The time of the last message of each follower.
     contacts: BTreeMap<ServerId, Instant>,
 }
 
 impl RaftTimes {
-    /// A batch of entries goes to the disk. `proposed` is the last entry, if this server has proposed them.
+    /// The log starts to write a batch of entries. `proposed` is the last entry, if this server has proposed
+    /// them.
     pub(crate) fn persist(&mut self, now: Instant, seq: u64, proposed: Option<Index>) {
         self.unsaved.push_back((seq, now));
-        // Without a quorum, entries may wait for ever.
+        // Without a quorum, no entry is committed, and this queue would grow without a limit.
         if self.uncommitted.len() < UNCOMMITTED_MAX {
             self.uncommitted.extend(proposed.map(|last| (last, now)));
         }
@@ -213,19 +215,19 @@ impl RaftTimes {
         }
     }
 
-    /// A follower has sent something to this leader.
-    pub(crate) fn heard(&mut self, now: Instant, from: ServerId, meter: &Meter) {
+    /// A follower has sent a message to this leader.
+    pub(crate) fn on_message(&mut self, now: Instant, from: ServerId, meter: &Meter) {
         if let Some(before) = self.contacts.insert(from, now) {
             meter.time(Timer::RaftContact, now.since(before));
         }
     }
 }
 
-/// How many batches are measured at the same time.
+/// The maximum number of batches whose time until the commit is measured at once.
 const UNCOMMITTED_MAX: usize = 1_024;
 
 #[test]
-fn an_interval_has_what_was_added_since_the_last_one() {
+fn an_interval_contains_only_the_events_since_the_previous_interval() {
     let meter = Meter::default();
     let add = |times| {
         for _ in 0..times {

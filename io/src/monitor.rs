@@ -1,7 +1,7 @@
 //! The log of this process, for clients that follow it.
 //!
-//! Lines are kept only while there are such clients. Each of them asks for the lines after the last one
-//! that it has. A client that reads too slowly misses lines, and is told how many.
+//! Lines are kept only while clients follow the log. Each client requests the lines after the last one
+//! that it has. A client that reads too slowly misses lines, and the response says how many.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,7 +18,7 @@ pub struct Monitor(Arc<Shared>);
 struct Shared {
     lines: Mutex<Lines>,
     arrived: Notify,
-    /// Has the log deliver lines down to this level, or none.
+    /// Tells the log the least important level of lines that it should deliver, or `None` for no lines.
     set_level: Box<dyn Fn(Option<LogLevel>) + Send + Sync>,
 }
 
@@ -26,20 +26,20 @@ struct Shared {
 struct Lines {
     /// The newest lines.
     kept: VecDeque<Line>,
-    /// The number of lines so far, and so the number of the last one.
+    /// The number of lines so far. It is also the number of the last line.
     count: u64,
-    /// The least important level that clients want. `None`: there are no clients.
+    /// The least important level that clients request, or `None` without clients.
     level: Option<LogLevel>,
-    /// Requests in progress.
+    /// The number of requests in progress.
     requests: usize,
-    /// How many requests have ended.
+    /// The number of requests that have ended.
     ended: u64,
 }
 
 /// A line of the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Line {
-    /// Its importance.
+    /// The level of the line.
     pub level: LogLevel,
     /// The line as text.
     pub text: String,
@@ -48,13 +48,14 @@ pub struct Line {
 }
 
 impl Monitor {
-    /// A monitor without lines. It calls `set_level` when clients want other levels than before.
+    /// Returns a monitor without lines. It calls `set_level` when the least important level that clients
+    /// request changes.
     pub fn new(set_level: impl Fn(Option<LogLevel>) + Send + Sync + 'static) -> Self {
         let set_level = Box::new(set_level);
         Self(Arc::new(Shared { lines: Mutex::default(), arrived: Notify::new(), set_level }))
     }
 
-    /// Adds a line.
+    /// Adds a line, if any client follows the log.
     pub fn add(&self, line: Line) {
         let mut lines = self.0.lock();
         if lines.level.is_none() {
@@ -69,15 +70,15 @@ impl Monitor {
         self.0.arrived.notify_waiters();
     }
 
-    /// Returns the lines that `call` asks for, and the number of the last one. Waits until there is a line,
-    /// except for a client that begins now.
+    /// Returns the lines that `call` requests, and the number of the last one. Waits until there is a line,
+    /// unless this is the first request of the client.
     pub async fn read(&self, call: &LogCall) -> (String, u64) {
         let _request = Request::begin(self, call.level);
         let Some(mut after) = call.after else { return (String::new(), self.0.lock().count) };
         loop {
             let arrived = self.0.arrived.notified();
             tokio::pin!(arrived);
-            // From here on, no line is missed.
+            // Start to listen before reading, so that no line is missed.
             arrived.as_mut().enable();
             let (text, last) = self.0.lock().after(after, call);
             if !text.is_empty() {
@@ -97,10 +98,11 @@ impl Shared {
 }
 
 impl Lines {
-    /// The lines after the one with the number `after`, and the number of the last one.
+    /// Returns the lines after number `after`, and the number of the last one.
     fn after(&self, after: u64, call: &LogCall) -> (String, u64) {
-        let missed = (self.count - self.kept.len() as u64).saturating_sub(after);
-        let known = after.saturating_sub(self.count - self.kept.len() as u64);
+        let dropped = self.count - self.kept.len() as u64;
+        let missed = dropped.saturating_sub(after);
+        let known = after.saturating_sub(dropped);
         let mut text = String::new();
         if 0 < missed {
             text = match call.json {
@@ -127,7 +129,8 @@ impl fmt::Debug for Monitor {
     }
 }
 
-/// A request in progress. Lines are kept for a while after the last one, because most clients ask again.
+/// A request in progress. Lines are kept for a while after the last request, because most clients send
+/// another one.
 struct Request(Monitor);
 
 impl Request {
@@ -165,7 +168,7 @@ impl Drop for Request {
     }
 }
 
-/// How many lines wait for slow clients.
+/// The maximum number of lines that are kept for slow clients.
 const LINES_MAX: usize = 512;
 
 /// How long lines are kept without a request.
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_gets_the_lines_of_its_levels_after_the_last_one_it_has() {
+    async fn a_client_gets_the_lines_of_its_level_after_the_last_one_that_it_has() {
         let monitor = Monitor::new(|_| {});
         monitor.add(line(LogLevel::Error, "before"));
         let (text, last) = monitor.read(&call(LogLevel::Info, false, None)).await;
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_client_is_told_how_many_lines_it_has_missed() {
+    async fn the_response_to_a_slow_client_says_how_many_lines_it_missed() {
         let monitor = Monitor::new(|_| {});
         monitor.read(&call(LogLevel::Info, false, None)).await;
         (0..LINES_MAX + 7).for_each(|n| monitor.add(line(LogLevel::Info, &n.to_string())));
@@ -227,9 +230,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn lines_are_formatted_only_while_clients_follow_the_log() {
         let level = Arc::new(AtomicUsize::new(0));
-        let told = Arc::clone(&level);
+        let set = Arc::clone(&level);
         let monitor = Monitor::new(move |it| {
-            told.store(it.map_or(0, |it| it as usize + 1), Ordering::Relaxed);
+            set.store(it.map_or(0, |it| it as usize + 1), Ordering::Relaxed);
         });
         monitor.read(&call(LogLevel::Info, false, None)).await;
         assert_eq!(level.load(Ordering::Relaxed), LogLevel::Info as usize + 1);

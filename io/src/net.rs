@@ -41,7 +41,7 @@ pub trait Net: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<(Self::Stream, Peer)>> + Send;
 }
 
-/// The other side of a connection, whichever side has opened it.
+/// The remote side of an outgoing or accepted connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Peer {
     /// Its address. Clients of a Unix socket have `0.0.0.0:0`.
@@ -165,16 +165,16 @@ impl Listener for UnixListener {
 
     async fn accept(&self) -> io::Result<(UnixStream, Peer)> {
         let (stream, _) = self.accept().await?;
-        Ok((stream, Peer { address: NOWHERE }))
+        Ok((stream, Peer { address: UNIX_ADDRESS }))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(NOWHERE)
+        Ok(UNIX_ADDRESS)
     }
 }
 
 /// The address that stands for a Unix socket and its clients.
-const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+const UNIX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 4_096;

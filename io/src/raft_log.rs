@@ -10,7 +10,7 @@ use tribune_wal::{Record, Recovered};
 
 use crate::wal::Batch;
 
-/// The records for `persist`.
+/// Returns the log records of `persist`.
 pub fn batch(persist: &Persist) -> Batch {
     let mut records = Vec::with_capacity(persist.entries.len() + 2);
     if let Some(HardState { term, vote }) = persist.hard_state {
@@ -29,7 +29,7 @@ pub fn batch(persist: &Persist) -> Batch {
     Batch { seq: persist.seq.0, records }
 }
 
-/// The state of Raft after a restart, from the log and the newest snapshot, which has
+/// Returns the state of Raft after a restart, from the log and the newest snapshot, which has
 /// `snapshot_len` bytes.
 ///
 /// # Errors
@@ -109,14 +109,14 @@ mod tests {
 
     /// Takes all outputs of `node`: writes its batches, and returns its messages.
     fn drain(node: &mut Node, log: &mut Log) -> Vec<Message> {
-        let mut said = Vec::new();
+        let mut messages = Vec::new();
         while let Some(output) = node.poll_output() {
             match output {
                 Output::Persist(persist) => {
                     log.write(&persist);
                     node.persisted(Instant::START, persist.seq);
                 }
-                Output::Send { message, .. } => said.push(message),
+                Output::Send { message, .. } => messages.push(message),
                 Output::Commit(_)
                 | Output::ReadReady { .. }
                 | Output::ReadFailed { .. }
@@ -128,7 +128,7 @@ mod tests {
                 | Output::InstallSnapshot(_) => {}
             }
         }
-        said
+        messages
     }
 
     /// A follower installs a snapshot and crashes before its log records that. The log then
@@ -160,14 +160,14 @@ mod tests {
             };
             drain(&mut node, &mut log);
             node.step(Instant::START, LEADER, message);
-            let said = drain(&mut node, &mut log);
+            let messages = drain(&mut node, &mut log);
             let matched = Appended::Matched(next.id.index);
             let answer = Message::AppendEntriesResponse { term: Term(6), result: matched };
-            assert!(said.contains(&answer), "{name}: {said:?}");
+            assert!(messages.contains(&answer), "{name}: {messages:?}");
 
-            let again = self::restored(&log.recover(), Some(meta()), 0).unwrap();
-            assert_eq!(again.entries.last(), Some(&next), "{name}");
-            let node = Node::new(ServerId(2), Config::lan(1), again, 7, Instant::START);
+            let restarted = self::restored(&log.recover(), Some(meta()), 0).unwrap();
+            assert_eq!(restarted.entries.last(), Some(&next), "{name}");
+            let node = Node::new(ServerId(2), Config::lan(1), restarted, 7, Instant::START);
             assert_eq!(node.last(), next.id, "{name}");
         }
     }
@@ -190,8 +190,8 @@ mod tests {
 
         let recovered = log.recover();
         assert_eq!(recovered.entries, []);
-        let again = self::restored(&recovered, Some(meta()), 0).unwrap();
-        let node = Node::new(ServerId(2), Config::lan(1), again, 7, Instant::START);
+        let restarted = self::restored(&recovered, Some(meta()), 0).unwrap();
+        let node = Node::new(ServerId(2), Config::lan(1), restarted, 7, Instant::START);
         assert_eq!(node.last(), LAST);
     }
 

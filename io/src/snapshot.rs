@@ -100,7 +100,7 @@ pub fn save(
 fn publish(dir: &Path, unfinished: &Path, last: LogId) -> io::Result<()> {
     fs::rename(unfinished, dir.join(file_name(last)))?;
     File::open(dir)?.sync_all()?;
-    // Only now, because the new snapshot was not safe before.
+    // Remove the old snapshots last, because the new one was not durable before.
     for (_, old) in list(dir)?.into_iter().skip(KEPT) {
         fs::remove_file(old)?;
     }
@@ -179,16 +179,16 @@ pub fn install(dir: &Path, last: LogId) -> io::Result<Store> {
 ///
 /// The file cannot be read. [`io::ErrorKind::InvalidData`]: the chunks are not a valid state.
 pub fn restore(chunks: impl Iterator<Item = io::Result<Bytes>>) -> io::Result<Store> {
-    let mut broken = None;
+    let mut failure = None;
     let store =
-        Store::restore(chunks.map_while(|it| it.map_err(|error| broken = Some(error)).ok()));
-    match (broken, store) {
+        Store::restore(chunks.map_while(|it| it.map_err(|error| failure = Some(error)).ok()));
+    match (failure, store) {
         (Some(error), _) => Err(error),
         (None, store) => store.map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it)),
     }
 }
 
-/// The content of a snapshot file.
+/// Returns the content of a snapshot file.
 pub fn to_bytes(
     meta: &[u8],
     last: LogId,
@@ -199,14 +199,14 @@ pub fn to_bytes(
     out.into()
 }
 
-/// `len` bytes from `offset` on, or the rest. The second value tells whether `bytes` end there.
+/// Returns `len` bytes from `offset` on, or the rest. The second value tells whether `bytes` end there.
 pub fn piece(bytes: &Bytes, offset: u64, len: u64) -> (Bytes, bool) {
     let at = |it: u64| usize::try_from(it).unwrap_or(usize::MAX).min(bytes.len());
     let (start, end) = (at(offset), at(offset.saturating_add(len)));
     (bytes.slice(start..end), end == bytes.len())
 }
 
-/// Decodes the content of the snapshot file `last`: the caller's description, and the chunks.
+/// Decodes the content of the snapshot file `last`. Returns the caller's description and the chunks.
 ///
 /// # Errors
 ///
@@ -227,7 +227,7 @@ pub fn from_bytes(bytes: Bytes, last: LogId) -> io::Result<(Bytes, Vec<Bytes>)> 
 ///
 /// All snapshots are damaged, or the directory cannot be read.
 pub fn load_newest(dir: &Path) -> Result<Option<Loaded>, LoadError> {
-    let files = match clear(dir).and_then(|()| list(dir)) {
+    let files = match remove_unfinished(dir).and_then(|()| list(dir)) {
         Ok(files) => files,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(LoadError::Io { dir: dir.to_owned(), error }),
@@ -363,7 +363,7 @@ fn verify(path: &Path, last: LogId) -> io::Result<(Bytes, Chunks)> {
 }
 
 /// Removes the incomplete files of earlier processes.
-fn clear(dir: &Path) -> io::Result<()> {
+fn remove_unfinished(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.extension().is_some_and(|it| it == UNFINISHED) {
@@ -373,7 +373,7 @@ fn clear(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The snapshots in `dir`, the newest first.
+/// Returns the snapshots in `dir`, the newest first.
 fn list(dir: &Path) -> io::Result<Vec<(LogId, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -401,7 +401,7 @@ fn parse_file_name(name: &str) -> Option<LogId> {
 const UNFINISHED: &str = "tmp";
 /// The file with the pieces from another server.
 const RECEIVED: &str = "received.tmp";
-/// How many snapshots are kept. The second one is for the case that the newest is damaged.
+/// The number of snapshots that are kept. The second one is used if the newest is damaged.
 const KEPT: usize = 2;
 const BUFFER_LEN: usize = 128 << 10;
 
@@ -518,52 +518,49 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_installed_from_its_pieces() {
-        let (here, there) = (temp_dir("snapshot-here"), temp_dir("snapshot-there"));
-        let store = save_state(&here, last(40));
-        assert_eq!(read_piece(&here, last(41), 0, 9).unwrap(), None);
-        send(&here, &there, last(40), 1_000);
-        assert!(load_newest(&there).unwrap().is_none(), "the pieces are not installed yet");
+        let (from, to) = (temp_dir("snapshot-here"), temp_dir("snapshot-there"));
+        let store = save_state(&from, last(40));
+        assert_eq!(read_piece(&from, last(41), 0, 9).unwrap(), None);
+        send(&from, &to, last(40), 1_000);
+        assert!(load_newest(&to).unwrap().is_none(), "the pieces are not installed yet");
 
-        save_some(&there, &[7]);
+        save_some(&to, &[7]);
         // Start again from the first byte, and write one piece twice, as after a failed attempt.
-        send(&here, &there, last(40), 7_777);
-        let (piece, _) = read_piece(&here, last(40), 7_777, 7_777).unwrap().unwrap();
-        write_piece(&there, 7_777, &piece).unwrap();
-        let (rest, done) = read_piece(&here, last(40), 15_554, 1 << 30).unwrap().unwrap();
-        write_piece(&there, 15_554, &rest).unwrap();
+        send(&from, &to, last(40), 7_777);
+        let (piece, _) = read_piece(&from, last(40), 7_777, 7_777).unwrap().unwrap();
+        write_piece(&to, 7_777, &piece).unwrap();
+        let (rest, done) = read_piece(&from, last(40), 15_554, 1 << 30).unwrap().unwrap();
+        write_piece(&to, 15_554, &rest).unwrap();
         assert!(done);
-        assert_eq!(install(&there, last(40)).unwrap(), store);
+        assert_eq!(install(&to, last(40)).unwrap(), store);
 
-        let loaded = load_newest(&there).unwrap().unwrap();
+        let loaded = load_newest(&to).unwrap().unwrap();
         assert_eq!((loaded.last, &loaded.meta[..]), (last(40), &b"meta"[..]));
         assert_eq!(restore(loaded.chunks).unwrap(), store);
-        for dir in [here, there] {
+        for dir in [from, to] {
             fs::remove_dir_all(dir).unwrap();
         }
     }
 
     #[test]
     fn a_snapshot_with_damaged_pieces_is_not_installed() {
-        let (here, there) = (temp_dir("snapshot-sent"), temp_dir("snapshot-hurt"));
-        save_state(&here, last(40));
-        save_some(&there, &[7]);
+        let (from, to) = (temp_dir("snapshot-sent"), temp_dir("snapshot-hurt"));
+        save_state(&from, last(40));
+        save_some(&to, &[7]);
         let kind = |result: io::Result<Store>| result.unwrap_err().kind();
-        let flip = |_: &Path| flip_byte(&there.join(RECEIVED));
-        let cut = |_: &Path| write_piece(&there, 5_000, b"").unwrap();
+        let flip = |_: &Path| flip_byte(&to.join(RECEIVED));
+        let cut = |_: &Path| write_piece(&to, 5_000, b"").unwrap();
         for damage in [&flip as &dyn Fn(&Path), &cut] {
-            send(&here, &there, last(40), 1 << 30);
-            damage(&there);
-            assert_eq!(kind(install(&there, last(40))), io::ErrorKind::InvalidData);
+            send(&from, &to, last(40), 1 << 30);
+            damage(&to);
+            assert_eq!(kind(install(&to, last(40))), io::ErrorKind::InvalidData);
         }
-        send(&here, &there, last(40), 1 << 30);
-        let other = kind(install(&there, last(41)));
+        send(&from, &to, last(40), 1 << 30);
+        let other = kind(install(&to, last(41)));
         assert_eq!(other, io::ErrorKind::InvalidData, "the file has another snapshot");
-        assert_eq!(load_newest(&there).unwrap().unwrap().last, last(7));
-        assert_eq!(
-            write_piece(&there, 1 << 40, b"").unwrap_err().kind(),
-            io::ErrorKind::InvalidData
-        );
-        for dir in [here, there] {
+        assert_eq!(load_newest(&to).unwrap().unwrap().last, last(7));
+        assert_eq!(write_piece(&to, 1 << 40, b"").unwrap_err().kind(), io::ErrorKind::InvalidData);
+        for dir in [from, to] {
             fs::remove_dir_all(dir).unwrap();
         }
     }

@@ -27,13 +27,14 @@ pub fn pipe() -> io::Result<(Receiver, PipeWriter)> {
 pub struct Tail {
     bytes: VecDeque<u8>,
     len_max: usize,
-    seen: usize,
+    /// The length of the whole output so far.
+    total_len: usize,
 }
 
 impl Tail {
     /// Returns an empty buffer that keeps at most `len_max` bytes.
     pub fn new(len_max: usize) -> Self {
-        Self { bytes: VecDeque::new(), len_max, seen: 0 }
+        Self { bytes: VecDeque::new(), len_max, total_len: 0 }
     }
 
     /// Reads the output until the program has ended and all its output is read. Returns its exit
@@ -66,7 +67,7 @@ impl Tail {
             if len == 0 {
                 return Ok(());
             }
-            self.seen += len;
+            self.total_len += len;
             self.bytes.extend(&buf[..len]);
             self.bytes.drain(..self.bytes.len().saturating_sub(self.len_max));
         }
@@ -77,8 +78,8 @@ impl Tail {
     pub fn into_output(self) -> String {
         let kept = self.bytes.len();
         let text = String::from_utf8_lossy(&Vec::from(self.bytes)).into_owned();
-        if kept < self.seen {
-            return format!("Captured {kept} of {} bytes\n...\n{text}", self.seen);
+        if kept < self.total_len {
+            return format!("Captured {kept} of {} bytes\n...\n{text}", self.total_len);
         }
         text
     }

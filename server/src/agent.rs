@@ -1,8 +1,8 @@
 //! Assembles an agent from its configuration and its data directory, and runs it.
 //!
 //! ```text
-//!   Config ──> settings ──┐
-//!   data directory ──> restore ──┴──> [ Node ] in a thread of its own <── [ edge ] HTTP, DNS
+//!   Config ──────────> settings ──┐
+//!   data directory ──> restore ───┴──> [ Node ] in its own thread <── [ edge ] HTTP, DNS
 //! ```
 
 mod checks;
@@ -38,7 +38,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 use tribune_api::agent::AgentCall;
 use tribune_base::time::Instant;
-use tribune_core::{Agent, Call, Client, Node, PoolKind};
+use tribune_core::{Agent, Call, PoolKind};
 use tribune_io::clock::{self, Clock};
 use tribune_io::driver::{Driver, Parts, Stopped, Storage};
 use tribune_io::entropy::{self, Ids};
@@ -61,8 +61,8 @@ pub(crate) use reload::ConfigLoader;
 use reload::{LiveSettings, Reloader};
 use restore::Restored;
 
-/// Runs an agent until it is told to stop. `again` reads the configuration again for a reload.
-pub(crate) fn run(config: Config, again: ConfigLoader) -> ExitCode {
+/// Runs an agent until a signal or a client stops it. `loader` reads the configuration for a reload.
+pub(crate) fn run(config: Config, loader: ConfigLoader) -> ExitCode {
     log::init(&config.log);
     for warning in &config.warnings {
         warn!("{warning}");
@@ -74,7 +74,7 @@ pub(crate) fn run(config: Config, again: ConfigLoader) -> ExitCode {
             warn!("{key}");
         }
     }
-    match start(config, again) {
+    match start(config, loader) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             error!("{error}");
@@ -100,24 +100,24 @@ impl Failed {
     }
 }
 
-fn start(config: Config, again: ConfigLoader) -> Result<(), Failed> {
+fn start(config: Config, loader: ConfigLoader) -> Result<(), Failed> {
     let edge = runtime()?;
     match config.data_dir.clone() {
         Some(dir) if !config.dev && !config.server => {
             let (wal_events, events) = mpsc::unbounded_channel();
             let found = restore::open_client(&dir, &config, MemoryWal::new(wal_events), events)?;
-            run_node(config, again, found, FileStorage::new(&dir), &edge)
+            run_node(config, loader, found, FileStorage::new(&dir), &edge)
         }
         Some(dir) if !config.dev => {
             let found = restore::open(&dir, &config)?;
             let storage = FileStorage::new(&dir);
-            run_node(config, again, found, storage, &edge)
+            run_node(config, loader, found, storage, &edge)
         }
         _ => {
             let (wal_events, events) = mpsc::unbounded_channel();
             let wal = MemoryWal::new(wal_events);
-            let found = Restored::nothing(&config, wal, events)?;
-            run_node(config, again, found, NoStorage::default(), &edge)
+            let found = Restored::empty(&config, wal, events)?;
+            run_node(config, loader, found, NoStorage::default(), &edge)
         }
     }
 }
@@ -133,7 +133,7 @@ fn runtime() -> Result<Runtime, Failed> {
 
 fn run_node<W: Wal + 'static, S: Storage>(
     config: Config,
-    again: ConfigLoader,
+    loader: ConfigLoader,
     found: Restored<W>,
     storage: S,
     edge: &Runtime,
@@ -145,9 +145,8 @@ fn run_node<W: Wal + 'static, S: Storage>(
     let context = Arc::new(settings::context(&config));
     let (lan, wan) = (guard(&config, PoolKind::Lan)?, guard(&config, PoolKind::Wan)?);
     let encryption = (lan.encryption(), wan.encryption());
-    let context_of_node = Arc::clone(&context);
     let settings =
-        settings::node(&config, context_of_node, found.node_id, encryption, clock::wall());
+        settings::node(&config, Arc::clone(&context), found.node_id, encryption, clock::wall());
     info!(
         node = config.node_name,
         id = %found.node_id,
@@ -180,13 +179,7 @@ fn run_node<W: Wal + 'static, S: Storage>(
         dns,
     };
     let core = found.core;
-    let agent = move |server| {
-        if server {
-            Agent::from(Node::new(settings, core, seed, Instant::START))
-        } else {
-            Client::new(settings, core, seed, Instant::START).into()
-        }
-    };
+    let agent = move || Agent::new(settings, core, seed, Instant::START);
     let (node_thread, handle, stopped) = spawn(&config, agent, parts)?;
     // The ports are taken now. A second agent that fails to start must not replace and then remove the file
     // of the running one.
@@ -196,11 +189,11 @@ fn run_node<W: Wal + 'static, S: Storage>(
         })?),
         None => None,
     };
-    let serving = serve(&config, again, live, (context, seed), handle, stopped);
+    let serving = serve(&config, loader, live, (context, seed), handle, stopped);
     let outcome = edge.block_on(serving);
     // The node's thread ends with its driver, and the write-ahead log's thread ends with it.
     let ended = node_thread.join();
-    edge_error(outcome, ended.is_err())
+    final_result(outcome, ended.is_err())
 }
 
 /// Returns the encryption of a gossip pool, if it has any: the keyring on disk, or else a new one with the
@@ -216,15 +209,15 @@ fn guard(config: &Config, pool: PoolKind) -> Result<Guard, Failed> {
     let wanted = &config.encrypt;
     let dir = config.data_dir.as_ref().filter(|_| wanted.keyring_file && !config.dev);
     let path = dir.map(|it| it.join(file));
-    let beginning = file::begin(path.as_deref(), wanted.key.as_ref());
-    let beginning = beginning.map_err(|it| Failed::new("encrypt", it))?;
-    if beginning.differs {
+    let initial = file::begin(path.as_deref(), wanted.key.as_ref());
+    let initial = initial.map_err(|it| Failed::new("encrypt", it))?;
+    if initial.differs {
         warn!(
             pool = pool.name(),
-            "encrypt: the key is not in the keyring on disk, which counts; it is not used"
+            "the key in `encrypt` is ignored: the keyring on disk has priority and does not contain it"
         );
     }
-    let Some(keyring) = beginning.keyring else { return Ok(Guard::default()) };
+    let Some(keyring) = initial.keyring else { return Ok(Guard::default()) };
     let entropy = entropy::draw().map_err(|it| Failed::new("no entropy", it))?;
     let strictness =
         Strictness { incoming: wanted.verify_incoming, outgoing: wanted.verify_outgoing };
@@ -243,7 +236,7 @@ struct Sockets {
 #[allow(clippy::type_complexity)] // The type occurs only here.
 fn spawn<W: Wal + 'static, S: Storage>(
     config: &Config,
-    agent: impl FnOnce(bool) -> Agent + Send + 'static,
+    agent: impl FnOnce() -> Agent + Send + 'static,
     parts: impl FnOnce(Sockets) -> Parts<W, S, Checks, TokioNet> + Send + 'static,
 ) -> Result<(thread::JoinHandle<()>, NodeHandle, oneshot::Receiver<Stopped>), Failed> {
     let (started, handle) = oneshot::channel();
@@ -252,7 +245,6 @@ fn spawn<W: Wal + 'static, S: Storage>(
     let runtime = runtime.map_err(|it| Failed::new("threads cannot be started", it))?;
     let listen = settings::rpc_listen(config);
     let gossip = (settings::gossip_listen(config), settings::gossip_listen_wan(config));
-    let server = config.server;
     let thread = thread::Builder::new().name("node".into()).spawn(move || {
         runtime.block_on(async move {
             let sockets = match Sockets::bind(&listen, gossip).await {
@@ -262,7 +254,7 @@ fn spawn<W: Wal + 'static, S: Storage>(
                     return;
                 }
             };
-            let (driver, handle) = Driver::new(agent(server), Clock::start(), parts(sockets));
+            let (driver, handle) = Driver::new(agent(), Clock::start(), parts(sockets));
             // The main thread waits for both values.
             let _ = started.send(Ok(handle));
             let _ = ended.send(driver.run().await);
@@ -304,7 +296,7 @@ impl Sockets {
 /// Serves clients until the node stops, or until a signal stops the agent.
 async fn serve(
     config: &Config,
-    again: ConfigLoader,
+    loader: ConfigLoader,
     live: LiveSettings,
     (context, seed): (Arc<tribune_api::plan::Context>, u64),
     node: NodeHandle,
@@ -322,21 +314,22 @@ async fn serve(
         pool.at_start(&node).await.inspect_err(|_| node.stop())?;
     }
     let joining = join::all_joined(&pools, &node);
-    let mut reloader = Reloader::new(again, config, node.clone(), live, requests);
-    let mut own = JoinSet::new();
-    for known in pools.iter().filter_map(|it| it.known.clone()) {
-        own.spawn(known.remember(node.clone()));
+    let mut reloader = Reloader::new(loader, config, node.clone(), live, requests);
+    let mut tasks = JoinSet::new();
+    for stored in pools.iter().filter_map(|it| it.stored.clone()) {
+        tasks.spawn(stored.keep_updated(node.clone()));
     }
-    own.spawn(Readiness::new(config, node.clone()).report());
-    own.spawn(statistics::measure(node.clone()));
-    let told = until_told(&node, &mut reloader, &mut signals, &mut stopped, joining).await;
-    let told = told.inspect_err(|_| node.stop())?;
+    tasks.spawn(Readiness::new(config, node.clone()).report());
+    tasks.spawn(statistics::measure(node.clone()));
+    let shutdown =
+        wait_for_shutdown(&node, &mut reloader, &mut signals, &mut stopped, joining).await;
+    let shutdown = shutdown.inspect_err(|_| node.stop())?;
     // Stop the agent's own tasks and watches.
-    drop((own, reloader));
-    let leaves = matches!(told, Told::Leave | Told::Stopped(Ok(Stopped::Asked)));
-    let why = match told {
-        Told::Stopped(why) => why,
-        Told::Leave => {
+    drop((tasks, reloader));
+    let leaves = matches!(shutdown, Shutdown::Leave | Shutdown::Stopped(Ok(Stopped::Asked)));
+    let why = match shutdown {
+        Shutdown::Stopped(why) => why,
+        Shutdown::Leave => {
             tokio::select! {
                 biased;
                 () = signals.stop() => process::exit(1),
@@ -344,7 +337,7 @@ async fn serve(
             }
             stopped.await
         }
-        Told::Stop => {
+        Shutdown::Stop => {
             // Accept no new requests. Requests in progress get a short time to finish, because a blocking
             // query can wait for hours.
             let _ = stop.send(true);
@@ -364,7 +357,7 @@ async fn serve(
         }
     };
     if leaves && !config.join.rejoin_after_leave {
-        pools.iter().filter_map(|it| it.known.as_ref()).for_each(rejoin::Known::forget);
+        pools.iter().filter_map(|it| it.stored.as_ref()).for_each(rejoin::StoredMembers::delete);
     }
     let _ = stop.send(true);
     // Send the responses that the node has produced last, to clients that still read them.
@@ -372,8 +365,8 @@ async fn serve(
     why.map_err(|_| Failed::new("the node stopped", "its thread panicked; see above"))
 }
 
-/// The reason why `until_told` returns.
-enum Told {
+/// Why and how the agent shuts down.
+enum Shutdown {
     /// The node has stopped by itself.
     Stopped(Result<Stopped, oneshot::error::RecvError>),
     /// Stop, and stay a member of the cluster.
@@ -382,14 +375,15 @@ enum Told {
     Leave,
 }
 
-/// Waits for a signal to stop or leave, or until the node stops by itself. Polls `joining` in the meantime.
-async fn until_told(
+/// Waits for a signal to stop or leave, or until the node stops by itself. Meanwhile it polls `joining`, and
+/// reloads the configuration on request.
+async fn wait_for_shutdown(
     node: &NodeHandle,
     reloader: &mut Reloader,
     signals: &mut Signals,
     stopped: &mut oneshot::Receiver<Stopped>,
     joining: impl Future<Output = Result<(), Failed>>,
-) -> Result<Told, Failed> {
+) -> Result<Shutdown, Failed> {
     let leave = reloader.leave();
     let mut joining = pin!(joining);
     let mut joined = false;
@@ -398,9 +392,9 @@ async fn until_told(
             biased;
             why = &mut *stopped => {
                 if matches!(why, Ok(Stopped::Asked)) {
-                    info!("left the datacenter, as a client asked for it (`leave`). The agent ends");
+                    info!("left the datacenter, as a client requested (`leave`). The agent stops");
                 }
-                return Ok(Told::Stopped(why));
+                return Ok(Shutdown::Stopped(why));
             }
             signal = signals.next() => {
                 let leave = match signal {
@@ -418,11 +412,11 @@ async fn until_told(
                 };
                 let what = if leave { "leaving the datacenter, then " } else { "" };
                 info!(signal = signal.name(), "{what}shutting down");
-                return Ok(if leave { Told::Leave } else { Told::Stop });
+                return Ok(if leave { Shutdown::Leave } else { Shutdown::Stop });
             }
-            waiting = reloader.asked() => {
+            request = reloader.next_request() => {
                 // The client may have disconnected.
-                let _ = waiting.send(reloader.reload().await);
+                let _ = request.send(reloader.reload().await);
             }
             done = &mut joining, if !joined => {
                 done?;
@@ -432,7 +426,7 @@ async fn until_told(
     }
 }
 
-fn edge_error(outcome: Result<Stopped, Failed>, panicked: bool) -> Result<(), Failed> {
+fn final_result(outcome: Result<Stopped, Failed>, panicked: bool) -> Result<(), Failed> {
     match outcome? {
         _ if panicked => Err(Failed::new("the node stopped", "its thread panicked; see above")),
         Stopped::Asked => Ok(()),
@@ -440,7 +434,7 @@ fn edge_error(outcome: Result<Stopped, Failed>, panicked: bool) -> Result<(), Fa
     }
 }
 
-/// The time for requests in progress to finish after the agent was told to stop.
+/// The time for requests in progress to finish after the agent has received a signal to stop.
 const ANSWER_MAX: Duration = Duration::from_millis(300);
 
 /// The time for clients to receive their last responses.

@@ -20,7 +20,7 @@ use tribune_local::definition::Tls;
 
 /// Sends requests to one agent.
 #[derive(Clone, Debug)]
-pub(crate) struct Asker {
+pub(crate) struct ApiClient {
     pub(crate) endpoint: Endpoint,
     /// Headers of each request.
     pub(crate) headers: Vec<(&'static str, String)>,
@@ -67,7 +67,7 @@ pub(crate) enum RequestError {
         verb: String,
         /// The URL of the request.
         url: String,
-        /// What went wrong.
+        /// The cause of the failure.
         reason: String,
     },
     /// The response has a status other than 200. Most commands print its body.
@@ -83,7 +83,7 @@ pub(crate) enum RequestError {
     Body(#[from] serde_json::Error),
 }
 
-impl Asker {
+impl ApiClient {
     /// Creates a client for `endpoint` that sends no token.
     pub(crate) fn new(endpoint: Endpoint) -> Self {
         let (headers, shared) = (Vec::new(), Vec::new());
@@ -110,7 +110,7 @@ impl Asker {
         reply.await.map_err(|reason| self.failed(method, &target, reason))
     }
 
-    /// Sends a GET request, and passes on the body as it arrives, until the agent ends it or `out` fails.
+    /// Sends a GET request and passes each piece of the body to `out`, until the body ends or `out` fails.
     pub(crate) async fn follow(
         &self,
         path: &str,
@@ -189,8 +189,8 @@ impl Reply {
         Ok(serde_json::from_slice(&self.ok()?.body)?)
     }
 
-    /// Returns the result of a conditional write, which the body states as `true` or `false`.
-    pub(crate) fn held(self) -> Result<bool, RequestError> {
+    /// Returns whether a conditional write was applied. The body is `true` or `false`.
+    pub(crate) fn applied(self) -> Result<bool, RequestError> {
         let body = self.ok()?.body;
         Ok(String::from_utf8_lossy(&body).contains("true"))
     }

@@ -1,6 +1,6 @@
 //! The `tribune` program: command line, configuration and the start of an agent.
 //!
-//! Commands are clients of the HTTP API and live in [`cli`]. The exception is `tribune agent`: it reads a
+//! Commands are clients of the HTTP API and belong to [`cli`]. The exception is `tribune agent`: it reads a
 //! [`config::Config`] and runs an [`agent`].
 //!
 //! # Where to start reading

@@ -33,7 +33,7 @@ pub fn init(log: &Log) {
         .event_format(Lines { json: log.json })
         .with_writer(io::stdout)
         .with_filter(own_filter);
-    // Clients that follow the log choose its level for themselves.
+    // Each client that follows the log chooses its own level.
     let (followed, followed_handle) = reload::Layer::new(Targets::new());
     let monitor = Monitor::new(move |level| {
         let filter = level.map_or_else(Targets::new, filter);
@@ -46,7 +46,7 @@ pub fn init(log: &Log) {
     }
 }
 
-/// The log of this process, for clients that follow it.
+/// Returns the log of this process, for clients that follow it. `None` before [`init`].
 pub fn monitor() -> Option<Monitor> {
     MONITOR.get().cloned()
 }
@@ -77,7 +77,7 @@ const OURS: [&str; 4] = ["tribune", "agent", "gossip", "rpc"];
 /// The filter of the process's log, which [`set_level`] replaces.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// What clients follow.
+/// The log of this process, for clients that follow it.
 static MONITOR: OnceLock<Monitor> = OnceLock::new();
 
 /// Passes events on to the clients that follow the log.
@@ -121,7 +121,7 @@ fn line(event: &Event<'_>, json: bool) -> String {
     let mut fields = Fields::default();
     event.record(&mut fields);
     let metadata = event.metadata();
-    let (level, module) = (level(*metadata.level()), module(metadata.target()));
+    let (level, module) = (metadata.level().as_str(), module(metadata.target()));
     let now = now();
     if json {
         fields.json(level, &module, &now).to_string()
@@ -195,16 +195,6 @@ impl Visit for Fields {
 fn is_plain(value: &str) -> bool {
     !value.is_empty()
         && value.chars().all(|it| !it.is_whitespace() && !it.is_control() && it != '"')
-}
-
-fn level(level: tracing::Level) -> &'static str {
-    match level {
-        tracing::Level::TRACE => "TRACE",
-        tracing::Level::DEBUG => "DEBUG",
-        tracing::Level::INFO => "INFO",
-        tracing::Level::WARN => "WARN",
-        tracing::Level::ERROR => "ERROR",
-    }
 }
 
 /// Returns the module that a line names: `agent.http.serve` for the target `tribune_io::http::serve`.

@@ -17,8 +17,8 @@ use tokio::signal::unix::{Signal as Listener, SignalKind, signal};
 /// A signal that the agent reacts to.
 ///
 /// A second [`Interrupt`](Self::Interrupt) or [`Terminate`](Self::Terminate) while the agent is leaving
-/// makes it exit at once, with failure: users press Ctrl-C again if the first time did not help. Other
-/// signals are ignored in the meantime.
+/// makes it exit at once with a failure, so that a user can press Ctrl-C again if leaving takes too long.
+/// Other signals are ignored in the meantime.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[allow(missing_docs)] // See the table in the module's documentation.
 pub enum Signal {

@@ -3,7 +3,7 @@
 //!
 //! The simulated world stores logs as lists, so it cannot show bugs in the log's format and files.
 //! The tests of other packages look for those, and print a line for each bug that they find.
-//! [`elsewhere`] runs these tests and parses the lines.
+//! [`run_package_tests`] runs these tests and parses the lines.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,13 +30,13 @@ pub use tribune_base::bug::PLANTABLE;
 pub struct Score {
     /// The planted bug.
     pub bug: Bug,
-    /// What noticed the bug. `None`, if nothing did.
+    /// The invariant or the test that noticed the bug, if any.
     pub found: Option<Found>,
     /// The CPU time of the search. `None`, if it was not measured, as for single tests.
     pub cpu: Option<Duration>,
 }
 
-/// What noticed a bug.
+/// The invariant or the test that noticed a bug.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Found {
     /// The simulated world, or the package whose test noticed it.
@@ -49,18 +49,22 @@ pub struct Found {
 
 /// Returns the planted bugs that simulations can notice. `only` selects some of them by id,
 /// separated by commas.
-pub fn wanted(only: Option<&str>) -> Vec<Bug> {
-    let named = |bug: &Bug| only.is_none_or(|it| it.split(',').any(|it| it == bug.id()));
-    let planted = |bug: &Bug| bug.standing() == Standing::Planted;
+pub fn select(only: Option<&str>) -> Vec<Bug> {
+    let is_selected = |bug: &Bug| only.is_none_or(|it| it.split(',').any(|it| it == bug.id()));
+    let is_planted = |bug: &Bug| bug.standing() == Standing::Planted;
     // Simulated logs are lists, so bugs of the log format (`W`) have no effect. Bugs of gossip
-    // (`G`) cannot hurt a member of these clusters. Some bugs of datacenters (`D`) are visible only
+    // (`G`) break no invariant of these clusters. Some bugs of datacenters (`D`) are visible only
     // to the tests of `tribune-core`.
-    let here = |bug: &Bug| match bug.id().as_bytes()[0] {
+    let is_visible = |bug: &Bug| match bug.id().as_bytes()[0] {
         b'W' | b'G' => false,
-        b'D' => !stories(*bug).is_empty(),
+        b'D' => !scenarios(*bug).is_empty(),
         _ => true,
     };
-    Bug::ALL.iter().copied().filter(|it| planted(it) && here(it) && named(it)).collect()
+    Bug::ALL
+        .iter()
+        .copied()
+        .filter(|it| is_planted(it) && is_visible(it) && is_selected(it))
+        .collect()
 }
 
 /// Searches for each of these bugs, for at most `budget` of CPU time each. Calls `progress` with
@@ -75,7 +79,7 @@ pub fn score(bugs: &[Bug], budget: Duration, progress: impl Fn(&Score)) -> Vec<S
             let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if sender.send(hunt(*bug, budget)).is_err() {
+                    if sender.send(search(*bug, budget)).is_err() {
                         return;
                     }
                 }
@@ -93,30 +97,34 @@ pub fn score(bugs: &[Bug], budget: Duration, progress: impl Fn(&Score)) -> Vec<S
 
 /// Runs one seed after another with `bug` planted, until an invariant breaks or the budget is
 /// spent.
-pub fn hunt(bug: Bug, budget: Duration) -> Score {
+pub fn search(bug: Bug, budget: Duration) -> Score {
     let start = thread_time();
     let spent = || thread_time().saturating_sub(start);
     let found = (0..).take_while(|_| spent() < budget).find_map(|seed| {
-        if let stories @ [_, ..] = stories(bug) {
-            return stories.iter().find_map(|story| hunt_between(bug, story, seed));
+        if let scenarios @ [_, ..] = scenarios(bug) {
+            return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
         }
         let plan = Plan::new(seed);
-        let violation = with(bug, || world::run(&plan, false).violation)?;
-        Some(Found { place: HERE, by: violation.id, seed: Some(seed) })
+        let violation = with_planted(bug, || world::run(&plan, false).violation)?;
+        Some(Found { place: LEVEL_A, by: violation.id, seed: Some(seed) })
     });
     Score { bug, found, cpu: Some(spent()) }
 }
 
 /// Runs a scenario of several datacenters with `bug` planted. Returns the first violation.
-fn hunt_between(bug: Bug, story: &str, seed: u64) -> Option<Found> {
+fn search_scenario(bug: Bug, scenario: &str, seed: u64) -> Option<Found> {
     let (size, tap) = (Size { servers: 3, agents: 1 }, Tap::default());
-    let run = || Some(Story::find(story)?.run(seed, size, &tap, &mut |_| {}));
-    let violation = with(bug, run)?.verdicts.violations().into_iter().next()?;
-    Some(Found { place: BETWEEN, by: format!("{}: {}", story, violation.id), seed: Some(seed) })
+    let run = || Some(Story::find(scenario)?.run(seed, size, &tap, &mut |_| {}));
+    let violation = with_planted(bug, run)?.verdicts.violations().into_iter().next()?;
+    Some(Found {
+        place: DATACENTERS,
+        by: format!("{scenario}: {}", violation.id),
+        seed: Some(seed),
+    })
 }
 
 /// Returns the scenarios of several datacenters that can show a bug.
-fn stories(bug: Bug) -> &'static [&'static str] {
+fn scenarios(bug: Bug) -> &'static [&'static str] {
     match bug.id() {
         "D01" => &["wan-calm"],
         "D03" => &["wan-cut", "dark"],
@@ -126,12 +134,12 @@ fn stories(bug: Bug) -> &'static [&'static str] {
 }
 
 #[cfg(feature = "planted-bugs")]
-fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
+fn with_planted<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     tribune_base::bug::with(bug, run)
 }
 
 #[cfg(not(feature = "planted-bugs"))]
-fn with<T>(_: Bug, run: impl FnOnce() -> T) -> T {
+fn with_planted<T>(_: Bug, run: impl FnOnce() -> T) -> T {
     run()
 }
 
@@ -142,16 +150,16 @@ fn with<T>(_: Bug, run: impl FnOnce() -> T) -> T {
 ///
 /// Fails if cargo or one of the packages cannot be found from the current directory, or if a test
 /// fails.
-pub fn elsewhere(progress: impl Fn(&str)) -> io::Result<Vec<Score>> {
+pub fn run_package_tests(progress: impl Fn(&str)) -> io::Result<Vec<Score>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut scores = Vec::new();
     for &place in PACKAGES {
         progress(place);
         let test = ["test", "--profile", "sim", "-p", place, "--features", "planted-bugs"];
-        let shown = ["planted_bugs_are_caught", "--", "--nocapture", "--test-threads=1"];
-        let output = Command::new(&cargo).args(test).args(shown).output()?;
+        let options = ["planted_bugs_are_caught", "--", "--nocapture", "--test-threads=1"];
+        let output = Command::new(&cargo).args(test).args(options).output()?;
         let text = String::from_utf8_lossy(&output.stdout);
-        scores.extend(text.lines().filter_map(|it| read(place, it)));
+        scores.extend(text.lines().filter_map(|it| parse(place, it)));
         if !output.status.success() {
             let text = String::from_utf8_lossy(&output.stderr);
             return Err(io::Error::other(format!("the tests of {place} fail: {text}")));
@@ -161,15 +169,15 @@ pub fn elsewhere(progress: impl Fn(&str)) -> io::Result<Vec<Score>> {
 }
 
 /// Parses the line that a test prints for a bug: `planted W01 | crash states 17 | 0.25`.
-fn read(place: &'static str, line: &str) -> Option<Score> {
+fn parse(place: &'static str, line: &str) -> Option<Score> {
     // The test harness may have printed the name of the test on the same line.
     let (_, line) = line.split_once("planted ")?;
     let mut parts = line.split(" | ");
-    let (id, said, seconds) = (parts.next()?, parts.next()?.trim(), parts.next());
+    let (id, finding, seconds) = (parts.next()?, parts.next()?.trim(), parts.next());
     let bug = Bug::ALL.iter().copied().find(|it| it.id() == id)?;
-    let (by, seed) = match said.rsplit_once(' ') {
+    let (by, seed) = match finding.rsplit_once(' ') {
         Some((by, seed)) if seed.parse::<u64>().is_ok() => (by, seed.parse().ok()),
-        _ => (said, None),
+        _ => (finding, None),
     };
     let cpu = seconds.and_then(|it| Duration::try_from_secs_f64(it.trim().parse().ok()?).ok());
     Some(Score { bug, found: Some(Found { place, by: by.to_owned(), seed }), cpu })
@@ -177,9 +185,9 @@ fn read(place: &'static str, line: &str) -> Option<Score> {
 
 /// Groups the results by bug. Those that noticed it come first, and among them the result of the
 /// simulated world, because its invariants were not written for a particular bug.
-pub fn merge(here: Vec<Score>, elsewhere: Vec<Score>) -> BTreeMap<Bug, Vec<Score>> {
+pub fn merge(simulations: Vec<Score>, tests: Vec<Score>) -> BTreeMap<Bug, Vec<Score>> {
     let mut all: BTreeMap<Bug, Vec<Score>> = BTreeMap::new();
-    for score in here.into_iter().chain(elsewhere) {
+    for score in simulations.into_iter().chain(tests) {
         all.entry(score.bug).or_default().push(score);
     }
     for scores in all.values_mut() {
@@ -188,7 +196,7 @@ pub fn merge(here: Vec<Score>, elsewhere: Vec<Score>) -> BTreeMap<Bug, Vec<Score
     all
 }
 
-/// Formats the results as a Markdown table.
+/// Formats the results as a Markdown table, with a summary below it.
 pub fn table(scores: &BTreeMap<Bug, Vec<Score>>) -> String {
     let mut text =
         "| Bug | What is wrong | Noticed by | Seed | CPU-seconds | Also by |\n".to_owned();
@@ -199,9 +207,9 @@ pub fn table(scores: &BTreeMap<Bug, Vec<Score>>) -> String {
         let (by, seed) = match found {
             Some(Found { place, by, seed }) => {
                 let seed = seed.map_or_else(String::new, |it| it.to_string());
-                (if *place == HERE { by.clone() } else { format!("{by} (`{place}`)") }, seed)
+                (if *place == LEVEL_A { by.clone() } else { format!("{by} (`{place}`)") }, seed)
             }
-            None => ("**nobody**".to_owned(), String::new()),
+            None => ("**not noticed**".to_owned(), String::new()),
         };
         let also: Vec<_> = all.filter_map(|it| Some(it.found.as_ref()?.place)).collect();
         let also = also.first().map_or_else(String::new, |it| format!("`{it}`"));
@@ -256,10 +264,10 @@ impl fmt::Display for Score {
 }
 
 /// The place of bugs that level A notices.
-const HERE: &str = "world";
+const LEVEL_A: &str = "world";
 
 /// The place of bugs that scenarios of several datacenters notice.
-const BETWEEN: &str = "datacenters";
+const DATACENTERS: &str = "datacenters";
 
 /// The packages whose tests look for planted bugs.
 const PACKAGES: &[&str] = &["tribune-wal", "tribune-io", "tribune-raft", "tribune-state"];
@@ -271,14 +279,14 @@ const END: &str = "<!-- end of sim bugs -->";
 #[test]
 fn the_line_that_a_test_prints_for_a_bug_is_parsed() {
     let millis = |it: Duration| it.as_millis();
-    let said = |it| read("tribune-wal", it).map(|it| (it.bug, it.found, it.cpu.map(millis)));
+    let parsed = |it| parse("tribune-wal", it).map(|it| (it.bug, it.found, it.cpu.map(millis)));
     let found = |by: &str, seed| Some(Found { place: "tribune-wal", by: by.to_owned(), seed });
     let line = "test tests::planted_bugs_are_caught ... planted W01 | crash states 17 | 0.25";
-    assert_eq!(said(line), Some((Bug::W01, found("crash states", Some(17)), Some(250))));
+    assert_eq!(parsed(line), Some((Bug::W01, found("crash states", Some(17)), Some(250))));
     let line = "planted W07 | rot in the middle";
-    assert_eq!(said(line), Some((Bug::W07, found("rot in the middle", None), None)));
-    assert_eq!(said("planted X99 | what | 1"), None);
-    assert_eq!(said("running 3 tests"), None);
+    assert_eq!(parsed(line), Some((Bug::W07, found("rot in the middle", None), None)));
+    assert_eq!(parsed("planted X99 | what | 1"), None);
+    assert_eq!(parsed("running 3 tests"), None);
 }
 
 #[test]

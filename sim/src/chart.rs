@@ -31,14 +31,14 @@ pub fn draw(outcome: &Outcome, title: &str) -> String {
     };
     for (n, line) in outcome.lines[from..].iter().enumerate() {
         data.push_str(if n == 0 { "" } else { "," });
-        event(&mut data, line, column);
+        write_event(&mut data, line, column);
     }
     data.push_str("],\"violation\":");
     match &outcome.violation {
         None => data.push_str("null"),
         Some(it) => {
             let _ = write!(data, "[{},", it.at.0 / 1_000);
-            string(&mut data, &format!("{}: {}", it.id, it.text));
+            write_string(&mut data, &format!("{}: {}", it.id, it.text));
             data.push(']');
         }
     }
@@ -46,7 +46,7 @@ pub fn draw(outcome: &Outcome, title: &str) -> String {
     PAGE.replace("{{title}}", &escape(title)).replace("{{data}}", &data)
 }
 
-/// Draws a run of several datacenters.
+/// Draws a run of several datacenters, with a column for each agent and for the clients of each datacenter.
 pub fn draw_run(run: &Run, title: &str) -> String {
     let places: Vec<_> = run.places.iter().flat_map(|it| &it.1).collect();
     let events = run.journal.events(0);
@@ -56,30 +56,30 @@ pub fn draw_run(run: &Run, title: &str) -> String {
     }
     data.push_str("],\"groups\":[");
     let mut first = 1;
-    list(&mut data, &run.places, |data, (dc, places)| {
+    write_list(&mut data, &run.places, |data, (dc, places)| {
         let _ = write!(data, "[\"{dc}\",{first},{}]", places.len());
         first += places.len();
     });
     data.push_str("],\"bands\":[");
-    list(&mut data, &bands(&events, run.elapsed), |data, (begin, end, text)| {
+    write_list(&mut data, &bands(&events, run.elapsed), |data, (begin, end, text)| {
         let named = |it: &(usize, &(String, Vec<String>))| text.contains(&it.1.0);
-        let whom: Vec<_> = run.places.iter().enumerate().filter(named).map(|it| it.0).collect();
+        let affected: Vec<_> = run.places.iter().enumerate().filter(named).map(|it| it.0).collect();
         let _ = write!(data, "[{},{},", begin.as_micros(), end.as_micros());
-        string(data, text);
-        let _ = write!(data, ",{whom:?}]");
+        write_string(data, text);
+        let _ = write!(data, ",{affected:?}]");
     });
     let _ = write!(data, "],\"lanes\":{LANES:?},\"messages\":[");
-    list(&mut data, &run.letters, |data, Letter { from, to, sent, arrived, lane }| {
+    write_list(&mut data, &run.letters, |data, Letter { from, to, sent, arrived, lane }| {
         let arrived = arrived.map_or(-1, |it| it.as_micros() as i64);
         let _ = write!(data, "{},{},{},{arrived},{lane}", from + 1, to + 1, sent.as_micros());
     });
     data.push_str("],\"events\":[");
     let column = |it: &str| places.iter().position(|own| *own == it).map_or(0, |n| n + 1);
-    list(&mut data, &events, |data, Event { at, since, place, kind, text }| {
+    write_list(&mut data, &events, |data, Event { at, since, place, kind, text }| {
         let _ = write!(data, "[{},{},", at.as_micros(), column(place));
-        string(data, kind);
+        write_string(data, kind);
         data.push(',');
-        string(data, text);
+        write_string(data, text);
         if let Some(since) = since {
             let _ = write!(data, ",{},{}", column(place), since.as_micros());
         }
@@ -90,7 +90,7 @@ pub fn draw_run(run: &Run, title: &str) -> String {
         None => data.push_str("null"),
         Some(it) => {
             let _ = write!(data, "[{},", it.at.as_micros());
-            string(&mut data, &format!("{}: {}", it.id, it.text));
+            write_string(&mut data, &format!("{}: {}", it.id, it.text));
             data.push(']');
         }
     }
@@ -101,16 +101,16 @@ pub fn draw_run(run: &Run, title: &str) -> String {
 /// Returns the beginning, the end and the description of each fault. A fault that was not healed
 /// lasts until `end`.
 fn bands(events: &[Event], end: Duration) -> Vec<(Duration, Duration, &str)> {
-    let begun = events.iter().enumerate().filter(|(_, it)| it.kind == "strike");
-    let band = |(n, begun): (usize, &'_ Event)| {
-        let healed = |it: &&Event| it.kind == "heal" && it.text == begun.text;
-        events[n..].iter().find(healed).map_or(end, |it| it.at)
+    let faults = events.iter().enumerate().filter(|(_, it)| it.kind == "strike");
+    let healed_at = |n: usize, fault: &Event| {
+        let heals = |it: &&Event| it.kind == "heal" && it.text == fault.text;
+        events[n..].iter().find(heals).map_or(end, |it| it.at)
     };
-    begun.map(|(n, it)| (it.at, band((n, it)), it.text.as_str())).collect()
+    faults.map(|(n, it)| (it.at, healed_at(n, it), it.text.as_str())).collect()
 }
 
 /// Writes each element of `all` with `each`, separated by commas.
-fn list<T>(data: &mut String, all: &[T], mut each: impl FnMut(&mut String, &T)) {
+fn write_list<T>(data: &mut String, all: &[T], mut each: impl FnMut(&mut String, &T)) {
     for (n, it) in all.iter().enumerate() {
         data.push_str(if n == 0 { "" } else { "," });
         each(data, it);
@@ -119,11 +119,11 @@ fn list<T>(data: &mut String, all: &[T], mut each: impl FnMut(&mut String, &T)) 
 
 /// Writes an event as `[time, column, kind, text]`. An event with a sender also has the sender's
 /// column and the time of sending.
-fn event(data: &mut String, line: &Line, column: impl Fn(Place) -> usize) {
+fn write_event(data: &mut String, line: &Line, column: impl Fn(Place) -> usize) {
     let _ = write!(data, "[{},{},", line.at.0 / 1_000, column(line.place));
-    string(data, line.kind);
+    write_string(data, line.kind);
     data.push(',');
-    string(data, &line.text);
+    write_string(data, &line.text);
     if let Some((from, sent)) = line.from {
         let _ = write!(data, ",{},{}", column(from), sent.0 / 1_000);
     }
@@ -131,7 +131,7 @@ fn event(data: &mut String, line: &Line, column: impl Fn(Place) -> usize) {
 }
 
 /// Writes a JSON string that is safe inside a `<script>` element.
-fn string(data: &mut String, text: &str) {
+fn write_string(data: &mut String, text: &str) {
     data.push('"');
     for c in text.chars() {
         match c {

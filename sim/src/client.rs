@@ -8,9 +8,9 @@ use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::RequestId;
 
-use crate::oracle::{Answered, Asked};
+use crate::oracle::{Answered, ClientRequest};
 use crate::time::SimTime;
-use crate::workload::{Action, Local, Look, Mode, Op, Patience, Script};
+use crate::workload::{Action, Local, Look, Mode, Op, Script, WaitTime};
 
 /// How a request ended, as seen by its client.
 #[derive(Debug)]
@@ -27,12 +27,12 @@ pub(crate) enum Reply {
 #[derive(Clone, Debug)]
 pub struct Record {
     /// The request.
-    pub asked: Asked,
+    pub asked: ClientRequest,
     /// When the client sent it.
     pub invoked: SimTime,
     /// When the client received the response, if it did.
     pub returned: Option<SimTime>,
-    /// What the response said.
+    /// The content of the response.
     pub answered: Answered,
     /// The value in the response, in base64, if the request was for a single key that exists.
     pub seen: Option<String>,
@@ -57,7 +57,7 @@ pub(crate) struct Client {
 /// A request without a response so far.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    pub(crate) asked: Asked,
+    pub(crate) asked: ClientRequest,
     pub(crate) invoked: SimTime,
     /// The id of the request at the server, if the server has passed it to its node.
     pub(crate) id: Option<RequestId>,
@@ -81,13 +81,13 @@ impl Client {
         self.script.ops.get(self.next).copied()
     }
 
-    /// Starts the request `op` of client `number` to the agent `server` in its incarnation `life`.
-    /// `forwarded` is true for a client agent, which asks a server in turn. `floor` is the newest
-    /// index that any client has seen. Returns the pending request.
+    /// Starts the request `op` of the client with the number `client` to the agent `server` in its
+    /// incarnation `life`. `forwarded` says whether that is a client agent, which forwards the request to a
+    /// server. `floor` is the newest index that any client has seen. Returns the pending request.
     pub(crate) fn begin(
         &mut self,
         now: SimTime,
-        number: usize,
+        client: usize,
         op: Op,
         (server, life, forwarded): (usize, u32, bool),
         floor: Index,
@@ -96,7 +96,7 @@ impl Client {
         self.generation += 1;
         let action = op.action;
         let writes = matches!(action, Action::Set(_) | Action::Cas(_) | Action::Create(_));
-        let value = if writes { format!("c{number}.{}", op.serial).into() } else { Bytes::new() };
+        let value = if writes { format!("c{client}.{}", op.serial).into() } else { Bytes::new() };
         let serial = op.serial;
         let subject = action.subject();
         let known = match action {
@@ -115,8 +115,8 @@ impl Client {
             | Action::Keys(..) => self.known.get(subject),
         };
         let known = known.copied().unwrap_or(0);
-        let client = number;
-        let asked = Asked { client, server, life, forwarded, action, serial, value, known, floor };
+        let asked =
+            ClientRequest { client, server, life, forwarded, action, serial, value, known, floor };
         self.pending.insert(Pending { asked, invoked: now, id: None })
     }
 
@@ -159,7 +159,7 @@ pub(crate) fn patience(action: Action) -> Duration {
         | Action::WatchKeys(_, _, it)
         | Action::Look(_, _, Some(it)) => {
             // A server with a slow clock responds later than the client asked for.
-            it.leaves.unwrap_or_else(|| (it.wait + it.wait / 16) * 2 + Duration::from_secs(9))
+            it.disconnects.unwrap_or_else(|| (it.wait + it.wait / 16) * 2 + Duration::from_secs(9))
         }
         Action::Set(_)
         | Action::Cas(_)
@@ -184,46 +184,43 @@ pub(crate) struct Http {
 }
 
 impl Http {
-    pub(crate) fn of(asked: &Asked) -> Self {
+    pub(crate) fn of(asked: &ClientRequest) -> Self {
         let known = asked.known;
-        let write = |method, query: String| (method, query);
         let (method, query) = match asked.action {
-            Action::Set(_) => write(Method::Put, String::new()),
-            Action::Cas(_) | Action::Create(_) => write(Method::Put, format!("cas={known}")),
-            Action::Delete(_) => write(Method::Delete, String::new()),
-            Action::DeleteCas(_) => write(Method::Delete, format!("cas={known}")),
-            Action::DeleteTree(_) => write(Method::Delete, "recurse".to_owned()),
+            Action::Set(_) => (Method::Put, String::new()),
+            Action::Cas(_) | Action::Create(_) => (Method::Put, format!("cas={known}")),
+            Action::Delete(_) => (Method::Delete, String::new()),
+            Action::DeleteCas(_) => (Method::Delete, format!("cas={known}")),
+            Action::DeleteTree(_) => (Method::Delete, "recurse".to_owned()),
             Action::Get(_, it) => (Method::Get, mode(it).to_owned()),
             Action::List(_, it) => (Method::Get, format!("recurse{}", mode(it))),
             Action::Keys(_, it) => (Method::Get, format!("keys{}", mode(it))),
-            Action::Watch(_, it, patience) => {
-                (Method::Get, format!("index={known}{}{}", wait(patience.wait), mode(it)))
+            Action::Watch(_, it, time) => {
+                (Method::Get, format!("index={known}{}{}", wait(time.wait), mode(it)))
             }
-            Action::WatchTree(_, it, patience) => {
-                (Method::Get, format!("recurse&index={known}{}{}", wait(patience.wait), mode(it)))
+            Action::WatchTree(_, it, time) => {
+                (Method::Get, format!("recurse&index={known}{}{}", wait(time.wait), mode(it)))
             }
-            Action::WatchKeys(_, it, patience) => {
-                (Method::Get, format!("keys&index={known}{}{}", wait(patience.wait), mode(it)))
+            Action::WatchKeys(_, it, time) => {
+                (Method::Get, format!("keys&index={known}{}{}", wait(time.wait), mode(it)))
             }
             Action::Local(it) => return Self::of_local(it, asked),
-            Action::Look(look, mode, patience) => {
-                return Self::of_look(look, mode, patience, known);
-            }
+            Action::Look(look, mode, time) => return Self::of_look(look, mode, time, known),
         };
         let path = format!("/v1/kv/{}", asked.action.subject());
         Self { method, path, query, body: asked.value.clone() }
     }
 
-    fn of_local(local: Local, asked: &Asked) -> Self {
+    fn of_local(local: Local, asked: &ClientRequest) -> Self {
         let method = if matches!(local, Local::Health(_)) { Method::Get } else { Method::Put };
         let (path, query, body) = local.request(asked.server, asked.client, asked.serial);
         Self { method, path, query, body: body.into() }
     }
 
-    fn of_look(look: Look, it: Mode, patience: Option<Patience>, known: u64) -> Self {
+    fn of_look(look: Look, it: Mode, time: Option<WaitTime>, known: u64) -> Self {
         let passing = if matches!(look, Look::Passing(_)) { "&passing" } else { "" };
-        let waits = patience.map(|it| format!("&index={known}{}", wait(it.wait)));
-        let query = format!("{}{passing}{}", mode(it), waits.unwrap_or_default());
+        let blocking = time.map(|it| format!("&index={known}{}", wait(it.wait)));
+        let query = format!("{}{passing}{}", mode(it), blocking.unwrap_or_default());
         let query = query.trim_start_matches('&').to_owned();
         Self { method: Method::Get, path: look.path(), query, body: Bytes::new() }
     }

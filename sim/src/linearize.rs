@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::client::Record;
 use crate::oracle::Outcome;
 use crate::time::SimTime;
-use crate::workload::{Action, KEYS, Mode, PREFIXES};
+use crate::workload::{Action, KEYS, Mode};
 
 /// An operation on a register.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -74,7 +74,7 @@ pub fn check(operations: &[Operation], steps_max: u64) -> Verdict {
                 path.push((n, state));
                 state = after;
                 open -= usize::from(operations[n].returned.is_some());
-                search.lift(n);
+                search.remove(n);
                 at = search.next[HEAD];
                 continue;
             }
@@ -115,7 +115,7 @@ impl Call {
 struct Search {
     next: Vec<usize>,
     prev: Vec<usize>,
-    /// The operation of each element, and whether the element is its call.
+    /// The operation of each element, and whether the element is its call. `None` for the ends of the list.
     what: Vec<Option<(usize, bool)>>,
     calls: Vec<usize>,
     returns: Vec<Option<usize>>,
@@ -160,13 +160,15 @@ impl Search {
         self.calls[n]
     }
 
-    fn lift(&mut self, n: usize) {
+    /// Removes the events of an operation from the list.
+    fn remove(&mut self, n: usize) {
         self.unlink(self.calls[n]);
         if let Some(element) = self.returns[n] {
             self.unlink(element);
         }
     }
 
+    /// Inserts the events of the operation that was removed last.
     fn put_back(&mut self, n: usize) {
         if let Some(element) = self.returns[n] {
             self.link(element);
@@ -243,7 +245,6 @@ pub fn histories(records: &[Record], trust_leases: bool) -> BTreeMap<&'static st
             ) => {}
         }
     }
-    debug_assert!(PREFIXES.contains(&""));
     histories
 }
 
@@ -330,7 +331,7 @@ mod tests {
         for seed in 0..40 {
             let mut history = legal(seed, 60);
             assert_eq!(check(&history, STEPS), Verdict::Linearizable, "seed {seed}");
-            // A late read returns a value that was overwritten.
+            // A later read returns a value that was overwritten.
             let writes = history.iter().filter(|it| matches!(it.call, Call::Write(_)));
             let Some(Call::Write(old)) = writes.map(|it| it.call).next() else { continue };
             history.push(operation(10_000, 10_001, Call::Write(Some(9_999))));

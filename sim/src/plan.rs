@@ -1,11 +1,11 @@
 //! A plan: the timed faults and the client scripts of one run, drawn from its seed. Each of them
 //! can be left out without a change to the others.
 //!
-//! # The swarm rule
+//! # Swarm testing
 //!
-//! Each plan has a random subset of the faults, with extreme values, and leaves out the others
-//! (`reliability`, section 3.1). Some bugs need a certain combination of faults, or the absence of
-//! one. Therefore every fault is on in some runs and off in others.
+//! Each plan has a random subset of the faults, with extreme values, and leaves out the others (Groce et
+//! al., 2012). Some bugs need a certain combination of faults, or the absence of one. Therefore every fault
+//! is on in some runs and off in others.
 
 mod agents;
 
@@ -35,7 +35,7 @@ pub struct Plan {
     pub scripts: Vec<Script>,
     /// When all faults are healed.
     pub heal_at: SimTime,
-    /// Whether only a quorum of servers is healed, and the others stay broken until the end.
+    /// Whether only the faults of a quorum of servers are healed at the end.
     pub core_only: bool,
 }
 
@@ -70,7 +70,7 @@ pub struct Knobs {
     pub rates: Vec<u64>,
     /// Whether the clocks differ by more than leases allow for. Then only consistent reads, which
     /// ask a quorum, are guaranteed to be fresh.
-    pub beyond_drift: bool,
+    pub drift_exceeded: bool,
     /// How often agents compare their services with the catalog, and how soon they retry.
     pub sync: (Duration, Duration),
     /// How often members of the pool try to reach failed members.
@@ -78,7 +78,7 @@ pub struct Knobs {
     /// Whether messages are encoded and decoded.
     pub through_bytes: bool,
     /// Whether disks confirm batches that are not durable. Plans never have this fault: a test sets
-    /// it, and the oracles must notice it.
+    /// it, and the oracles must detect it.
     pub lying_disks: bool,
 }
 
@@ -288,7 +288,7 @@ impl Knobs {
             disk_tail: 0,
             render_max: Duration::from_millis(2),
             rates: vec![1_000; servers],
-            beyond_drift: false,
+            drift_exceeded: false,
             sync: (Duration::from_secs(60), Duration::from_secs(15)),
             reconnect: Duration::from_secs(30),
             through_bytes: false,
@@ -297,7 +297,7 @@ impl Knobs {
     }
 
     fn draw(rng: &mut Rng, servers: usize) -> Self {
-        let (rates, beyond_drift) = draw_rates(rng, servers);
+        let (rates, drift_exceeded) = draw_rates(rng, servers);
         let millis = Duration::from_millis;
         Self {
             raft: draw_raft(rng),
@@ -313,7 +313,7 @@ impl Knobs {
             disk_tail: pick(rng, &[0, 0, 20]),
             render_max: millis(2),
             rates,
-            beyond_drift,
+            drift_exceeded,
             sync: (Duration::from_secs(60), Duration::from_secs(15)),
             reconnect: Duration::from_secs(30),
             through_bytes: rng.chance(1, 8),
@@ -358,17 +358,25 @@ fn draw_network(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
     let shape = rng.below(7);
     let length = millis(rng, &[50, 500, 3_000]);
     let gap = millis(rng, &[300, 1_000, 5_000]);
-    for at in moments(rng, gap + length, end) {
+    for at in draw_times(rng, gap + length, end) {
         let length = length / 2 + rng.up_to(length);
         let target = draw_target(rng, servers);
-        let one = rng.below(servers as u64) as usize;
+        let server = rng.below(servers as u64) as usize;
         let direction = pick(rng, &[Direction::Both, Direction::From, Direction::To]);
         let what = match shape {
             0 => Fault::Split { side: rng.draw(), length },
-            1 => Fault::Isolate { target: Target::Server(one), direction: Direction::Both, length },
-            2 => Fault::Isolate { target: Target::Leader(one), direction: Direction::Both, length },
+            1 => Fault::Isolate {
+                target: Target::Server(server),
+                direction: Direction::Both,
+                length,
+            },
+            2 => Fault::Isolate {
+                target: Target::Leader(server),
+                direction: Direction::Both,
+                length,
+            },
             3 => Fault::Isolate { target, direction, length },
-            4 => Fault::Bridge { middle: one, length },
+            4 => Fault::Bridge { middle: server, length },
             5 => {
                 swizzle(rng, servers, at, length, items);
                 continue;
@@ -376,14 +384,15 @@ fn draw_network(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
             _ => match rng.below(3) {
                 0 => Fault::Split { side: rng.draw(), length },
                 1 => Fault::Isolate { target, direction, length },
-                _ => Fault::Bridge { middle: one, length },
+                _ => Fault::Bridge { middle: server, length },
             },
         };
         items.push(Item { at, what });
     }
 }
 
-/// Clogs some links one after another, and unclogs them in a different order.
+/// Clogs some links one after another, and unclogs them in a different order (FoundationDB's "swizzle
+/// clogging").
 fn swizzle(rng: &mut Rng, servers: usize, at: SimTime, length: Duration, items: &mut Vec<Item>) {
     for from in 0..servers {
         for to in 0..servers {
@@ -401,7 +410,7 @@ fn draw_process(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
         let gap = millis(rng, &[300, 1_000, 5_000, 20_000]);
         let down = pick(rng, &[1, 50, 500, 5_000]);
         let forever = rng.chance(1, 8);
-        for at in moments(rng, gap, end) {
+        for at in draw_times(rng, gap, end) {
             let target = draw_target(rng, servers);
             let down = if forever && rng.chance(1, 4) {
                 FOREVER
@@ -413,7 +422,7 @@ fn draw_process(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
     }
     if rng.chance(1, 4) {
         let (gap, length) = (millis(rng, &[1_000, 5_000]), millis(rng, &[100, 1_500, 10_000]));
-        for at in moments(rng, gap + length, end) {
+        for at in draw_times(rng, gap + length, end) {
             let (target, length) = (draw_target(rng, servers), rng.jitter(length / 2));
             items.push(Item { at, what: Fault::Pause { target, length } });
         }
@@ -421,7 +430,7 @@ fn draw_process(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
     if rng.chance(1, 4) {
         let (gap, length) = (millis(rng, &[500, 5_000]), millis(rng, &[100, 1_000, 5_000]));
         let full = rng.chance(1, 3);
-        for at in moments(rng, gap + length, end) {
+        for at in draw_times(rng, gap + length, end) {
             let (target, length) = (draw_target(rng, servers), rng.jitter(length / 2));
             let what = if full && rng.chance(1, 2) {
                 Fault::Full { target, length }
@@ -438,9 +447,10 @@ fn draw_clocks(rng: &mut Rng, servers: usize, end: SimTime, knobs: &Knobs, items
         return;
     }
     let gap = millis(rng, &[1_000, 5_000]);
-    for at in moments(rng, gap, end) {
+    for at in draw_times(rng, gap, end) {
         let server = rng.below(servers as u64) as usize;
-        let rate = if knobs.beyond_drift { pick(rng, &[500, 2_000]) } else { 800 + rng.below(500) };
+        let rate =
+            if knobs.drift_exceeded { pick(rng, &[500, 2_000]) } else { 800 + rng.below(500) };
         items.push(Item { at, what: Fault::Rate { server, rate } });
     }
 }
@@ -452,7 +462,7 @@ fn draw_operators(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<I
     }
     if rng.chance(1, 4) {
         let gap = millis(rng, &[1_000, 5_000]);
-        for at in moments(rng, gap, end) {
+        for at in draw_times(rng, gap, end) {
             let to = rng.chance(1, 2).then(|| rng.below(servers as u64) as usize);
             items.push(Item { at, what: Fault::Transfer { to } });
         }
@@ -461,7 +471,7 @@ fn draw_operators(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<I
         return false;
     }
     let gap = millis(rng, &[500, 2_000, 5_000]);
-    for at in moments(rng, gap, end) {
+    for at in draw_times(rng, gap, end) {
         let server = rng.below(servers as u64) as usize;
         let changes = [
             Change::AddVoter,
@@ -478,19 +488,19 @@ fn draw_operators(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<I
 }
 
 fn draw_target(rng: &mut Rng, servers: usize) -> Target {
-    let one = rng.below(servers as u64) as usize;
-    if rng.chance(1, 2) { Target::Leader(one) } else { Target::Server(one) }
+    let server = rng.below(servers as u64) as usize;
+    if rng.chance(1, 2) { Target::Leader(server) } else { Target::Server(server) }
 }
 
-/// Returns times about `gap` apart, from soon after the beginning until `end`.
-fn moments(rng: &mut Rng, gap: Duration, end: SimTime) -> Vec<SimTime> {
+/// Draws times about `gap` apart, from soon after the beginning until `end`.
+fn draw_times(rng: &mut Rng, gap: Duration, end: SimTime) -> Vec<SimTime> {
     let mut at = SimTime::default() + rng.up_to(gap * 2);
-    let mut moments = Vec::new();
+    let mut times = Vec::new();
     while at < end {
-        moments.push(at);
+        times.push(at);
         at = at + gap / 2 + rng.up_to(gap);
     }
-    moments
+    times
 }
 
 fn millis(rng: &mut Rng, choices: &[u64]) -> Duration {

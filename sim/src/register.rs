@@ -64,7 +64,7 @@ enum Refusals {
 }
 
 /// Returns the operations to search. Leaves out writes of unknown outcome whose values no client
-/// saw. The other ones end when their values were first known to be there.
+/// saw. The other ones end when their values were first known to be written.
 fn relevant(history: &[Placed<'_>], refusals: Refusals) -> Vec<Operation> {
     let seen_by = seen_by(history);
     let needed = needed(history);
@@ -77,8 +77,8 @@ fn relevant(history: &[Placed<'_>], refusals: Refusals) -> Vec<Operation> {
         history.iter().map(|(_, it)| *it).filter(|it| dropped(it)).collect();
     let mut relevant = Vec::with_capacity(history.len());
     for (_, it) in history {
-        let blurred = lost.iter().any(|unknown| may_explain(unknown, it));
-        if dropped(it) || blurred {
+        let may_be_explained = lost.iter().any(|unknown| may_explain(unknown, it));
+        if dropped(it) || may_be_explained {
             continue;
         }
         let mut it = Operation::clone(it);
@@ -172,23 +172,24 @@ fn until<'a>(operations: &[Placed<'a>], end: SimTime) -> Vec<Placed<'a>> {
 /// out a removal, because it is unknown which results depend on it.
 fn without<'a>(operations: &[Placed<'a>], at: usize) -> Option<Vec<Placed<'a>>> {
     let (_, dropped) = operations.get(at)?;
-    let mut gone: BTreeSet<u32> = dropped.call.writes().into_iter().collect();
+    // The values that may not be written without this operation.
+    let mut uncertain: BTreeSet<u32> = dropped.call.writes().into_iter().collect();
     loop {
-        let before = gone.len();
-        let orphans = operations.iter().filter(|(_, it)| it.call.names_any(&gone));
-        gone.extend(orphans.filter_map(|(_, it)| it.call.writes()).collect::<Vec<_>>());
-        if gone.len() == before {
+        let before = uncertain.len();
+        let dependent = operations.iter().filter(|(_, it)| it.call.names_any(&uncertain));
+        uncertain.extend(dependent.filter_map(|(_, it)| it.call.writes()).collect::<Vec<_>>());
+        if uncertain.len() == before {
             break;
         }
     }
-    let goes =
-        |n: usize, it: &Operation| n == at || it.call.names_any(&gone) || may_explain(dropped, it);
-    let going = |(n, (_, it)): &(usize, &Placed<'_>)| goes(*n, it);
-    if operations.iter().enumerate().filter(going).any(|(_, (_, it))| it.call.removes()) {
+    let depends = |(n, (_, it)): &(usize, &Placed<'_>)| {
+        *n == at || it.call.names_any(&uncertain) || may_explain(dropped, it)
+    };
+    let (left_out, kept): (Vec<_>, Vec<_>) = operations.iter().enumerate().partition(depends);
+    if left_out.iter().any(|(_, (_, it))| it.call.removes()) {
         return None;
     }
-    let stays = |entry: &(usize, &Placed<'_>)| !going(entry);
-    Some(operations.iter().enumerate().filter(stays).map(|(_, it)| *it).collect())
+    Some(kept.into_iter().map(|(_, it)| *it).collect())
 }
 
 impl Call {

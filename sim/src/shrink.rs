@@ -16,7 +16,8 @@ use crate::plan::Plan;
 use crate::time::SimTime;
 use crate::world;
 
-/// A reduced plan. Its text is a file that `sim replay` runs with the same revision of the code.
+/// A plan without some of its faults and requests. `sim replay` runs its text with the same revision of the
+/// code.
 ///
 /// ```text
 ///   seed 17
@@ -29,7 +30,7 @@ use crate::world;
 ///   op 0 17
 /// ```
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Cutting {
+pub struct ReducedPlan {
     /// The seed of the whole plan.
     pub seed: u64,
     /// The number of servers.
@@ -63,8 +64,8 @@ pub const KNOBS: [&str; 11] = [
     "raft",
 ];
 
-impl Cutting {
-    /// Returns a cutting that leaves nothing out.
+impl ReducedPlan {
+    /// Returns the whole plan, without any reduction.
     pub fn whole(plan: &Plan) -> Self {
         let ops = plan.scripts.iter().enumerate();
         let ops = ops.flat_map(|(client, it)| (0..it.ops.len()).map(move |n| (client, n)));
@@ -124,7 +125,7 @@ impl Cutting {
 
 /// Reduces a failing plan in at most `runs_max` runs. Calls `step` after each success. Returns
 /// `None` if the plan breaks no invariant.
-pub fn shrink(plan: &Plan, runs_max: u32, step: impl FnMut(&Cutting)) -> Option<Cutting> {
+pub fn shrink(plan: &Plan, runs_max: u32, step: impl FnMut(&ReducedPlan)) -> Option<ReducedPlan> {
     shrink_with(plan, runs_max, step, |it| world::run(it, false).violation)
 }
 
@@ -132,43 +133,45 @@ pub fn shrink(plan: &Plan, runs_max: u32, step: impl FnMut(&Cutting)) -> Option<
 pub fn shrink_with(
     plan: &Plan,
     runs_max: u32,
-    mut step: impl FnMut(&Cutting),
+    mut step: impl FnMut(&ReducedPlan),
     play: impl Fn(&Plan) -> Option<Violation>,
-) -> Option<Cutting> {
-    let mut best = Cutting::whole(plan);
+) -> Option<ReducedPlan> {
+    let mut best = ReducedPlan::whole(plan);
     let violation = play(plan)?;
     best.breaks.clone_from(&violation.id);
-    let mut shrinking = Shrinking { best, runs: 0, runs_max, step: &mut step, play: &play };
-    shrinking.end_early(&violation);
-    shrinking.drop_classes();
-    shrinking.drop_clients();
-    shrinking.drop_items();
-    shrinking.drop_ops();
-    shrinking.calm_knobs();
-    shrinking.drop_items();
-    Some(shrinking.best)
+    let mut search = Search { best, runs: 0, runs_max, step: &mut step, play: &play };
+    search.heal_earlier(&violation);
+    search.drop_classes();
+    search.drop_clients();
+    search.drop_items();
+    search.drop_ops();
+    search.reset_knobs();
+    search.drop_items();
+    Some(search.best)
 }
 
-struct Shrinking<'a> {
-    best: Cutting,
+/// The search for the smallest plan that breaks the same invariant.
+struct Search<'a> {
+    best: ReducedPlan,
+    /// The number of runs so far.
     runs: u32,
     runs_max: u32,
-    step: &'a mut dyn FnMut(&Cutting),
+    step: &'a mut dyn FnMut(&ReducedPlan),
     play: &'a dyn Fn(&Plan) -> Option<Violation>,
 }
 
-impl Shrinking<'_> {
-    /// Runs `cutting`, and keeps it as the best so far if it still breaks the same invariant.
+impl Search<'_> {
+    /// Runs `reduced`, and keeps it as the best plan so far if it still breaks the same invariant.
     /// Returns whether it does.
-    fn accept(&mut self, cutting: Cutting) -> bool {
-        if self.runs_max <= self.runs || cutting == self.best {
+    fn accept(&mut self, reduced: ReducedPlan) -> bool {
+        if self.runs_max <= self.runs || reduced == self.best {
             return false;
         }
         self.runs += 1;
-        let violation = (self.play)(&cutting.plan());
+        let violation = (self.play)(&reduced.plan());
         let same = violation.is_some_and(|it| it.id == self.best.breaks);
         if same {
-            self.best = cutting;
+            self.best = reduced;
             (self.step)(&self.best);
         }
         same
@@ -176,21 +179,22 @@ impl Shrinking<'_> {
 
     /// Leaves out the faults after the violation. Then halves the time until the faults are healed,
     /// as long as the same invariant breaks.
-    fn end_early(&mut self, violation: &Violation) {
+    fn heal_earlier(&mut self, violation: &Violation) {
         let items = Plan::with(self.best.seed, self.best.servers, self.best.agents).items;
-        let mut cutting = self.best.clone();
-        cutting.items.retain(|it| items[*it].at <= violation.at);
-        self.accept(cutting);
+        let mut reduced = self.best.clone();
+        reduced.items.retain(|it| items[*it].at <= violation.at);
+        self.accept(reduced);
         while 1_000_000_000 < self.best.heal_at {
             let heal_at = self.best.heal_at / 2;
-            let mut cutting = Cutting { heal_at, ..self.best.clone() };
-            cutting.items.retain(|it| items[*it].at.0 <= heal_at);
-            if !self.accept(cutting) {
+            let mut reduced = ReducedPlan { heal_at, ..self.best.clone() };
+            reduced.items.retain(|it| items[*it].at.0 <= heal_at);
+            if !self.accept(reduced) {
                 return;
             }
         }
     }
 
+    /// Tries to leave out all faults of a kind, for each kind.
     fn drop_classes(&mut self) {
         let items = Plan::with(self.best.seed, self.best.servers, self.best.agents).items;
         let mut seen = Vec::new();
@@ -200,58 +204,59 @@ impl Shrinking<'_> {
                 continue;
             }
             seen.push(class);
-            let mut cutting = self.best.clone();
-            cutting.items.retain(|it| discriminant(&items[*it].what) != class);
-            self.accept(cutting);
+            let mut reduced = self.best.clone();
+            reduced.items.retain(|it| discriminant(&items[*it].what) != class);
+            self.accept(reduced);
         }
     }
 
     fn drop_clients(&mut self) {
         let clients: BTreeSet<usize> = self.best.ops.iter().map(|(client, _)| *client).collect();
         for client in clients {
-            let mut cutting = self.best.clone();
-            cutting.ops.retain(|(it, _)| *it != client);
-            self.accept(cutting);
+            let mut reduced = self.best.clone();
+            reduced.ops.retain(|(it, _)| *it != client);
+            self.accept(reduced);
         }
     }
 
     fn drop_items(&mut self) {
         let items: Vec<_> = self.best.items.iter().copied().collect();
-        self.minimise(&items, |cutting, dropped| {
-            dropped.iter().for_each(|it| _ = cutting.items.remove(it));
+        self.minimise(&items, |reduced, dropped| {
+            dropped.iter().for_each(|it| _ = reduced.items.remove(it));
         });
     }
 
     fn drop_ops(&mut self) {
         let ops: Vec<_> = self.best.ops.iter().copied().collect();
-        self.minimise(&ops, |cutting, dropped| {
-            dropped.iter().for_each(|it| _ = cutting.ops.remove(it));
+        self.minimise(&ops, |reduced, dropped| {
+            dropped.iter().for_each(|it| _ = reduced.ops.remove(it));
         });
     }
 
     /// Tries to leave out groups of `parts`, and halves the size of the groups until it is one.
-    fn minimise<T>(&mut self, parts: &[T], leave_out: impl Fn(&mut Cutting, &[T])) {
+    fn minimise<T>(&mut self, parts: &[T], leave_out: impl Fn(&mut ReducedPlan, &[T])) {
         let mut size = parts.len();
         while 0 < size {
             for group in parts.chunks(size) {
-                let mut cutting = self.best.clone();
-                leave_out(&mut cutting, group);
-                self.accept(cutting);
+                let mut reduced = self.best.clone();
+                leave_out(&mut reduced, group);
+                self.accept(reduced);
             }
             size /= 2;
         }
     }
 
-    fn calm_knobs(&mut self) {
+    /// Tries to give each setting its usual value.
+    fn reset_knobs(&mut self) {
         for knob in KNOBS {
-            let mut cutting = self.best.clone();
-            cutting.without.insert(knob.to_owned());
-            self.accept(cutting);
+            let mut reduced = self.best.clone();
+            reduced.without.insert(knob.to_owned());
+            self.accept(reduced);
         }
     }
 }
 
-impl fmt::Display for Cutting {
+impl fmt::Display for ReducedPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}\nservers {}\nagents {}", self.seed, self.servers, self.agents)?;
         writeln!(f, "breaks {}", self.breaks)?;
@@ -269,18 +274,18 @@ impl fmt::Display for Cutting {
     }
 }
 
-/// The line because of which a text is not a [`Cutting`].
+/// A text is not a [`ReducedPlan`]. Contains the first invalid line.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct CuttingError(pub String);
+pub struct ReducedPlanError(pub String);
 
-impl FromStr for Cutting {
-    type Err = CuttingError;
+impl FromStr for ReducedPlan {
+    type Err = ReducedPlanError;
 
-    fn from_str(text: &str) -> Result<Self, CuttingError> {
+    fn from_str(text: &str) -> Result<Self, ReducedPlanError> {
         let mut this = Self::default();
         let lines = text.lines().map(str::trim);
         for line in lines.filter(|it| !it.is_empty() && !it.starts_with('#')) {
-            let wrong = || CuttingError(line.to_owned());
+            let wrong = || ReducedPlanError(line.to_owned());
             let (word, rest) = line.split_once(' ').ok_or_else(wrong)?;
             let number = |it: &str| it.parse::<u64>().map_err(|_| wrong());
             match word {
@@ -307,19 +312,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cutting_is_parsed_from_its_own_text() {
-        let mut cutting = Cutting::whole(&Plan::new(5));
-        cutting.breaks = "RI-5".into();
-        cutting.without.insert("loss".into());
-        assert_eq!(cutting.to_string().parse(), Ok(cutting));
-        assert_eq!("item x".parse::<Cutting>(), Err(CuttingError("item x".into())));
+    fn a_reduced_plan_is_parsed_from_its_own_text() {
+        let mut reduced = ReducedPlan::whole(&Plan::new(5));
+        reduced.breaks = "RI-5".into();
+        reduced.without.insert("loss".into());
+        assert_eq!(reduced.to_string().parse(), Ok(reduced));
+        assert_eq!("item x".parse::<ReducedPlan>(), Err(ReducedPlanError("item x".into())));
     }
 
     #[test]
-    fn a_cutting_that_leaves_nothing_out_gives_the_original_plan() {
+    fn without_a_reduction_the_plan_is_the_original_one() {
         for seed in 0..20 {
             let plan = Plan::new(seed);
-            let whole = Cutting::whole(&plan).plan();
+            let whole = ReducedPlan::whole(&plan).plan();
             assert_eq!(format!("{plan:?}"), format!("{whole:?}"), "seed {seed}");
         }
     }
@@ -328,9 +333,9 @@ mod tests {
     fn a_remaining_request_keeps_its_time() {
         let plan = Plan::new(1);
         let end = |it: &Plan| it.scripts[0].ops.iter().map(|it| it.gap).sum::<Duration>();
-        let mut cutting = Cutting::whole(&plan);
+        let mut reduced = ReducedPlan::whole(&plan);
         let last = plan.scripts[0].ops.len() - 1;
-        cutting.ops = BTreeSet::from([(0, last)]);
-        assert_eq!(end(&cutting.plan()), end(&plan));
+        reduced.ops = BTreeSet::from([(0, last)]);
+        assert_eq!(end(&reduced.plan()), end(&plan));
     }
 }

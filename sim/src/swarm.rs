@@ -132,7 +132,7 @@ impl Swarm {
 /// gave up.
 pub fn search(plan: &Plan, outcome: &mut Outcome) -> (u64, u64) {
     let mut searched = (0, 0);
-    let histories = linearize::histories(&outcome.history, !plan.knobs.beyond_drift);
+    let histories = linearize::histories(&outcome.history, !plan.knobs.drift_exceeded);
     for (key, history) in histories {
         if OPERATIONS_MAX < history.len() {
             continue;
@@ -143,7 +143,8 @@ pub fn search(plan: &Plan, outcome: &mut Outcome) -> (u64, u64) {
             Verdict::TooHard => searched.1 += 1,
             Verdict::Impossible => {
                 let at = history.iter().filter_map(|it| it.returned).max().unwrap_or_default();
-                let text = format!("no order explains what clients saw of {key:?}");
+                let text =
+                    format!("no order of the operations explains the responses about {key:?}");
                 outcome.violation.get_or_insert_with(|| Violation { id: "KV-1".into(), at, text });
             }
         }

@@ -5,7 +5,7 @@ mod catalog;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-pub use self::catalog::{Checked, Local, Look, NODES, Name, OUTSIDE, SERVICES, STATES, TTL};
+pub use self::catalog::{Local, Look, NODES, Name, OUTSIDE, SERVICES, STATES, ServiceChecks, TTL};
 
 /// The requests of one client.
 #[derive(Clone, Debug, Default)]
@@ -50,15 +50,15 @@ pub enum Action {
     /// Reads the names of all keys under a prefix.
     Keys(Key, Mode),
     /// Waits until a key changes.
-    Watch(Key, Mode, Patience),
+    Watch(Key, Mode, WaitTime),
     /// Waits until any key under a prefix changes.
-    WatchTree(Key, Mode, Patience),
+    WatchTree(Key, Mode, WaitTime),
     /// Waits until the names under a prefix change.
-    WatchKeys(Key, Mode, Patience),
+    WatchKeys(Key, Mode, WaitTime),
     /// A request about the agent that receives it, or about its services.
     Local(Local),
     /// Reads a part of the catalog, or waits until it changes.
-    Look(Look, Mode, Option<Patience>),
+    Look(Look, Mode, Option<WaitTime>),
 }
 
 /// The position of a key in [`KEYS`], or of a prefix in [`PREFIXES`].
@@ -77,11 +77,11 @@ pub enum Mode {
 
 /// How long a client waits for a blocking query.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Patience {
+pub struct WaitTime {
     /// The `wait` parameter of the request.
     pub wait: Duration,
-    /// When the client closes the connection without waiting for the response, if it does.
-    pub leaves: Option<Duration>,
+    /// When the client disconnects without waiting for the response, if it does.
+    pub disconnects: Option<Duration>,
 }
 
 /// All keys that requests use.
@@ -131,7 +131,7 @@ impl Action {
         }
     }
 
-    /// Returns a number that tells apart requests about the same subject. Each kind of blocking
+    /// Returns a number that distinguishes requests about the same subject. Each kind of blocking
     /// query has its own index to wait on.
     pub const fn kind(self) -> u8 {
         match self {
@@ -199,8 +199,8 @@ pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<S
     let rng = &mut Rng::stream(seed, "watchers of names");
     if rng.chance(1, 4) {
         let mut draw = |rng: &mut Rng| {
-            let (mode, patience) = draw_patience(rng);
-            Action::WatchKeys(rng.below(PREFIXES.len() as u64) as Key, mode, patience)
+            let (mode, wait_time) = draw_wait_time(rng);
+            Action::WatchKeys(rng.below(PREFIXES.len() as u64) as Key, mode, wait_time)
         };
         scripts.push(script(rng, length, gap / 2, false, &mut draw));
         scripts.push(bursts(length));
@@ -211,6 +211,8 @@ pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<S
     scripts
 }
 
+/// Draws the requests of a client until `length`. `gap` is the average time between them, and `quiet` says
+/// whether there are long pauses.
 fn script(
     rng: &mut Rng,
     length: Duration,
@@ -227,14 +229,14 @@ fn script(
         at += gap;
         let server = rng.chance(1, 4).then(|| rng.below(64) as u32);
         let action = draw(rng);
-        let anywhere = action.mode() == Some(Mode::Stale) && rng.chance(3, 4);
-        let server = if anywhere { Some(rng.below(64) as u32) } else { server };
+        let any_server = action.mode() == Some(Mode::Stale) && rng.chance(3, 4);
+        let server = if any_server { Some(rng.below(64) as u32) } else { server };
         ops.push(Op { serial: ops.len() as u32, gap, server, action });
     }
     Script { ops }
 }
 
-/// Returns a script of pairs of writes with pauses between the pairs. The first write of a pair
+/// Returns a script of pairs of writes, with pauses between the pairs. The first write of a pair
 /// changes no names. The second one may, and arrives while servers still compare the names after
 /// the first.
 fn bursts(length: Duration) -> Script {
@@ -273,19 +275,19 @@ fn draw_read(rng: &mut Rng, keys: u64) -> Action {
     }
 }
 
-fn draw_patience(rng: &mut Rng) -> (Mode, Patience) {
+fn draw_wait_time(rng: &mut Rng) -> (Mode, WaitTime) {
     let mode = [Mode::Default, Mode::Consistent, Mode::Stale][rng.below(3) as usize];
     let wait = Duration::from_millis([500, 3_000, 10_000][rng.below(3) as usize]);
-    let leaves = rng.chance(1, 5).then(|| rng.up_to(wait));
-    (mode, Patience { wait, leaves })
+    let disconnects = rng.chance(1, 5).then(|| rng.up_to(wait));
+    (mode, WaitTime { wait, disconnects })
 }
 
 fn draw_watch(rng: &mut Rng, keys: u64) -> Action {
-    let (mode, patience) = draw_patience(rng);
+    let (mode, wait_time) = draw_wait_time(rng);
     if rng.chance(1, 3) {
-        Action::WatchTree(rng.below(PREFIXES.len() as u64) as Key, mode, patience)
+        Action::WatchTree(rng.below(PREFIXES.len() as u64) as Key, mode, wait_time)
     } else {
-        Action::Watch(rng.below(keys) as Key, mode, patience)
+        Action::Watch(rng.below(keys) as Key, mode, wait_time)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_sim::oracle::Outcome as Told;
+use tribune_sim::oracle::Outcome as RequestOutcome;
 use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::workload::Action;
@@ -16,7 +16,7 @@ fn services_of_client_agents_are_registered_and_found() {
         assert_eq!(outcome.violation, None, "seed {seed}");
         let answered = |wanted: fn(&Action) -> bool| {
             let asked = outcome.history.iter().filter(|it| wanted(&it.asked.action));
-            asked.filter(|it| it.answered.outcome != Told::Unknown).count() as u64
+            asked.filter(|it| it.answered.outcome != RequestOutcome::Unknown).count() as u64
         };
         changed += answered(|it| matches!(it, Action::Local(_)));
         seen += answered(|it| matches!(it, Action::Look(..)));
@@ -51,8 +51,8 @@ fn an_isolated_client_agent_becomes_critical_and_recovers() {
     });
 }
 
-/// The agent restarts while only one server is up, so it knows only that one. Then that server stops
-/// for good, and the other servers do not know the agent.
+/// The agent restarts while only one server runs, so it knows only that server. Then that server stops
+/// permanently, and the other servers do not know the agent.
 #[test]
 fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
     for_each_seed(|seed| {
@@ -61,13 +61,13 @@ fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
         let crash = |at: u64, place: usize, down: Duration| {
             item(at, Fault::Crash { target: Target::Server(place), down })
         };
-        let stays = gone(seed);
+        let last = last_server(seed);
         plan.items = (0..3)
-            .filter(|it| *it != stays)
+            .filter(|it| *it != last)
             .map(|it| crash(4_000, it, SECONDS * 36))
-            // This server restarts without the others, so it does not know them either.
-            .chain([crash(20_000, stays, SECONDS * 2), crash(21_000, 3, SECONDS * 4)])
-            .chain([crash(35_000, stays, Duration::MAX)])
+            // This server restarts while the others are down, so it does not know them either.
+            .chain([crash(20_000, last, SECONDS * 2), crash(21_000, 3, SECONDS * 4)])
+            .chain([crash(35_000, last, Duration::MAX)])
             .collect();
         let outcome = play(plan);
         assert_eq!(outcome.violation, None, "seed {seed}");
@@ -97,8 +97,8 @@ fn registrations_that_exceed_the_log_limit_are_retried_soon() {
     });
 }
 
-/// Returns the one of three servers that stays down in the end.
-fn gone(seed: u64) -> usize {
+/// Returns the one of three servers that is not healed at the end.
+fn last_server(seed: u64) -> usize {
     let mut servers = [0, 1, 2];
     Rng::stream(seed, "core").shuffle(&mut servers);
     servers[2]
@@ -112,8 +112,8 @@ const fn item(millis: u64, what: Fault) -> Item {
     Item { at: SimTime(millis * 1_000_000), what }
 }
 
-fn for_each_seed(story: impl Fn(u64)) {
-    (0..SEEDS).for_each(story);
+fn for_each_seed(run: impl Fn(u64)) {
+    (0..SEEDS).for_each(run);
 }
 
 const SECONDS: Duration = Duration::from_secs(1);

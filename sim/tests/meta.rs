@@ -8,7 +8,5 @@ use std::process::Command;
 fn a_seed_gives_the_same_run_in_two_processes() {
     let sim = env!("CARGO_BIN_EXE_sim");
     let output = Command::new(sim).args(["meta", "--seeds", "10"]).output().unwrap();
-    let [told, complained] =
-        [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it).into_owned());
-    assert!(output.status.success(), "{told}{complained}");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

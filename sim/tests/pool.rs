@@ -1,6 +1,6 @@
 //! Gossip pools: small ones with random faults, and a larger one that must detect crashes in time.
 
-#![allow(clippy::print_stderr, clippy::unwrap_used)] // A seed that fails must be named.
+#![allow(clippy::print_stderr, clippy::unwrap_used)] // Failed tests print their seeds.
 
 use std::env;
 
@@ -74,7 +74,7 @@ mod planted {
     use tribune_sim::pool::{Network, identity, swarm};
 
     /// Bugs that only tests of the state machine itself can find.
-    const ELSEWHERE: &[Bug] = &[
+    const UNIT_TESTED: &[Bug] = &[
         // `tribune-gossip`, `tests/machine.rs` and the tests of `suspicion`.
         Bug::G05,
         Bug::G07,
@@ -84,7 +84,7 @@ mod planted {
     fn planted_bugs_are_caught() {
         let ours = |it: &&Bug| it.id().starts_with('G') && it.standing() == Standing::Planted;
         let mut missed = Vec::new();
-        for planted in Bug::ALL.iter().filter(ours).filter(|it| !ELSEWHERE.contains(it)) {
+        for planted in Bug::ALL.iter().filter(ours).filter(|it| !UNIT_TESTED.contains(it)) {
             match bug::with(*planted, find) {
                 Some(found) => eprintln!("{:4} {found:40} {}", planted.id(), planted.title()),
                 None => missed.push(planted.id()),
@@ -99,14 +99,15 @@ mod planted {
     }
 
     fn find_in(seeds: u64) -> Option<String> {
-        let scenario = [
+        let scenarios = [
             ("detection", detection as fn() -> bool),
             ("dissemination", dissemination),
             ("conflict", conflict),
-            ("accusation", accusation),
+            ("suspicion", suspicion),
         ];
-        let of = |(name, wrong): &(&str, fn() -> bool)| wrong().then(|| (*name).to_owned());
-        scenario.iter().find_map(of).or_else(|| {
+        let broken =
+            |(name, is_broken): &(&str, fn() -> bool)| is_broken().then(|| (*name).to_owned());
+        scenarios.iter().find_map(broken).or_else(|| {
             (0..seeds).find_map(|seed| {
                 swarm::run(seed).violation.map(|it| format!("{} at seed {seed}", it.id))
             })
@@ -114,7 +115,7 @@ mod planted {
     }
 
     /// GO-1: a crash is suspected soon, because members do not probe in the same order. Returns whether
-    /// it took too long.
+    /// that took too long.
     fn detection() -> bool {
         let mut suspected = Vec::new();
         for seed in 0..6 {
@@ -151,15 +152,15 @@ mod planted {
         network.run(Duration::from_secs(5));
         let owner = network.hosts[0].pool.as_ref().unwrap().member(&identity(1).name).cloned();
         let owner = owner.unwrap();
-        let told: BTreeMap<_, _> = network.oracle.joined.iter().cloned().collect();
+        let joined: BTreeMap<_, _> = network.oracle.joined.iter().cloned().collect();
         owner.addr != identity(1).addr
             || owner.status != Status::Alive
             || network.oracle.conflicts.is_empty()
-            || told[&second].is_ok()
+            || joined[&second].is_ok()
     }
 
     /// A member with a newer incarnation is not suspected for an older one. Returns whether it is.
-    fn accusation() -> bool {
+    fn suspicion() -> bool {
         let mut network = Network::formed(1, &Config::lan("dc1"), 3);
         network.with(1, |pool, now| pool.set_tags(now, Tags::default()));
         network.run(Duration::from_secs(2));

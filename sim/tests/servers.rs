@@ -3,7 +3,7 @@
 use tribune_base::time::Duration;
 use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::time::SimTime;
-use tribune_sim::workload::{Action, Patience};
+use tribune_sim::workload::{Action, WaitTime};
 use tribune_sim::world::{self, Outcome};
 
 #[test]
@@ -11,7 +11,12 @@ fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
     for_each_seed(|seed| {
         let outcome = play(Plan::calm(seed, 5, SECONDS * 10));
         assert_eq!(outcome.crashes, 0);
-        assert!(outcome.history.iter().all(|it| it.returned.is_some() || leaves(it.asked.action)));
+        assert!(
+            outcome
+                .history
+                .iter()
+                .all(|it| it.returned.is_some() || may_disconnect(it.asked.action))
+        );
         let leaders = count(&outcome, |it| it.starts_with('L'));
         assert_eq!(leaders, 1, "there was an unnecessary election");
     });
@@ -123,7 +128,7 @@ fn play(plan: Plan) -> Outcome {
     outcome
 }
 
-/// Counts the role changes in the trace whose text is `wanted`.
+/// Counts the role changes in the trace whose text satisfies `wanted`.
 fn count(outcome: &Outcome, wanted: impl Fn(&str) -> bool) -> usize {
     outcome.lines.iter().filter(|it| it.kind == "role" && wanted(&it.text)).count()
 }
@@ -136,12 +141,12 @@ fn leads_first(seed: u64, server: usize) -> bool {
 }
 
 /// Whether the client may disconnect before it gets a response.
-fn leaves(action: Action) -> bool {
+fn may_disconnect(action: Action) -> bool {
     matches!(
         action,
-        Action::Watch(_, _, Patience { leaves: Some(_), .. })
-            | Action::WatchTree(_, _, Patience { leaves: Some(_), .. })
-            | Action::WatchKeys(_, _, Patience { leaves: Some(_), .. })
+        Action::Watch(_, _, WaitTime { disconnects: Some(_), .. })
+            | Action::WatchTree(_, _, WaitTime { disconnects: Some(_), .. })
+            | Action::WatchKeys(_, _, WaitTime { disconnects: Some(_), .. })
     )
 }
 

@@ -66,6 +66,14 @@ impl Agent {
         Self::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"])
     }
 
+    /// Starts a single server of `datacenter` with additional arguments and waits until it is ready.
+    pub fn start_server(node: &str, datacenter: &str, arguments: &[&str]) -> Self {
+        let datacenter = format!("-datacenter={datacenter}");
+        let quick = ["-hcl", "performance { raft_multiplier = 1 }"];
+        let own = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &datacenter];
+        Self::start_as(node, &[&own[..], &quick, arguments].concat())
+    }
+
     /// Starts an agent with these arguments, on its own ports and in its own directory, and waits until it
     /// is ready.
     pub fn start(arguments: &[&str]) -> Self {
@@ -92,13 +100,14 @@ impl Agent {
 
     /// Like [`prepare_as`](Self::prepare_as), for an agent that runs at `place`.
     pub fn prepare_at(place: Place, node: &str, arguments: &[&str]) -> Self {
-        let ports = Ports::claim();
+        let ports = Ports::reserve();
         let [http, dns, server, lan, wan] = ports.list();
         let dir = scratch();
         let mut all = vec!["agent".to_owned(), format!("-node={node}")];
         all.extend(arguments.iter().map(|it| (*it).to_owned()));
-        let placed = arguments.iter().any(|it| *it == "-dev" || it.starts_with("-data-dir"));
-        if !placed {
+        let needs_data_dir =
+            !arguments.iter().any(|it| *it == "-dev" || it.starts_with("-data-dir"));
+        if needs_data_dir {
             all.push(format!("-data-dir={}", dir.join("data").display()));
         }
         all.push(format!("-http-port={http}"));
@@ -154,12 +163,12 @@ impl Agent {
 
     /// Waits until the agent accepts writes.
     pub fn wait_until_ready(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline {
             if self.is_ready() {
                 return;
             }
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
         panic!("the agent is not ready:\n{}", self.log());
     }
@@ -211,13 +220,13 @@ impl Agent {
     /// Waits until the process ends, and returns its exit code.
     pub fn wait(&mut self) -> Option<i32> {
         let mut child = self.child.take().expect("the agent runs");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             if let Some(status) = child.try_wait().expect("the process is a child of this one") {
                 return status.code();
             }
             assert!(Instant::now() < deadline, "the agent does not stop:\n{}", self.log());
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -260,21 +269,21 @@ impl Agent {
         body: &[u8],
     ) -> io::Result<Response> {
         let mut stream = TcpStream::connect(http)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_MAX))?;
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
         stream.write_all(&[head.as_bytes(), body].concat())?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer)?;
-        parse(&answer).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        parse(&response).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Sends a DNS packet over UDP and returns the response.
     pub fn dns(&self, packet: &[u8]) -> Vec<u8> {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback has free ports");
-        socket.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
         socket.send_to(packet, self.dns).expect("loopback accepts packets");
         let mut answer = vec![0; 65_535];
         let len = socket.recv(&mut answer).expect("the agent answers DNS");
@@ -285,7 +294,7 @@ impl Agent {
     /// Sends a DNS packet over TCP and returns the response.
     pub fn dns_tcp(&self, packet: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(self.dns).expect("the agent listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
         let len = u16::try_from(packet.len()).expect("the query fits into a DNS message");
         let framed = [&len.to_be_bytes(), packet].concat();
         stream.write_all(&framed).expect("the agent accepts queries");
@@ -392,11 +401,16 @@ impl Response {
 /// Waits until `condition` is true. Panics with `what` if that takes too long.
 #[track_caller]
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !condition() {
         assert!(Instant::now() < deadline, "still waiting: {what}");
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Returns the root directory of the repository.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in a workspace")
 }
 
 /// Returns the path of the binary: `TRIBUNE_BINARY`, or one that is built at the first call.
@@ -406,19 +420,17 @@ pub fn binary() -> &'static Path {
         if let Some(named) = std::env::var_os("TRIBUNE_BINARY") {
             return named.into();
         }
-        let root =
-            Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in a workspace");
         let mut build = Command::new(env!("CARGO"));
         // Build the whole workspace, so that Cargo unifies the features like in `cargo test --workspace`
         // and compiles no package twice.
         let packages = ["--workspace", "--exclude", "tribune-sim", "--bins"];
-        build.args(["build", "--quiet"]).args(packages).current_dir(root);
+        build.args(["build", "--quiet"]).args(packages).current_dir(root());
         assert!(
             build.status().expect("Cargo can be started").success(),
             "the binary does not build"
         );
-        let target =
-            std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
+        let target = std::env::var_os("CARGO_TARGET_DIR")
+            .map_or_else(|| root().join("target"), PathBuf::from);
         target.join("debug/tribune")
     })
 }
@@ -433,20 +445,20 @@ pub fn scratch() -> PathBuf {
     dir
 }
 
-fn parse(answer: &[u8]) -> Option<Response> {
-    let end = answer.windows(4).position(|it| it == b"\r\n\r\n")?;
-    let head = str::from_utf8(&answer[..end]).ok()?;
+fn parse(response: &[u8]) -> Option<Response> {
+    let end = response.windows(4).position(|it| it == b"\r\n\r\n")?;
+    let head = str::from_utf8(&response[..end]).ok()?;
     let mut lines = head.split("\r\n");
     let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
     let headers = lines
         .filter_map(|it| it.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    Some(Response { status, headers, body: answer[end + 4..].to_vec() })
+    Some(Response { status, headers, body: response[end + 4..].to_vec() })
 }
 
 /// The timeout for all operations. It is long, because test machines can be slow.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The interval between checks of a condition.
-pub(crate) const POLL: Duration = Duration::from_millis(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -62,23 +62,23 @@ impl Client {
 
 fn receive(stream: &mut BufReader<TcpStream>, deadline: Instant) -> io::Result<Response> {
     let malformed = || io::Error::from(io::ErrorKind::InvalidData);
-    let status = line(stream, deadline)?;
+    let status = read_line(stream, deadline)?;
     let status = status.split(' ').nth(1).and_then(|it| it.parse().ok()).ok_or_else(malformed)?;
     let mut response = Response { status, headers: Vec::new(), body: Vec::new() };
     loop {
-        let header = line(stream, deadline)?;
+        let header = read_line(stream, deadline)?;
         let Some((name, value)) = header.split_once(':') else { break };
         response.headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
     }
     let len = response.header("content-length").and_then(|it| it.parse().ok());
     response.body = vec![0; len.ok_or_else(malformed)?];
-    wait(stream, deadline)?;
+    set_read_deadline(stream, deadline)?;
     stream.read_exact(&mut response.body)?;
     Ok(response)
 }
 
-fn line(stream: &mut BufReader<TcpStream>, deadline: Instant) -> io::Result<String> {
-    wait(stream, deadline)?;
+fn read_line(stream: &mut BufReader<TcpStream>, deadline: Instant) -> io::Result<String> {
+    set_read_deadline(stream, deadline)?;
     let mut line = String::new();
     if stream.read_line(&mut line)? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -87,7 +87,7 @@ fn line(stream: &mut BufReader<TcpStream>, deadline: Instant) -> io::Result<Stri
 }
 
 /// Sets the read timeout so that it ends at `deadline`.
-fn wait(stream: &BufReader<TcpStream>, deadline: Instant) -> io::Result<()> {
+fn set_read_deadline(stream: &BufReader<TcpStream>, deadline: Instant) -> io::Result<()> {
     let left = deadline.saturating_duration_since(Instant::now());
     stream.get_ref().set_read_timeout(Some(left.max(Duration::from_millis(1))))
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Instant;
 
-use crate::agent::{Agent, PATIENCE, POLL, Place, eventually};
+use crate::agent::{Agent, POLL_INTERVAL, Place, WAIT_MAX, eventually};
 
 /// The servers of one datacenter, with the names `n1`, `n2` and so on.
 #[derive(Debug)]
@@ -54,13 +54,13 @@ impl Cluster {
 
     /// Waits until all running servers accept writes.
     pub fn wait_until_ready(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline {
             self.servers.iter_mut().for_each(Agent::assert_runs);
             if self.servers.iter_mut().filter(|it| it.is_running()).all(Agent::is_ready) {
                 return;
             }
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
         let logs: String = self.servers.iter().map(Agent::log).collect();
         panic!("the servers are not ready:\n{logs}");
@@ -71,10 +71,11 @@ impl Cluster {
         let mut leader = None;
         eventually("all servers know the same leader", || {
             let running: Vec<_> = self.servers.iter().filter(|it| it.is_running()).collect();
-            let said: Vec<_> = running.iter().map(|it| it.get("/v1/status/leader").body).collect();
-            let same = said.iter().all(|it| *it == said[0]);
+            let leaders: Vec<_> =
+                running.iter().map(|it| it.get("/v1/status/leader").body).collect();
+            let same = leaders.iter().all(|it| *it == leaders[0]);
             leader = self.servers.iter().position(|it| {
-                it.is_running() && said[0] == format!("\"{}\"", it.server).into_bytes()
+                it.is_running() && leaders[0] == format!("\"{}\"", it.server).into_bytes()
             });
             same && leader.is_some()
         });
@@ -89,7 +90,7 @@ impl Cluster {
     }
 
     /// Returns the HTTP addresses of all servers.
-    pub fn https(&self) -> Vec<SocketAddr> {
+    pub fn http_addrs(&self) -> Vec<SocketAddr> {
         self.servers.iter().map(|it| it.http).collect()
     }
 

@@ -49,13 +49,13 @@ pub fn first_ttl(answer: &[u8]) -> Option<u32> {
     }
     // The header is followed by the question, which consists of name, type and class. The name of the
     // record may be a pointer (two bytes), and its type and class take four more bytes.
-    let after = |mut at: usize| loop {
+    let name_end = |mut at: usize| loop {
         match answer[at] {
             0 => return at + 1,
             it if 0xc0 <= it => return at + 2,
             it => at += 1 + usize::from(it),
         }
     };
-    let ttl = after(after(12) + 4) + 4;
+    let ttl = name_end(name_end(12) + 4) + 4;
     Some(u32::from_be_bytes(answer[ttl..ttl + 4].try_into().ok()?))
 }

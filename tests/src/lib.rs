@@ -3,6 +3,8 @@
 //! The tests use the binary like its users do: through processes, sockets and files. [`agent`] starts an
 //! agent and communicates with it. The tests themselves are in `tests/`.
 
+#![forbid(unsafe_code)]
+
 pub mod agent;
 pub mod client;
 pub mod cluster;

@@ -18,7 +18,7 @@ pub struct Network {
 
 impl Network {
     /// Creates a network with `count` places. Returns `None` without the necessary privileges.
-    pub fn make(count: u8) -> Option<Self> {
+    pub fn create(count: u8) -> Option<Self> {
         let id = process::id();
         let bridge = format!("tb{id}");
         let ip = |host| Ipv4Addr::new(10, 128 + (id >> 8 & 127) as u8, (id & 255) as u8, host);
@@ -45,14 +45,14 @@ impl Network {
 
     /// Drops all packets from `from` to `to` from now on, without an error for the sender.
     pub fn cut(&self, from: usize, to: usize) {
-        // Address the frames to a station that does not exist.
-        let nobody = "lladdr 02:00:00:00:00:01 dev eth0 nud permanent";
+        // Send the frames to a hardware address that does not exist.
+        let unused = "lladdr 02:00:00:00:00:01 dev eth0 nud permanent";
         let (from, to) = (self.namespace(from), self.ip(to));
-        assert!(ip_command(&format!("-n {from} neigh replace {to} {nobody}")));
+        assert!(ip_command(&format!("-n {from} neigh replace {to} {unused}")));
     }
 
     /// Drops all packets between two places, in both directions.
-    pub fn part(&self, one: usize, other: usize) {
+    pub fn partition(&self, one: usize, other: usize) {
         self.cut(one, other);
         self.cut(other, one);
     }

@@ -18,33 +18,33 @@ const BLOCKS: u16 = (32_768 - FIRST) / BLOCK;
 #[derive(Debug)]
 pub struct Ports {
     /// The listener on the first port of the block. It reserves the whole block.
-    claim: TcpListener,
+    listener: TcpListener,
 }
 
 impl Ports {
     /// Reserves five unused ports.
-    pub fn claim() -> Self {
+    pub fn reserve() -> Self {
         // Start at a different block in each process, which makes the search shorter.
         let start = (std::process::id() % u32::from(BLOCKS)) as u16;
         let blocks = (start..BLOCKS).chain(0..start).map(|it| FIRST + it * BLOCK);
-        let mut claims =
-            blocks.filter_map(|it| TcpListener::bind(here(it)).ok().map(|by| Self { claim: by }));
-        claims
+        let listeners = blocks.filter_map(|it| TcpListener::bind(loopback(it)).ok());
+        listeners
+            .map(|listener| Self { listener })
             .find(|it| it.list().into_iter().all(is_free))
             .expect("there are enough ports for the tests")
     }
 
     /// Returns the ports in ascending order.
     pub fn list(&self) -> [u16; COUNT as usize] {
-        let first = self.claim.local_addr().expect("the socket is bound").port() + 1;
+        let first = self.listener.local_addr().expect("the socket is bound").port() + 1;
         std::array::from_fn(|n| first + n as u16)
     }
 }
 
 fn is_free(port: u16) -> bool {
-    TcpListener::bind(here(port)).is_ok() && UdpSocket::bind(here(port)).is_ok()
+    TcpListener::bind(loopback(port)).is_ok() && UdpSocket::bind(loopback(port)).is_ok()
 }
 
-fn here(port: u16) -> (Ipv4Addr, u16) {
+fn loopback(port: u16) -> (Ipv4Addr, u16) {
     (Ipv4Addr::LOCALHOST, port)
 }

@@ -26,11 +26,11 @@ fn a_write_at_any_server_is_read_at_any_other() {
     let stale = follower.get("/v1/kv/k0?stale");
     assert_eq!(stale.header("x-consul-knownleader"), Some("true"));
     let contact: u64 = stale.header("x-consul-lastcontact").unwrap().parse().unwrap();
-    assert!(contact < 1_000, "the leader was heard {contact} ms ago");
+    assert!(contact < 1_000, "the last contact with the leader was {contact} ms ago");
 }
 
 #[test]
-fn a_service_registered_at_a_follower_is_found_everywhere() {
+fn a_service_registered_at_a_follower_is_found_at_every_server() {
     let cluster = Cluster::start(3);
     let follower = &cluster.servers[cluster.follower()];
     let registered = follower.put("/v1/agent/service/register", r#"{"Name":"web","Port":80}"#);
@@ -51,7 +51,7 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed_under_load() {
         let pause = kill_under_load(&mut cluster, leader, round, &acknowledged);
         // An election takes one or two seconds. The limit is ten times as long, because this test is no
         // benchmark.
-        assert!(pause < Duration::from_secs(20), "writes went on after {pause:?}");
+        assert!(pause < Duration::from_secs(20), "no write was acknowledged for {pause:?}");
         cluster.servers[leader].spawn();
         cluster.wait_until_ready();
         let acknowledged = acknowledged.lock().unwrap();
@@ -70,8 +70,8 @@ fn kill_under_load(
     acknowledged: &Mutex<Vec<String>>,
 ) -> Duration {
     let stop = AtomicBool::new(false);
-    let https = cluster.https();
-    let others: Vec<_> = (0..3).filter(|it| *it != leader).map(|it| https[it]).collect();
+    let addrs = cluster.http_addrs();
+    let others: Vec<_> = (0..3).filter(|it| *it != leader).map(|it| addrs[it]).collect();
     let before = acknowledged.lock().unwrap().len();
     thread::scope(|scope| {
         for client in 0..4 {
@@ -95,9 +95,9 @@ fn kill_under_load(
         let killed = Instant::now();
         // Wait for the responses that the old leader has sent before it was killed.
         thread::sleep(Duration::from_millis(100));
-        let then = acknowledged.lock().unwrap().len();
+        let after_kill = acknowledged.lock().unwrap().len();
         eventually("writes are acknowledged again", || {
-            then + 20 < acknowledged.lock().unwrap().len()
+            after_kill + 20 < acknowledged.lock().unwrap().len()
         });
         let pause = killed.elapsed();
         stop.store(true, Ordering::SeqCst);

@@ -5,7 +5,9 @@
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::dns;
 
-fn ask(agent: &Agent, name: &str) -> (u8, u16, Option<u32>) {
+/// Returns the response code, the number of records and the time to live of the first one, as DNS at
+/// `agent` answers.
+fn resolve(agent: &Agent, name: &str) -> (u8, u16, Option<u32>) {
     let answer = agent.dns(&dns::question(name));
     (dns::rcode(&answer), dns::answer_count(&answer), dns::first_ttl(&answer))
 }
@@ -18,9 +20,7 @@ fn a_client_agent_applies_its_own_dns_settings() {
                     node_ttl = \"8s\", only_passing = true, a_record_limit = 2 }";
     let join = format!("-retry-join={}", server.lan);
     let arguments = ["-bind=127.0.0.1", "-domain=here.", "-alt-domain=there.", settings, &join];
-    let mut client = Agent::prepare_as("c1", &arguments);
-    client.spawn();
-    client.wait_until_ready();
+    let client = Agent::start_as("c1", &arguments);
     for (id, name, status) in [
         ("db-1", "db-main", "passing"),
         ("db-2", "db-main", "warning"),
@@ -35,19 +35,19 @@ fn a_client_agent_applies_its_own_dns_settings() {
         );
         assert_eq!(client.put("/v1/agent/service/register", body).status, 200);
     }
-    eventually("the server has all services", || ask(server, "web.service.consul").1 == 3);
-    assert_eq!(ask(server, "db-main.service.consul"), (0, 2, Some(3)));
-    assert_eq!(ask(server, "c1.node.consul"), (0, 1, Some(4)));
+    eventually("the server has all services", || resolve(server, "web.service.consul").1 == 3);
+    assert_eq!(resolve(server, "db-main.service.consul"), (0, 2, Some(3)));
+    assert_eq!(resolve(server, "c1.node.consul"), (0, 1, Some(4)));
 
-    assert_eq!(ask(&client, "web.service.here"), (0, 2, Some(9)), "the limit is two addresses");
+    assert_eq!(resolve(&client, "web.service.here"), (0, 2, Some(9)), "the limit is two addresses");
     assert_eq!(
-        ask(&client, "db-main.service.there"),
+        resolve(&client, "db-main.service.there"),
         (0, 1, Some(7)),
         "an instance with a warning is omitted"
     );
-    assert_eq!(ask(&client, "c1.node.here"), (0, 1, Some(8)));
-    assert_eq!(ask(&client, "nobody.service.here"), (3, 0, None));
-    let (rcode, count, _) = ask(&client, "web.service.consul");
+    assert_eq!(resolve(&client, "c1.node.here"), (0, 1, Some(8)));
+    assert_eq!(resolve(&client, "none.service.here"), (3, 0, None));
+    let (rcode, count, _) = resolve(&client, "web.service.consul");
     assert_eq!((rcode, count), (5, 0), "the client agent has another domain");
 }
 
@@ -56,23 +56,21 @@ fn an_agent_uses_its_own_recursors() {
     let mut server = Agent::durable();
     let join = format!("-retry-join={}", server.lan);
     let recursor = format!("-recursor={}", dns::recursor());
-    let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1", &join, &recursor]);
-    client.spawn();
-    client.wait_until_ready();
+    let client = Agent::start_as("c1", &["-bind=127.0.0.1", &join, &recursor]);
     let body = r#"{ "Node": "far", "Address": "host.example.com" }"#;
     assert_eq!(server.put("/v1/catalog/register", body).status, 200);
 
-    assert_eq!(ask(&client, "example.com"), (0, 1, Some(9)));
-    assert_eq!(ask(&client, "9.9.9.10.in-addr.arpa"), (0, 1, Some(9)));
+    assert_eq!(resolve(&client, "example.com"), (0, 1, Some(9)));
+    assert_eq!(resolve(&client, "9.9.9.10.in-addr.arpa"), (0, 1, Some(9)));
     assert_eq!(
-        ask(&client, "far.node.consul"),
+        resolve(&client, "far.node.consul"),
         (0, 2, Some(0)),
         "the answer has the name and its address"
     );
-    assert_eq!(ask(&client, "nobody.node.consul").0, 3);
-    assert_eq!(ask(&server, "example.com").0, 5, "the server has no recursor");
-    assert_eq!(ask(&server, "far.node.consul"), (0, 1, Some(0)));
+    assert_eq!(resolve(&client, "none.node.consul").0, 3);
+    assert_eq!(resolve(&server, "example.com").0, 5, "the server has no recursor");
+    assert_eq!(resolve(&server, "far.node.consul"), (0, 1, Some(0)));
 
     server.kill();
-    assert_eq!(ask(&client, "example.com"), (0, 1, Some(9)), "recursion needs no server");
+    assert_eq!(resolve(&client, "example.com"), (0, 1, Some(9)), "recursion needs no server");
 }

@@ -15,7 +15,7 @@ use tribune_tests::agent::Agent;
 
 /// Kills the agent repeatedly during concurrent writes. `TRIBUNE_KILLS` sets the number of times.
 #[test]
-fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
+fn acknowledged_writes_survive_kill_nine_and_are_applied_once() {
     let kills = env::var("TRIBUNE_KILLS").ok().and_then(|it| it.parse().ok()).unwrap_or(8);
     let mut agent = Agent::durable();
     let acknowledged = Mutex::new(Vec::new());
@@ -32,7 +32,7 @@ fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
 fn write_until_killed(agent: &mut Agent, round: u64, acknowledged: &Mutex<Vec<String>>) {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     // Vary the moment by the number of writes, which is independent of the machine's speed.
-    let enough = 20 + round * 37 % 200;
+    let written_min = 20 + round * 37 % 200;
     let http = agent.http;
     thread::scope(|scope| {
         for client in 0..8 {
@@ -53,7 +53,7 @@ fn write_until_killed(agent: &mut Agent, round: u64, acknowledged: &Mutex<Vec<St
                 }
             });
         }
-        while written.load(Ordering::SeqCst) < enough {
+        while written.load(Ordering::SeqCst) < written_min {
             thread::sleep(Duration::from_millis(1));
         }
         agent.kill();

@@ -39,7 +39,7 @@ fn an_invalid_request_gets_an_error_status() {
 }
 
 #[test]
-fn a_server_with_too_many_connections_refuses_more_and_still_writes() {
+fn a_server_at_its_connection_limit_refuses_clients_and_serves_open_connections() {
     let mut agent = Agent::prepare(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"]);
     agent.limit_open_files(256);
     agent.spawn();

@@ -18,9 +18,7 @@ fn start() -> (Agent, Agent) {
     let encrypt = format!("-encrypt={OLD}");
     let server = Agent::start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &encrypt]);
     let join = format!("-retry-join={}", server.lan);
-    let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1", &join, &encrypt]);
-    client.spawn();
-    client.wait_until_ready();
+    let client = Agent::start_as("c1", &["-bind=127.0.0.1", &join, &encrypt]);
     eventually("both agents are alive", || alive(&server) == 2);
     (server, client)
 }
@@ -52,17 +50,17 @@ fn a_key_is_replaced_without_interrupting_requests() {
     let (mut server, client) = start();
     assert_eq!(keys(&server), (serde_json::json!({ OLD: 2 }), serde_json::json!({ OLD: 2 })));
 
-    let over = Arc::new(AtomicBool::new(false));
-    let asked = client.http;
+    let stopped = Arc::new(AtomicBool::new(false));
+    let http = client.http;
     let traffic = thread::spawn({
-        let over = Arc::clone(&over);
+        let stopped = Arc::clone(&stopped);
         move || {
-            while !over.load(Ordering::Relaxed) {
+            while !stopped.load(Ordering::Relaxed) {
                 for path in ["/v1/kv/a", "/v1/event/fire/tick"] {
-                    let told = Agent::call_at(asked, "PUT", path, b"b").unwrap();
-                    assert_eq!(told.status, 200, "{path}: {}", told.text());
+                    let response = Agent::call_at(http, "PUT", path, b"b").unwrap();
+                    assert_eq!(response.status, 200, "{path}: {}", response.text());
                 }
-                let members = Agent::call_at(asked, "GET", "/v1/agent/members", b"").unwrap();
+                let members = Agent::call_at(http, "GET", "/v1/agent/members", b"").unwrap();
                 let members: Vec<Value> = serde_json::from_slice(&members.body).unwrap();
                 assert!(members.iter().all(|it| it["Status"] == 1), "{members:?}");
             }
@@ -74,7 +72,7 @@ fn a_key_is_replaced_without_interrupting_requests() {
     assert_eq!(keys(&server).1, serde_json::json!({ NEW: 2 }));
     assert_eq!(change(&server, "DELETE", OLD), (200, String::new()));
     assert_eq!(keys(&server).0, serde_json::json!({ NEW: 2 }));
-    over.store(true, Ordering::Relaxed);
+    stopped.store(true, Ordering::Relaxed);
     traffic.join().unwrap();
 
     // The keyring on disk has priority over the configuration, so that a restarted server can rejoin.
@@ -87,9 +85,9 @@ fn a_key_is_replaced_without_interrupting_requests() {
     // An agent that has only the old key cannot join.
     let join = format!("-join={}", server.lan);
     let encrypt = format!("-encrypt={OLD}");
-    let mut stranger = Agent::prepare_as("c2", &["-bind=127.0.0.1", &join, &encrypt]);
-    stranger.spawn();
-    assert_eq!(stranger.wait(), Some(1), "{}", stranger.log());
+    let mut outdated = Agent::prepare_as("c2", &["-bind=127.0.0.1", &join, &encrypt]);
+    outdated.spawn();
+    assert_eq!(outdated.wait(), Some(1), "{}", outdated.log());
     assert_eq!(alive(&server), 2);
 }
 
@@ -112,9 +110,9 @@ fn an_invalid_change_is_reported_and_has_no_effect() {
     assert_eq!(change(&server, "DELETE", NEW), (200, String::new()));
     assert_eq!(keys(&server).0, serde_json::json!({ OLD: 2 }));
 
-    let elsewhere = client.get(PATH);
+    let response = client.get(PATH);
     let want = "keyring operations must run against a server node";
-    assert_eq!((elsewhere.status, elsewhere.text()), (500, want));
+    assert_eq!((response.status, response.text()), (500, want));
 }
 
 #[test]

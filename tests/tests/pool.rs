@@ -18,15 +18,12 @@ impl Datacenter {
         let cluster = Cluster::start(3);
         let clients = ["c1", "c2"].map(|name| {
             let join = format!("-retry-join={}", cluster.servers[0].lan);
-            let mut client = Agent::prepare_as(name, &["-bind=127.0.0.1", &join]);
-            client.spawn();
-            client.wait_until_ready();
-            client
+            Agent::start_as(name, &["-bind=127.0.0.1", &join])
         });
         Self { cluster, clients: clients.into() }
     }
 
-    fn everybody(&self) -> impl Iterator<Item = &Agent> {
+    fn agents(&self) -> impl Iterator<Item = &Agent> {
         self.cluster.servers.iter().chain(&self.clients)
     }
 }
@@ -43,7 +40,8 @@ fn members(agent: &Agent) -> Vec<(String, u64)> {
     members
 }
 
-fn state_of(agent: &Agent, member: &str) -> Option<u64> {
+/// Returns the status number of `member`, if `agent` knows it.
+fn status_of(agent: &Agent, member: &str) -> Option<u64> {
     members(agent).into_iter().find(|it| it.0 == member).map(|it| it.1)
 }
 
@@ -61,7 +59,7 @@ fn register(agent: &Agent) {
 fn a_registered_service_is_found_at_every_agent() {
     let datacenter = Datacenter::start();
     register(&datacenter.clients[0]);
-    for agent in datacenter.everybody() {
+    for agent in datacenter.agents() {
         eventually("the agent knows all five members", || {
             let alive = members(agent).iter().filter(|it| it.1 == 1).count();
             alive == 5
@@ -82,25 +80,24 @@ fn a_registered_service_is_found_at_every_agent() {
 fn a_service_is_found_only_while_its_agent_is_alive() {
     let mut datacenter = Datacenter::start();
     register(&datacenter.clients[0]);
-    let server = |it: &Datacenter| it.cluster.servers[1].http;
     eventually("the service is found", || found(&datacenter.cluster.servers[1]) == 1);
     datacenter.clients[0].kill();
     eventually("the service is no longer found", || found(&datacenter.cluster.servers[1]) == 0);
-    assert_eq!(state_of(&datacenter.cluster.servers[1], "c1"), Some(4));
+    assert_eq!(status_of(&datacenter.cluster.servers[1], "c1"), Some(4));
     datacenter.clients[0].spawn();
     eventually("the service is found again", || found(&datacenter.cluster.servers[1]) == 1);
     // The service is passing again without a new registration.
-    let about = Agent::call_at(server(&datacenter), "GET", "/v1/health/node/c1", b"").unwrap();
-    assert!(!about.text().contains("critical"), "{}", about.text());
+    let checks = datacenter.cluster.servers[1].get("/v1/health/node/c1");
+    assert!(!checks.text().contains("critical"), "{}", checks.text());
 }
 
 /// The configuration of this client agent names only the first server, which is not running.
 #[test]
 fn a_restarted_agent_joins_members_that_it_has_stored() {
     let mut datacenter = Datacenter::start();
-    let remembered = datacenter.clients[0].data().join("serf/local.snapshot");
+    let snapshot = datacenter.clients[0].data().join("serf/local.snapshot");
     eventually("the other four members are stored", || {
-        let text = std::fs::read_to_string(&remembered).unwrap_or_default();
+        let text = std::fs::read_to_string(&snapshot).unwrap_or_default();
         text.lines().count() == 4
     });
     datacenter.clients[0].kill();
@@ -108,7 +105,7 @@ fn a_restarted_agent_joins_members_that_it_has_stored() {
     datacenter.clients[0].spawn();
     datacenter.clients[0].wait_until_ready();
     eventually("the client agent is in the pool", || {
-        state_of(&datacenter.cluster.servers[1], "c1") == Some(1)
+        status_of(&datacenter.cluster.servers[1], "c1") == Some(1)
     });
 }
 
@@ -116,11 +113,13 @@ fn a_restarted_agent_joins_members_that_it_has_stored() {
 fn an_agent_that_leaves_is_removed_without_becoming_critical() {
     let mut datacenter = Datacenter::start();
     register(&datacenter.clients[0]);
-    let asked = datacenter.cluster.servers[0].http;
+    let http = datacenter.cluster.servers[0].http;
     let watching = std::thread::spawn(move || {
-        let about = |path| Agent::call_at(asked, "GET", path, b"").unwrap();
-        while about("/v1/health/node/c1").text() != "[]" {
-            let checks = about("/v1/health/node/c1");
+        loop {
+            let checks = Agent::call_at(http, "GET", "/v1/health/node/c1", b"").unwrap();
+            if checks.text() == "[]" {
+                return;
+            }
             assert!(!checks.text().contains("critical"), "{}", checks.text());
         }
     });
@@ -129,7 +128,7 @@ fn an_agent_that_leaves_is_removed_without_becoming_critical() {
     assert_eq!(datacenter.clients[0].wait(), Some(0));
     watching.join().unwrap();
     eventually("the client agent has left", || {
-        state_of(&datacenter.cluster.servers[0], "c1") == Some(3)
+        status_of(&datacenter.cluster.servers[0], "c1") == Some(3)
     });
 }
 
@@ -144,7 +143,7 @@ fn services_are_kept_when_all_servers_restart() {
         server.spawn();
     }
     datacenter.cluster.wait_until_ready();
-    for agent in datacenter.everybody() {
+    for agent in datacenter.agents() {
         eventually("the service is found", || found(agent) == 1);
     }
     eventually("every server knows every agent", || {

@@ -16,7 +16,7 @@ fn json(agent: &Agent, path: &str) -> Value {
 }
 
 /// Creates a query at `agent` and returns its id.
-fn make(agent: &Agent, body: &str) -> String {
+fn create(agent: &Agent, body: &str) -> String {
     let response = agent.call("POST", "/v1/query", body.as_bytes());
     assert_eq!(response.status, 200, "{}", response.text());
     let answer: Value = serde_json::from_slice(&response.body).unwrap();
@@ -41,18 +41,16 @@ fn resolved(agent: &Agent, name: &str) -> (u8, u16, Option<u32>) {
 fn a_query_is_answered_by_every_agent_over_http_and_dns() {
     let cluster = Cluster::start(3);
     let join = format!("-retry-join={}", cluster.servers[0].lan);
-    let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1", &join]);
-    client.spawn();
-    client.wait_until_ready();
+    let client = Agent::start_as("c1", &["-bind=127.0.0.1", &join]);
     for (agent, port) in [(&client, 80), (&cluster.servers[1], 81)] {
         let service = format!(r#"{{"Name":"web","Port":{port},"Tags":["t{port}"]}}"#);
         assert_eq!(agent.put("/v1/agent/service/register", &service).status, 200);
     }
-    let id = make(
+    let id = create(
         &client,
         r#"{"Name":"db","Service":{"Service":"web","Tags":["!t81"]},"DNS":{"TTL":"9s"}}"#,
     );
-    make(
+    create(
         &cluster.servers[2],
         r#"{"Name":"by-","Template":{"Type":"name_prefix_match","Regexp":"^by-(.*)$"},
             "Service":{"Service":"${match(1)}","Near":"_agent"}}"#,
@@ -79,8 +77,8 @@ fn a_query_is_answered_by_every_agent_over_http_and_dns() {
 #[test]
 fn a_query_is_kept_when_its_server_restarts() {
     let mut agent = Agent::durable();
-    let kept = make(&agent, r#"{"Name":"kept","Service":{"Service":"consul"}}"#);
-    let gone = make(&agent, r#"{"Name":"gone","Service":{"Service":"consul"}}"#);
+    let kept = create(&agent, r#"{"Name":"kept","Service":{"Service":"consul"}}"#);
+    let gone = create(&agent, r#"{"Name":"gone","Service":{"Service":"consul"}}"#);
     assert_eq!(agent.call("DELETE", &format!("/v1/query/{gone}"), b"").status, 200);
     let before = json(&agent, "/v1/query");
     agent.kill();
@@ -90,16 +88,6 @@ fn a_query_is_kept_when_its_server_restarts() {
     assert_eq!(before[0]["ID"], Value::from(kept));
     assert_eq!(before.as_array().unwrap().len(), 1);
     assert_eq!(found(&agent, "kept"), ["n1"]);
-}
-
-/// Starts a server of `datacenter`. It joins the WAN pool at the server `join`, if there is one.
-fn server(node: &str, datacenter: &str, join: Option<&Agent>) -> Agent {
-    let datacenter = format!("-datacenter={datacenter}");
-    let join = join.map(|it| format!("-retry-join-wan={}", it.wan));
-    let mut arguments = vec!["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &datacenter];
-    arguments.extend(["-hcl", "performance { raft_multiplier = 1 }"]);
-    arguments.extend(join.as_deref());
-    Agent::start_as(node, &arguments)
 }
 
 /// Returns the datacenter in which a query has found instances, the number of failovers, and the nodes.
@@ -116,17 +104,17 @@ fn found_where(agent: &Agent, query: &str) -> (String, u64, Vec<String>) {
 
 #[test]
 fn a_query_without_local_instances_fails_over_until_they_are_back() {
-    let one = server("n1", "dc1", None);
+    let one = Agent::start_server("n1", "dc1", &[]);
     let join = format!("-retry-join={}", one.lan);
     let client = Agent::start_as("c1", &["-bind=127.0.0.1", &join]);
-    let mut two = server("m1", "dc2", Some(&one));
+    let mut two = Agent::start_server("m1", "dc2", &[&format!("-retry-join-wan={}", one.wan)]);
     eventually("the datacenters are joined", || one.get("/v1/kv/none?dc=dc2").status == 404);
 
     for agent in [&client, &two] {
         let registered = agent.put("/v1/agent/service/register", r#"{"Name":"web","Port":80}"#);
         assert_eq!(registered.status, 200, "{}", registered.text());
     }
-    make(
+    create(
         &client,
         r#"{"Name":"pf","DNS":{"TTL":"4s"},
             "Service":{"Service":"web","Failover":{"NearestN":2,"Datacenters":["dc2","dc9"]}}}"#,

@@ -1,14 +1,14 @@
-//! The commands of the READMEs work as they are written, in their order.
+//! Tests that run the commands of the READMEs in their order.
 
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
-use tribune_tests::agent::{binary, scratch};
+use tribune_tests::agent::{binary, root, scratch};
 
 #[test]
 fn the_commands_of_the_first_steps_succeed() {
@@ -20,17 +20,17 @@ fn the_commands_for_clusters_succeed() {
     run("server/README.md");
 }
 
-/// Runs the shell blocks of a page. A block that is marked `background` runs on while the others do.
+/// Runs the shell blocks of a page. A block with the mark `background` continues to run during the next ones.
 fn run(page: &str) {
     let text = fs::read_to_string(root().join(page)).unwrap();
-    // The first failing command ends the script, and its output shows every command.
+    // Stop at the first failing command, and print each command before its output.
     let mut script = "set -exm -o pipefail\n".to_owned();
     let blocks = text.split("\n```sh").skip(1).map(|it| it.split("\n```").next().unwrap());
     for block in blocks {
         let (mark, commands) = block.split_once('\n').unwrap();
         match mark.trim() {
             "" => writeln!(script, "{commands}").unwrap(),
-            // A terminal of its own, where jobs are counted separately.
+            // Use a subshell, because the reader uses a second terminal, which numbers its jobs separately.
             "background" => {
                 writeln!(script, "(PATH=$PWD:$PATH; {commands}) > background.log 2>&1 & disown")
                     .unwrap();
@@ -52,8 +52,8 @@ fn run(page: &str) {
     fs::remove_dir_all(dir).unwrap();
 }
 
-/// A directory like a checkout after the release build, with the binary under test in its place.
-fn checkout() -> std::path::PathBuf {
+/// Creates a directory that looks like the repository after a release build, with the binary under test.
+fn checkout() -> PathBuf {
     let dir = scratch();
     fs::create_dir_all(dir.join("target/release")).unwrap();
     symlink(binary(), dir.join("target/release/tribune")).unwrap();
@@ -63,33 +63,28 @@ fn checkout() -> std::path::PathBuf {
     dir
 }
 
-/// A command in a network of its own, because the pages use the default ports. Where that is not
-/// allowed, the ports have to be free. All its processes end with it.
+/// Returns a command that runs `program` in its own network namespace, because the pages use the default
+/// ports. All child processes end with the command. Without the necessary privileges, the program runs in
+/// the network of the test, where the default ports must be unused.
 fn isolated(program: &str) -> Command {
     let namespaces = ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"];
     let loopback = "ip link set lo up && exec \"$0\" \"$@\"";
-    let mut attempt = Command::new("unshare");
-    attempt.args(namespaces).args(["sh", "-c", loopback, "true"]);
-    let allowed = attempt.status().is_ok_and(|it| it.success());
-    if !allowed {
-        return Command::new(program);
-    }
-    let mut command = Command::new("unshare");
-    command.args(namespaces).args(["sh", "-c", loopback, program]);
-    command
+    let unshare = |program| {
+        let mut command = Command::new("unshare");
+        command.args(namespaces).args(["sh", "-c", loopback, program]);
+        command
+    };
+    let allowed = unshare("true").status().is_ok_and(|it| it.success());
+    if allowed { unshare(program) } else { Command::new(program) }
 }
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
-
-/// Stands for `cargo run --release`, whose build takes minutes: runs the binary that is there.
+/// A replacement for `cargo` that runs the existing binary, because a release build takes minutes.
 const CARGO: &str = "#!/bin/sh
 [ \"$1 $2 $3 $4 $5\" = 'run --release -p tribune-server --' ] || exit 64
 shift 5
 exec target/release/tribune \"$@\"
 ";
 
-/// A reader starts the second terminal when the agent has printed that it runs.
+/// Waits until the agent has a leader, as a reader would before typing the next command.
 const READY: &str =
     "until curl -sf localhost:8500/v1/status/leader | grep 8300; do sleep 0.1; done";

@@ -52,7 +52,7 @@ impl Configured {
 
     /// Returns a watch of `key`. Its handler appends a line to the file of the same name.
     fn watch(&self, key: &str) -> Value {
-        let note = format!("cat > /dev/null; echo told >> {}/{key}", self.agent.dir().display());
+        let note = format!("cat > /dev/null; echo ran >> {}/{key}", self.agent.dir().display());
         json!({ "type": "key", "key": key, "args": ["sh", "-c", note] })
     }
 }
@@ -68,12 +68,12 @@ fn a_reload_replaces_settings_services_and_watches() {
         "services": [web(80), db], "watches": [a, b], "log_level": "warn",
         "dns_config": { "service_ttl": { "*": "5s" } },
     }));
-    let told = it.agent.cli(&["reload"]);
-    assert_eq!(String::from_utf8_lossy(&told.stdout), "Configuration reload triggered\n");
+    let output = it.agent.cli(&["reload"]);
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "Configuration reload triggered\n");
     it.agent.put("/v1/agent/service/register", r#"{ "Name": "api" }"#);
     it.agent.put("/v1/agent/check/pass/beat", "");
     eventually("the service passes", || it.ttl() == Some(5));
-    eventually("both handlers have run", || [it.seen("a"), it.seen("b")] == ["told\n", "told\n"]);
+    eventually("both handlers have run", || [it.seen("a"), it.seen("b")] == ["ran\n", "ran\n"]);
     assert_eq!(it.services(), ["api", "db", "web"]);
 
     it.write(&json!({
@@ -81,8 +81,8 @@ fn a_reload_replaces_settings_services_and_watches() {
         "dns_config": { "service_ttl": { "*": "9s" } }, "ports": { "serf_lan": 1 },
         "domain": "elsewhere.", "log_level": "info", "recursors": [dns::recursor().to_string()],
     }));
-    let foreign = || dns::rcode(&it.agent.dns(&dns::question("example.com")));
-    assert_eq!(foreign(), 5, "there is no recursor yet");
+    let recursion = || dns::rcode(&it.agent.dns(&dns::question("example.com")));
+    assert_eq!(recursion(), 5, "there is no recursor yet");
     let reloaded = it.agent.put("/v1/agent/reload", "");
     assert_eq!((reloaded.status, reloaded.text()), (200, ""));
     assert_eq!(it.services(), ["api", "web"], "a service registered over HTTP is kept");
@@ -93,12 +93,12 @@ fn a_reload_replaces_settings_services_and_watches() {
     );
     assert_eq!(instances[0]["Node"]["Meta"]["rack"], "7");
     assert_eq!(it.ttl(), Some(9), "the domain is unchanged");
-    assert_eq!(foreign(), 0, "the recursor answers");
-    eventually("the handler of the new watch has run", || it.seen("c") == "told\n");
+    assert_eq!(recursion(), 0, "the recursor answers");
+    eventually("the handler of the new watch has run", || it.seen("c") == "ran\n");
     it.agent.put("/v1/kv/b", "x");
     it.agent.put("/v1/kv/a", "x");
-    eventually("the handler of the unchanged watch runs again", || it.seen("a") == "told\ntold\n");
-    assert_eq!(it.seen("b"), "told\n", "the handler of the removed watch does not run");
+    eventually("the handler of the unchanged watch runs again", || it.seen("a") == "ran\nran\n");
+    assert_eq!(it.seen("b"), "ran\n", "the handler of the removed watch does not run");
     let log = it.agent.log();
     for key in ["domain", "ports.serf_lan"] {
         let want = format!("{key} has changed, which takes effect after a restart");
@@ -109,29 +109,28 @@ fn a_reload_replaces_settings_services_and_watches() {
 
 #[test]
 fn an_invalid_configuration_changes_nothing() {
-    let said = json!({ "service": { "name": "web", "port": 80 }, "node_meta": { "rack": "1" } });
-    let it = Configured::start(&said);
-    let wrong = [
+    let valid = json!({ "service": { "name": "web", "port": 80 }, "node_meta": { "rack": "1" } });
+    let it = Configured::start(&valid);
+    let invalid = [
         ("{", "failed to parse"),
         (r#"{ "service": { "name": "web", "port": 81, "prot": 1 } }"#, "prot"),
         (r#"{ "service": { "name": "web" }, "services": [{ "port": 1 }] }"#, ""),
         (r#"{ "node_meta": { "rack": "2" }, "watches": [{ "type": "zz" }] }"#, "zz"),
         (r#"{ "log_level": "loud", "service": { "name": "db" } }"#, "loud"),
     ];
-    for (text, want) in wrong {
+    for (text, want) in invalid {
         fs::write(&it.file, text).unwrap();
         let refused = it.agent.put("/v1/agent/reload", "");
         assert_eq!(refused.status, 500, "{text}");
         assert!(refused.text().contains(want), "{text}: {}", refused.text());
         assert_eq!(it.services(), ["web"], "{text}");
-        let told = it.agent.cli(&["reload"]);
-        let complaint = String::from_utf8_lossy(&told.stderr);
-        assert!(complaint.starts_with("Error reloading: Unexpected response code: 500"), "{text}");
+        let output = it.agent.cli(&["reload"]);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.starts_with("Error reloading: Unexpected response code: 500"), "{text}");
     }
     assert_eq!(it.json("/v1/agent/service/web")["Port"], 80);
     assert_eq!(it.json("/v1/agent/self")["Meta"]["rack"], "1");
     assert!(it.agent.log().contains("Configuration not reloaded, and no setting changed"));
-    it.agent.is_running();
 }
 
 #[test]

@@ -5,14 +5,6 @@
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
 
-const QUICK: [&str; 2] = ["-hcl", "performance { raft_multiplier = 1 }"];
-
-fn server(node: &str, datacenter: &str, more: &[&str]) -> Agent {
-    let datacenter = format!("-datacenter={datacenter}");
-    let own = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &datacenter];
-    Agent::start_as(node, &[&own[..], &QUICK, more].concat())
-}
-
 /// Returns the replication status of the prefix `config/` at an agent of the destination.
 fn status(agent: &Agent) -> Value {
     let response = agent.get("/v1/operator/kv/replication");
@@ -29,10 +21,10 @@ fn value(agent: &Agent, key: &str) -> Option<String> {
 
 #[test]
 fn keys_are_replicated_after_restarts_of_both_sides() {
-    let mut one = server("n1", "dc1", &[]);
+    let mut one = Agent::start_server("n1", "dc1", &[]);
     let join = format!("-retry-join-wan={}", one.wan);
     let follow = r#"kv_replication { source_datacenter = "dc1" prefixes = ["config/"] }"#;
-    let mut two = server("m1", "dc2", &[&join, "-hcl", follow]);
+    let mut two = Agent::start_server("m1", "dc2", &[&join, "-hcl", follow]);
     assert_eq!(one.put("/v1/kv/config/a", "1").text(), "true");
     assert_eq!(one.put("/v1/kv/other", "1").text(), "true");
     assert_eq!(two.put("/v1/kv/mine", "1").text(), "true");

@@ -5,6 +5,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use tribune_tests::agent::root;
+
 /// The allowed dependencies of each package: first those inside the workspace, then external ones. A new
 /// dependency is added here in the same commit, so that a reviewer sees it.
 const LAYERS: &[(&str, &[&str], &[&str])] = &[
@@ -102,22 +104,18 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ("tests", &[], &[]),
 ];
 
-/// Packages that must not be used in `core/`, because they do I/O or are not deterministic.
+/// Packages that the table must not allow in `core/`, because they do I/O or are not deterministic.
 const IMPURE: &[&str] = &["tokio", "hyper", "turmoil", "memmap2", "rand", "hickory-proto", "libc"];
 
 #[test]
 fn packages_have_only_allowed_dependencies() {
-    for (package, ours, others) in LAYERS {
+    for (package, internal, external) in LAYERS {
         for dependency in dependencies(package) {
-            match dependency.strip_prefix("tribune-") {
-                Some(name) => {
-                    assert!(ours.contains(&name), "{package} must not depend on {dependency}");
-                }
-                None => assert!(
-                    others.contains(&dependency.as_str()),
-                    "{package} must not depend on {dependency}"
-                ),
-            }
+            let allowed = match dependency.strip_prefix("tribune-") {
+                Some(name) => internal.contains(&name),
+                None => external.contains(&dependency.as_str()),
+            };
+            assert!(allowed, "{package} must not depend on {dependency}");
             let impure = package.starts_with("core") && IMPURE.contains(&dependency.as_str());
             assert!(!impure, "{package} is pure and must not depend on {dependency}");
         }
@@ -125,7 +123,7 @@ fn packages_have_only_allowed_dependencies() {
 }
 
 #[test]
-fn every_crate_is_in_the_table() {
+fn every_package_is_in_the_table() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let members = manifest.split("members = [").nth(1).unwrap().split(']').next().unwrap();
     for member in members.split(',').map(|it| it.trim().trim_matches('"')) {
@@ -152,7 +150,7 @@ fn unsafe_code_is_in_one_file() {
     assert_eq!(found, [Path::new("io/src/wal/segment.rs")]);
 }
 
-/// TLS attaches there.
+/// `io::tls` opens all outgoing connections, so that each of them can use TLS.
 #[test]
 fn outgoing_connections_are_opened_in_one_file() {
     let opens = concat!("TcpStream", "::connect(");
@@ -184,10 +182,10 @@ fn no_source_file_has_more_than_800_lines() {
     }
 }
 
-/// Limits the number of words that hide the subject of a sentence. Write "the leader", "the client agent"
-/// or "this connection" instead.
+/// These words hide the subject of a sentence. Write "the leader", "the client agent" or "this connection"
+/// instead.
 #[test]
-fn sources_use_fewer_words_without_a_subject() {
+fn the_number_of_vague_words_does_not_increase() {
     let own = Path::new(file!()).file_name();
     let files = sources().into_iter().filter(|it| it.file_name() != own);
     let count: usize = files
@@ -196,16 +194,15 @@ fn sources_use_fewer_words_without_a_subject() {
         .sum();
     assert!(
         count <= VAGUE_WORDS_MAX,
-        "the sources contain {count} of the words {VAGUE_WORDS:?}, and {VAGUE_WORDS_MAX} are allowed. \
-         Name the subject instead. After removing such words, lower `VAGUE_WORDS_MAX` in {} to the new \
-         count, which this message states when the maximum is 0",
-        file!()
+        "the sources contain {count} of the words {VAGUE_WORDS:?}, and {VAGUE_WORDS_MAX} are allowed: \
+         name the subject instead"
     );
 }
 
 const VAGUE_WORDS: &[&str] = &["whoever", "whatever", "somebody", "nobody", "everybody", "anybody"];
 
-/// The number of such words that are left. It must not increase.
+/// The number of vague words in the sources. Lower it after removing some. With 0, the test prints the
+/// current number.
 const VAGUE_WORDS_MAX: usize = 199;
 
 /// Returns the dependencies of `package` without its development dependencies.
@@ -217,6 +214,7 @@ fn dependencies(package: &str) -> Vec<String> {
     names.filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
 
+/// Returns the Rust files of all packages in the table.
 fn sources() -> Vec<PathBuf> {
     let mut files = Vec::new();
     for (package, ..) in LAYERS {
@@ -238,8 +236,4 @@ fn walk(folder: &Path, files: &mut Vec<PathBuf>) {
             files.push(path);
         }
     }
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
 }

@@ -25,7 +25,7 @@ struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser for the pages of an agent. `None`: there is none on this machine.
+    /// Starts a browser for the pages of `agent`. Returns `None` if this machine has no browser.
     fn start(agent: &Agent, has_scripts: bool) -> Option<Self> {
         let port =
             TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
@@ -102,6 +102,7 @@ impl Drop for Browser {
     }
 }
 
+/// Registers `service` with a check of this status.
 fn register(agent: &Agent, service: &str, status: &str) {
     let check =
         json!({ "CheckID": service, "Status": status, "Output": "refused", "ServiceID": service });
@@ -118,13 +119,13 @@ fn a_row_follows_the_health_of_its_service_and_keeps_the_focus() {
     let Some(browser) = Browser::start(&agent, true) else { return };
     ["api", "web"].iter().for_each(|it| register(&agent, it, "passing"));
     browser.open("services?sort=name");
-    browser.press("jj"); // The first row is that of the servers, `api`.
+    browser.press("jj"); // Select the second row.
     let focused = "document.activeElement.innerText";
     let name = browser.eval(focused);
     let row =
         format!("document.querySelector('#s-{}').dataset.state", name.as_str().unwrap().trim());
     assert_eq!(browser.eval(&row), "pass");
-    // The page has to be waiting, or the change would be part of its first request.
+    // Wait until the page has sent its blocking query. Otherwise its first response could have the change.
     std::thread::sleep(Duration::from_millis(300));
     register(&agent, name.as_str().unwrap().trim(), "critical");
     let start = Instant::now();
@@ -208,7 +209,7 @@ fn pages_are_accessible_and_fit_on_small_screens() {
     eventually("the key is open", || browser.text("h1") == "limits.json");
 }
 
-/// The visible texts whose contrast with their background is below 4.5, as WCAG 1.4.3 requires.
+/// A script that returns the visible texts with a contrast below 4.5, the minimum of WCAG 1.4.3.
 const FAINT_TEXTS: &str = r"(() => {
   const context = document.createElement('canvas').getContext('2d', { willReadFrequently: true });
   const light = (layers) => {

@@ -22,30 +22,17 @@ impl Datacenters {
 
     /// Starts the agents with additional arguments.
     fn start_with(arguments: &[&str]) -> Self {
-        let one = server("n1", "dc1", arguments);
+        let one = Agent::start_server("n1", "dc1", arguments);
         let join = format!("-retry-join={}", one.lan);
-        let client = [&["-bind=127.0.0.1", &join], arguments].concat();
-        let mut client = Agent::prepare_as("c1", &client);
-        client.spawn();
-        client.wait_until_ready();
+        let client = Agent::start_as("c1", &[&["-bind=127.0.0.1", &join], arguments].concat());
         let join = format!("-retry-join-wan={}", one.wan);
-        let two = server("m1", "dc2", &[&[&*join], arguments].concat());
+        let two = Agent::start_server("m1", "dc2", &[&[&*join], arguments].concat());
         let this = Self { one, client, two };
         eventually("the datacenters are joined", || {
             [&this.one, &this.client].iter().all(|it| it.get("/v1/kv/none?dc=dc2").status == 404)
         });
         this
     }
-}
-
-fn server(node: &str, datacenter: &str, arguments: &[&str]) -> Agent {
-    let datacenter = format!("-datacenter={datacenter}");
-    let quick = ["-hcl", "performance { raft_multiplier = 1 }"];
-    let own = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &datacenter];
-    let mut server = Agent::prepare_as(node, &[&own[..], &quick, arguments].concat());
-    server.spawn();
-    server.wait_until_ready();
-    server
 }
 
 /// Returns the number of records in the DNS answer for a name.
@@ -126,17 +113,17 @@ fn a_datacenter_works_while_the_other_is_down_and_finds_it_afterwards() {
         assert_eq!(agent.get("/v1/catalog/datacenters").text(), r#"["dc1","dc2"]"#);
         assert!(
             began.elapsed() < Duration::from_secs(1),
-            "dc1 still answers: {:?}",
+            "dc1 answers only after {:?}",
             began.elapsed()
         );
     }
     all.two.spawn();
     all.two.wait_until_ready();
-    let back = Instant::now();
+    let restarted = Instant::now();
     for agent in [&all.one, &all.client] {
         eventually("dc2 can be reached again", || agent.get("/v1/kv/none?dc=dc2").status == 404);
     }
-    assert!(back.elapsed() < Duration::from_secs(5), "{:?}", back.elapsed());
+    assert!(restarted.elapsed() < Duration::from_secs(5), "{:?}", restarted.elapsed());
 }
 
 #[test]
@@ -152,19 +139,19 @@ fn only_servers_with_the_gossip_key_join_the_wan_pool() {
     assert_eq!(refused.status, 400, "{}", refused.text());
     assert!(all.one.data().join("serf/remote.keyring").exists());
 
-    let stranger = server("x1", "dc3", &[]);
-    let (http, path) = (stranger.http, format!("/v1/agent/join/{}?wan=1", all.one.wan));
-    // The request fails after a while, unless the agent stops before.
+    let without_key = Agent::start_server("x1", "dc3", &[]);
+    let (http, path) = (without_key.http, format!("/v1/agent/join/{}?wan=1", all.one.wan));
+    // The request fails after its timeout, or when the agent stops.
     let refused = std::thread::spawn(move || Agent::call_at(http, "PUT", &path, b""));
-    let friend = server("y1", "dc4", &[key]);
-    let joined = friend.cli(&["join", "-wan", &all.one.wan.to_string()]);
+    let with_key = Agent::start_server("y1", "dc4", &[key]);
+    let joined = with_key.cli(&["join", "-wan", &all.one.wan.to_string()]);
     assert!(joined.status.success(), "{joined:?}");
     eventually("dc4 has joined the pool", || all.two.get("/v1/kv/none?dc=dc4").status == 404);
     assert_eq!(all.two.get("/v1/kv/none?dc=dc3").text(), "No path to datacenter");
-    drop(stranger);
+    drop(without_key);
     let refused = refused.join().unwrap();
     assert!(!refused.is_ok_and(|it| it.status == 200), "a server without the key has joined");
-    let left = friend.cli(&["leave"]);
+    let left = with_key.cli(&["leave"]);
     assert!(left.status.success(), "{left:?}");
     eventually("dc4 has left the pool", || {
         all.two.get("/v1/kv/none?dc=dc4").text() == "No path to datacenter"
@@ -205,13 +192,11 @@ fn addresses_are_translated_for_clients_in_other_datacenters() {
 fn every_server_of_a_datacenter_joins_the_wan_pool() {
     let mut all = Datacenters::start();
     let join = format!("-retry-join={}", all.one.lan);
-    let mut second = Agent::prepare_as("n2", &["-server", "-bind=127.0.0.1", &join]);
-    second.spawn();
-    second.wait_until_ready();
+    let mut second = Agent::start_as("n2", &["-server", "-bind=127.0.0.1", &join]);
     eventually("the second server reaches dc2", || second.get("/v1/kv/none?dc=dc2").status == 404);
-    let remembered = second.data().join("serf/remote.snapshot");
+    let snapshot = second.data().join("serf/remote.snapshot");
     eventually("the second server has stored both addresses", || {
-        std::fs::read_to_string(&remembered).is_ok_and(|it| it.lines().count() == 2)
+        std::fs::read_to_string(&snapshot).is_ok_and(|it| it.lines().count() == 2)
     });
     second.kill();
     all.one.kill();

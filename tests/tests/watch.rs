@@ -35,10 +35,10 @@ fn a_handler_receives_every_change_of_a_key() {
     assert_eq!(next(), "null");
     for (value, base64) in [("red", "cmVk"), ("green", "Z3JlZW4="), ("blue", "Ymx1ZQ==")] {
         agent.put("/v1/kv/colour", value);
-        let told = next();
-        assert!(told.starts_with("{\"Key\":\"colour\",\"CreateIndex\":"), "{told}");
-        assert!(told.contains(&format!("\"Value\":\"{base64}\"")), "{told}");
-        assert!(told.ends_with("\"Session\":\"\"}"), "{told}");
+        let row = next();
+        assert!(row.starts_with("{\"Key\":\"colour\",\"CreateIndex\":"), "{row}");
+        assert!(row.contains(&format!("\"Value\":\"{base64}\"")), "{row}");
+        assert!(row.ends_with("\"Session\":\"\"}"), "{row}");
     }
     agent.call("DELETE", "/v1/kv/colour", b"");
     assert_eq!(next(), "null");
@@ -55,9 +55,9 @@ fn a_handler_runs_again_after_the_agent_was_restarted() {
     let mut err = BufReader::new(watch.0.stderr.take().unwrap()).lines();
     assert_eq!(out.next().unwrap().unwrap().trim(), "5");
     agent.kill();
-    let complaint = err.next().unwrap().unwrap();
-    assert!(complaint.contains("Watch errored: type=keyprefix error="), "{complaint}");
-    assert!(complaint.ends_with("retry=5s"), "{complaint}");
+    let error = err.next().unwrap().unwrap();
+    assert!(error.contains("Watch errored: type=keyprefix error="), "{error}");
+    assert!(error.ends_with("retry=5s"), "{error}");
     agent.spawn();
     agent.wait_until_ready();
     // The handler runs again after a failure, because a change may have been missed.
@@ -66,7 +66,7 @@ fn a_handler_runs_again_after_the_agent_was_restarted() {
 
 #[test]
 fn configured_watches_run_programs_and_send_http_requests() {
-    let (sender, told) = mpsc::channel();
+    let (sender, requests) = mpsc::channel();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/changes", listener.local_addr().unwrap());
     thread::spawn(move || {
@@ -109,14 +109,14 @@ fn configured_watches_run_programs_and_send_http_requests() {
     agent.spawn();
     agent.wait_until_ready();
 
-    let patience = Duration::from_secs(60);
-    let (head, body) = told.recv_timeout(patience).unwrap();
+    let wait_max = Duration::from_secs(60);
+    let (head, body) = requests.recv_timeout(wait_max).unwrap();
     assert!(head.starts_with("PUT /changes HTTP/1.1\r\n"), "{head}");
     assert!(head.contains("\r\nX-Team: blue\r\n"), "{head}");
     assert!(head.contains("\r\nContent-Type: application/json\r\n"), "{head}");
     assert_eq!(body, "null\n");
     agent.put("/v1/kv/a", "v");
-    let (head, body) = told.recv_timeout(patience).unwrap();
+    let (head, body) = requests.recv_timeout(wait_max).unwrap();
     let index = agent.get("/v1/kv/a").index();
     assert!(head.contains(&format!("\r\nX-Consul-Index: {index}\r\n")), "{head}");
     assert!(body.contains("\"Value\":\"dg==\""), "{body}");

@@ -1,23 +1,25 @@
-//! Access control: rules, and decisions by them. This crate knows neither tokens nor rows.
+//! Access control: parses policies into rules, and decides by them who has access. This crate knows neither
+//! tokens nor rows.
 //!
 //! ```text
 //!   text of a policy ──parse──┐
-//!                             ├─> Rules ──merge──> Rules ──Compiler──> Permissions ──> access(resource, name)
+//!                             ├─> Rules ──merge──> Rules ──Compiler──> Permissions ──> access(name)
 //!   service, node ──identity──┘                                             │
-//!                                                                           └──> Visibility: rows of an answer
+//!                                                                           └──> Visibility
 //! ```
 //!
 //! # Which rule decides
 //!
-//! 1. Two rules for the same resource, the same name and the same kind (exact or prefix) are merged: `deny` wins,
-//!    otherwise the one that permits more. So the order of rules and policies does not matter.
+//! 1. Two rules for the same resource, the same name and the same kind (exact or prefix) are merged: `deny`
+//!    wins, otherwise the one that permits more. So the order of rules and policies does not matter.
 //! 2. A rule for exactly the name decides, regardless of rules for prefixes.
 //! 3. Otherwise the rule with the longest prefix of the name decides.
 //! 4. Otherwise the default policy decides. It never permits access to the rules themselves.
 //!
 //! # Where to start reading
 //!
-//! [`Rules`] has the rules, and `policy` their text. [`Permissions`] decides, with one `trie` for each resource.
+//! [`Rules`] has the rules, and `policy` their text. [`Permissions`] decides, with one `trie` for each
+//! resource.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Decisions.
+//! Compiled rules, which decide about access.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ struct Compiled {
 }
 
 impl Permissions {
-    /// Access control is off, so everything is permitted.
+    /// Permits everything, because access control is off.
     pub const ALL: Self = Self(None);
 
     /// Compiles `rules`. `default` applies where there is no rule: `Deny` or `Write`.
@@ -105,7 +105,7 @@ impl Eq for Permissions {}
 #[derive(Debug)]
 pub struct Compiler {
     default: Access,
-    /// With the number of the last use.
+    /// The permissions by rules, each with the number of its last use.
     compiled: BTreeMap<Rules, (u64, Permissions)>,
     uses: u64,
 }

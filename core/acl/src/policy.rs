@@ -27,7 +27,7 @@ pub enum PolicyError {
     Access {
         /// The name of the block.
         block: String,
-        /// The name that the rule is about; empty if the resource has no names.
+        /// The name that the rule applies to; empty if the resource has no names.
         name: String,
         /// The words that are valid.
         expected: &'static str,

@@ -16,7 +16,7 @@ pub enum Access {
     Write,
 }
 
-/// What a rule is about.
+/// A kind of object that rules protect.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Resource {
     /// The agent of a node, by the name of the node.
@@ -33,7 +33,7 @@ pub enum Resource {
     Service,
     /// Sessions, by the name of their node.
     Session,
-    /// Tokens, policies and backups. Has no names, like all that follow.
+    /// Tokens, policies and backups. This resource and the following ones have no names.
     Acl,
     /// The keys of the gossip pools.
     Keyring,
@@ -45,7 +45,7 @@ pub enum Resource {
     Peering,
 }
 
-/// Which names a rule is about.
+/// The names that a rule applies to.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Scope {
     /// Only the name of the rule.
@@ -94,7 +94,7 @@ impl Resource {
     /// How many resources have names. They come first in [`ALL`](Self::ALL).
     pub(crate) const NAMED: usize = 7;
 
-    /// Whether rules for this resource are about names.
+    /// Whether the objects of this resource have names.
     pub const fn is_named(self) -> bool {
         (self as usize) < Self::NAMED
     }

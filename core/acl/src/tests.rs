@@ -89,7 +89,7 @@ fn a_tree_of_keys_has_the_access_of_its_narrowest_rules() {
     }
 }
 
-/// The rules could otherwise be changed by all callers of a cluster that is open by default.
+/// Otherwise, all callers could change the rules of a cluster that permits access by default.
 #[test]
 fn the_default_policy_never_permits_access_to_the_rules() {
     let open = permissions("", Access::Write);
@@ -269,7 +269,11 @@ proptest! {
 /// `cargo test --release -p tribune-acl -- --ignored --nocapture`
 #[test]
 #[ignore = "a measurement"]
-#[allow(clippy::print_stdout, clippy::disallowed_types, reason = "it is what this is for")]
+#[allow(
+    clippy::print_stdout,
+    clippy::disallowed_types,
+    reason = "this test measures and prints times"
+)]
 fn a_decision_by_a_hundred_rules_takes_less_than_100_ns() {
     use std::hint::black_box;
 

@@ -1,7 +1,7 @@
 //! The rules for the names of one resource, as a compressed trie.
 //!
-//! Every node also has the least and the greatest access below it, so a decision about all names with a prefix
-//! takes no longer than one about a name.
+//! Every node also has the least and the greatest access below it, so a decision about all names with a
+//! prefix takes no longer than one about a name.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -36,18 +36,18 @@ impl HttpAdmission {
     ///
     /// # Errors
     ///
-    /// It was not, or the browser does not say so.
+    /// Another page has sent the form, or the browser does not name the page.
     pub fn admit_form(&self, request: &Request<'_>, sender: &Sender<'_>) -> Result<(), Error> {
         let is_form = request.method == Method::Post && request.path.starts_with("/ui/");
         if is_form && !sender.is_own_page() { Err(Error::OtherSite) } else { Ok(()) }
     }
 
-    /// Translates a path below that of the web interface to `/ui/…`, which all agents use between them.
-    /// Other paths stay.
+    /// Translates a path below that of the web interface to `/ui/…`, which is the same on all agents. Other
+    /// paths stay.
     ///
     /// # Errors
     ///
-    /// The response, if the web interface is somewhere else or disabled.
+    /// The response, if the web interface has another path or is disabled.
     pub fn locate<'a>(&self, path: &'a str) -> Result<Cow<'a, str>, Response> {
         let Some(root) = &self.ui else {
             let is_page = path == "/ui" || path.starts_with("/ui/");
@@ -95,7 +95,7 @@ impl HttpAdmission {
     }
 }
 
-/// What the headers of a request say about the page that has sent it.
+/// The headers of a request that identify the page that has sent it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sender<'a> {
     /// `Sec-Fetch-Site`, which old browsers do not send.

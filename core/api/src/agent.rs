@@ -4,11 +4,11 @@ mod facts;
 mod health;
 mod itself;
 mod log;
-mod look;
 mod measure;
 mod metrics;
 mod perform;
 mod render;
+mod service;
 mod stats;
 
 use tribune_local::{CheckDefinition, ServiceDefinition};
@@ -24,10 +24,10 @@ use crate::plan::{Plan, PoolCall};
 
 pub use facts::{Member, MemberStatus, NodeFacts};
 pub use log::{LogCall, LogLevel};
-pub use look::ServiceLook;
 pub use measure::{Counter, Distribution, Measures, ProcessStats, Timer};
 pub use metrics::{INTERVAL_SECS, MetricsCall};
 pub use perform::perform;
+pub use service::ServiceLook;
 pub use stats::{PoolStats, ServerStats, Stats};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[

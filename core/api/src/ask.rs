@@ -22,7 +22,8 @@ use crate::wan;
 pub(crate) struct Ask<'a> {
     pub(crate) request: &'a Request<'a>,
     pub(crate) context: &'a Context,
-    /// What follows the endpoint's path, decoded: a key, a name, an id. It may be any bytes.
+    /// The rest of the path after that of the endpoint, decoded: a key, a name, an id. It may be any
+    /// bytes.
     pub(crate) rest: Cow<'a, [u8]>,
     /// The decoded names and values after the question mark, in their order.
     params: Vec<(Cow<'a, str>, Cow<'a, str>)>,
@@ -87,14 +88,14 @@ impl<'a> Ask<'a> {
     }
 }
 
-/// What the request says.
+/// The content of the request.
 impl Ask<'_> {
     /// The name or id at the end of the path; the error `missing` if there is none.
     pub(crate) fn name(&self, missing: &'static str) -> Result<String, Error> {
         if self.rest.is_empty() { Err(Error::bad(missing)) } else { Ok(self.rest_text()) }
     }
 
-    /// What follows the endpoint's path, as text.
+    /// The rest of the path after that of the endpoint, as text.
     pub(crate) fn rest_text(&self) -> String {
         String::from_utf8_lossy(&self.rest).into_owned()
     }

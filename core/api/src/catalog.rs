@@ -192,7 +192,7 @@ impl Translate for ById<'_> {
     }
 }
 
-/// The service mesh settings of a service that is in none.
+/// The service mesh settings of a service outside any service mesh.
 const NO_PROXY: &str = r#"{"MeshGateway":{},"Expose":{}}"#;
 
 fn service(ask: &Ask<'_>) -> Result<Plan, Error> {
@@ -203,13 +203,13 @@ fn service(ask: &Ask<'_>) -> Result<Plan, Error> {
 fn register(ask: &Ask<'_>) -> Result<Plan, Error> {
     let body = body::parse(&ask.request.body)?;
     let request = registration::register(&body, &ask.context.datacenter)?;
-    let command = Command::Register(request.what);
+    let command = Command::Register(request.body);
     Ok(ask.commit_in(&request.datacenter, command, WriteAnswer::Bool))
 }
 
 fn deregister(ask: &Ask<'_>) -> Result<Plan, Error> {
     let request = registration::deregister(&body::parse(&ask.request.body)?)?;
-    let command = Command::Deregister(request.what);
+    let command = Command::Deregister(request.body);
     Ok(ask.commit_in(&request.datacenter, command, WriteAnswer::Bool))
 }
 

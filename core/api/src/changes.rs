@@ -16,8 +16,8 @@
 //! data: [{"Index":9,"Op":"update","Key":"app/a","Old":{…},"New":{…}}]
 //! ```
 //!
-//! An event has all changes of one log entry, and its id is the index of that entry. An event with an
-//! id only tells that nothing else has changed up to there.
+//! An event has all changes of one log entry, and its id is the index of that entry. An event that has
+//! only an id confirms that nothing else has changed up to this index.
 //!
 //! Each server remembers a limited number of changes. If those after the client's index are incomplete,
 //! the client gets the event `compacted` or, instead of a list, the status 410. It then lists the rows
@@ -156,7 +156,7 @@ impl Query {
             piece.json.enclose(0, *b"[]");
             return Answer::from(piece.json).at(index);
         }
-        if piece.told != Some(index) {
+        if piece.last_id != Some(index) {
             piece.json.raw(&format!("id: {index}\n\n"));
         }
         // If a server has lagged for the whole wait, one with the newest state decides whether the
@@ -305,12 +305,12 @@ impl<T: Translate> Render for Shown<'_, T> {
 struct Piece {
     json: Json,
     form: Form,
-    /// Where the list of the current event begins.
+    /// The position at which the list of the current event begins.
     start: usize,
     /// The index of the last change.
     last: Index,
     /// The id of the last event.
-    told: Option<Index>,
+    last_id: Option<Index>,
     /// Whether there are more changes.
     is_full: bool,
 }
@@ -318,7 +318,7 @@ struct Piece {
 impl Piece {
     fn new(form: Form, after: Index) -> Self {
         let json = Json::with_capacity(1 << 10);
-        Self { json, form, start: 0, last: after, told: None, is_full: false }
+        Self { json, form, start: 0, last: after, last_id: None, is_full: false }
     }
 
     /// Adds the `rows` of the changes in `log`.
@@ -355,7 +355,7 @@ impl Piece {
             self.json.enclose(self.start, *b"[]");
             self.json.raw("\n\n");
             self.start = self.json.len();
-            self.told = Some(self.last);
+            self.last_id = Some(self.last);
         }
     }
 
@@ -364,7 +364,7 @@ impl Piece {
         self.json.raw(&format!("event: compacted\nid: {now}\ndata: "));
         object! { "Index": now, "Error": error.to_string() }.render(&mut self.json);
         self.json.raw("\n\n");
-        self.told = Some(now);
+        self.last_id = Some(now);
     }
 }
 
@@ -407,7 +407,7 @@ fn changes(ask: &Ask<'_>) -> Result<Plan, Error> {
 /// The parameter with which a stream continues.
 const MORE: &str = "stream=more";
 
-/// How long a stream waits for a change until it tells its index.
+/// How long a stream waits for a change before it sends an event that has only an id.
 const QUIET_MAX: &str = "10s";
 
 /// An answer ends with the log entry that brings it to this length, in bytes.

@@ -212,9 +212,9 @@ fn rows_are_sorted_by_distance_and_those_without_a_coordinate_come_last() {
 
     let mut coordinates = Coordinates::default();
     for (name, x) in [("a", 0.0), ("b", 0.030), ("c", 0.010), ("far", 5.0)] {
-        let mut place = NodeCoordinate::default();
-        place.coordinate.vec[0] = x;
-        coordinates.nodes.insert(name.into(), place);
+        let mut node = NodeCoordinate::default();
+        node.coordinate.vec[0] = x;
+        coordinates.nodes.insert(name.into(), node);
     }
     let (snapshot, context) = (tribune_state::Snapshot::default(), Context::new("dc1", "b"));
     let cx =

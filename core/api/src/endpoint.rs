@@ -82,12 +82,12 @@ pub(crate) fn plan(request: &Request<'_>, context: &Context) -> Result<Plan, Err
     if request.path == "/" && matches!(request.method, Method::Get | Method::Head) {
         return Ok(Plan::Answer(Response::text(200, "Consul Agent")));
     }
-    let (place, rest) = match find(request.path)? {
-        Found::Place(place, rest) => (place, rest),
+    let (route, rest) = match find(request.path)? {
+        Found::Route(route, rest) => (route, rest),
         Found::Moved(path) => return Ok(Plan::Answer(redirect(path, request.query))),
     };
-    let Some(endpoint) = place.endpoint(request.method) else {
-        return Ok(Plan::Answer(place.refuse(request.method)));
+    let Some(endpoint) = route.endpoint(request.method) else {
+        return Ok(Plan::Answer(route.refuse(request.method)));
     };
     let ask = Ask::new(request, context, rest);
     ask.refuse_enterprise()?;
@@ -132,13 +132,13 @@ pub(crate) fn name(number: usize) -> (&'static str, String) {
 /// The result of looking up a path.
 enum Found<'a> {
     /// An endpoint, and the remainder of the path, decoded. It may be any bytes.
-    Place(Place, Cow<'a, [u8]>),
+    Route(Route, Cow<'a, [u8]>),
     /// The canonical form of the path, to which the client is redirected.
     Moved(String),
 }
 
 /// A path with all its methods.
-struct Place {
+struct Route {
     path: &'static str,
     module: &'static [Endpoint],
 }
@@ -165,7 +165,7 @@ fn find(path: &str) -> Result<Found<'_>, Error> {
             Cow::Borrowed(decoded) => Cow::Borrowed(&decoded[path.len()..]),
             Cow::Owned(decoded) => Cow::Owned(decoded[path.len()..].to_vec()),
         };
-        return Ok(Found::Place(Place { path, module }, rest));
+        return Ok(Found::Route(Route { path, module }, rest));
     }
     match module.iter().find(|(_, it, _)| it.strip_suffix('/') == Some(path)) {
         Some((_, path, _)) => Ok(Found::Moved((*path).to_owned())),
@@ -190,7 +190,7 @@ fn matches(endpoint: &str, path: &[u8]) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || endpoint.ends_with('/'))
 }
 
-impl Place {
+impl Route {
     fn endpoint(&self, method: Method) -> Option<Planner> {
         let wanted = |it: &&Endpoint| it.0 == method && it.1 == self.path;
         self.module.iter().find(wanted).map(|(_, _, planner)| *planner)
@@ -240,13 +240,13 @@ const ACL: &[&str] = &["/v1/acl", "/v1/agent/token"];
 
 /// The error for a path without an endpoint.
 fn unsupported(path: &str) -> Error {
-    let is_below = |place: &str| {
-        path.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    let is_below = |prefix: &str| {
+        path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     if ACL.iter().any(|it| is_below(it)) {
         return Error::NoAcl;
     }
-    let known = UNSUPPORTED.iter().find(|(place, _)| is_below(place));
+    let known = UNSUPPORTED.iter().find(|(prefix, _)| is_below(prefix));
     known.map_or(Error::UnknownPath, |(_, what)| Error::Unsupported(what))
 }
 

@@ -13,7 +13,7 @@ use crate::json::Json;
 use crate::plan::Context;
 use crate::pretty;
 
-/// What a module defines for its queries. The functions with a body are right for most.
+/// The functions that each module implements for its queries. The defaults suit most of them.
 pub(crate) trait Evaluate {
     /// What a blocking query waits for: each change of the answer must change the index of this
     /// topic.
@@ -52,7 +52,7 @@ pub(crate) trait Evaluate {
     }
 }
 
-/// What answers are computed from.
+/// The data from which answers are computed.
 #[derive(Clone, Copy)]
 pub(crate) struct QueryContext<'a> {
     /// The rows that the caller may see.
@@ -166,7 +166,8 @@ impl Query {
         self.module().may_hide_changes()
     }
 
-    /// Whether the query belongs to service discovery, whose responses tell their consistency.
+    /// Whether the query belongs to service discovery, whose responses have a header with their
+    /// consistency.
     pub fn is_discovery(&self) -> bool {
         self.module().is_discovery()
     }

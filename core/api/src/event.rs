@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use minicbor::{Decode, Encode};
+use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 
@@ -24,7 +26,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] =
 /// An event that a client wants to send.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FireEvent {
-    /// The id of the event. Zero until the edge chooses one.
+    /// The id of the event. Zero until the agent that receives the request chooses one.
     pub id: Uuid,
     /// The name of the event.
     pub name: String,
@@ -38,30 +40,41 @@ pub struct FireEvent {
 
 /// Selects the agents that an event is for. Each field is a regular expression; an empty one
 /// matches all agents.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Encode, Decode)]
+#[cbor(map)]
 pub struct EventFilter {
     /// The name of the agent's node.
+    #[n(1)]
     pub node: String,
     /// The name of a service that the agent has.
+    #[n(2)]
     pub service: String,
     /// A tag of that service.
+    #[n(3)]
     pub tag: String,
 }
 
 /// An event that an agent has received.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
+#[cbor(map)]
 pub struct UserEvent {
     /// The id of the event.
+    #[n(1)]
     pub id: Uuid,
     /// The name of the event.
+    #[n(2)]
     pub name: String,
     /// The content of the event.
+    #[cbor(n(3), with = "cbor::bytes")]
     pub payload: Bytes,
     /// The agents that it is for.
+    #[n(4)]
     pub filter: EventFilter,
     /// The version of the event's format. There is only one.
+    #[n(5)]
     pub version: u64,
     /// The Lamport time of the event. Zero until the sender has received its own event.
+    #[cbor(skip)]
     pub ltime: u64,
 }
 

@@ -36,7 +36,7 @@ pub struct Request<'a> {
     pub agent: Option<&'a str>,
 }
 
-/// A [`Request`] that travels to another server.
+/// A [`Request`] that one agent forwards to another.
 #[derive(Clone, Eq, PartialEq, Encode, Decode)]
 #[cbor(map)]
 pub struct OwnedRequest {
@@ -46,7 +46,7 @@ pub struct OwnedRequest {
     /// The path, still percent-encoded.
     #[n(2)]
     pub path: String,
-    /// What follows the question mark, still percent-encoded; empty if there is none.
+    /// The parameters after the question mark, still percent-encoded; empty if there are none.
     #[n(3)]
     pub query: String,
     /// The token, if there is one.
@@ -76,7 +76,7 @@ pub enum Method {
     /// Deletes.
     #[n(4)]
     Delete,
-    /// Asks for the methods of a path.
+    /// Lists the methods of a path.
     #[n(5)]
     Options,
     /// No endpoint has this method.
@@ -221,7 +221,7 @@ impl<'a> Request<'a> {
         Self { method, path, query, token, body, remote, forwarded_for, wants_text: false, agent }
     }
 
-    /// The request as it travels to another agent. `node` is the node of this one.
+    /// The request in the form in which agents forward it. `node` is the node of this agent.
     pub fn to_owned(&self, node: &str) -> OwnedRequest {
         OwnedRequest {
             method: self.method,
@@ -250,7 +250,7 @@ impl OwnedRequest {
         Self { query: format!("{parameters}{separator}{}", self.query), ..self.clone() }
     }
 
-    /// The request as the agent that receives it sees it.
+    /// The request in the form that [`plan`](crate::plan::plan) accepts.
     pub fn as_request(&self) -> Request<'_> {
         Request {
             token: self.token.as_ref().map(|it| Secret(it.0.as_str())),
@@ -303,13 +303,14 @@ impl Response {
     /// Adds a header.
     #[must_use]
     pub fn with_header(mut self, name: &'static str, value: String) -> Self {
-        debug_assert!(HEADERS.contains(&name), "{name} does not travel");
+        debug_assert!(HEADERS.contains(&name), "other agents would omit the header {name}");
         self.headers.push((name, value));
         self
     }
 }
 
-/// The headers that responses have besides those of [`ReadMeta`].
+/// The headers that responses have besides those of [`ReadMeta`]. Agents omit others when they
+/// forward a response.
 const HEADERS: [&str; 7] = [
     "Allow",
     "Cache-Control",
@@ -323,15 +324,15 @@ const HEADERS: [&str; 7] = [
 /// The number of an acquisition of a lock. Later acquisitions of the same key have greater ones.
 pub(crate) const FENCING_TOKEN: &str = "X-Fencing-Token";
 
-/// Called by derived code. Other numbers are no status of HTTP.
+/// Decodes the status, and refuses numbers that are not an HTTP status.
 fn decode_status<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<u16, DecodeError> {
     let at = decoder.position();
     let status = decoder.u16()?;
     let valid = (100..=999).contains(&status);
-    if valid { Ok(status) } else { Err(DecodeError::message("no status of HTTP").at(at)) }
+    if valid { Ok(status) } else { Err(DecodeError::message("not an HTTP status").at(at)) }
 }
 
-/// Called by derived code. A header that this release does not know is left out.
+/// Decodes the headers, and omits those that this release does not know.
 fn decode_headers<C>(
     decoder: &mut Decoder<'_>,
     _: &mut C,

@@ -5,7 +5,7 @@
 //!     "ID": it.id,
 //!     "Checks"?: it.checks,           // omitted if empty, like Go's `omitempty`
 //! }
-//! Json::of(&object! { "ID": id })     // an object that no type stands for
+//! Json::of(&object! { "ID": id })     // an object without a type of its own
 //! ```
 //!
 //! Health checks and load balancers request these answers thousands of times per second, and
@@ -408,7 +408,7 @@ impl Render for Duration {
     }
 }
 
-/// What most answers about one row need, in bytes.
+/// The initial capacity of a document, in bytes. It suffices for most answers about one row.
 const CAPACITY: usize = 512;
 
 /// The bytes that need no escape in a string.

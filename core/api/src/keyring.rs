@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use minicbor::{Decode, Encode};
+
 use crate::ask::{Ask, parse_bool};
 use crate::body::{self, Field};
 use crate::error::Error;
@@ -13,7 +15,7 @@ use crate::plan::{Plan, PoolCall};
 /// A request about the keys.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyringCall {
-    /// What each member does.
+    /// The operation that each member executes.
     pub order: KeyOrder,
     /// How many other members relay each response, up to 5.
     pub relays: usize,
@@ -23,40 +25,53 @@ pub struct KeyringCall {
     pub pretty: bool,
 }
 
-/// What a member does with its keys. Keys are in base64, as the client sent them.
-#[derive(Clone, Eq, PartialEq)]
+/// An operation of a member on its keys. Keys are in base64, as the client sent them.
+#[derive(Clone, Eq, PartialEq, Encode, Decode)]
 pub enum KeyOrder {
     /// List them.
+    #[n(1)]
     List,
     /// Accept messages with this key too.
-    Install(String),
+    #[n(2)]
+    Install(#[n(0)] String),
     /// Encrypt with this key.
-    Use(String),
+    #[n(3)]
+    Use(#[n(0)] String),
     /// Remove this key.
-    Remove(String),
+    #[n(4)]
+    Remove(#[n(0)] String),
 }
 
 /// The response of a member: its keys, the primary one first, or the reason of a failure.
 pub type KeysOrWhy = Result<Vec<String>, String>;
 
 /// The responses of a pool.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Encode, Decode)]
+#[cbor(map)]
 pub struct PoolKeys {
     /// Whether this is the pool of all datacenters' servers.
+    #[n(1)]
     pub wan: bool,
     /// The datacenter of the pool, if it is not the WAN pool.
+    #[n(2)]
     pub datacenter: String,
     /// How many members were alive when the request was sent.
+    #[n(3)]
     pub members: usize,
-    /// How many have responded, with success or a failure.
+    /// How many of them have responded, with success or a failure.
+    #[n(4)]
     pub answered: usize,
     /// How many members have each key.
+    #[n(5)]
     pub installed: BTreeMap<String, u64>,
     /// How many members encrypt with each key.
+    #[n(6)]
     pub primary: BTreeMap<String, u64>,
     /// How many members failed.
+    #[n(7)]
     pub failed: usize,
     /// The reasons of some failures, by the name of the member.
+    #[n(8)]
     pub failures: BTreeMap<String, String>,
 }
 

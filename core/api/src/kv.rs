@@ -171,7 +171,7 @@ fn put(ask: &Ask<'_>) -> Result<Plan, Error> {
         (None, None, None) => Command::Set { key, value, flags },
     };
     let commands = [command].into_iter().chain(limit).map(tribune_state::Command::from);
-    // Without the write, there is nothing to limit.
+    // If the condition of the write does not hold, the key must keep its old lifetime.
     let entry =
         tribune_state::Entry { atomic: ttl.is_some(), ..commands.collect::<Vec<_>>().into() };
     let answer = if acquire.is_some() { WriteAnswer::Lock } else { WriteAnswer::Bool };
@@ -210,7 +210,8 @@ fn delete(ask: &Ask<'_>) -> Result<Plan, Error> {
     })
 }
 
-/// Refuses invalid parameters for reads, also in writes: their client expected something else.
+/// Refuses invalid parameters for reads. Writes have no use for them, but their client expects an
+/// effect.
 fn check_read_params(ask: &Ask<'_>) -> Result<(), Error> {
     ask.freshness(false)?;
     ask.waiting()?;
@@ -238,7 +239,7 @@ fn cut<'a>(key: &'a [u8], start: usize, separator: &[u8]) -> &'a [u8] {
     at.map_or(key, |at| &key[..start + at + separator.len()])
 }
 
-/// The shortest life of a key.
+/// The shortest TTL of a key.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
 #[test]

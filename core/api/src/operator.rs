@@ -90,7 +90,7 @@ pub enum OperatorReply {
     Cluster(Box<ClusterView>),
 }
 
-/// What identifies a server in a request.
+/// The id or the address of a server in a request.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum PeerName {
     /// Its id.

@@ -203,8 +203,8 @@ impl Context {
 }
 
 impl Remote {
-    /// The request for the other datacenter. It says whether the client wants addresses for this
-    /// one.
+    /// The request for the other datacenter. With `translate_wan_addrs`, a parameter requests the
+    /// addresses tagged `wan`.
     pub fn addressed(&self, request: &Request<'_>, context: &Context) -> OwnedRequest {
         let mut request = request.to_owned(&context.node);
         if context.translate_wan_addrs {

@@ -8,8 +8,7 @@ pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The same for a part of a document that begins at `depth`, between two tokens, and without the
-/// newline at the end.
+/// Indents a part of a document that begins between two tokens at `depth`. It appends no newline.
 pub(crate) fn indent_part(compact: &[u8], mut depth: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(compact.len() * 2 + 1);
     let mut bytes = compact.iter().copied().peekable();

@@ -17,7 +17,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_state::prepared_query::Command;
 use tribune_state::{Reader, Snapshot, Topic, prepared_query};
 
-pub(crate) use self::definition::{ttl, why_no_uuid};
+pub(crate) use self::definition::{ttl, uuid_error_text};
 pub(crate) use self::execute::Resolved;
 pub use self::execute::{Asker, Execution};
 pub use self::failover::Failover;
@@ -51,7 +51,7 @@ pub enum Query {
     Explain {
         /// The name that the client uses.
         name: String,
-        /// The consistency of the answer, which contains it.
+        /// The consistency of the answer, which the answer also contains.
         consistency: Consistency,
     },
     /// The instances that a prepared query selects.
@@ -174,7 +174,7 @@ fn only_get(ask: &Ask<'_>) -> Plan {
 
 fn parse_id(text: &str) -> Result<Uuid, Error> {
     text.parse().map_err(|why| {
-        let why = why_no_uuid(text, why);
+        let why = uuid_error_text(text, why);
         Error::bad(format!("failed prepared query lookup: index error: {why}"))
     })
 }

@@ -163,7 +163,7 @@ fn the_response_of_the_source_is_parsed() {
     let odd = Response { meta: meta(9), ..Response::json(200, "{}") };
     assert!(listing(&odd).is_err());
 
-    let asked = request(b"a b/", Index(9), Duration::from_secs(60));
-    assert_eq!((&*asked.path, &*asked.query), ("/v1/kv/a%20b%2F", "recurse&index=9&wait=60s"));
+    let sent = request(b"a b/", Index(9), Duration::from_secs(60));
+    assert_eq!((&*sent.path, &*sent.query), ("/v1/kv/a%20b%2F", "recurse&index=9&wait=60s"));
     assert_eq!(request(b"", Index(0), Duration::ZERO).query, "recurse");
 }

@@ -102,7 +102,7 @@ fn service_checks(session: &Session) -> Option<Vec<ServiceCheck<'_>>> {
     (!checks.is_empty()).then(|| checks.iter().map(|it| ServiceCheck(it)).collect())
 }
 
-/// What the leader knows about a session.
+/// The status of a session, as the leader knows it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Status {
     /// The session, if it exists.
@@ -146,7 +146,7 @@ fn id(ask: &Ask<'_>) -> Result<SessionId, Error> {
 /// Parses the id of a session, with the error messages of the original.
 pub(crate) fn parse_id(text: &str) -> Result<SessionId, Error> {
     text.parse().map(SessionId).map_err(|why| {
-        let why = query::why_no_uuid(text, why);
+        let why = query::uuid_error_text(text, why);
         Error::bad(format!("failed session lookup: index error: {why}"))
     })
 }

@@ -1,4 +1,4 @@
-//! Planted bugs, which show whether the tests find mistakes.
+//! Planted bugs: deliberate faults in the code, which show whether the tests find them.
 //!
 //! The code checks for a bug of [`Bug`] with `bug!(R01)`. Without the cargo feature `planted-bugs`, this is
 //! the constant `false`, and the compiler removes the faulty code. With the feature, a test can switch on
@@ -131,75 +131,75 @@ const STALE_TAIL: &str = "the first append that a follower accepts begins exactl
 
 catalogue! {
     R01 "entries of an older term are committed by counting" Planted;
-    R02 "a vote is given before it is on disk" Planted;
+    R02 "a vote is granted before it is on disk" Planted;
     R03 "term and vote are not persisted" Planted;
-    R04 "votes are given without comparing logs" Planted;
+    R04 "votes are granted without comparing logs" Planted;
     R05 "logs are compared by length only" Planted;
     R06 "logs are compared by their last term only" Planted;
-    R07 "a second vote is given in the same term" Planted;
+    R07 "a second vote is granted in the same term" Planted;
     R08 "a candidate votes for another server and stays a candidate" Planted;
     R09 "the vote is kept when the term rises" Planted;
     R10 "a repeated vote counts twice" Planted;
     R11 "votes of an older term count" Planted;
     R12 "an append removes all later entries without a conflict" Planted;
-    R13 "a conflicting entry is replaced and what follows it kept" Planted;
+    R13 "a conflicting entry is replaced, but the entries after it are kept" Planted;
     R14 "the term of the previous entry is not compared" Planted;
     R15 "appends of an older term are accepted" Planted;
-    R16 "a leader ignores newer terms in answers" Planted;
-    R17 "a follower commits beyond what the append reached" Equivalent(STALE_TAIL);
+    R16 "a leader ignores newer terms in responses" Planted;
+    R17 "a follower commits entries beyond the end of the append" Equivalent(STALE_TAIL);
     R18 "a follower acknowledges its whole log" Equivalent(STALE_TAIL);
-    R19 "answers to an earlier leadership count" Planted;
+    R19 "responses to messages of an earlier leadership count" Planted;
     R20 "half of the voters are a quorum" Planted;
     R20Even "half of an even number of voters is a quorum" Planted;
     R21 "the match index of a follower goes back" Planted;
-    R22 "a leader counts itself before its own disk has written" Planted;
-    R23 "a follower acknowledges before its disk has written" Planted;
-    R24 "giving a vote does not restart the election timer" Planted;
+    R22 "a leader counts itself before its own disk has flushed" Planted;
+    R23 "a follower acknowledges entries before its disk has flushed" Planted;
+    R24 "granting a vote does not restart the election timer" Planted;
     R25 "a message from the leader does not restart the election timer" Planted;
-    R26 "giving a pre-vote counts as hearing a leader" Planted;
+    R26 "granting a pre-vote counts as contact with a leader" Planted;
     R27 "election timeouts are not random" Planted;
-    R28 "asking for pre-votes raises the term" Planted;
-    R29 "pre-votes are given although the leader is heard" Planted;
+    R28 "requesting pre-votes increases the term" Planted;
+    R29 "pre-votes are granted although there is contact with the leader" Planted;
     R30 "a former leader's own pre-votes are refused for ever" Equivalent(
         "a server that refuses because of a leader forgets that leader after an election timeout"
     );
-    R31 "a leader without a quorum stays" Planted;
+    R31 "a leader without a quorum does not step down" Planted;
     R32 "non-voters count for the leader's quorum" Planted;
     R33 "reads are answered before the term is established" Planted;
-    R34 "reads are answered without asking a quorum" Planted;
-    R35 "answers from before a read count for it" Planted;
-    R36 "a follower reads before it has applied enough" Planted;
+    R34 "reads are answered without the confirmation of a quorum" Planted;
+    R35 "responses from before a read confirm it" Planted;
+    R36 "a follower answers a read before it has applied the entries up to its index" Planted;
     R37 "the lease begins when the responses arrive" Planted;
-    R38 "the lease is kept while leadership is handed over" Planted;
-    R39 "the lease leaves no room for clocks that differ" Planted;
-    R40 "a refused append keeps its place in the window" Planted;
-    R41 "a lost piece of a snapshot is not sent again" Planted;
+    R38 "the lease stays valid during a leadership transfer" Planted;
+    R39 "the lease has no margin for clock drift" Planted;
+    R40 "a rejected append still counts as in flight" Planted;
+    R41 "a lost chunk of a snapshot is not sent again" Planted;
     R42 "committing stops at the first entry of an older term" Planted;
     R43 "after a conflict, the leader probes before the match index" Planted;
-    R44 "logs are compared by length before they are by term" Planted;
+    R44 "logs are compared by length before they are compared by term" Planted;
     R45 "a rejected heartbeat of an earlier leadership counts as a response in this one" Planted;
     R46 "a follower counts as up to date before it has committed the leader's entries" Planted;
 
     M01 "the group is changed before the term is established" Planted;
-    M02 "the group is changed while another change is on its way" Planted;
-    M03 "the joint phase needs the new majority only" Planted;
+    M02 "the group is changed while another change is uncommitted" Planted;
+    M03 "the joint phase needs only the new majority" Planted;
     M04 "a truncated configuration stays in force" Planted;
     M05 "a snapshot's configuration is not restored" Planted;
     M06 "a removed leader keeps counting itself" Planted;
     M07 "non-voters are counted" Planted;
     M08 "servers start elections without pre-votes and vote against a live leader" Planted;
     M09 "a server that has lost its disk votes again with its old id" NotYet(
-        "the owner of the data directory assigns the id: a bug for the simulator, not for `raft`"
+        "the server assigns the id when it creates the data directory, which is not under `core/`"
     );
     M10 "a joint configuration is ignored at the start" Planted;
 
     S01 "an older snapshot is installed over newer state" Planted;
     S02 "a log that disagrees with an installed snapshot is kept" Planted;
-    S03 "a snapshot is labelled with an older entry than it has" Planted;
-    S04 "pieces of another snapshot are spliced in" Planted;
-    S05 "the log is forgotten before the snapshot is durable" Planted;
+    S03 "a snapshot has the index of an older entry than its last one" Planted;
+    S04 "a snapshot is assembled from chunks of different snapshots" Planted;
+    S05 "the log is compacted before the snapshot is durable" Planted;
     S06 "an append from before the first entry counts as matching" Equivalent(
-        "what the log has forgotten is committed, and every leader's log agrees with that"
+        "compacted entries are committed, so every leader has the same ones"
     );
     S07 "snapshots lack the tombstones" Planted;
 
@@ -209,47 +209,47 @@ catalogue! {
     W04 "a failed sync is tried again" Planted;
     W05 "a batch is confirmed before it is synced" Planted;
     W06 "the directory is not synced" NotYet(
-        "no simulated disk loses names: files and their directories are the real ones"
+        "no simulated disk loses directory entries: the simulator uses real directories"
     );
     W07 "all data after an invalid frame is cut off" Planted;
     W08 "recovery ignores a truncation without entries after it" Planted;
-    W09 "segments are removed before it is written that they are" Equivalent(
-        "nothing is written anywhere: each segment's start says what came before"
+    W09 "segments are removed before their removal is recorded" Equivalent(
+        "removals are not recorded: the start of each segment has all that a reader needs"
     );
     W10 "term and vote are overwritten in place" Equivalent(
-        "they are records like all others, and nothing of a log is written twice"
+        "they are records of the log, in which nothing is overwritten"
     );
-    W11 "the older of two places for the metadata wins" Equivalent("there are no such places");
-    W12 "the next batch goes behind one that was written in part" Equivalent(
-        "the writer stops at the first error, and the next one clears what it finds"
+    W11 "the older of two copies of the metadata is used" Equivalent("there is only one copy");
+    W12 "a batch is appended after one that was partially written" Equivalent(
+        "the writer stops at the first error, and recovery clears the partial batch"
     );
-    W13 "a flush leaves out the last page" Equivalent(
-        "segments are written by `pwrite`, and a flush is always of the whole file"
+    W13 "a flush omits the last page" Equivalent(
+        "segments are written by `pwrite`, and a flush always covers the whole file"
     );
-    W14 "a record over two segments is lost" Equivalent("a batch is in one segment");
+    W14 "a record that spans two segments is lost" Equivalent("no batch spans two segments");
     W15 "checksums do not cover the offset" Equivalent(
-        "the chain alone puts every frame behind one other"
+        "each checksum continues that of the previous frame, which fixes the order"
     );
     W16 "recovered data that may only be in the page cache is used without a flush" Planted;
     W17 "a length beyond the end of the segment is not checked" Planted;
-    W18 "a crash in recovery spoils the next one" Equivalent(
-        "recovery writes zeros behind the end and nothing else"
+    W18 "a crash during recovery breaks the next recovery" Equivalent(
+        "recovery only writes zeros after the end of the log"
     );
 
-    K01 "check-and-set at zero replaces what is there" Planted;
-    K02 "a new leader does not time sessions" NotYet("simulated clients with sessions");
-    K03 "all sessions end with their leader" NotYet("simulated clients with sessions");
-    K04 "the lock delay is forgotten" NotYet("simulated clients with sessions");
-    K05 "a session and what it holds end separately" NotYet("simulated clients with sessions");
-    K06 "a session that ended gets a lock" NotYet("simulated clients with sessions");
-    K07 "a change between an answer and the next wait is missed" Planted;
+    K01 "check-and-set with index zero replaces an existing key" Planted;
+    K02 "a new leader does not expire existing sessions" NotYet("simulated clients with sessions");
+    K03 "all sessions end when the leader changes" NotYet("simulated clients with sessions");
+    K04 "an ended session leaves no lock delay" NotYet("simulated clients with sessions");
+    K05 "an ended session keeps its locks" NotYet("simulated clients with sessions");
+    K06 "an ended session can acquire a lock" NotYet("simulated clients with sessions");
+    K07 "a blocking query misses a change between its evaluation and its parking" Planted;
     K08 "deleting a tree wakes no blocking query" Planted;
     K09 "restoring a snapshot wakes no blocking query" Planted;
     K10 "deleting a key leaves no tombstone" Planted;
     K11 "writing an equal value counts as a change" Planted;
     K12 "a command that was sent to one leader is sent to the next one too" Planted;
     K13 "stale responses report a last contact of zero" Planted;
-    K14 "a transaction happens in part" Planted;
+    K14 "a failed transaction is partially applied" Planted;
     K15 "the order of a hash table is part of the state" Equivalent(
         "there are no hash tables: a lint forbids them"
     );
@@ -266,12 +266,12 @@ catalogue! {
     G02 "a push/pull revives dead members with an old state" Planted;
     G03 "an old suspicion overrides a newer state of the suspect" Planted;
     G04 "members probe in the order of a list that they share" Planted;
-    G05 "an answer to an earlier probe counts for this one" Planted;
-    G06 "a suspicion goes on after it was refuted" Planted;
+    G05 "a response to an earlier probe counts for the current one" Planted;
+    G06 "a suspicion continues after it was refuted" Planted;
     G07 "a member can confirm its own suspicion" Planted;
     G08 "each message is sent only once, in pools of any size" Planted;
-    G09 "an older piece of news replaces a newer one" Equivalent(
-        "only what has changed a view is told, and what changes it is newer than what made it"
+    G09 "an older update replaces a newer one in the broadcast queue" Equivalent(
+        "a member only broadcasts updates that have changed its view, and only newer ones do"
     );
     G10 "a member that leaves counts as failed" Planted;
     G11 "another address can take over the name of a live member" Planted;

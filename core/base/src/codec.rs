@@ -37,7 +37,7 @@ pub enum DecodeError {
         tag: u32,
     },
     /// The value of a field is not allowed there.
-    #[error("field {tag} makes no sense")]
+    #[error("field {tag} has an invalid value")]
     Value {
         /// The field.
         tag: u32,
@@ -266,7 +266,7 @@ impl<B: Source> Field<B> {
     pub fn u64(&self) -> Result<u64, DecodeError> {
         match self.value {
             Value::Number(value) => Ok(value),
-            Value::Bytes(_) => Err(self.senseless()),
+            Value::Bytes(_) => Err(self.invalid_value()),
         }
     }
 
@@ -276,7 +276,7 @@ impl<B: Source> Field<B> {
     ///
     /// It is bytes, or too large.
     pub fn u32(&self) -> Result<u32, DecodeError> {
-        u32::try_from(self.u64()?).map_err(|_| self.senseless())
+        u32::try_from(self.u64()?).map_err(|_| self.invalid_value())
     }
 
     /// The field as a flag.
@@ -296,7 +296,7 @@ impl<B: Source> Field<B> {
     pub fn bytes(&self) -> Result<B, DecodeError> {
         match &self.value {
             Value::Bytes(value) => Ok(value.clone()),
-            Value::Number(_) => Err(self.senseless()),
+            Value::Number(_) => Err(self.invalid_value()),
         }
     }
 
@@ -326,7 +326,7 @@ impl<B: Source> Field<B> {
     pub fn into_bytes(self) -> Result<B, DecodeError> {
         match self.value {
             Value::Bytes(value) => Ok(value),
-            Value::Number(_) => Err(self.senseless()),
+            Value::Number(_) => Err(self.invalid_value()),
         }
     }
 
@@ -337,8 +337,8 @@ impl<B: Source> Field<B> {
     /// It is a number, or not UTF-8.
     pub fn str(&self) -> Result<&str, DecodeError> {
         match &self.value {
-            Value::Bytes(value) => str::from_utf8(value.as_ref()).map_err(|_| self.senseless()),
-            Value::Number(_) => Err(self.senseless()),
+            Value::Bytes(value) => str::from_utf8(value.as_ref()).map_err(|_| self.invalid_value()),
+            Value::Number(_) => Err(self.invalid_value()),
         }
     }
 
@@ -349,7 +349,7 @@ impl<B: Source> Field<B> {
     /// It is a number, or not 16 bytes.
     pub fn u128(&self) -> Result<u128, DecodeError> {
         let bytes = self.bytes()?;
-        let bytes = bytes.as_ref().try_into().map_err(|_| self.senseless())?;
+        let bytes = bytes.as_ref().try_into().map_err(|_| self.invalid_value())?;
         Ok(u128::from_be_bytes(bytes))
     }
 
@@ -363,7 +363,7 @@ impl<B: Source> Field<B> {
     }
 
     /// The error for a value that is not allowed in this field.
-    pub const fn senseless(&self) -> DecodeError {
+    pub const fn invalid_value(&self) -> DecodeError {
         DecodeError::Value { tag: self.tag }
     }
 }

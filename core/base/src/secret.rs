@@ -4,7 +4,7 @@ use std::fmt;
 
 use minicbor::{Decode, Encode};
 
-/// A token, or something else that gives its holder rights. Its `Debug` output hides it.
+/// A token or another secret value. Its `Debug` output hides it.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Secret<T = String>(#[n(0)] pub T);

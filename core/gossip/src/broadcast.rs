@@ -153,13 +153,13 @@ mod tests {
         packet(&mut broadcasts, 100);
         broadcasts.push(subject, message(9, 4), 10);
         for _ in 0..3 {
-            assert_eq!(packet(&mut broadcasts, 100), [9], "its transmissions are counted anew");
+            assert_eq!(packet(&mut broadcasts, 100), [9], "its transmissions start from zero");
         }
         assert!(packet(&mut broadcasts, 100).is_empty());
     }
 
     #[test]
-    fn a_message_that_does_not_fit_lets_others_pass() {
+    fn a_message_that_does_not_fit_is_skipped() {
         let mut broadcasts = Broadcasts::default();
         broadcasts.push(None, message(3, 10), 10);
         broadcasts.push(None, message(4, 200), 10);

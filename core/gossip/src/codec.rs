@@ -24,12 +24,12 @@ pub const VERSION: u64 = 1;
 /// Why a packet was discarded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum PacketError {
-    /// Only members of a later release understand it.
-    #[error("version {0} is not understood")]
+    /// Only members of a later release can read it.
+    #[error("version {0} is not supported")]
     Version(u64),
     /// It belongs to another pool.
     #[error("the packet belongs to another pool")]
-    Stranger,
+    OtherPool,
     /// Its header is not valid.
     #[error(transparent)]
     Malformed(#[from] Malformed),
@@ -71,7 +71,7 @@ pub fn open(mut packet: Bytes, pool: Option<&str>) -> Result<Messages, PacketErr
         return Err(PacketError::Version(version));
     }
     if pool.is_some_and(|it| it != name) {
-        return Err(PacketError::Stranger);
+        return Err(PacketError::OtherPool);
     }
     packet.advance(packet.len() - rest.len());
     Ok(Messages(packet))
@@ -105,7 +105,7 @@ impl Iterator for Messages {
     }
 }
 
-/// For counters, such as incarnations. Refuses values that leave no room to count on.
+/// For counters, such as incarnations. Rejects values so large that increments could overflow.
 pub(crate) fn counter<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<u64, Error> {
     let at = decoder.position();
     let value = decoder.u64()?;

@@ -25,7 +25,7 @@ pub struct Config {
     /// How many other members are asked to ping.
     pub indirect_checks: usize,
     /// The shortest suspicion timeout is this many probe intervals, multiplied by the logarithm of the
-    /// pool's size. It needs this number of members, less two, to confirm the suspicion.
+    /// pool's size. It applies when this number of members, less two, have confirmed the suspicion.
     pub suspicion_mult: u32,
     /// How many times longer the timeout is if no other member confirms.
     pub suspicion_max_mult: u32,

@@ -36,7 +36,7 @@ impl Pool {
         request: Bytes,
     ) -> Option<Bytes> {
         self.advance(now);
-        if self.leaving.is_gone() {
+        if self.leaving.has_left() {
             return None;
         }
         let Ok(response) = self.respond(from, &request) else {
@@ -83,7 +83,7 @@ impl Pool {
 
     /// Reports a member that does not belong to this pool, and tells it the reason.
     fn reject(&mut self, name: &str, addr: SocketAddr, reason: Refusal) -> StreamMessage {
-        let told = match &reason {
+        let sent = match &reason {
             // The other member needs the name of this pool, not of its own.
             Refusal::Pool { .. } => {
                 Refusal::Pool { name: self.name.clone(), pool: self.config.pool.clone() }
@@ -95,7 +95,7 @@ impl Pool {
             | Refusal::NotServer { .. } => reason.clone(),
         };
         self.report_conflict(Arc::from(name), addr, reason);
-        StreamMessage::Refused(told)
+        StreamMessage::Refused(sent)
     }
 
     /// Completes an exchange. `response` is `None` if the exchange failed.

@@ -1,5 +1,5 @@
-//! Intents to stay or to leave, ordered by Lamport time. They tell members that have left from members
-//! that have failed.
+//! Intents to stay or to leave, ordered by Lamport time. They distinguish members that have left from
+//! members that have failed.
 //!
 //! Two messages may have the same Lamport time: a member intends to stay, and another member has removed
 //! it. Then the intent to stay holds for all that receive both.
@@ -43,7 +43,7 @@ impl Pool {
         };
         let record = self.roster.get(slot);
         if ltime < record.member.status_ltime
-            || ltime == record.member.status_ltime && !record.going
+            || ltime == record.member.status_ltime && !record.leaving
         {
             return;
         }
@@ -85,12 +85,12 @@ impl Pool {
     }
 
     /// Stores the intent of a member. A dead member that intended to leave has left.
-    fn set_intent(&mut self, slot: Slot, ltime: LTime, going: bool, prune: bool) {
+    fn set_intent(&mut self, slot: Slot, ltime: LTime, leaving: bool, prune: bool) {
         let (before, after) = self.roster.edit(slot, |it| {
             let before = it.member.status;
             it.member.status_ltime = ltime;
-            it.going = going;
-            it.pruned = going && (it.pruned || prune);
+            it.leaving = leaving;
+            it.pruned = leaving && (it.pruned || prune);
             it.update_status();
             (before, it.member.status)
         });
@@ -114,13 +114,13 @@ impl Pool {
     /// Remembers the intent of an unknown member. Returns whether it is new.
     fn remember_intent(&mut self, name: &str, ltime: LTime, intent: Intent) -> bool {
         let known = self.early_updates.get(name).and_then(|it| it.intent);
-        let news = known.is_none_or(|(before, known)| {
+        let is_new = known.is_none_or(|(before, known)| {
             before < ltime || before == ltime && intent == Intent::Stay && known != Intent::Stay
         });
-        if news {
+        if is_new {
             self.remember(name, |it| it.intent = Some((ltime, intent)));
         }
-        news
+        is_new
     }
 
     fn spread_join(&mut self, ltime: LTime, name: &str, received: Option<Bytes>) {

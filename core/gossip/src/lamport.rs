@@ -39,6 +39,6 @@ impl fmt::Display for LTime {
     }
 }
 
-/// Counters stay far below this value. Decoding refuses greater ones, so that counting on from a
-/// received value cannot overflow.
+/// Counters stay far below this value. Decoding rejects greater ones, so that increments of a received
+/// value cannot overflow.
 pub(crate) const COUNTER_MAX: u64 = 1 << 53;

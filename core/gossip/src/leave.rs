@@ -1,5 +1,5 @@
-//! Leaving a pool without being taken for a failed member: the member first announces its intent, then
-//! declares itself dead, and then waits while the others spread these messages.
+//! Leaving a pool without being reported as failed: the member first announces its intent, then declares
+//! itself dead, and then waits while the others spread these messages.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(crate) enum Leaving {
     /// It spreads its intent to leave, until this time at the latest.
     Announced(Instant),
     /// It spreads that it has left, until this time at the latest.
-    Told(Instant),
+    Declared(Instant),
     /// It waits until this time, while others spread these messages.
     Spreading(Instant),
     Done,
@@ -29,28 +29,28 @@ impl Leaving {
     pub(crate) const fn has_begun(self) -> bool {
         match self {
             Self::No => false,
-            Self::Announced(_) | Self::Told(_) | Self::Spreading(_) | Self::Done => true,
+            Self::Announced(_) | Self::Declared(_) | Self::Spreading(_) | Self::Done => true,
         }
     }
 
-    /// Whether this member has told others that it has left.
-    pub(crate) const fn is_gone(self) -> bool {
+    /// Whether this member has declared that it has left.
+    pub(crate) const fn has_left(self) -> bool {
         match self {
             Self::No | Self::Announced(_) => false,
-            Self::Told(_) | Self::Spreading(_) | Self::Done => true,
+            Self::Declared(_) | Self::Spreading(_) | Self::Done => true,
         }
     }
 
     pub(crate) const fn deadline(self) -> Instant {
         match self {
             Self::No | Self::Done => Instant::NEVER,
-            Self::Announced(at) | Self::Told(at) | Self::Spreading(at) => at,
+            Self::Announced(at) | Self::Declared(at) | Self::Spreading(at) => at,
         }
     }
 }
 
 impl Pool {
-    /// Leaves the pool. [`Output::Left`] follows when others know it. A second call has no effect.
+    /// Leaves the pool. [`Output::Left`] follows when other members know that. A second call has no effect.
     pub fn leave(&mut self, now: Instant) {
         self.advance(now);
         if self.leaving.has_begun() {
@@ -59,7 +59,7 @@ impl Pool {
         self.leaving = Leaving::Announced(now + self.config.broadcast_timeout);
         let (ltime, name) = (self.clock.tick(), Arc::clone(&self.name));
         self.roster.edit(self.me, |it| {
-            it.going = true;
+            it.leaving = true;
             it.update_status();
             it.member.status_ltime = ltime;
         });
@@ -71,17 +71,17 @@ impl Pool {
     /// Starts the next step when the message of the current one has been sent often enough, or when
     /// that takes too long.
     pub(crate) fn continue_leaving(&mut self) {
-        let alone = self.roster.live() <= usize::from(!self.leaving.is_gone());
-        let told = |this: &Self, subject: Subject, until: Instant| {
+        let alone = self.roster.live() <= usize::from(!self.leaving.has_left());
+        let is_spread = |this: &Self, subject: Subject, until: Instant| {
             alone || until <= this.now || !this.broadcasts.contains(subject)
         };
         match self.leaving {
-            Leaving::Announced(until) if told(self, Subject::intent(&self.name), until) => {
-                self.leaving = Leaving::Told(self.now + self.config.broadcast_timeout);
+            Leaving::Announced(until) if is_spread(self, Subject::intent(&self.name), until) => {
+                self.leaving = Leaving::Declared(self.now + self.config.broadcast_timeout);
                 self.declare_left();
                 self.continue_leaving();
             }
-            Leaving::Told(until) if told(self, Subject::member(&self.name), until) => {
+            Leaving::Declared(until) if is_spread(self, Subject::member(&self.name), until) => {
                 let delay = self.config.leave_propagate_delay;
                 self.leaving = Leaving::Spreading(if alone { self.now } else { self.now + delay });
                 self.continue_leaving();
@@ -92,7 +92,7 @@ impl Pool {
             }
             Leaving::No
             | Leaving::Announced(_)
-            | Leaving::Told(_)
+            | Leaving::Declared(_)
             | Leaving::Spreading(_)
             | Leaving::Done => {}
         }
@@ -107,8 +107,8 @@ impl Pool {
         self.probe = None;
         self.gone.insert(self.me);
         let message = self.leave_message();
-        // A member that misses this message takes this one for failed, and this one cannot repeat it.
-        // So it is sent directly to all members of a small pool, not only to random ones.
+        // A member that misses this message would report this one as failed. So the message goes directly
+        // to all members of a small pool, not only to random ones.
         for to in self.pick(RECEIVERS_MAX, |_, it| it.state.is_live()) {
             self.send(to, std::slice::from_ref(&message));
         }

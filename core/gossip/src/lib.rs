@@ -6,11 +6,11 @@
 //! there are none.
 //!
 //! ```text
-//!   handle_packet(now, from, packet) ─────┐                      ┌─> Output::Packet
+//!   handle_packet(now, from, packet) ─────┐                        ┌─> Output::Packet
 //!   handle_exchange(now, from, request) ──┤ (returns the response) ├─> Output::Exchange (then: exchanged)
-//!   exchanged(now, id, answer) ───────────┼─> [ gossip::Pool ] ──┼─> Output::Member, Output::Event
-//!   handle_timeout(now) ──────────────────┤                      ├─> Output::Query, Output::Answer
-//!   join, leave, force_leave, fire, query ┘                      └─> Output::Joined, Output::Left
+//!   exchanged(now, id, response) ─────────┼──> [ gossip::Pool ] ───┼─> Output::Member, Output::Event
+//!   handle_timeout(now) ──────────────────┤                        ├─> Output::Query, Output::Answer
+//!   join, leave, force_leave, fire, query ┘                        └─> Output::Joined, Output::Left
 //! ```
 //!
 //! # The contract with the caller
@@ -36,9 +36,9 @@
 //!
 //! # Packets
 //!
-//! Messages about members spread with the packets of the failure detector, and with additional packets
-//! while there are any. Each packet has a version and the name of its pool: see [`codec`]. From time to
-//! time, two members compare all members that they know over a stream: see `push_pull`.
+//! Messages about members spread in the packets of the failure detector, and in additional packets while
+//! such messages are queued. Each packet has a version and the name of its pool: see [`codec`]. At
+//! intervals, two members compare all members that they know over a stream: see `push_pull`.
 //!
 //! # Where to start reading
 //!

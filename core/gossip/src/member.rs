@@ -33,14 +33,11 @@ pub struct Tags(Arc<BTreeMap<Arc<str>, Arc<str>>>);
 
 /// A member, as this one knows it.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[allow(missing_docs)] // `Identity` explains the other fields.
 pub struct Member {
-    /// The name.
     pub name: Arc<str>,
-    /// The id.
     pub id: NodeId,
-    /// The address for packets and streams.
     pub addr: SocketAddr,
-    /// Further properties.
     pub tags: Tags,
     /// The status that users see.
     pub status: Status,
@@ -83,7 +80,7 @@ pub(crate) enum State {
     Left,
 }
 
-/// Orders what members say about one member: the greatest version holds, in any order of arrival.
+/// Orders the messages about one member: the greatest version holds, in any order of arrival.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct StateVersion {
     pub(crate) incarnation: u64,
@@ -98,7 +95,7 @@ pub(crate) struct Record {
     /// When it last changed between live and dead.
     pub(crate) since: Instant,
     /// Whether its newest intent is to leave.
-    pub(crate) going: bool,
+    pub(crate) leaving: bool,
     /// Whether it is forgotten as soon as it has left.
     pub(crate) pruned: bool,
 }
@@ -153,7 +150,7 @@ impl Record {
 
     /// Sets the status, which follows from the state and the intent.
     pub(crate) const fn update_status(&mut self) {
-        self.member.status = match (self.state, self.going) {
+        self.member.status = match (self.state, self.leaving) {
             (State::Alive | State::Suspect, false) => Status::Alive,
             (State::Alive | State::Suspect, true) => Status::Leaving,
             (State::Dead, false) => Status::Failed,

@@ -161,7 +161,7 @@ impl Message {
     }
 }
 
-/// What a member says about itself.
+/// The properties of a member.
 #[derive(Clone, Debug, Decode, Encode, PartialEq)]
 pub struct Alive {
     /// Greater each time the member refutes a suspicion or changes its properties.

@@ -14,23 +14,16 @@ use crate::member::Member;
 
 /// An action for the caller, or an event.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)] // Fields without a comment are explained by their names.
 pub enum Output {
     /// Send a packet. The protocol tolerates loss, duplication and reordering.
-    Packet {
-        /// The address of the receiver.
-        to: SocketAddr,
-        /// The packet.
-        bytes: Bytes,
-    },
+    Packet { to: SocketAddr, bytes: Bytes },
 
     /// Open a stream, send the request and read the response. Then call
     /// [`Pool::exchanged`](crate::Pool::exchanged).
     Exchange {
-        /// Identifies the exchange.
         id: ExchangeId,
-        /// The address of the other member.
         to: SocketAddr,
-        /// The request.
         request: Bytes,
         /// How long the exchange may take.
         timeout: Duration,
@@ -38,13 +31,12 @@ pub enum Output {
 
     /// The result for one address of [`Pool::join`](crate::Pool::join).
     Joined {
-        /// The address.
         addr: SocketAddr,
         /// How many members were new.
         result: Result<usize, JoinError>,
     },
 
-    /// This member has left and has told the others. No more outputs follow.
+    /// This member has left and has spread its leave message. No more outputs follow.
     Left,
 
     /// A member has changed.
@@ -53,35 +45,18 @@ pub enum Output {
     /// A member has fired an event. It may be this one.
     Event(UserEvent),
 
-    /// A member does not belong to this pool, or uses the name or id of another one. Operators have to
-    /// know it.
-    Conflict {
-        /// The name of the member.
-        name: Arc<str>,
-        /// The address of the member.
-        other: SocketAddr,
-        /// The conflict.
-        reason: Refusal,
-    },
+    /// The member `name` at the address `other` does not belong to this pool, or uses the name or id of
+    /// another member. Report it to the operator.
+    Conflict { name: Arc<str>, other: SocketAddr, reason: Refusal },
 
     /// A member has sent a query. [`Pool::answer`](crate::Pool::answer) answers it.
     Query(Query),
 
     /// A member has answered a query of this one.
-    Answer {
-        /// The query.
-        query: QueryId,
-        /// The name of the member.
-        from: Arc<str>,
-        /// The answer.
-        payload: Bytes,
-    },
+    Answer { query: QueryId, from: Arc<str>, payload: Bytes },
 
     /// A query of this member accepts no more answers.
-    QueryEnded {
-        /// The query.
-        query: QueryId,
-    },
+    QueryEnded { query: QueryId },
 }
 
 /// Identifies an exchange.
@@ -176,15 +151,14 @@ pub enum JoinError {
 /// Why a member does not belong to a pool. An operator has to correct a configuration.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq, thiserror::Error)]
 #[cbor(flat)]
+#[allow(missing_docs)] // Fields without a comment are explained by their names.
 pub enum Refusal {
     /// This member does not support the version of the other one.
     #[error("{name} uses version {version} of gossip, which this agent does not support")]
     #[n(1)]
     Version {
-        /// The name of the member.
         #[cbor(n(0), with = "cbor::shared")]
         name: Arc<str>,
-        /// Its version.
         #[n(1)]
         version: u64,
     },
@@ -192,10 +166,8 @@ pub enum Refusal {
     #[error("{name} belongs to pool '{pool}'")]
     #[n(2)]
     Pool {
-        /// The name of the member.
         #[cbor(n(0), with = "cbor::shared")]
         name: Arc<str>,
-        /// Its pool.
         #[cbor(n(1), with = "cbor::shared")]
         pool: Arc<str>,
     },
@@ -203,10 +175,8 @@ pub enum Refusal {
     #[error("Member '{name}' part of wrong datacenter '{datacenter}'")]
     #[n(3)]
     Datacenter {
-        /// The name of the member.
         #[cbor(n(0), with = "cbor::shared")]
         name: Arc<str>,
-        /// Its datacenter.
         #[cbor(n(1), with = "cbor::shared")]
         datacenter: Arc<str>,
     },
@@ -214,7 +184,6 @@ pub enum Refusal {
     #[error("Member '{name}' is not a server of any datacenter")]
     #[n(4)]
     NotServer {
-        /// The name of the member.
         #[cbor(n(0), with = "cbor::shared")]
         name: Arc<str>,
     },
@@ -222,7 +191,6 @@ pub enum Refusal {
     #[error("Member '{name}' has conflicting node ID with member '{other}'")]
     #[n(5)]
     NodeId {
-        /// The name of the member.
         #[cbor(n(0), with = "cbor::shared")]
         name: Arc<str>,
         /// The member with this id.
@@ -233,7 +201,6 @@ pub enum Refusal {
     #[error("Node name '{name}' is taken by the member at {addr}")]
     #[n(6)]
     Name {
-        /// The name.
         #[cbor(n(0), with = "cbor::shared")]
         name: Arc<str>,
         /// The address of the member with this name.
@@ -244,15 +211,11 @@ pub enum Refusal {
 
 /// Why an event, a query or an answer was not sent. The state is unchanged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // Fields without a comment are explained by their names.
 pub enum EventError {
     /// It is too long.
     #[error("{len} bytes exceed the limit of {max}")]
-    TooLarge {
-        /// Its length.
-        len: usize,
-        /// The greatest length.
-        max: usize,
-    },
+    TooLarge { len: usize, max: usize },
     /// The query accepts no more answers.
     #[error("the query has ended")]
     Ended,
@@ -270,7 +233,7 @@ pub struct Counters {
     /// Malformed packets and messages.
     pub malformed: u64,
     /// Packets of other pools.
-    pub strangers: u64,
+    pub other_pools: u64,
     /// Packets with an unsupported version.
     pub versions: u64,
     /// Members that were refused.

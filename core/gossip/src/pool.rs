@@ -56,7 +56,7 @@ pub struct Pool {
     /// Invariant: the deadlines of `suspicions`.
     pub(crate) suspicion_deadlines: BTreeSet<(Instant, Slot)>,
     pub(crate) relays: VecDeque<Relay>,
-    /// What was said about members before their first `Alive` message.
+    /// Messages about members from before their first `Alive` message.
     pub(crate) early_updates: BTreeMap<Arc<str>, EarlyUpdate>,
     pub(crate) queries: Queries,
     pub(crate) broadcasts: Broadcasts,
@@ -107,7 +107,7 @@ impl Pool {
                 member,
                 state: State::Alive,
                 since: now,
-                going: false,
+                leaving: false,
                 pruned: false,
             })
         });
@@ -158,7 +158,7 @@ impl Pool {
         let pool = if bug!(G12) { None } else { Some(&*self.config.pool) };
         let messages = match codec::open(packet, pool) {
             Ok(messages) => messages,
-            Err(PacketError::Stranger) => return self.counters.strangers += 1,
+            Err(PacketError::OtherPool) => return self.counters.other_pools += 1,
             Err(PacketError::Version(_)) => return self.counters.versions += 1,
             Err(PacketError::Malformed(_)) => return self.counters.malformed += 1,
         };
@@ -169,7 +169,8 @@ impl Pool {
                 Err(_) => self.counters.malformed += 1,
             }
         }
-        // A packet has the newest message first, so an effect would precede its cause.
+        // A packet has the newest message first. Without this order, a member that announced its departure
+        // and then crashed would be reported as failed.
         valid.sort_by_key(|it| it.message.order());
         valid.into_iter().for_each(|it| self.on_message(from, it));
         self.check_invariants();
@@ -222,7 +223,7 @@ impl Pool {
     /// Replaces the tags of this member. Has no effect after it has left.
     pub fn set_tags(&mut self, now: Instant, tags: impl Into<Tags>) {
         self.advance(now);
-        if self.leaving.is_gone() {
+        if self.leaving.has_left() {
             return;
         }
         let tags = tags.into();
@@ -320,13 +321,13 @@ impl Pool {
 
     /// Sends a packet with these messages, and fills it with queued ones.
     pub(crate) fn send(&mut self, to: SocketAddr, messages: &[Message]) {
-        let quiet = self.broadcasts.is_empty();
+        let has_queued = !self.broadcasts.is_empty();
         let budget = self.config.packet_budget();
         let mut packet =
-            Vec::with_capacity(if quiet { PACKET_LEN_USUAL } else { GOSSIP_LEN_USUAL });
+            Vec::with_capacity(if has_queued { GOSSIP_LEN_USUAL } else { PACKET_LEN_USUAL });
         codec::begin(&mut packet, &self.config.pool);
         messages.iter().for_each(|it| cbor::encode_to(&mut packet, it));
-        if !quiet {
+        if has_queued {
             let transmits_max = self.config.transmits_max(self.roster.live());
             self.broadcasts.fill(&mut packet, budget, transmits_max);
         }
@@ -352,8 +353,8 @@ impl Pool {
         self.arm_gossip();
     }
 
-    /// Passes on a message as it was received, with all fields of later releases; or a new one, if
-    /// this member has not received it in a packet.
+    /// Passes on a message as it was received, with all fields of later releases. Encodes `message` if this
+    /// member has not received it in a packet.
     pub(crate) fn rebroadcast(
         &mut self,
         subject: Option<Subject>,
@@ -371,7 +372,7 @@ impl Pool {
         self.outputs.push_back(Output::Member(MemberEvent { change, member }));
     }
 
-    /// Reports a member that does not belong to this pool, but not each time that it retries.
+    /// Reports a member that does not belong to this pool, but at most once per [`CONFLICT_INTERVAL`].
     pub(crate) fn report_conflict(&mut self, name: Arc<str>, other: SocketAddr, reason: Refusal) {
         self.counters.refused += 1;
         let now = self.now;
@@ -384,7 +385,8 @@ impl Pool {
         self.outputs.push_back(Output::Conflict { name, other, reason });
     }
 
-    /// Up to `count` random members that satisfy `pass`, without a walk through all members.
+    /// The addresses of up to `count` random members that satisfy `pass`. Tries random slots, because a pool
+    /// may have too many members to visit each.
     pub(crate) fn pick(
         &mut self,
         count: usize,

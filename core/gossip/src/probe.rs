@@ -28,7 +28,7 @@ pub(crate) struct Probe {
     direct_until: Instant,
     /// When the probe has failed.
     until: Instant,
-    /// Whether other members were asked.
+    /// Whether other members were asked to ping the target.
     indirect: bool,
     /// How many other members have to send a `Nack` if they get no response either.
     nacks_wanted: u32,
@@ -58,7 +58,7 @@ impl Probe {
 impl Pool {
     /// Pings the next member.
     pub(crate) fn begin_probe(&mut self) {
-        if self.probe.is_some() || self.leaving.is_gone() {
+        if self.probe.is_some() || self.leaving.has_left() {
             // `end_probe` starts the next probe.
             self.timers.probe = self.now + self.config.probe_interval;
             return;
@@ -114,7 +114,8 @@ impl Pool {
         }
     }
 
-    /// Asks other members when the direct ping has timed out, and ends the probe at its deadline.
+    /// Asks other members to ping the target when the direct ping has timed out, and ends the probe at its
+    /// deadline.
     pub(crate) fn continue_probe(&mut self) {
         let now = self.now;
         if self.probe.as_ref().is_some_and(|it| it.until <= now) {
@@ -125,11 +126,11 @@ impl Pool {
             && probe.direct_until <= now
         {
             probe.indirect = true;
-            self.ask_others();
+            self.send_ping_requests();
         }
     }
 
-    fn ask_others(&mut self) {
+    fn send_ping_requests(&mut self) {
         let Some(probe) = &self.probe else { return };
         let (slot, seq, addr) = (probe.slot, probe.seq, probe.addr);
         let (nack, target) = (self.config.lifeguard, Text::from(&*probe.name));
@@ -190,8 +191,8 @@ impl Pool {
         if probe.repeated || self.now < probe.until {
             return;
         }
-        let live = self.roster.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
-        if live {
+        let same = self.roster.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
+        if same {
             probe.repeated = true;
             probe.indirect = false;
             probe.sent_at = self.now;
@@ -208,15 +209,15 @@ impl Pool {
             self.counters.malformed += 1;
             return;
         }
-        if self.roster.live() == 1 && !self.leaving.is_gone() {
+        if self.roster.live() == 1 && !self.leaving.has_left() {
             // This member has restarted without its state, and the pool has not noticed. Learn the
             // other members again.
             self.compare_with(from);
         }
         let coordinate = self.config.coordinates.then(|| *self.coordinate());
         let ack = Message::Ack { seq, coordinate };
-        // The sender does not know that this member has left, or that it is taken for dead itself.
-        let dead = if self.leaving.is_gone() {
+        // The sender does not know that this member has left, or that this member considers it dead.
+        let dead = if self.leaving.has_left() {
             Some(self.leave_message())
         } else {
             self.dead_message(from)
@@ -227,8 +228,8 @@ impl Pool {
         }
     }
 
-    /// The `Dead` message about the member at this address, if this member takes it for dead. Dead
-    /// members get no gossip, so without this message it could refute only after the next push/pull.
+    /// The `Dead` message about the member at this address, if this member considers it dead. Dead members
+    /// get no gossip, so without this message it could refute only after the next push/pull.
     fn dead_message(&self, from: SocketAddr) -> Option<Message> {
         let record = |slot: &Slot| self.roster.get(*slot);
         let gone = self.gone.iter().map(record).find(|it| it.member.addr == from)?;

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The original always sends all members in both directions: a megabyte each way in a pool of ten
-//! thousand. Here, two members that agree exchange two kilobytes, and most of them agree.
+//! thousand. Here, two members exchange two kilobytes if they agree, which is the usual case.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -75,8 +75,8 @@ impl Pool {
         }))
     }
 
-    /// Merges what the other member knows, and sends it what it lacks. Returns how many members were
-    /// new.
+    /// Merges the entries of the other member, and sends it those that it lacks. Returns how many members
+    /// were new.
     pub(crate) fn on_sync_response(
         &mut self,
         addr: SocketAddr,
@@ -94,31 +94,31 @@ impl Pool {
             return Err(JoinError::Refused(reason));
         }
         self.witness(ltimes);
-        let mut learnt = usize::from(self.merge(&me, true));
+        let mut added = usize::from(self.merge(&me, true));
         for entry in &entries {
             if join && *entry.alive.name == *self.name {
                 self.replace_own_entry(entry);
             } else {
-                learnt += usize::from(self.merge(entry, false));
+                added += usize::from(self.merge(entry, false));
             }
         }
         if join && !self.config.replay_events {
             self.events.begin_after(ltimes[1]);
         }
         events.iter().for_each(|it| self.on_event(it, None));
-        let told: BTreeMap<_, _> = entries.iter().map(|it| (&*it.alive.name, it)).collect();
+        let received: BTreeMap<_, _> = entries.iter().map(|it| (&*it.alive.name, it)).collect();
         let lacking = self.entries_in(&differing, |entry| {
-            told.get(&*entry.alive.name).is_none_or(|it| it.is_behind(entry))
+            received.get(&*entry.alive.name).is_none_or(|it| it.is_behind(entry))
         });
         let events = self.events.missing_from(&events_known);
         if !lacking.is_empty() || !events.is_empty() {
             let push = StreamMessage::Push { entries: lacking, events };
             self.begin_exchange(addr, Purpose::Push, &push);
         }
-        Ok(learnt)
+        Ok(added)
     }
 
-    /// Merges what this member lacked in a comparison.
+    /// Merges the entries and events that this member lacked in a comparison.
     pub(crate) fn on_push(&mut self, entries: &[Entry], events: &[Event]) {
         for entry in entries {
             self.merge(entry, false);
@@ -132,10 +132,10 @@ impl Pool {
         self.queries.clock.witness(queries);
     }
 
-    /// Merges what another member knows about one member. `own` says that this member is the sender
-    /// itself. Returns whether it was unknown.
+    /// Merges an entry of another member. `own` is set if the entry describes its sender. Returns whether the
+    /// described member was unknown.
     fn merge(&mut self, entry: &Entry, own: bool) -> bool {
-        let Entry { alive, state, going, status_ltime, .. } = entry;
+        let Entry { alive, state, leaving, status_ltime, .. } = entry;
         let (name, incarnation) = (&*alive.name, alive.incarnation);
         let known = self.roster.find(name).map(|it| self.roster.get(it).version());
         if name == &*self.name && own {
@@ -169,7 +169,7 @@ impl Pool {
             (State::Left, Some(_)) => self.on_dead(name, incarnation, name, None),
         }
         if self.roster.find(name).is_some() && LTime(0) < *status_ltime {
-            if *going {
+            if *leaving {
                 self.on_leave_intent(*status_ltime, name, false, None);
             } else {
                 self.on_join_intent(*status_ltime, name, None);
@@ -178,7 +178,7 @@ impl Pool {
         new
     }
 
-    /// For the planted bug G02.
+    /// The planted bug G02: a push/pull revives a dead member without a greater incarnation.
     fn resurrect(&mut self, alive: &Alive) {
         let Some(slot) = self.roster.find(&alive.name) else { return };
         if !self.roster.get(slot).state.is_live() {
@@ -187,8 +187,8 @@ impl Pool {
         }
     }
 
-    /// Processes what the pool knows about this member from before a restart. Another live member with
-    /// the same name is reported as a conflict instead.
+    /// Processes the pool's entry about this member from before a restart. Another live member with the same
+    /// name is reported as a conflict instead.
     fn replace_own_entry(&mut self, entry: &Entry) {
         let Alive { id, addr, incarnation, .. } = &entry.alive;
         let local = self.local();
@@ -201,7 +201,7 @@ impl Pool {
         }
     }
 
-    /// Merges two versions of a member that both sides take for dead.
+    /// Merges two versions of a member that both sides consider dead.
     fn merge_dead(&mut self, name: &str, version: StateVersion) {
         let Some(slot) = self.roster.find(name) else { return };
         if self.roster.get(slot).version() < version {
@@ -213,7 +213,7 @@ impl Pool {
     /// forgotten it.
     fn add_dead(&mut self, entry: &Entry) -> bool {
         let status =
-            if entry.going || entry.state == State::Left { Status::Left } else { Status::Failed };
+            if entry.leaving || entry.state == State::Left { Status::Left } else { Status::Failed };
         let retention = self.retention(status);
         let age = Duration::from_secs(entry.age);
         let name = &*entry.alive.name;
@@ -229,8 +229,13 @@ impl Pool {
         member.status = status;
         member.status_ltime = entry.status_ltime;
         let (state, since) = (entry.state, self.now - age);
-        let slot =
-            self.roster.insert(Record { member, state, since, going: entry.going, pruned: false });
+        let slot = self.roster.insert(Record {
+            member,
+            state,
+            since,
+            leaving: entry.leaving,
+            pruned: false,
+        });
         self.gone.insert(slot);
         let change = if status == Status::Left { Change::Leave } else { Change::Failed };
         self.report(change, slot);
@@ -242,7 +247,7 @@ impl Pool {
         Entry {
             alive: alive(&record.member),
             state: record.state,
-            going: record.going,
+            leaving: record.leaving,
             status_ltime: record.member.status_ltime,
             age: if gone { self.now.since(record.since).as_secs() } else { 0 },
         }
@@ -267,7 +272,7 @@ impl Entry {
     fn is_behind(&self, other: &Self) -> bool {
         let version = |it: &Self| StateVersion::new(it.alive.incarnation, it.state);
         // At equal times, the intent to stay holds.
-        let intent = |it: &Self| (it.status_ltime, !it.going);
+        let intent = |it: &Self| (it.status_ltime, !it.leaving);
         version(self) < version(other) || intent(self) < intent(other)
     }
 }

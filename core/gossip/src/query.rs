@@ -1,4 +1,4 @@
-//! Queries: a question to all members, and their answers until a deadline.
+//! Queries: requests to all members, whose answers are accepted until a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -212,10 +212,10 @@ impl Pool {
     /// Sends a query directly to members that have not answered. Gossip reaches all members with high
     /// probability only, and an operator needs an answer from each.
     fn repeat_query(&mut self, message: QueryMessage, answered: &BTreeSet<Arc<str>>) {
-        let is_asked =
+        let is_addressed =
             |name: &str| message.to.is_empty() || message.to.iter().any(|it| **it == *name);
         let silent = self.members().filter(|it| {
-            it.status == Status::Alive && is_asked(&it.name) && !answered.contains(&it.name)
+            it.status == Status::Alive && is_addressed(&it.name) && !answered.contains(&it.name)
         });
         let silent: Vec<_> = silent.map(|it| it.addr).take(REPEATS_MAX).collect();
         let message = Message::Query(Box::new(message));

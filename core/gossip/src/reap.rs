@@ -1,4 +1,6 @@
-//! Dead members: this member contacts failed ones again now and then, and forgets all after a while.
+//! Dead members: this member contacts failed ones at intervals, and forgets all dead ones after a while.
+
+use tribune_base::time::Duration;
 
 use crate::member::{Record, Status};
 use crate::output::Change;
@@ -22,7 +24,7 @@ impl Pool {
     }
 
     /// How long a dead member of this status is remembered.
-    pub(crate) fn retention(&self, status: Status) -> tribune_base::time::Duration {
+    pub(crate) fn retention(&self, status: Status) -> Duration {
         match status {
             Status::Left => self.config.tombstone_timeout,
             Status::None | Status::Alive | Status::Leaving | Status::Failed => {
@@ -50,19 +52,15 @@ impl Pool {
     /// Contacts a failed member again. Each member does so with a probability that keeps the rate of
     /// the whole pool steady.
     pub(crate) fn reconnect(&mut self) {
-        let failed = |slot: &&Slot| self.roster.get(**slot).member.status == Status::Failed;
-        let count = self.gone.iter().filter(failed).count();
-        if count == 0 || self.leaving.has_begun() {
+        let has_failed = |slot: &Slot| self.roster.get(*slot).member.status == Status::Failed;
+        let failed: Vec<_> = self.gone.iter().copied().filter(has_failed).collect();
+        if failed.is_empty() || self.leaving.has_begun() {
             return;
         }
-        let live = self.roster.live().max(1) as u64;
-        if !self.rng.chance((count as u64).min(live), live) {
-            return;
+        let (count, live) = (failed.len() as u64, self.roster.live().max(1) as u64);
+        if self.rng.chance(count.min(live), live) {
+            let slot = failed[self.rng.below(count) as usize];
+            self.compare_with(self.roster.get(slot).member.addr);
         }
-        let nth = self.rng.below(count as u64) as usize;
-        let failed = |slot: &&Slot| self.roster.get(**slot).member.status == Status::Failed;
-        let Some(slot) = self.gone.iter().filter(failed).nth(nth) else { return };
-        let addr = self.roster.get(*slot).member.addr;
-        self.compare_with(addr);
     }
 }

@@ -1,8 +1,8 @@
 //! The members that a pool knows.
 //!
 //! Clones of a roster share their members, and each stores only its own changes. So ten thousand
-//! simulated pools with ten thousand members need the memory of one roster and of their differences. A
-//! single pool pays nothing for that.
+//! simulated pools with ten thousand members need the memory of one roster and of their differences. For a
+//! single pool, this costs nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl FromIterator<Identity> for Roster {
                 member: Member::new(identity, 1),
                 state: State::Alive,
                 since: Instant::START,
-                going: false,
+                leaving: false,
                 pruned: false,
             });
         }
@@ -80,7 +80,7 @@ impl Roster {
         });
         let Member { name, id, .. } = &record.member;
         let before = self.names.insert(name.clone(), slot);
-        assert!(before.is_none(), "{name} is there already");
+        assert!(before.is_none(), "{name} is already in the roster");
         self.ids.insert(*id, slot);
         self.live += usize::from(record.state.is_live());
         self.toggle(bucket(name), fingerprint(&record));
@@ -105,17 +105,19 @@ impl Roster {
     /// Changes a member, but not its name.
     pub(crate) fn edit<T>(&mut self, slot: Slot, change: impl FnOnce(&mut Record) -> T) -> T {
         let record = self.place(slot).as_mut().expect("the slot is in use");
-        let (id, lived, before) = (record.member.id, record.state.is_live(), fingerprint(record));
+        let (id, was_live, before) =
+            (record.member.id, record.state.is_live(), fingerprint(record));
         let result = change(record);
-        let (now, lives, after) = (record.member.id, record.state.is_live(), fingerprint(record));
+        let (new_id, is_live, after) =
+            (record.member.id, record.state.is_live(), fingerprint(record));
         let bucket = bucket(&record.member.name);
-        if id != now {
+        if id != new_id {
             if self.ids.get(&id) == Some(&slot) {
                 self.ids.remove(&id);
             }
-            self.ids.insert(now, slot);
+            self.ids.insert(new_id, slot);
         }
-        self.live = self.live + usize::from(lives) - usize::from(lived);
+        self.live = self.live + usize::from(is_live) - usize::from(was_live);
         self.toggle(bucket, before ^ after);
         result
     }
@@ -189,9 +191,9 @@ impl Roster {
 
     /// Adds a fingerprint to a digest or removes it: exclusive or is its own inverse. Zero would copy
     /// the shared digests without a change.
-    fn toggle(&mut self, bucket: usize, print: u64) {
-        if print != 0 {
-            Arc::make_mut(&mut self.digests)[bucket] ^= print;
+    fn toggle(&mut self, bucket: usize, fingerprint: u64) {
+        if fingerprint != 0 {
+            Arc::make_mut(&mut self.digests)[bucket] ^= fingerprint;
         }
     }
 }
@@ -211,7 +213,7 @@ fn fingerprint(record: &Record) -> u64 {
         State::Left => 2_u64,
     };
     let hash = fnv1a(name.as_bytes());
-    let numbers = [*incarnation, status_ltime.0, state << 8 | u64::from(record.going)];
+    let numbers = [*incarnation, status_ltime.0, state << 8 | u64::from(record.leaving)];
     numbers.iter().fold(hash, |hash, it| fnv1a_from(hash, &it.to_le_bytes()))
 }
 

@@ -18,8 +18,8 @@ use crate::pool::Pool;
 use crate::roster::Slot;
 use crate::suspicion::Suspicion;
 
-/// What other members said about a member before its first `Alive` message. It is kept for a while, so
-/// that the order of messages does not matter.
+/// The newest messages about a member from before its first `Alive` message. They are kept for a while,
+/// so that the order of messages does not matter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EarlyUpdate {
     pub(crate) received_at: Instant,
@@ -34,7 +34,7 @@ pub(crate) struct EarlyUpdate {
 pub(crate) enum Intent {
     Stay,
     Leave,
-    /// To leave and to be forgotten.
+    /// To leave, after which all members forget it.
     Prune,
 }
 
@@ -95,7 +95,7 @@ impl Pool {
 
     /// Whether a member with this identity may be in this pool.
     fn admit(&self, identity: &Identity) -> Admission {
-        if let Some(reason) = self.foreign(identity) {
+        if let Some(reason) = self.refuse_foreign(identity) {
             return Admission::Refused(reason);
         }
         let name = || identity.name.clone();
@@ -110,20 +110,20 @@ impl Pool {
         let record = self.roster.get(slot);
         // A member with the same id may change its address. Another one must wait until the name is
         // free.
-        let moved = record.member.addr != identity.addr && record.member.id != identity.id;
-        let held = match record.state {
+        let is_other = record.member.addr != identity.addr && record.member.id != identity.id;
+        let is_name_taken = match record.state {
             State::Alive | State::Suspect => true,
             State::Dead => self.now.since(record.since) < self.config.dead_reclaim,
             State::Left => false,
         };
-        if moved && held && !bug!(G11) {
+        if is_other && is_name_taken && !bug!(G11) {
             return Admission::Refused(Refusal::Name { name: name(), addr: record.member.addr });
         }
         Admission::Known(slot)
     }
 
-    /// Refuses members of another datacenter, and in the WAN pool all but servers.
-    fn foreign(&self, identity: &Identity) -> Option<Refusal> {
+    /// Refuses members of another datacenter, and in the WAN pool all members that are not servers.
+    fn refuse_foreign(&self, identity: &Identity) -> Option<Refusal> {
         if self.config.servers_only && !is_server(identity) && !bug!(G12) {
             return Some(Refusal::NotServer { name: identity.name.clone() });
         }
@@ -144,15 +144,15 @@ impl Pool {
         }
     }
 
-    /// Adds a new member, and applies what was said about it before.
+    /// Adds a new member, and applies earlier messages about it.
     fn add(&mut self, identity: Identity, incarnation: u64) {
         let update = self.early_updates.remove(&identity.name);
         let mut member = Member::new(identity, incarnation);
         let (ltime, intent) = update.and_then(|it| it.intent).unwrap_or((LTime(0), Intent::Stay));
         member.status_ltime = ltime;
-        let (going, pruned) = (intent != Intent::Stay, intent == Intent::Prune);
+        let (leaving, pruned) = (intent != Intent::Stay, intent == Intent::Prune);
         let (state, since) = (State::Alive, self.now);
-        let mut record = Record { member, state, since, going, pruned };
+        let mut record = Record { member, state, since, leaving, pruned };
         record.update_status();
         let slot = self.roster.insert(record);
         self.report(Change::Join, slot);
@@ -178,7 +178,7 @@ impl Pool {
             it.state = State::Alive;
             if returned {
                 it.since = now;
-                it.going = false;
+                it.leaving = false;
                 it.pruned = false;
             }
             it.update_status();
@@ -207,12 +207,12 @@ impl Pool {
         }
     }
 
-    /// Whether a message is from before a restart of this member, and hides its current properties.
-    /// Incarnations start at one after each restart, so equal ones may differ in content.
-    pub(crate) fn is_outdated(&self, said: &Alive) -> bool {
+    /// Whether `received` is from before a restart of this member, and replaces its current properties at
+    /// other members. Incarnations start at one after each restart, so equal ones may differ in content.
+    pub(crate) fn is_outdated(&self, received: &Alive) -> bool {
         let own = self.local();
-        own.incarnation < said.incarnation
-            || own.incarnation == said.incarnation && *said != alive(own)
+        own.incarnation < received.incarnation
+            || own.incarnation == received.incarnation && *received != alive(own)
     }
 
     /// Processes a `Suspect` message of the member `from`, which may be this one.
@@ -247,7 +247,7 @@ impl Pool {
             self.gone.remove(&slot);
             self.roster.edit(slot, |it| {
                 it.since = now;
-                it.going = false;
+                it.leaving = false;
                 it.update_status();
             });
             self.report(Change::Join, slot);
@@ -342,7 +342,7 @@ impl Pool {
             it.state = version.state;
             it.member.incarnation = version.incarnation;
             // A member that fails after it announced its departure has left.
-            it.going &= !bug!(G10);
+            it.leaving &= !bug!(G10);
             it.update_status();
             (before, it.member.status)
         });
@@ -356,12 +356,12 @@ impl Pool {
         }
     }
 
-    /// Refutes a suspicion of this member. The suspecting member gets a direct response, because
-    /// gossip misses one member in forty in a small pool. A member that has left repeats that instead.
+    /// Refutes a suspicion of this member. The suspecting member gets a direct response, because gossip
+    /// misses one member in forty in a small pool. A member that has left repeats its leave message instead.
     fn refute(&mut self, incarnation: u64, from: &str) {
-        let left = self.leaving.is_gone();
+        let left = self.leaving.has_left();
         if !left {
-            self.contradict(incarnation);
+            self.spread_refutation(incarnation);
         }
         let sender = self.roster.find(from).filter(|it| *it != self.me);
         if let Some(sender) = sender.map(|it| self.roster.get(it).member.addr) {
@@ -371,9 +371,10 @@ impl Pool {
         }
     }
 
-    fn contradict(&mut self, incarnation: u64) {
+    /// Spreads a greater incarnation, or the current one if that already refutes the suspicion.
+    fn spread_refutation(&mut self, incarnation: u64) {
         if incarnation < self.local().incarnation {
-            // This was refuted before, but the sender has not received that.
+            // The sender has not received the refutation.
             if !self.broadcasts.contains(Subject::member(&self.name)) {
                 self.broadcast_alive();
             }
@@ -386,7 +387,7 @@ impl Pool {
 
     /// Spreads that this member is alive, with an incarnation greater than `incarnation`.
     pub(crate) fn assert_alive(&mut self, incarnation: u64) {
-        if self.leaving.is_gone() {
+        if self.leaving.has_left() {
             return;
         }
         self.roster.edit(self.me, |it| {
@@ -415,7 +416,7 @@ impl Pool {
         });
     }
 
-    /// Remembers something about an unknown member. The oldest update is dropped if there are too many.
+    /// Changes the early update about an unknown member. The oldest update is dropped if there are too many.
     pub(crate) fn remember(&mut self, name: &str, change: impl FnOnce(&mut EarlyUpdate)) {
         let now = self.now;
         if !self.early_updates.contains_key(name) {

@@ -49,7 +49,7 @@ pub(crate) enum StreamMessage {
     Refused(#[n(0)] Refusal),
 }
 
-/// What the sender of a push/pull knows, as digests.
+/// Digests of the members that the sender of a push/pull knows.
 #[derive(Clone, Debug, Decode, Encode, PartialEq)]
 pub(crate) struct Sync {
     /// Whether the sender wants to join.
@@ -58,7 +58,7 @@ pub(crate) struct Sync {
     /// The sender.
     #[n(1)]
     pub(crate) me: Entry,
-    /// Of the sender's clocks for intents, events and queries.
+    /// The Lamport times of the sender for intents, events and queries.
     #[n(2)]
     pub(crate) ltimes: [LTime; 3],
     /// One digest for each bucket of names.
@@ -69,7 +69,7 @@ pub(crate) struct Sync {
     pub(crate) events_known: Vec<(LTime, u64)>,
 }
 
-/// What the receiver of a [`Sync`] knows, where the digests differ.
+/// The members that the receiver of a [`Sync`] knows, in the buckets whose digests differ.
 #[derive(Clone, Debug, Decode, Encode, PartialEq)]
 pub(crate) struct SyncResponse {
     /// The sender of this response.
@@ -99,7 +99,7 @@ pub(crate) struct Entry {
     pub(crate) state: State,
     /// Whether the member's newest intent is to leave.
     #[n(2)]
-    pub(crate) going: bool,
+    pub(crate) leaving: bool,
     #[n(3)]
     pub(crate) status_ltime: LTime,
     /// For how many seconds a member has been dead. Zero for live members.
@@ -116,7 +116,7 @@ impl StreamMessage {
         out.into()
     }
 
-    /// What the sender says of itself, in messages that contain it.
+    /// The properties of the sender, in messages that contain them.
     pub(crate) fn sender(&self) -> Option<&Alive> {
         match self {
             Self::Sync(it) => Some(&it.me.alive),

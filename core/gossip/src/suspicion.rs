@@ -13,31 +13,31 @@ pub(crate) struct Suspicion {
     /// How many confirmations shorten the timeout to `min`.
     wanted: usize,
     /// The members that suspect it, as hashes of their names.
-    suspectors: Vec<u64>,
+    suspected_by: Vec<u64>,
     deadline: Instant,
 }
 
 impl Suspicion {
-    /// `suspector` is the first member that suspects. The timeout is `max`, and shrinks to `min` with
-    /// `wanted` confirmations.
+    /// `from` is the hash of the name of the first member that suspects. The timeout is `max`, and shrinks to
+    /// `min` with `wanted` confirmations.
     pub(crate) fn new(
         now: Instant,
-        suspector: u64,
+        from: u64,
         wanted: usize,
         min: Duration,
         max: Duration,
     ) -> Self {
         let deadline = now + if wanted == 0 { min } else { max };
-        Self { start: now, min, max, wanted, suspectors: vec![suspector], deadline }
+        Self { start: now, min, max, wanted, suspected_by: vec![from], deadline }
     }
 
-    /// Counts another member that suspects. Returns whether it was new, and so has to be spread.
-    pub(crate) fn confirm(&mut self, suspector: u64) -> bool {
-        let known = self.suspectors.contains(&suspector) && !bug!(G07);
+    /// Counts the suspicion of another member. Returns whether it is new, so that it has to be spread.
+    pub(crate) fn confirm(&mut self, from: u64) -> bool {
+        let known = self.suspected_by.contains(&from) && !bug!(G07);
         if known || self.wanted <= self.confirmations() {
             return false;
         }
-        self.suspectors.push(suspector);
+        self.suspected_by.push(from);
         let share = (self.confirmations() as f64 + 1.0).ln() / (self.wanted as f64 + 1.0).ln();
         let timeout = self.max.saturating_sub((self.max - self.min).mul_f64(share)).max(self.min);
         // A confirmation never extends the deadline, which `delay` may have moved.
@@ -57,7 +57,7 @@ impl Suspicion {
     }
 
     fn confirmations(&self) -> usize {
-        self.suspectors.len() - 1
+        self.suspected_by.len() - 1
     }
 }
 
@@ -65,13 +65,13 @@ impl Suspicion {
 mod tests {
     use super::*;
 
-    /// The deadlines in seconds, at first and after each of the `suspectors`.
-    fn deadlines(wanted: usize, suspectors: &[u64]) -> Vec<f64> {
+    /// The deadlines in seconds, at first and after the suspicion of each of `members`.
+    fn deadlines(wanted: usize, members: &[u64]) -> Vec<f64> {
         let (min, max) = (Duration::from_secs(2), Duration::from_secs(30));
         let mut suspicion = Suspicion::new(Instant::START, 0, wanted, min, max);
         let mut deadlines = vec![suspicion.deadline().since_start().as_secs_f64()];
-        for suspector in suspectors {
-            suspicion.confirm(*suspector);
+        for member in members {
+            suspicion.confirm(*member);
             let seconds = suspicion.deadline().since_start().as_secs_f64();
             deadlines.push((seconds * 10.0).round() / 10.0);
         }
@@ -99,7 +99,7 @@ mod tests {
     fn the_planted_bug_is_caught() {
         use tribune_base::bug::{self, Bug};
         let test = a_member_that_suspects_twice_counts_once;
-        let noticed = bug::with(Bug::G07, || std::panic::catch_unwind(test).is_err());
-        assert!(noticed, "a member that suspects twice counted twice");
+        let caught = bug::with(Bug::G07, || std::panic::catch_unwind(test).is_err());
+        assert!(caught, "a member that suspects twice counted twice");
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Timers {
     pub(crate) probe: Instant,
     /// `NEVER` while there is no message to spread, or no member to send it to.
     pub(crate) gossip: Instant,
-    /// A random offset, so that the members do not gossip at the same moments.
+    /// A random offset, so that the members do not gossip at the same time.
     gossip_phase: Instant,
     pub(crate) push_pull: Instant,
     pub(crate) reap: Instant,

@@ -1,6 +1,6 @@
 //! Transcripts of small pools, in `testdata`: comments, commands, `----`, outputs.
 //!
-//! Packets take a millisecond and streams take four; nothing is lost unless the script says so.
+//! Packets take a millisecond and streams take four. Only packets and streams of isolated members are lost.
 //! `UPDATE_GOLDEN=1` replaces the outputs; review the difference.
 
 #![allow(clippy::unwrap_used)] // The whole file is a test.
@@ -63,25 +63,28 @@ struct World {
     now: Instant,
     serial: u64,
     members: BTreeMap<SocketAddr, Pool>,
-    travelling: BTreeMap<(Instant, u64), Post>,
+    in_flight: BTreeMap<(Instant, u64), Delivery>,
     /// Members whose packets and streams are lost.
     isolated: BTreeSet<SocketAddr>,
     out: String,
 }
 
 /// A packet, or one direction of a stream.
-enum Post {
+enum Delivery {
     Packet { from: SocketAddr, to: SocketAddr, bytes: Bytes },
     Request { from: SocketAddr, to: SocketAddr, id: ExchangeId, bytes: Bytes },
     Answer { to: SocketAddr, id: ExchangeId, bytes: Option<Bytes> },
 }
 
 impl World {
-    /// `start NAME [addr=N] [id=N] [port=N] [dc=DC] [pool=POOL] [lazy]`
-    /// (probes seldom), `pass DURATION`, `join NAME OTHER`,
-    /// `leave NAME`, `force-leave NAME OTHER [prune]`, `tags NAME KEY=VALUE..`,
-    /// `fire NAME EVENT PAYLOAD`, `query NAME QUERY`, `crash NAME`, `isolate NAME..`, `heal`,
-    /// `members NAME`, `counters NAME`.
+    /// Runs one command:
+    /// * `start NAME [addr=N] [id=N] [port=N] [dc=DC] [pool=POOL] [lazy]`: starts a member. A lazy one
+    ///   probes once a minute.
+    /// * `pass DURATION`: advances the time.
+    /// * `join NAME OTHER`, `join-at N OTHER`, `leave NAME`, `force-leave NAME OTHER [prune]`
+    /// * `tags NAME KEY=VALUE..`, `fire NAME EVENT PAYLOAD`, `query NAME QUERY`
+    /// * `crash NAME`, `isolate NAME..`, `heal`
+    /// * `members NAME`: lists the members that this one knows.
     fn run(&mut self, command: &str) -> String {
         let words: Vec<_> = command.split_whitespace().collect();
         let now = self.now;
@@ -153,16 +156,16 @@ impl World {
     fn pass(&mut self, duration: Duration) {
         let end = self.now + duration;
         loop {
-            let post = self.travelling.first_key_value().map(|((at, _), _)| *at);
+            let delivery = self.in_flight.first_key_value().map(|((at, _), _)| *at);
             let timer =
                 self.members.iter().filter_map(|(addr, it)| Some((it.poll_timeout()?, *addr)));
             let timer = timer.min();
-            let at = post.into_iter().chain(timer.map(|(at, _)| at)).min();
+            let at = delivery.into_iter().chain(timer.map(|(at, _)| at)).min();
             let Some(at) = at.filter(|it| *it <= end) else { break };
             self.now = self.now.max(at);
-            if post == Some(at) {
-                let (_, post) = self.travelling.pop_first().unwrap();
-                self.deliver(post);
+            if delivery == Some(at) {
+                let (_, delivery) = self.in_flight.pop_first().unwrap();
+                self.deliver(delivery);
             } else if let Some((_, addr)) = timer {
                 let now = self.now;
                 self.at(addr, |it| it.handle_timeout(now));
@@ -171,25 +174,28 @@ impl World {
         self.now = end;
     }
 
-    fn deliver(&mut self, post: Post) {
+    fn deliver(&mut self, delivery: Delivery) {
         let now = self.now;
-        match post {
-            Post::Packet { from, to, bytes } => {
+        match delivery {
+            Delivery::Packet { from, to, bytes } => {
                 self.at(to, |it| it.handle_packet(now, from, bytes));
             }
-            Post::Request { from, to, id, bytes } => {
+            Delivery::Request { from, to, id, bytes } => {
                 let answer = self.at(to, |it| it.handle_exchange(now, from, bytes)).flatten();
-                self.send(Duration::from_millis(1), Post::Answer { to: from, id, bytes: answer });
+                self.send(
+                    Duration::from_millis(1),
+                    Delivery::Answer { to: from, id, bytes: answer },
+                );
             }
-            Post::Answer { to, id, bytes } => {
+            Delivery::Answer { to, id, bytes } => {
                 self.at(to, |it| it.exchanged(now, id, bytes));
             }
         }
     }
 
-    fn send(&mut self, delay: Duration, post: Post) {
+    fn send(&mut self, delay: Duration, delivery: Delivery) {
         self.serial += 1;
-        self.travelling.insert((self.now + delay, self.serial), post);
+        self.in_flight.insert((self.now + delay, self.serial), delivery);
     }
 
     fn with<T>(&mut self, name: &str, act: impl FnOnce(&mut Pool) -> T) -> T {
@@ -205,25 +211,28 @@ impl World {
     }
 
     fn perform(&mut self, from: SocketAddr, output: Output) {
-        let alone = self.isolated.contains(&from);
+        let is_isolated = self.isolated.contains(&from);
         let now = self.now;
         let name = self.members[&from].local().name.clone();
         let at = format!("{:>9.3}s {name}:", now.since_start().as_secs_f64());
         let out = &mut self.out;
         match output {
             Output::Packet { to, bytes } => {
-                if !alone && !self.isolated.contains(&to) {
-                    self.send(Duration::from_millis(1), Post::Packet { from, to, bytes });
+                if !is_isolated && !self.isolated.contains(&to) {
+                    self.send(Duration::from_millis(1), Delivery::Packet { from, to, bytes });
                 }
             }
             Output::Exchange { id, to, request, timeout } => {
-                if alone || self.isolated.contains(&to) {
-                    self.send(timeout, Post::Answer { to: from, id, bytes: None });
+                if is_isolated || self.isolated.contains(&to) {
+                    self.send(timeout, Delivery::Answer { to: from, id, bytes: None });
                 } else if self.members.contains_key(&to) {
-                    let post = Post::Request { from, to, id, bytes: request };
-                    self.send(Duration::from_millis(3), post);
+                    let delivery = Delivery::Request { from, to, id, bytes: request };
+                    self.send(Duration::from_millis(3), delivery);
                 } else {
-                    self.send(Duration::from_millis(2), Post::Answer { to: from, id, bytes: None });
+                    self.send(
+                        Duration::from_millis(2),
+                        Delivery::Answer { to: from, id, bytes: None },
+                    );
                 }
             }
             Output::Member(MemberEvent { change, member }) => writeln!(

@@ -67,8 +67,8 @@ fn drain(pool: &mut Pool) -> (Vec<Output>, Vec<(SocketAddr, Message)>) {
             | Output::Conflict { .. }
             | Output::Query(_)
             | Output::Answer { .. }
-            | Output::QueryEnded { .. })
-            | other @ Output::Exchange { .. } => outputs.push(other),
+            | Output::QueryEnded { .. }
+            | Output::Exchange { .. }) => outputs.push(other),
         }
     }
     (outputs, messages)
@@ -205,10 +205,10 @@ fn a_ping_from_a_dead_member_is_answered_with_its_state() {
     drain(&mut pool);
     pool.handle_packet(Instant::START, c, ping("a"));
     let (_, messages) = drain(&mut pool);
-    let [(_, Message::Ack { .. }), (to, Message::Dead(told)), ..] = &messages[..] else {
+    let [(_, Message::Ack { .. }), (to, Message::Dead(content)), ..] = &messages[..] else {
         panic!("{messages:?}")
     };
-    assert_eq!((*to, told.incarnation, &*told.name, &*told.from), (c, 3, "c", "a"));
+    assert_eq!((*to, content.incarnation, &*content.name, &*content.from), (c, 3, "c", "a"));
     // A live member gets no such message.
     pool.handle_packet(Instant::START, identity("d").addr, ping("a"));
     let (_, messages) = drain(&mut pool);
@@ -219,7 +219,7 @@ fn a_ping_from_a_dead_member_is_answered_with_its_state() {
 
 /// A member that joined during the departure may have missed it.
 #[test]
-fn a_member_that_has_left_repeats_that_when_it_is_suspected() {
+fn a_member_that_has_left_repeats_its_leave_message_when_it_is_suspected() {
     let leave_message =
         |(_, it): &(SocketAddr, Message)| matches!(it, Message::Dead(it) if &*it.from == "a");
     let mut pool = pool();
@@ -326,7 +326,7 @@ fn packets_of_other_pools_and_newer_versions_are_counted_and_dropped() {
         pool.handle_packet(Instant::START, b, packet);
     }
     let it = pool.counters();
-    assert_eq!((it.strangers, it.versions, it.malformed), (1, 1, 1));
+    assert_eq!((it.other_pools, it.versions, it.malformed), (1, 1, 1));
 }
 
 /// A message about a member.
@@ -468,6 +468,6 @@ fn a_dead_member_is_reported_once() {
 fn the_planted_bug_is_caught() {
     use tribune_base::bug::{self, Bug};
     let test = an_ack_of_an_earlier_probe_does_not_end_the_current_one;
-    let noticed = bug::with(Bug::G05, || std::panic::catch_unwind(test).is_err());
-    assert!(noticed, "an ack of an earlier probe ended the current one");
+    let caught = bug::with(Bug::G05, || std::panic::catch_unwind(test).is_err());
+    assert!(caught, "an ack of an earlier probe ended the current one");
 }

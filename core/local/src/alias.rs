@@ -10,8 +10,8 @@ use crate::table::Tables;
 
 /// The result of an alias check for `service`, or for the node if `service` is empty.
 ///
-/// If the target has alias checks itself, the search continues at their targets, at each one once. If the
-/// result of an alias counted instead, two aliases of each other would stay critical forever.
+/// If the target has alias checks itself, the function visits their targets too, each one once. If the status
+/// of an alias counted instead, two aliases of each other would stay critical forever.
 pub(crate) fn outcome(tables: &Tables, service: &str) -> CheckOutcome {
     if !service.is_empty() && !tables.services.contains_key(service) {
         let output = format!("Service {service} could not be found on node {}", tables.node.name);
@@ -22,7 +22,7 @@ pub(crate) fn outcome(tables: &Tables, service: &str) -> CheckOutcome {
     let mut seen = BTreeSet::from([service]);
     while let Some(target) = waiting.pop() {
         for check in tables.checks_about(target) {
-            if let CheckSource::Alias(next) = &check.motor {
+            if let CheckSource::Alias(next) = &check.source {
                 if seen.insert(next) {
                     waiting.push(next);
                 }

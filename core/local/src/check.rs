@@ -1,4 +1,4 @@
-//! A health check: when it runs, what its results change, and when the catalog gets them.
+//! A health check: when it runs, how its results change the status, and when the catalog gets them.
 
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -17,10 +17,10 @@ pub(crate) struct LocalCheck {
     pub(crate) origin: Origin,
     /// The row for the API and the catalog.
     pub(crate) row: Check,
-    pub(crate) motor: CheckSource,
+    pub(crate) source: CheckSource,
     /// The maximum length of the output in bytes.
     pub(crate) output_max: usize,
-    /// Deregister the service after the check was critical for longer than this.
+    /// The service is deregistered after the check was critical for longer than this.
     pub(crate) deregister_after: Option<Duration>,
     /// Invariant: set if and only if the status is critical.
     pub(crate) critical_since: Option<Instant>,
@@ -39,7 +39,7 @@ pub(crate) enum CheckSource {
     Probe(Probe),
     /// The checks of this service, or those of the node if it is empty.
     Alias(String),
-    /// An operator, who has enabled maintenance.
+    /// None: the check exists because an operator has enabled maintenance, and is always critical.
     Maintenance,
     /// None, because this version does not support this kind of check.
     Unsupported,
@@ -77,7 +77,7 @@ pub(crate) enum Change {
     Nothing,
     /// Only the output, which the catalog gets later.
     Later,
-    /// Something that the catalog gets at once.
+    /// The status, or an output that the catalog gets at once.
     Now,
 }
 
@@ -105,12 +105,12 @@ impl LocalCheck {
         if interval.is_zero() {
             return Change::Now;
         }
-        // The catalog then gets only the last output.
+        // Until then, only the last output is kept.
         self.deferred.get_or_insert_with(|| now + interval / 2 + rng.up_to(interval));
         Change::Later
     }
 
-    /// Sets the status and the time since which it is critical.
+    /// Sets the status, and the time at which it became critical.
     pub(crate) fn set_status(&mut self, now: Instant, status: Status) {
         self.row.status = status;
         let critical = status == Status::Critical;
@@ -119,7 +119,7 @@ impl LocalCheck {
 
     /// The current run, if there is one.
     pub(crate) fn run(&self) -> Option<RunId> {
-        match &self.motor {
+        match &self.source {
             CheckSource::Probe(probe) => probe.run,
             CheckSource::Ttl(_)
             | CheckSource::Alias(_)
@@ -130,12 +130,12 @@ impl LocalCheck {
 
     /// When the next action for this check is due.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let motor = match &self.motor {
+        let source = match &self.source {
             CheckSource::Ttl(ttl) => ttl.expires(),
             CheckSource::Probe(probe) => probe.deadline(),
             CheckSource::Alias(_) | CheckSource::Maintenance | CheckSource::Unsupported => None,
         };
-        [motor, self.deferred].into_iter().flatten().min()
+        [source, self.deferred].into_iter().flatten().min()
     }
 
     /// Whether the check was critical for so long that its service must be deregistered.
@@ -179,7 +179,7 @@ impl Probe {
         self.run = None;
         // The interval begins at the end of a run, so that slow checks have the same pause as fast ones.
         self.due = now + self.interval;
-        let status = self.thresholds.judge(outcome.status)?;
+        let status = self.thresholds.count(outcome.status)?;
         Some(CheckOutcome { status, ..outcome })
     }
 }
@@ -201,7 +201,7 @@ impl Thresholds {
     }
 
     /// Counts a result. Returns the new status, or `None` if the old one stays.
-    fn judge(&mut self, status: Status) -> Option<Status> {
+    fn count(&mut self, status: Status) -> Option<Status> {
         if status != Status::Critical {
             self.failures = 0;
             self.successes = self.successes.saturating_add(1);

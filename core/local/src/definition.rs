@@ -43,7 +43,7 @@ pub struct ServiceDefinition {
     /// The weights for DNS. The default is 1 for both.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weights: Option<WeightsDefinition>,
-    /// The check under `Check`, then those under `Checks`. They have files of their own.
+    /// The check in `Check`, then those in `Checks`. Each is persisted in its own file.
     #[serde(skip)]
     pub checks: Vec<CheckDefinition>,
     /// Whether the definition asks for a proxy or a sidecar, which this agent does not support.
@@ -135,10 +135,10 @@ impl ServiceDefinition {
         for (name, value) in fields.into_iter().flatten() {
             let at = format!(".{name}");
             let field = Field { value, at: &at };
-            match decode::plain(name).as_str() {
+            match decode::normalized(name).as_str() {
                 "check" => {
                     let checks = decode_checks(field, "structs.CheckType", policy)?;
-                    let filled_in = ones(value).iter().zip(checks).filter(|it| !is_blank(it));
+                    let filled_in = as_items(value).iter().zip(checks).filter(|it| !is_blank(it));
                     single = filled_in.map(|(_, check)| check).collect();
                 }
                 "checks" => {
@@ -159,7 +159,7 @@ impl ServiceDefinition {
         field: Field<'_>,
         policy: UnknownFields,
     ) -> Result<(), DecodeError> {
-        match decode::plain(name).as_str() {
+        match decode::normalized(name).as_str() {
             "id" => self.id = field.string()?,
             "name" => self.name = field.string()?,
             "tags" => self.tags = field.strings()?,
@@ -171,7 +171,7 @@ impl ServiceDefinition {
             "enabletagoverride" => self.enable_tag_override = field.bool()?,
             "weights" => self.weights = decode_weights(field, policy)?,
             "token" => self.token = field.string()?,
-            // There is only the default namespace and the default partition.
+            // Tribune has only the default namespace and the default partition.
             "namespace" | "partition" if is_default_name(field.value) => {}
             // Some clients send empty values for features that they do not use.
             "connect" => self.connect |= !is_vacant(field.value) || has_sidecar(field.value),
@@ -303,11 +303,11 @@ fn decode_checks(
         (Field { value, ..field }).object(expected)?;
         CheckDefinition::decode(value, field.at, policy)
     };
-    ones(field.value).iter().map(one).collect()
+    as_items(field.value).iter().map(one).collect()
 }
 
 /// The items of a list, or the value itself if it is not a list. Empty for `null`.
-fn ones(value: &Value) -> &[Value] {
+fn as_items(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
         Value::Array(items) => items,
@@ -341,7 +341,7 @@ fn decode_addresses(
         for (name, value) in fields.into_iter().flatten() {
             let at = format!("ServiceAddress{}.{name}", field.at);
             let field = Field { value, at: &at };
-            match decode::plain(name).as_str() {
+            match decode::normalized(name).as_str() {
                 "address" => address.address = field.string()?,
                 "port" => address.port = field.int()?,
                 _ => decode::unknown(name, policy)?,
@@ -361,7 +361,7 @@ fn decode_weights(
     for (name, value) in fields {
         let at = format!("Weights{}.{name}", field.at);
         let field = Field { value, at: &at };
-        match decode::plain(name).as_str() {
+        match decode::normalized(name).as_str() {
             "passing" => weights.passing = field.int()?,
             "warning" => weights.warning = field.int()?,
             _ => decode::unknown(name, policy)?,
@@ -374,7 +374,7 @@ fn is_default_name(value: &Value) -> bool {
     value.is_null() || value.as_str().is_some_and(|it| it.is_empty() || it == "default")
 }
 
-/// Whether a value is `null`, `false`, zero or empty, or has only such values.
+/// Whether a value is `null`, `false`, zero or empty, or contains only such values.
 fn is_vacant(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -389,9 +389,9 @@ fn is_vacant(value: &Value) -> bool {
 /// Whether `connect` asks for a sidecar. An empty definition asks for one with the default settings.
 fn has_sidecar(connect: &Value) -> bool {
     let is_sidecar = |(name, value): (&String, &Value)| {
-        decode::plain(name) == "sidecarservice" && !value.is_null()
+        decode::normalized(name) == "sidecarservice" && !value.is_null()
     };
-    ones(connect).iter().filter_map(Value::as_object).any(|it| it.iter().any(is_sidecar))
+    as_items(connect).iter().filter_map(Value::as_object).any(|it| it.iter().any(is_sidecar))
 }
 
 /// The maximum number of metadata pairs of a node or service.

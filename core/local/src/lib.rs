@@ -1,18 +1,18 @@
-//! The services and checks that are registered with an agent, as a pure state machine. It runs the checks
-//! and keeps the catalog up to date.
+//! The services and checks that are registered with an agent, as a pure state machine. It decides when checks
+//! run, and keeps the agent's rows in the catalog up to date.
 //!
 //! ```text
-//!   register, deregister ────┐                      ┌─> Output::RunCheck    (then: checked)
-//!   update_check ────────────┤                      ├─> Output::Save        (then: saved)
-//!   checked, saved, synced ──┼──> [ LocalServices ] ────────┼─> Output::Sync        (then: synced)
-//!   catalog_read ────────────┤                      ├─> Output::ReadCatalog (then: catalog_read)
-//!   handle_timeout(now) ─────┘                      └─> Output::Event
+//!   register, deregister ────┐                         ┌─> Output::RunCheck    (then: checked)
+//!   update_check ────────────┤                         ├─> Output::Save        (then: saved)
+//!   checked, saved, synced ──┼──> [ LocalServices ] ───┼─> Output::Sync        (then: synced)
+//!   catalog_read ────────────┤                         ├─> Output::ReadCatalog (then: catalog_read)
+//!   handle_timeout(now) ─────┘                         └─> Output::Event
 //! ```
 //!
 //! The agent is the authority on its own node. If the catalog differs from what is registered here, the
 //! agent corrects the catalog (*anti-entropy*). It never changes the rows of other nodes. A registration
-//! takes effect here at once, without a server. [`LocalServices::is_settled`] shows whether it is on disk and in
-//! the catalog.
+//! takes effect here at once, without a server. [`LocalServices::is_settled`] shows whether it is on disk and
+//! in the catalog.
 //!
 //! # The contract with the caller
 //!
@@ -26,9 +26,9 @@
 //!
 //! # Where to start reading
 //!
-//! [`LocalServices`] has the tables. `check` decides when checks run and what their results change, and `sync` when
-//! the catalog is compared and updated. [`definition`] has the format of services and checks in requests
-//! and files.
+//! [`LocalServices`] has the tables. `check` decides when checks run and what their results change, and
+//! `sync` decides when the catalog is compared and updated. [`definition`] has the format of services and
+//! checks in requests and files.
 
 #![forbid(unsafe_code)]
 

@@ -9,8 +9,8 @@ use crate::definition::CheckSpec;
 /// An action for the caller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Run a check, then call [`LocalServices::checked`](crate::LocalServices::checked) with the result. A check that takes
-    /// longer than `timeout` is critical.
+    /// Run a check, then call [`LocalServices::checked`](crate::LocalServices::checked) with the result. A
+    /// check that takes longer than `timeout` is critical.
     RunCheck {
         /// The id of the check, for logs.
         check: String,
@@ -22,14 +22,14 @@ pub enum Output {
         timeout: Duration,
     },
 
-    /// Stop a run, because its result is no longer needed. The agent ignores a result that still comes.
+    /// Stop a run, because its result is no longer needed. The agent ignores a result that still arrives.
     StopCheck {
         /// The run to stop.
         run: RunId,
     },
 
-    /// Write these files in the data directory, then call [`LocalServices::saved`](crate::LocalServices::saved). The next
-    /// `Save` comes after that.
+    /// Write these files in the data directory, then call
+    /// [`LocalServices::saved`](crate::LocalServices::saved). The next `Save` comes after that.
     Save {
         /// The number to pass to [`LocalServices::saved`](crate::LocalServices::saved).
         seq: ChangeSeq,
@@ -37,8 +37,9 @@ pub enum Output {
         writes: Vec<(String, Option<Bytes>)>,
     },
 
-    /// Commit these commands in their order, then call [`LocalServices::synced`](crate::LocalServices::synced). The next
-    /// exchange with the catalog starts after that.
+    /// Commit these commands in their order, then call
+    /// [`LocalServices::synced`](crate::LocalServices::synced). The next exchange with the catalog starts
+    /// after that.
     Sync {
         /// The number to pass to [`LocalServices::synced`](crate::LocalServices::synced).
         id: SyncId,
@@ -46,8 +47,9 @@ pub enum Output {
         commands: Vec<Command>,
     },
 
-    /// Read the current rows of this node, then call [`LocalServices::catalog_read`](crate::LocalServices::catalog_read),
-    /// or [`LocalServices::synced`](crate::LocalServices::synced) if that failed.
+    /// Read the current rows of this node, then call
+    /// [`LocalServices::catalog_read`](crate::LocalServices::catalog_read), or
+    /// [`LocalServices::synced`](crate::LocalServices::synced) if that failed.
     ReadCatalog {
         /// The number to pass to that method.
         id: SyncId,
@@ -129,8 +131,8 @@ pub enum Event {
     Reaped { service: String, check: String },
     /// A file could not be read. It stays where it is.
     FileSkipped { name: String, reason: String },
-    /// A file was removed, because the configuration defines the same service or check, or because what it
-    /// belongs to is gone.
+    /// A file was removed, because the configuration defines the same service or check, because its service
+    /// or check no longer exists, or because its report has expired.
     FilePurged { name: String },
     /// A definition in the configuration or in a file was refused.
     DefinitionRefused { id: String, reason: String },

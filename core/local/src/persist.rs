@@ -10,7 +10,7 @@
 //! and unknown fields of later releases are skipped. A release that adds a field which must not be skipped
 //! increases `Version`. The agent ignores files with an unknown version and keeps them. It also keeps files
 //! without a version: they are from the original, which uses the same folders, and are needed for a return
-//! to it. The age of a state is the age of its file.
+//! to it. The age of a report is the age of its file.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,7 +32,7 @@ pub(crate) struct Files {
     /// The changes that `pending` contains, in order.
     waiting: VecDeque<ChangeSeq>,
     /// The changes that the current `Save` contains, if there is one.
-    out: Option<VecDeque<ChangeSeq>>,
+    saving: Option<VecDeque<ChangeSeq>>,
 }
 
 /// The contents of a file.
@@ -82,23 +82,23 @@ impl Files {
     /// file in the wrong order.
     pub(crate) fn next(&mut self) -> Option<Output> {
         let seq = *self.waiting.back()?;
-        if self.out.is_some() {
+        if self.saving.is_some() {
             return None;
         }
-        self.out = Some(std::mem::take(&mut self.waiting));
+        self.saving = Some(std::mem::take(&mut self.waiting));
         let writes = std::mem::take(&mut self.pending).into_iter().collect();
         Some(Output::Save { seq, writes })
     }
 
     /// Confirms the `Save` with the number `seq`.
     pub(crate) fn saved(&mut self, seq: ChangeSeq) {
-        let out = self.out.take();
-        assert!(out.and_then(|it| it.back().copied()) == Some(seq), "not being saved: {seq:?}");
+        let changes = self.saving.take();
+        assert!(changes.and_then(|it| it.back().copied()) == Some(seq), "not being saved: {seq:?}");
     }
 
     /// Whether change `seq` is written, or needs no file.
     pub(crate) fn has_saved(&self, seq: ChangeSeq) -> bool {
-        let first = self.out.iter().flatten().chain(&self.waiting).min();
+        let first = self.saving.iter().flatten().chain(&self.waiting).min();
         first.is_none_or(|it| seq < *it)
     }
 }

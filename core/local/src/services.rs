@@ -1,10 +1,10 @@
-//! [`LocalServices`], the state machine. `register` has the methods that change registrations, `restore` reads them
-//! again after a restart, and `tell` exchanges rows with the catalog.
+//! [`LocalServices`], the state machine. `register` has the methods that change registrations, `restore`
+//! reads them again after a restart, and `exchange` has the requests to the catalog.
 
+mod exchange;
 mod register;
 mod reload;
 mod restore;
-mod tell;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,12 +33,12 @@ pub struct LocalServices {
     /// The number of the last change.
     change: ChangeSeq,
 
-    /// The times at which checks need an action. An entry may be stale: [`LocalCheck::deadline`] decides.
+    /// The next deadline of each check. An entry may be stale, because [`LocalCheck::deadline`] can move.
     timers: BTreeSet<(Instant, String)>,
     /// The check of each run. Invariant: the probe of the check has the number of the run.
     runs: BTreeMap<RunId, String>,
     issued: RunId,
-    /// A change may affect alias checks.
+    /// Whether the status of alias checks must be computed again.
     aliases_stale: bool,
     /// When to search for services that were critical for too long.
     reap_due: Instant,
@@ -85,7 +85,7 @@ impl LocalServices {
         assert!(run <= self.issued, "unknown run: {run:?}");
         let Some(id) = self.runs.remove(&run) else { return };
         let check = self.tables.checks.get_mut(&id).expect("each run belongs to an existing check");
-        let CheckSource::Probe(probe) = &mut check.motor else { panic!("{id} is not a probe") };
+        let CheckSource::Probe(probe) = &mut check.source else { panic!("{id} is not a probe") };
         if let Some(outcome) = probe.finish(now, outcome) {
             let len_max = check.output_max + OUTPUT_PREFIX_MAX;
             let output = truncate(&outcome.output, len_max);
@@ -194,7 +194,7 @@ impl LocalServices {
 
     /// Whether a change is on disk and in the catalog. Numbers from before a restart count as settled.
     pub fn is_settled(&self, seq: ChangeSeq) -> Settled {
-        Settled { saved: self.files.has_saved(seq), synced: self.sync.has_told(seq) }
+        Settled { saved: self.files.has_saved(seq), synced: self.sync.has_synced(seq) }
     }
 
     fn health<'a>(&'a self, service: &'a LocalService) -> ServiceHealth<'a> {
@@ -208,7 +208,7 @@ impl LocalServices {
         if check.deferred.take_if(|it| *it <= now).is_some() {
             self.sync.mark(Key::Check(id.to_owned()), self.change);
         }
-        match &mut check.motor {
+        match &mut check.source {
             CheckSource::Ttl(ttl) => {
                 if ttl.take_expired(now) {
                     let output = expired_output(&check.row.output);
@@ -239,8 +239,8 @@ impl LocalServices {
         let (from, is_first) = (check.row.status, check.row.output.is_empty());
         let change = check.observe(now, outcome, &self.config, &mut self.rng);
         let (to, output) = (check.row.status, &check.row.output);
-        let is_news = from != to || (is_first && to == Status::Critical && !output.is_empty());
-        let news = is_news.then(|| output.clone());
+        let is_reported = from != to || (is_first && to == Status::Critical && !output.is_empty());
+        let reported = is_reported.then(|| output.clone());
         match change {
             Change::Nothing => return,
             Change::Later => {}
@@ -250,7 +250,7 @@ impl LocalServices {
             }
         }
         self.aliases_stale = true;
-        if let Some(output) = news {
+        if let Some(output) = reported {
             self.event(Event::StatusChanged { check: id.to_owned(), from, to, output });
         }
         self.schedule(id);
@@ -268,24 +268,24 @@ impl LocalServices {
 
     /// Deregisters the services that were critical for too long.
     fn reap(&mut self, now: Instant) {
-        let lost =
+        let elapsed =
             |it: &&LocalCheck| it.deregister_timeout_elapsed(now) && !it.row.service_id.is_empty();
-        let lost = self.tables.checks.values().filter(lost);
-        let lost: BTreeMap<String, String> =
-            lost.map(|it| (it.row.service_id.clone(), it.row.id.clone())).collect();
-        for (service, check) in lost {
+        let checks = self.tables.checks.values().filter(elapsed);
+        let services: BTreeMap<String, String> =
+            checks.map(|it| (it.row.service_id.clone(), it.row.id.clone())).collect();
+        for (service, check) in services {
             self.remove_service(&service);
             self.event(Event::Reaped { service, check });
         }
     }
 
-    /// Completes each method that changes the state: updates alias checks, and produces the outputs.
+    /// Ends each method that changes the state: updates alias checks, and produces the outputs.
     fn finish(&mut self, now: Instant) {
         if std::mem::take(&mut self.aliases_stale) {
             self.refresh_aliases(now);
         }
         self.outputs.extend(self.files.next());
-        self.tell(now);
+        self.start_exchange(now);
         self.check_invariants();
     }
 
@@ -293,7 +293,7 @@ impl LocalServices {
         let outcomes: Vec<_> = self
             .tables
             .aliases()
-            .filter_map(|id| match &self.tables.checks[id].motor {
+            .filter_map(|id| match &self.tables.checks[id].source {
                 CheckSource::Alias(service) => {
                     Some((id.clone(), alias::outcome(&self.tables, service)))
                 }

@@ -1,4 +1,4 @@
-//! Anti-entropy: which rows the catalog still needs, and when to send them.
+//! Anti-entropy: which rows to send to the catalog, and when.
 //!
 //! The agent sends its own changes at once (*partial* synchronization). At intervals, it compares all rows
 //! with the catalog (*full* synchronization), because API clients may have changed the catalog, an update
@@ -28,7 +28,7 @@ pub(crate) enum Key {
     Check(String),
 }
 
-/// The rows that the catalog still needs, and the exchange in progress.
+/// The rows to send to the catalog, and the exchange in progress.
 #[derive(Debug)]
 pub(crate) struct Sync {
     rng: Rng,
@@ -38,13 +38,13 @@ pub(crate) struct Sync {
     issued: SyncId,
     /// When the next full comparison is due.
     full_due: Instant,
-    /// The last exchange has failed. The next one is a full comparison at `full_due`.
+    /// Whether the last exchange has failed. The next one is a full comparison at `full_due`.
     backing_off: bool,
-    /// A leader was reported while the exchange was in progress.
+    /// Whether a leader was reported while the exchange was in progress.
     leader_seen: bool,
-    /// Whether the node of this name in the catalog is this one. Invariant: if not, only `Key::Node` is
+    /// Whether the node with this name in the catalog is this one. Invariant: if not, only `Key::Node` is
     /// sent.
-    owned: bool,
+    owns_name: bool,
     member_count: usize,
 }
 
@@ -75,7 +75,7 @@ impl Sync {
             full_due: now,
             backing_off: false,
             leader_seen: false,
-            owned: true,
+            owns_name: true,
             member_count: 1,
         }
     }
@@ -91,9 +91,9 @@ impl Sync {
         &self.dirty
     }
 
-    /// Whether the node of this name in the catalog is this one.
-    pub(crate) fn is_owned(&self) -> bool {
-        self.owned
+    /// Whether the node with this name in the catalog is this one.
+    pub(crate) fn owns_name(&self) -> bool {
+        self.owns_name
     }
 
     /// Sets the number of agents in the cluster. With more agents, each compares less often.
@@ -129,7 +129,7 @@ impl Sync {
         }
         let read = self.full_due <= now;
         let sendable =
-            !self.dirty.is_empty() && (self.owned || self.dirty.contains_key(&Key::Node));
+            !self.dirty.is_empty() && (self.owns_name || self.dirty.contains_key(&Key::Node));
         if !read && (self.backing_off || !sendable) {
             return None;
         }
@@ -151,8 +151,8 @@ impl Sync {
         *sent = keys.into_iter().map(|it| it.into_iter().filter_map(&mut take).collect()).collect();
     }
 
-    /// Ends a comparison. `owned` is whether the node in the catalog is this one.
-    pub(crate) fn read(&mut self, now: Instant, id: SyncId, config: &Config, owned: bool) {
+    /// Ends a comparison. `owns_name`: the node with this name in the catalog is this one.
+    pub(crate) fn read(&mut self, now: Instant, id: SyncId, config: &Config, owns_name: bool) {
         let Exchange::Reading(asked) = self.exchange else {
             panic!("no read is in progress: {id:?}")
         };
@@ -162,10 +162,10 @@ impl Sync {
         self.leader_seen = false;
         let period = config.sync_interval * scale(self.member_count);
         self.full_due = now + self.rng.jitter(period);
-        if owned {
-            self.owned = true;
+        if owns_name {
+            self.owns_name = true;
         } else {
-            self.disown(now);
+            self.set_name_taken(now);
         }
     }
 
@@ -179,11 +179,12 @@ impl Sync {
         sent.into_iter().map(|it| it.into_keys().collect()).collect()
     }
 
-    /// Records that the node of this name in the catalog is another one. Until that changes, only the node
-    /// itself is sent.
-    pub(crate) fn disown(&mut self, now: Instant) {
-        if std::mem::replace(&mut self.owned, false) {
-            // This node may have had the name before it lost its id, and may be about to get it back.
+    /// Records that the node with this name in the catalog is another one. Until that changes, only the row
+    /// of the node is sent.
+    pub(crate) fn set_name_taken(&mut self, now: Instant) {
+        if std::mem::replace(&mut self.owns_name, false) {
+            // The other node may be this one with the id that it had before its data was lost. The catalog
+            // may soon accept the new id.
             self.compare_soon(now);
         }
     }
@@ -216,7 +217,7 @@ impl Sync {
     }
 
     /// Whether the catalog has received all changes up to `seq`.
-    pub(crate) fn has_told(&self, seq: ChangeSeq) -> bool {
+    pub(crate) fn has_synced(&self, seq: ChangeSeq) -> bool {
         let sent = match &self.exchange {
             Exchange::Idle | Exchange::Reading(_) => &[][..],
             Exchange::Writing(_, sent) => sent,

@@ -9,8 +9,7 @@ use crate::check::{CheckSource, LocalCheck};
 use crate::config::Config;
 use crate::definition::{AddressDefinition, ServiceDefinition};
 
-/// The registered services and checks. Add and remove checks only with the methods, which update the
-/// indexes.
+/// The registered services and checks. Add and remove checks only by the methods, which update the indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Tables {
     pub(crate) node: Node,
@@ -61,7 +60,7 @@ impl Tables {
     pub(crate) fn insert_check(&mut self, check: LocalCheck) -> Option<LocalCheck> {
         let id = check.row.id.clone();
         let old = self.remove_check(&id);
-        if matches!(check.motor, CheckSource::Alias(_)) {
+        if matches!(check.source, CheckSource::Alias(_)) {
             self.aliases.insert(id.clone());
         }
         self.by_service.entry(check.row.service_id.clone()).or_default().insert(id.clone());
@@ -118,7 +117,7 @@ impl Tables {
             && self.checks.iter().all(|(id, check)| {
                 *id == check.row.id
                     && self.by_service.get(&check.row.service_id).is_some_and(|it| it.contains(id))
-                    && matches!(check.motor, CheckSource::Alias(_)) == self.aliases.contains(id)
+                    && matches!(check.source, CheckSource::Alias(_)) == self.aliases.contains(id)
                     && !orphaned(&check.row)
             })
     }

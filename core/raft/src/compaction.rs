@@ -31,7 +31,7 @@ use crate::output::{Output, SnapshotMeta};
 use crate::planted;
 use crate::progress::{Progress, State};
 
-/// The last snapshot, as far as it decides when the next one is due.
+/// What the node knows about its snapshots, to compute when the next one is due.
 #[derive(Debug)]
 pub(crate) struct Compaction {
     /// The size of the last snapshot in bytes.
@@ -164,12 +164,12 @@ impl Node {
         self.log.first_within(end, bytes).max(Index(end.0.saturating_sub(entries)))
     }
 
-    /// The last entry that all followers have. Only those count that were heard recently and have the entry
-    /// `least`, because the others need a snapshot anyway.
+    /// The last entry that all followers have. Only those count that have responded recently and have the
+    /// entry `least`, because the others need a snapshot anyway.
     fn needed_by_followers(&self, least: Index) -> Option<Index> {
         let RoleState::Leader(leader) = &self.role else { return None };
         let timeout = self.config.election_timeout;
-        let is_recent = |it: &&Progress| it.was_heard_within(timeout, self.now);
+        let is_recent = |it: &&Progress| it.responded_within(timeout, self.now);
         let last = |it: &Progress| match &it.state {
             State::Probe | State::Replicate => it.matched,
             State::Snapshot(outgoing) => outgoing.meta.last.index,

@@ -50,7 +50,7 @@ pub struct Config {
     /// likely to need.
     pub log_memory_max: u64,
     /// Entries that the log keeps before the last snapshot, for followers that lag. A leader keeps
-    /// up to four times as many for a follower that it has heard recently.
+    /// up to four times as many for a follower that has responded recently.
     pub trailing_entries_max: u64,
     /// Bytes of entries that the log keeps before the last snapshot.
     pub trailing_bytes_max: u64,
@@ -69,7 +69,7 @@ pub enum ConfigError {
     /// Followers would start elections against a healthy leader.
     #[error("the heartbeat interval must be at most half the lease")]
     Heartbeat,
-    /// A limit is zero, so that nothing would ever fit.
+    /// A limit or a timeout that must be positive is zero.
     #[error("a limit is zero")]
     Limit,
 }

@@ -44,8 +44,8 @@ impl Configuration {
         self.clusters.last().copied()
     }
 
-    /// The ids of the cluster when it goes on as `next`, because a quorum of this group is lost. A server
-    /// that is not in `next` has another id from then on.
+    /// The ids of the cluster after a recovery with the members of `next`. Servers that are not in `next`
+    /// keep the old id, so they no longer belong to this cluster.
     ///
     /// A recovery is repeated at each start until it is committed, and must not change the id again.
     pub(crate) fn clusters_after_recovery(&self, next: &Self) -> Vec<ClusterId> {

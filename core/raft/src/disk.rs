@@ -13,7 +13,7 @@ use crate::log::Log;
 use crate::message::Message;
 use crate::output::{HardState, Persist, PersistSeq};
 
-/// What is on this server's disk, and what is on its way there.
+/// The batches that are durable on this server's disk, and those that the caller is writing.
 #[derive(Debug)]
 pub(crate) struct Disk {
     /// The last batch that the caller has received.

@@ -2,7 +2,7 @@
 //!
 //! Such a leader still sends heartbeats, so no other server starts an election. It can even commit while
 //! the other servers are a quorum without it. But if one of them fails, the group stops until the disk
-//! recovers, which may be never. So leadership moves to a server with a working disk while there is one.
+//! recovers, which may be never. So leadership moves to a server with a working disk before that happens.
 
 use tribune_base::time::Instant;
 
@@ -29,7 +29,7 @@ impl Node {
         // its leader.
         let timeout = self.config.election_timeout;
         let can_elect = self.configuration().agreed(|id| {
-            leader.progress.get(&id).is_some_and(|it| it.was_heard_within(timeout, self.now))
+            leader.progress.get(&id).is_some_and(|it| it.responded_within(timeout, self.now))
         });
         if can_elect && self.transfer(self.now, None).is_ok() {
             return;

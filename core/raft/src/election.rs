@@ -16,7 +16,7 @@ use crate::quorum::Tally;
 /// that leader. The leader's lease relies on this.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderContact {
-    /// When the leader was last heard.
+    /// When this server last received a message from the leader.
     pub(crate) at: Instant,
     /// The term of the leader.
     pub(crate) term: Term,
@@ -87,9 +87,9 @@ impl Node {
         }
     }
 
-    /// Whether an election makes sense: this server has a vote, or has lost it by an entry that is not
-    /// committed yet. In the second case, the other servers may need entries that only this log has
-    /// (dissertation, section 4.2.2). Its own vote does not count then.
+    /// Whether this server may start an election: it has a vote, or an uncommitted entry has removed its
+    /// vote. In the second case, the other servers may need entries that only this log has (dissertation,
+    /// section 4.2.2). Its own vote does not count then.
     pub(crate) fn can_start_election(&self) -> bool {
         let at = self.log.configuration_index();
         let had_vote = self.commit < at && self.log.configuration_at(at.prev()).is_voter(self.id);
@@ -108,8 +108,8 @@ impl Node {
         self.log.has_only_voter(self.id)
     }
 
-    /// Starts an election because no leader was heard. A pre-vote comes first, so that a server which cannot
-    /// win does not disturb the others (dissertation, section 9.6).
+    /// Starts an election after a timeout without a message from a leader. A pre-vote comes first, so that a
+    /// server which cannot win does not disturb the others (dissertation, section 9.6).
     pub(crate) fn on_election_timeout(&mut self) {
         if self.needs_pre_vote() {
             return self.start_pre_vote();
@@ -158,24 +158,29 @@ impl Node {
         }
     }
 
-    pub(crate) fn on_request_pre_vote(&mut self, from: ServerId, asked: Term, last_log: LogId) {
+    pub(crate) fn on_request_pre_vote(
+        &mut self,
+        from: ServerId,
+        request_term: Term,
+        last_log: LogId,
+    ) {
         let term = self.hard_state.term;
-        let is_free = !self.is_bound_to_leader(asked.next(), None);
-        let granted = term <= asked && is_free && self.is_up_to_date(last_log);
-        let granted = planted::pre_vote(self, granted, asked, last_log);
-        self.send(from, Message::RequestPreVoteResponse { term, asked, granted });
+        let is_free = !self.is_bound_to_leader(request_term.next(), None);
+        let granted = term <= request_term && is_free && self.is_up_to_date(last_log);
+        let granted = planted::pre_vote(self, granted, request_term, last_log);
+        self.send(from, Message::RequestPreVoteResponse { term, request_term, granted });
     }
 
-    pub(crate) fn on_pre_vote(&mut self, from: ServerId, asked: Term, granted: bool) {
+    pub(crate) fn on_pre_vote(&mut self, from: ServerId, request_term: Term, granted: bool) {
         let term = self.hard_state.term;
         let RoleState::PreCandidate { votes } = &mut self.role else { return };
-        if asked != term {
+        if request_term != term {
             return;
         }
         votes.insert(from, granted);
         match self.log.configuration().tally(votes) {
             Tally::Won => self.start_election(None),
-            // Another server hears a leader, or has a more complete log. Wait for it.
+            // The other servers follow a leader, or have more complete logs. Wait for a leader.
             Tally::Lost => self.become_follower(term, None),
             Tally::Open => {}
         }
@@ -222,8 +227,8 @@ impl Node {
         }
     }
 
-    /// Whether `message` starts an election that this server must ignore, because it has heard a leader
-    /// recently. Otherwise a server that cannot hear the leader would depose it again and again.
+    /// Whether `message` starts an election that this server must ignore, because it has recently heard from
+    /// a leader. Otherwise a server that the leader's messages do not reach would depose it again and again.
     pub(crate) fn is_disruptive(&self, message: &Message) -> bool {
         let Message::RequestVote { term, transfer, .. } = message else { return false };
         self.hard_state.term < *term && self.is_bound_to_leader(*term, *transfer)
@@ -246,13 +251,13 @@ impl Node {
         };
         let Some(contact) = contact else { return false };
         let is_recent = self.now.since(contact.at) < self.config.election_timeout;
-        // The leader itself may want this election, unless it has abandoned the transfer since. Then it
-        // relies on its lease again.
+        // The leader itself may have requested this election, to transfer its leadership. If it has
+        // abandoned the transfer since, it relies on its lease again.
         let is_abandoned = |it| contact.term.next() == term && it < contact.abandoned;
         is_recent && transfer.is_none_or(is_abandoned)
     }
 
-    /// Tells the sender of an older term about the current one.
+    /// Responds to a message of an older term with the current term.
     ///
     /// When the response arrives, the recipient may be a leader or a candidate in the current term. So the
     /// response must not look like an answer to a request of this term: it has no heartbeat round, no
@@ -261,9 +266,11 @@ impl Node {
     pub(crate) fn reject_stale(&mut self, from: ServerId, message: &Message) {
         let term = self.hard_state.term;
         let response = match message {
-            Message::RequestPreVote { term: asked, .. } => {
-                Message::RequestPreVoteResponse { term, asked: *asked, granted: false }
-            }
+            Message::RequestPreVote { term: request_term, .. } => Message::RequestPreVoteResponse {
+                term,
+                request_term: *request_term,
+                granted: false,
+            },
             Message::RequestVote { .. }
             | Message::AppendEntries { .. }
             | Message::Heartbeat { .. }

@@ -4,19 +4,14 @@ use tribune_base::id::ServerId;
 
 /// Why [`Node::propose`](crate::Node::propose) refused an entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // The variants explain their fields.
 pub enum ProposeError {
     /// Only the leader accepts proposals. Forward the entry to `leader`, if it is known.
     #[error("not the leader")]
-    NotLeader {
-        /// The server to which the caller forwards the entry.
-        leader: Option<ServerId>,
-    },
+    NotLeader { leader: Option<ServerId> },
     /// A quorum is slower than the clients. Retry later.
     #[error("{uncommitted} entries are waiting to commit")]
-    Overloaded {
-        /// Entries in the log that are not committed.
-        uncommitted: u64,
-    },
+    Overloaded { uncommitted: u64 },
     /// The leader is transferring its leadership. Retry soon, at the new leader.
     #[error("leadership is being transferred")]
     Transferring,
@@ -27,7 +22,7 @@ pub enum ProposeError {
 pub enum BootstrapError {
     /// This server already belongs to a cluster. Continue without a bootstrap.
     #[error("the server already has state")]
-    NotFresh,
+    HasState,
     /// The configuration has no voter or is joint. The caller made a mistake.
     #[error("the first configuration needs a voter and cannot be joint")]
     Invalid,
@@ -39,7 +34,7 @@ pub enum RecoverError {
     /// This server has no log. As a voter, it could outvote servers that have committed entries.
     /// The operator recovers the group without it, and adds it afterwards.
     #[error("a server without a log cannot take part in a recovery")]
-    Fresh,
+    NoState,
     /// This server has already taken part in the group. Restart it first.
     #[error("only a server that has just started can be recovered")]
     Running,
@@ -51,13 +46,11 @@ pub enum RecoverError {
 
 /// Why [`Node::propose_configuration`](crate::Node::propose_configuration) refused a change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // The variants explain their fields.
 pub enum ChangeError {
     /// Only the leader changes the configuration. Forward the change to `leader`, if it is known.
     #[error("not the leader")]
-    NotLeader {
-        /// The server to which the caller forwards the change.
-        leader: Option<ServerId>,
-    },
+    NotLeader { leader: Option<ServerId> },
     /// The leader is transferring its leadership. Retry soon, at the new leader.
     #[error("leadership is being transferred")]
     Transferring,
@@ -79,13 +72,11 @@ pub enum ChangeError {
 
 /// Why [`Node::transfer`](crate::Node::transfer) refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // The variants explain their fields.
 pub enum TransferError {
     /// Only the leader can transfer its leadership. Ask `leader`, if it is known.
     #[error("not the leader")]
-    NotLeader {
-        /// The server to ask.
-        leader: Option<ServerId>,
-    },
+    NotLeader { leader: Option<ServerId> },
     /// Another transfer is in progress. It ends within an election timeout.
     #[error("a transfer is already in progress")]
     InProgress,

@@ -2,7 +2,7 @@
 //!
 //! A message from the leader does not make a follower current. After a restart, a follower does not know
 //! which of its entries are committed, and after a partition, it lacks entries. Until then its state is
-//! old, although it has heard the leader a moment ago.
+//! old, although it has just received a message from the leader.
 
 use tribune_base::bug;
 use tribune_base::id::Index;

@@ -153,7 +153,7 @@ impl Log {
         self.slots.range(from..from + count).map(|it| it.entry.clone()).collect()
     }
 
-    /// The entries from `first` on, within the limits. At least one, if there is one.
+    /// The entries from `first` on, within the limits, but at least one if the log has it.
     pub(crate) fn batch(&self, first: Index, count_max: usize, bytes_max: usize) -> Vec<Entry> {
         let end_max = self.end(first.prev()).saturating_add(bytes_max as u64);
         let from = (first.0 - self.base.index.0 - 1) as usize;

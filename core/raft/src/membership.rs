@@ -16,22 +16,13 @@ use crate::planted;
 
 /// A change of one member.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[allow(missing_docs)] // Addresses are for operators: see [`Configuration`].
 pub enum Change {
     /// Adds a server that receives the log but has no vote, or changes the address of one.
-    AddNonVoter {
-        /// The server.
-        id: ServerId,
-        /// Its address, for operators.
-        address: String,
-    },
+    AddNonVoter { id: ServerId, address: String },
     /// Adds a voter, promotes a non-voter, or changes the address of a voter. A new voter counts for the
     /// quorum before it has the log. So prefer to add a non-voter, and to promote it later.
-    AddVoter {
-        /// The server.
-        id: ServerId,
-        /// Its address, for operators.
-        address: String,
-    },
+    AddVoter { id: ServerId, address: String },
     /// Gives a non-voter a vote.
     Promote(ServerId),
     /// Makes a voter a non-voter.

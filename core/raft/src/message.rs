@@ -29,7 +29,7 @@ pub enum Message {
         term: Term,
         /// The term of the request.
         #[n(1)]
-        asked: Term,
+        request_term: Term,
         #[n(2)]
         granted: bool,
     },
@@ -114,7 +114,7 @@ pub enum Message {
     TimeoutNow {
         #[n(0)]
         term: Term,
-        /// How many transfers this leader has abandoned before. A voter that has heard of a later
+        /// How many transfers this leader has abandoned before. A voter that has received a greater
         /// count refuses this election, because the leader relies on its lease again.
         #[n(1)]
         abandoned: u64,
@@ -225,7 +225,7 @@ impl Message {
     }
 
     /// Whether this is a response to a message that only a leader sends.
-    pub(crate) const fn is_answer(&self) -> bool {
+    pub(crate) const fn is_response_to_leader(&self) -> bool {
         matches!(
             self,
             Self::AppendEntriesResponse { .. }

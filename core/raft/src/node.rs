@@ -43,7 +43,7 @@ pub struct Node {
     pub(crate) election_deadline: Instant,
     /// When this server last received a message from a leader.
     pub(crate) last_contact: Option<Instant>,
-    /// The leader that may rely on this server not to elect another one.
+    /// The last contact with a leader, which may rely on this server not to elect another one.
     pub(crate) leader_contact: Option<LeaderContact>,
     pub(crate) commit_freshness: CommitFreshness,
     /// The log in memory agrees with the leader's up to here.
@@ -75,7 +75,7 @@ pub(crate) enum RoleState {
 /// The durable state of a server. The default is that of a new server.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Restored {
-    /// The last one persisted.
+    /// The last persisted term and vote.
     pub hard_state: HardState,
     /// The last snapshot that was saved or installed. The caller has restored the replicated state
     /// from it.
@@ -153,7 +153,7 @@ impl Node {
     ) -> Result<(), BootstrapError> {
         self.advance(now);
         if !self.is_new() {
-            return Err(BootstrapError::NotFresh);
+            return Err(BootstrapError::HasState);
         }
         if configuration.voters.is_empty() || configuration.is_joint() {
             return Err(BootstrapError::Invalid);
@@ -206,8 +206,8 @@ impl Node {
             Message::RequestPreVote { term, last_log } => {
                 self.on_request_pre_vote(from, term, last_log);
             }
-            Message::RequestPreVoteResponse { asked, granted, .. } => {
-                self.on_pre_vote(from, asked, granted);
+            Message::RequestPreVoteResponse { request_term, granted, .. } => {
+                self.on_pre_vote(from, request_term, granted);
             }
             Message::RequestVote { last_log, transfer, .. } => {
                 self.on_request_vote(from, last_log, transfer);

@@ -10,43 +10,29 @@ use crate::message::Message;
 
 /// An action for the caller.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[allow(missing_docs)] // Fields without a comment are explained by their names.
 pub enum Output {
     /// Make the batch durable, then call [`Node::persisted`](crate::Node::persisted) with its
     /// `seq`.
     Persist(Persist),
 
     /// Deliver a message. The protocol tolerates loss, duplication and reordering.
-    Send {
-        /// The recipient.
-        to: ServerId,
-        /// The message.
-        message: Message,
-    },
+    Send { to: ServerId, message: Message },
 
     /// Apply these entries to the replicated state, in order.
     Commit(Vec<Entry>),
 
     /// Answer the read from a state that has applied `index`. The node has already committed the
     /// entries up to there.
-    ReadReady {
-        /// The read.
-        id: ReadId,
-        /// The state must have applied this entry.
-        index: Index,
-    },
+    ReadReady { id: ReadId, index: Index },
 
     /// The read has no result, because no leader could confirm the commit index. The caller may
     /// retry.
-    ReadFailed {
-        /// The read.
-        id: ReadId,
-    },
+    ReadFailed { id: ReadId },
 
     /// This server has another role, another term or another leader now.
     RoleChanged {
-        /// The new role.
         role: Role,
-        /// The current term.
         term: Term,
         /// The leader of that term, if it is known.
         leader: Option<ServerId>,
@@ -58,10 +44,7 @@ pub enum Output {
 
     /// A durable snapshot has the entries up to and including `through`. The caller may remove them
     /// from the log on disk at any time.
-    ForgetLog {
-        /// The last entry that may be removed.
-        through: Index,
-    },
+    ForgetLog { through: Index },
 
     /// Read a piece of the saved snapshot `last`, then call
     /// [`Node::snapshot_read`](crate::Node::snapshot_read).
@@ -84,7 +67,6 @@ pub enum Output {
         last: LogId,
         /// The position of the piece.
         offset: u64,
-        /// The bytes.
         data: Bytes,
     },
 

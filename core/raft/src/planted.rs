@@ -1,4 +1,4 @@
-//! Planted bugs that would disturb the reader where they belong.
+//! Planted bugs that are too long for the functions that they change.
 //!
 //! Tests plant one bug at a time to check that they find it (see [`tribune_base::bug`]). Most bugs are one
 //! condition `bug!(..)` at the edge of a function. The functions here replace the result of a correct
@@ -26,18 +26,23 @@ pub(crate) fn ignores_term(node: &Node, message: &Message, order: Ordering) -> b
         Ordering::Less => {
             bug!(R11) && matches!(message, Message::RequestVoteResponse { .. })
                 || bug!(R15) && matches!(message, Message::AppendEntries { .. })
-                || bug!(R19) && message.is_answer()
+                || bug!(R19) && message.is_response_to_leader()
         }
-        Ordering::Greater => bug!(R16) && node.is_leader() && message.is_answer(),
+        Ordering::Greater => bug!(R16) && node.is_leader() && message.is_response_to_leader(),
         Ordering::Equal => false,
     }
 }
 
-/// R26: a granted pre-vote counts as a contact with a leader. R29: a server grants pre-votes although it
-/// hears a leader.
-pub(crate) fn pre_vote(node: &mut Node, granted: bool, asked: Term, last_log: LogId) -> bool {
+/// R26: a granted pre-vote counts as a contact with a leader. R29: a server grants pre-votes although it has
+/// recently heard from a leader.
+pub(crate) fn pre_vote(
+    node: &mut Node,
+    granted: bool,
+    request_term: Term,
+    last_log: LogId,
+) -> bool {
     let term = node.hard_state.term;
-    let granted = granted || bug!(R29) && term <= asked && node.is_up_to_date(last_log);
+    let granted = granted || bug!(R29) && term <= request_term && node.is_up_to_date(last_log);
     if granted && bug!(R26) {
         let contact = LeaderContact::renewed(node.leader_contact, node.now, term, None);
         node.leader_contact = Some(contact);

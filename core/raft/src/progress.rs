@@ -38,7 +38,7 @@ pub(crate) struct Progress {
 pub(crate) enum State {
     /// The leader does not know where the logs agree. It sends one append at a time.
     Probe,
-    /// The leader knows it. It sends as many appends as the window allows.
+    /// The leader knows where the logs agree. It sends as many appends as the window allows.
     Replicate,
     /// The peer needs entries that the leader has discarded.
     Snapshot(Box<OutgoingSnapshot>),
@@ -56,7 +56,7 @@ pub(crate) struct OutgoingSnapshot {
     pub(crate) len: Option<u64>,
     /// When the peer last confirmed a piece, or the leader last started again after the confirmed part.
     pub(crate) progressed_at: Instant,
-    /// The caller could not read the snapshot. The leader tries again when it next hears the peer.
+    /// The caller could not read the snapshot. The leader tries again when the peer answers a heartbeat.
     pub(crate) is_unavailable: bool,
 }
 
@@ -71,13 +71,13 @@ struct InFlight {
 
 /// The content of the next append.
 #[derive(Debug)]
-pub(crate) struct Due {
+pub(crate) struct Append {
     pub(crate) prev_log: LogId,
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Progress {
-    /// A peer whose log is unknown. The leader tries first whether it lacks only the entry `next`.
+    /// A peer whose log is unknown. The leader first assumes that it lacks only the entry `next`.
     pub(crate) const fn new(next: Index) -> Self {
         Self {
             matched: Index(0),
@@ -92,12 +92,12 @@ impl Progress {
     }
 
     /// Whether the leader has received a message from the peer within `duration`.
-    pub(crate) fn was_heard_within(&self, duration: Duration, now: Instant) -> bool {
+    pub(crate) fn responded_within(&self, duration: Duration, now: Instant) -> bool {
         self.contact.is_some_and(|at| now.since(at) < duration)
     }
 
     /// The next append, if the window has room and the log has the entries.
-    pub(crate) fn due(&mut self, log: &Log, config: &Config, round: u64) -> Option<Due> {
+    pub(crate) fn next_append(&mut self, log: &Log, config: &Config, round: u64) -> Option<Append> {
         let has_room = match self.state {
             State::Probe => self.in_flight.is_empty(),
             State::Replicate => {
@@ -119,7 +119,7 @@ impl Progress {
         if self.state == State::Replicate {
             self.next = last.next();
         }
-        Some(Due { prev_log, entries })
+        Some(Append { prev_log, entries })
     }
 
     /// The peer has the log up to `index` on disk. Returns whether the leader did not know that.

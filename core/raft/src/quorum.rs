@@ -1,4 +1,4 @@
-//! Majorities.
+//! Majorities of replicas and of votes.
 
 use crate::planted;
 

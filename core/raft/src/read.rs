@@ -26,7 +26,7 @@ pub(crate) struct Reads {
     queued_leased: Vec<ReadId>,
     /// Reads that wait for a round of heartbeats. Only on a leader.
     batch: Option<Batch>,
-    /// Reads for which the leader was asked, by the number of the request. Only on a follower.
+    /// Requests to the leader, by their numbers. Only on a follower.
     requests: BTreeMap<u64, ReadRequest>,
     /// The number of the last request. It starts at a random number, so that a response to a request
     /// from before a restart matches none.
@@ -79,8 +79,8 @@ impl Reads {
 }
 
 impl Node {
-    /// Asks for the index that a read must see if it is requested now. [`Output::ReadReady`] or
-    /// [`Output::ReadFailed`] answers, exactly once. Works on the leader and on followers.
+    /// Requests the index that a linearizable read must see. Exactly one [`Output::ReadReady`] or
+    /// [`Output::ReadFailed`] follows. Works on the leader and on followers.
     pub fn read_index(&mut self, now: Instant, id: ReadId) {
         self.advance(now);
         if self.leader().is_none() || self.config.reads_max <= self.reads.count() {

@@ -1,8 +1,7 @@
-//! Continuing after a quorum was lost for good.
+//! Recovery of a group that has lost its quorum for good.
 //!
-//! An operator who knows that the other servers will never return tells the survivors the new
-//! configuration. The operator stops all survivors, gives each of them the same configuration, and starts
-//! them again.
+//! An operator who knows that the other servers will never return stops all survivors, gives each of them
+//! the same new configuration, and starts them again.
 //!
 //! [`Node::recover`] does not write the configuration to the log. It is in force in memory, and the leader
 //! that is elected with it writes it as the first entry of its term. Therefore the proofs of Raft still
@@ -44,7 +43,7 @@ impl Node {
     ) -> Result<(), RecoverError> {
         self.advance(now);
         if self.is_new() {
-            return Err(RecoverError::Fresh);
+            return Err(RecoverError::NoState);
         }
         if !matches!(self.role, RoleState::Follower { leader: None }) {
             return Err(RecoverError::Running);

@@ -11,7 +11,7 @@ use crate::message::{Appended, Message, Round};
 use crate::node::{Node, RoleState};
 use crate::output::Output;
 use crate::planted;
-use crate::progress::{Due, Progress};
+use crate::progress::{Append, Progress};
 use crate::transfer::Transfer;
 
 /// The state of a leader.
@@ -55,8 +55,8 @@ impl Node {
         }));
         self.report_role();
         // A leader cannot commit entries of earlier terms by counting replicas (paper, section 5.4.2). Its
-        // first own entry commits them too. This entry is empty, except after a recovery: then it tells
-        // the group its new configuration.
+        // first own entry commits them too. This entry is empty, except after a recovery: then it has the
+        // new configuration of the group.
         let forced = self.log.forced().cloned();
         self.append_as_leader(forced.map_or(Payload::Empty, Payload::Configuration));
         self.update_peers();
@@ -91,9 +91,11 @@ impl Node {
         let RoleState::Leader(leader) = &mut self.role else { return };
         let (term, leader_commit) = (self.hard_state.term, self.commit);
         for (&to, progress) in &mut leader.progress {
-            while let Some(due) = progress.due(&self.log, &self.config, leader.round.serial) {
+            while let Some(append) =
+                progress.next_append(&self.log, &self.config, leader.round.serial)
+            {
                 progress.commit_sent = leader_commit;
-                let Due { prev_log, entries } = due;
+                let Append { prev_log, entries } = append;
                 let message = Message::AppendEntries { term, prev_log, entries, leader_commit };
                 self.outputs.push_back(Output::Send { to, message });
             }

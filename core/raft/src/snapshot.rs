@@ -53,8 +53,8 @@ impl OutgoingSnapshot {
         Self { meta, acked: 0, requested: 0, len: None, progressed_at: now, is_unavailable: false }
     }
 
-    /// The start of the next piece, if the window has room.
-    fn due(&mut self, len: u64, window: u64) -> Option<u64> {
+    /// The start of the next piece to request, if the window has room.
+    fn next_offset(&mut self, len: u64, window: u64) -> Option<u64> {
         let requested = self.requested.saturating_add(len);
         let has_room =
             self.requested == self.acked || requested <= self.acked.saturating_add(window);
@@ -77,7 +77,7 @@ impl Node {
             if progress.next <= base && !matches!(progress.state, State::Snapshot(_)) {
                 // The log in memory may start after the last snapshot.
                 if self.snapshot.last.index < base {
-                    needs_newer |= progress.was_heard_within(timeout, self.now);
+                    needs_newer |= progress.responded_within(timeout, self.now);
                     continue;
                 }
                 let outgoing = OutgoingSnapshot::new(self.snapshot.clone(), self.now);
@@ -85,7 +85,7 @@ impl Node {
             }
             let State::Snapshot(outgoing) = &mut progress.state else { continue };
             let (len, last) = (self.config.chunk_len_max, outgoing.meta.last);
-            while let Some(offset) = outgoing.due(len, self.config.chunk_window_max) {
+            while let Some(offset) = outgoing.next_offset(len, self.config.chunk_window_max) {
                 self.outputs.push_back(Output::ReadSnapshot { to, last, offset, len });
             }
         }

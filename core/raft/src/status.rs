@@ -152,12 +152,7 @@ impl Node {
         if bug!(R39) { self.config.election_timeout } else { self.config.lease }
     }
 
-    /// When the oldest unfinished write to the disk was issued.
-    pub fn disk_waits_since(&self) -> Option<Instant> {
-        self.disk.waiting_since()
-    }
-
-    /// The term of the entry at `index`, if the log in memory knows it.
+    /// The term of the entry at `index`, if the entry is in memory or is [`Self::base`].
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term(index)
     }

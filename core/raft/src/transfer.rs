@@ -17,8 +17,8 @@ pub(crate) struct Transfer {
 }
 
 impl Node {
-    /// Transfers leadership to `to`. Without `to`, it goes to the voter with the most entries among those that
-    /// were heard recently.
+    /// Transfers leadership to `to`. Without `to`, the target is the voter with the most entries among those
+    /// that have responded recently.
     ///
     /// The transfer has succeeded when [`Output::RoleChanged`](crate::Output::RoleChanged) reports the new
     /// role. It has failed if [`Node::transferring_to`] returns `None` before, which takes at most an
@@ -32,7 +32,7 @@ impl Node {
         let known_leader = self.leader();
         let deadline = now + self.config.election_timeout;
         let lease = self.config.lease;
-        let is_recent = |it: &Progress| it.was_heard_within(lease, now);
+        let is_recent = |it: &Progress| it.responded_within(lease, now);
         let configuration = self.log.configuration();
         let RoleState::Leader(leader) = &mut self.role else {
             return Err(TransferError::NotLeader { leader: known_leader });
@@ -54,8 +54,8 @@ impl Node {
         Ok(())
     }
 
-    /// Tells the target of the transfer to start an election once it has the whole log. Repeats that at
-    /// every message from the target, because the first one may be lost.
+    /// Tells the target of the transfer to start an election once it has the whole log. Repeats this message
+    /// after each response from the target, because it may be lost.
     pub(crate) fn advance_transfer(&mut self, from: ServerId) {
         let RoleState::Leader(leader) = &self.role else { return };
         let matched = leader.progress.get(&from).map_or(Index(0), |it| it.matched);

@@ -98,7 +98,7 @@ impl Cluster {
     /// Time:
     /// * `pass MS`: changes the time.
     /// * `timeout ID`: advances to the next deadline of the server and handles it.
-    /// * `elect ID [VOTER..]`: lets the server win an election. Its voters get no other messages.
+    /// * `elect ID [VOTER..]`: makes the server win an election. Its voters get no other messages.
     /// * `run MS ID..`: runs these servers, isolated from the others.
     ///
     /// Requests:
@@ -117,7 +117,7 @@ impl Cluster {
                 self.run(command.strip_prefix("quiet ").unwrap());
             }
             "config" => self.configure(&words[1..]),
-            "cluster" => self.boot(words[1].parse().unwrap()),
+            "cluster" => self.create(words[1].parse().unwrap()),
             "add" => self.add(id(words[1]), Restored::default()),
             "persist" => {
                 if !self.persist(id(words[1])) {
@@ -257,8 +257,8 @@ impl Cluster {
         self.config = Some(config);
     }
 
-    /// A new cluster. All servers have the first configuration.
-    fn boot(&mut self, count: u128) {
+    /// Creates a cluster of `count` voters.
+    fn create(&mut self, count: u128) {
         let members = (1..=count).map(|it| (ServerId(it), format!("server-{it}")));
         let configuration = Configuration::of_voters(members);
         for id in (1..=count).map(ServerId) {
@@ -281,7 +281,7 @@ impl Cluster {
         self.drain(id);
     }
 
-    /// One of seven servers, whose log has entries of these terms.
+    /// Starts one of seven servers, whose log has entries of these terms.
     fn restore(&mut self, words: &[&str]) {
         let members = (1..=7).map(|it| (ServerId(it), format!("server-{it}")));
         let configuration = Configuration::of_voters(members);
@@ -306,8 +306,7 @@ impl Cluster {
         self.drain(to);
     }
 
-    /// Lets a server win an election. Its voters have granted their votes and received nothing
-    /// else.
+    /// Makes a server win an election. Its voters receive only its requests for votes.
     fn elect(&mut self, id: ServerId, voters: &[&str]) {
         for _ in 0..20 {
             match self.servers[&id].node.role() {
@@ -529,7 +528,7 @@ fn describe(output: &Output) -> String {
             let truncate = truncate_from.map_or_else(String::new, |it| format!(" cut={it}"));
             format!("persist #{}{hard_state}{truncate} {}", seq.0, list(entries))
         }
-        Output::Send { to, message } => format!("-> {to} {}", say(message)),
+        Output::Send { to, message } => format!("-> {to} {}", describe_message(message)),
         Output::Commit(entries) => format!("commit {}", list(entries)),
         Output::ReadReady { id, index } => format!("read {} sees {index}", id.0),
         Output::ReadFailed { id } => format!("read {} failed", id.0),
@@ -548,7 +547,7 @@ fn describe(output: &Output) -> String {
     }
 }
 
-fn say(message: &Message) -> String {
+fn describe_message(message: &Message) -> String {
     let term = message.term();
     match message {
         Message::RequestPreVote { last_log, .. } => {

@@ -95,37 +95,6 @@ pub(crate) struct CallResult {
     pub(crate) result: Result<Reply, RpcError>,
 }
 
-/// The servers that calls can go to.
-pub(crate) struct Servers<'a> {
-    /// The datacenter of this agent.
-    pub(crate) datacenter: &'a str,
-    /// The leader and its address, if it is another server.
-    pub(crate) leader: Option<(ServerId, Arc<str>)>,
-    pub(crate) directory: &'a mut ServerDirectory,
-}
-
-impl Servers<'_> {
-    /// The best server for a call that is not among those `tried`, and its address.
-    fn pick(
-        &self,
-        now: Instant,
-        target: &Target,
-        tried: &BTreeSet<ServerId>,
-    ) -> Option<(ServerId, Arc<str>)> {
-        let datacenter = match target {
-            Target::Leader => return self.leader.clone().filter(|(it, _)| !tried.contains(it)),
-            // The agent there has one chance. Its id is not known.
-            Target::Address(addr) => {
-                return tried.is_empty().then(|| (ServerId(0), addr.to_string().into()));
-            }
-            Target::AnyServer => self.datacenter,
-            Target::Datacenter(name) => &**name,
-        };
-        let (id, address) = self.directory.pick(now, datacenter, tried)?;
-        Some((id, Arc::clone(address)))
-    }
-}
-
 impl Calls {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
@@ -143,7 +112,7 @@ impl Calls {
     pub(crate) fn start(
         &mut self,
         now: Instant,
-        servers: &Servers<'_>,
+        servers: &ServerDirectory,
         call: Call,
         target: Target,
         origin: Origin,
@@ -167,7 +136,7 @@ impl Calls {
     pub(crate) fn on_response(
         &mut self,
         now: Instant,
-        servers: &mut Servers<'_>,
+        servers: &mut ServerDirectory,
         id: CallId,
         result: Result<Reply, RpcError>,
     ) {
@@ -176,11 +145,11 @@ impl Calls {
         let server = pending.sent_to.as_ref().map(|(server, _)| *server);
         match result {
             Ok(reply) => {
-                server.inspect(|it| servers.directory.mark_reachable(*it));
+                server.inspect(|it| servers.mark_reachable(*it));
                 self.finish(pending, Ok(reply));
             }
             Err(error) => {
-                server.inspect(|it| servers.directory.mark_unreachable(now, *it));
+                server.inspect(|it| servers.mark_unreachable(now, *it));
                 self.retry(now, servers, pending, error);
             }
         }
@@ -191,7 +160,7 @@ impl Calls {
     pub(crate) fn on_server_failed(
         &mut self,
         now: Instant,
-        servers: &Servers<'_>,
+        servers: &ServerDirectory,
         server: ServerId,
     ) {
         let has_it = |it: &PendingCall| {
@@ -204,7 +173,7 @@ impl Calls {
     pub(crate) fn on_leader_changed(
         &mut self,
         now: Instant,
-        servers: &Servers<'_>,
+        servers: &ServerDirectory,
         leader: Option<ServerId>,
     ) {
         let is_obsolete = |it: &PendingCall| {
@@ -220,7 +189,7 @@ impl Calls {
     fn interrupt(
         &mut self,
         now: Instant,
-        servers: &Servers<'_>,
+        servers: &ServerDirectory,
         error: RpcError,
         which: impl Fn(&PendingCall) -> bool,
     ) {
@@ -234,7 +203,7 @@ impl Calls {
     }
 
     /// A server has joined: calls that wait for one go there.
-    pub(crate) fn on_server_joined(&mut self, now: Instant, servers: &Servers<'_>) {
+    pub(crate) fn on_server_joined(&mut self, now: Instant, servers: &ServerDirectory) {
         let waits = |it: &PendingCall| it.sent_to.is_none();
         let ids = self.pending.iter().filter(|(_, it)| waits(it)).map(|(id, _)| *id);
         for id in ids.collect::<Vec<_>>() {
@@ -253,7 +222,7 @@ impl Calls {
     }
 
     /// Retries the calls whose pause has ended, and fails those whose deadline has passed.
-    pub(crate) fn handle_timeout(&mut self, now: Instant, servers: &mut Servers<'_>) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant, servers: &mut ServerDirectory) {
         while let Some((at, id)) = self.deadlines.first().copied()
             && at <= now
         {
@@ -265,7 +234,7 @@ impl Calls {
             self.cancel_attempt(id, &pending);
             let error = match &pending.sent_to {
                 Some((server, _)) => {
-                    servers.directory.mark_unreachable(now, *server);
+                    servers.mark_unreachable(now, *server);
                     RpcError::DeadlineExceeded
                 }
                 None => pending.error,
@@ -288,16 +257,11 @@ impl Calls {
         self.outputs.drain(..)
     }
 
-    /// How many clients wait for results.
-    pub(crate) fn client_count(&self) -> usize {
-        self.of_clients.len()
-    }
-
     /// The only place that decides whether a call is sent again.
     fn retry(
         &mut self,
         now: Instant,
-        servers: &Servers<'_>,
+        servers: &ServerDirectory,
         mut pending: PendingCall,
         error: RpcError,
     ) {
@@ -323,8 +287,8 @@ impl Calls {
     }
 
     /// Sends a call to the best server that has not failed yet.
-    fn send(&mut self, now: Instant, servers: &Servers<'_>, mut pending: PendingCall) {
-        pending.sent_to = servers.pick(now, &pending.target, &pending.tried);
+    fn send(&mut self, now: Instant, servers: &ServerDirectory, mut pending: PendingCall) {
+        pending.sent_to = pick(servers, now, &pending.target, &pending.tried);
         if pending.sent_to.is_none() {
             if pending.target != Target::AnyServer {
                 let error = pending.error;
@@ -373,6 +337,25 @@ impl Calls {
         }
         Some(pending)
     }
+}
+
+/// The best server for a call that is not among those `tried`, and its address.
+fn pick(
+    servers: &ServerDirectory,
+    now: Instant,
+    target: &Target,
+    tried: &BTreeSet<ServerId>,
+) -> Option<(ServerId, Arc<str>)> {
+    let (id, address) = match target {
+        Target::Leader => servers.leader().filter(|(it, _)| !tried.contains(it))?,
+        // The call has one recipient. Its id is not known.
+        Target::Address(addr) => {
+            return tried.is_empty().then(|| (ServerId(0), addr.to_string().into()));
+        }
+        Target::AnyServer => servers.pick(now, tried)?,
+        Target::Datacenter(name) => servers.pick_in(now, name, tried)?,
+    };
+    Some((id, Arc::clone(address)))
 }
 
 impl PendingCall {

@@ -9,17 +9,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_api::coordinate::Coordinates;
 use tribune_base::bug;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::Configuration;
 
-use crate::gossip::ServerTags;
+use crate::membership::ServerTags;
 
-/// The servers that this agent knows from its pools.
+/// The servers that this agent knows.
 #[derive(Debug)]
 pub(crate) struct ServerDirectory {
+    /// The datacenter of this agent.
+    datacenter: Arc<str>,
+    /// The leader, if it is another server.
+    leader: Option<ServerId>,
     servers: BTreeMap<ServerId, KnownServer>,
     /// The addresses in the Raft configuration, this server's included.
     members: BTreeMap<ServerId, Arc<str>>,
@@ -31,6 +36,10 @@ pub(crate) struct ServerDirectory {
     failures: u64,
     /// When the order of equally near servers is drawn again.
     rebalance_at: Instant,
+    /// The network coordinates of all agents.
+    coordinates: Arc<Coordinates>,
+    /// Changes with `coordinates`.
+    coordinates_version: u64,
 }
 
 /// One server.
@@ -75,8 +84,12 @@ impl KnownServer {
 }
 
 impl ServerDirectory {
-    pub(crate) fn new(now: Instant, rng: &mut Rng) -> Self {
+    pub(crate) fn new(datacenter: &str, now: Instant, rng: &mut Rng) -> Self {
         Self {
+            datacenter: datacenter.into(),
+            leader: None,
+            coordinates: Arc::default(),
+            coordinates_version: 0,
             servers: BTreeMap::new(),
             members: BTreeMap::new(),
             voters: Arc::default(),
@@ -93,6 +106,34 @@ impl ServerDirectory {
         let voters = configuration.members().filter(|it| configuration.is_voter(*it));
         self.voters =
             voters.filter_map(|it| configuration.address(it).map(str::to_owned)).collect();
+    }
+
+    /// Stores which other server leads.
+    pub(crate) const fn set_leader(&mut self, leader: Option<ServerId>) {
+        self.leader = leader;
+    }
+
+    /// The leader and its address, if it is another server.
+    pub(crate) fn leader(&self) -> Option<(ServerId, &Arc<str>)> {
+        self.leader.and_then(|it| Some((it, self.address(it)?)))
+    }
+
+    /// Stores the network coordinates of all agents.
+    pub(crate) fn set_coordinates(&mut self, coordinates: Coordinates) {
+        if *self.coordinates != coordinates {
+            self.coordinates = Arc::new(coordinates);
+            self.coordinates_version += 1;
+        }
+    }
+
+    /// The network coordinates of all agents.
+    pub(crate) const fn coordinates(&self) -> &Arc<Coordinates> {
+        &self.coordinates
+    }
+
+    /// A number that changes with the coordinates.
+    pub(crate) const fn coordinates_version(&self) -> u64 {
+        self.coordinates_version
     }
 
     /// The address of a server in the Raft configuration.
@@ -187,7 +228,7 @@ impl ServerDirectory {
     }
 
     /// The server of a datacenter to call next, and its address. `None` if all were `tried`.
-    pub(crate) fn pick(
+    pub(crate) fn pick_in(
         &self,
         now: Instant,
         datacenter: &str,
@@ -209,6 +250,15 @@ impl ServerDirectory {
         candidates.min_by_key(rank).map(|(id, it)| (id, &it.address))
     }
 
+    /// The server of this datacenter to call next, and its address. `None` if all were `tried`.
+    pub(crate) fn pick(
+        &self,
+        now: Instant,
+        tried: &BTreeSet<ServerId>,
+    ) -> Option<(ServerId, &Arc<str>)> {
+        self.pick_in(now, &self.datacenter, tried)
+    }
+
     fn has_unreachable_datacenter(&self, now: Instant) -> bool {
         let unreachable =
             |name: &Arc<str>| self.in_datacenter(name).all(|(_, it)| now < it.unreachable_until);
@@ -225,16 +275,21 @@ impl ServerDirectory {
         self.servers.get(&id).map(|it| &it.address).or_else(|| self.members.get(&id))
     }
 
+    /// Whether a server of this datacenter is known.
+    pub(crate) fn knows_own_server(&self) -> bool {
+        self.own_servers().next().is_some()
+    }
+
     /// How many servers of a datacenter are known.
     pub(crate) fn count(&self, datacenter: &str) -> usize {
         self.in_datacenter(datacenter).count()
     }
 
-    /// The datacenters except `own`, nearest first. The median of its servers is a datacenter's distance.
-    /// Those without one come last, by name.
-    pub(crate) fn other_datacenters(&self, own: &str) -> Vec<Arc<str>> {
+    /// The other datacenters, nearest first. The median of its servers is a datacenter's distance. Those
+    /// without one come last, by name.
+    pub(crate) fn other_datacenters(&self) -> Vec<Arc<str>> {
         let mut distances: BTreeMap<&Arc<str>, Vec<Duration>> = BTreeMap::new();
-        for server in self.servers.values().filter(|it| *it.datacenter != *own) {
+        for server in self.servers.values().filter(|it| it.datacenter != self.datacenter) {
             distances.entry(&server.datacenter).or_default().extend(server.distance);
         }
         let mut all: Vec<_> = distances.into_iter().map(|(name, it)| (median(it), name)).collect();
@@ -254,11 +309,13 @@ impl ServerDirectory {
         }
     }
 
+    /// The servers of this datacenter, in the order of their ids.
+    pub(crate) fn own_servers(&self) -> impl Iterator<Item = (ServerId, &KnownServer)> {
+        self.in_datacenter(&self.datacenter)
+    }
+
     /// The servers of a datacenter, in the order of their ids.
-    pub(crate) fn in_datacenter(
-        &self,
-        name: &str,
-    ) -> impl Iterator<Item = (ServerId, &KnownServer)> {
+    fn in_datacenter(&self, name: &str) -> impl Iterator<Item = (ServerId, &KnownServer)> {
         let there = self.servers.iter().filter(move |(_, it)| *it.datacenter == *name);
         there.map(|(id, it)| (*id, it))
     }

@@ -19,10 +19,10 @@ pub struct Autopilot {
     /// A server without contact for longer than this is unhealthy.
     #[n(1)]
     pub last_contact_threshold: Duration,
-    /// A server with more entries missing than this is unhealthy.
+    /// A server that lacks more log entries than this is unhealthy.
     #[n(2)]
     pub max_trailing_logs: u64,
-    /// The leader never leaves fewer voters than this.
+    /// The leader removes no server if fewer voters than this would remain.
     #[n(3)]
     pub min_quorum: u64,
     /// How long a new server must be healthy before it votes.
@@ -65,7 +65,8 @@ pub enum Command {
         #[allow(missing_docs)]
         #[n(0)]
         settings: Autopilot,
-        /// Only if their last change was at this index, or at zero, if they were never set.
+        /// If present, the settings are replaced only if their last change was at this index. Zero: they were
+        /// never set.
         #[n(1)]
         cas: Option<Index>,
     },
@@ -93,7 +94,7 @@ pub struct Row {
 
 pub(crate) type Record = Row;
 
-/// No row: clients have never changed the settings.
+/// The settings, if a client has ever changed them.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Table(Option<Row>);
 

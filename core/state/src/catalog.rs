@@ -1,8 +1,8 @@
 //! The catalog: nodes, their services, and the checks of both.
 //!
 //! The entry of a node contains its services and checks, so that they are found and removed together.
-//! A group lists the instances of one service on all nodes. Entries and groups remember their newest
-//! changes, which are the indexes of the queries for them.
+//! A group lists the instances of one service on all nodes. Entries and groups contain the indexes of their
+//! newest changes, which are the indexes of the queries for them.
 
 mod changes;
 mod definition;
@@ -90,8 +90,8 @@ pub struct Deregistration {
     /// Empty: no check. Ignored if there is a service.
     #[n(2)]
     pub check_id: String,
-    /// Whether those sessions of a node stay that depend on none of its checks. The leader keeps them when a
-    /// node is gone.
+    /// Whether to keep those sessions of a removed node that depend on none of its checks. The leader sets
+    /// this, because a session that only has a TTL does not need the agent.
     #[n(3)]
     pub keep_sessions: bool,
 }
@@ -121,7 +121,7 @@ pub enum Change {
     },
 }
 
-/// What a blocking query for the catalog waits for. The constructors take names in any case.
+/// A part of the catalog that blocking queries wait for. The constructors take names in any case.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Topic {
     /// All nodes, services and checks: for queries that join them.
@@ -248,9 +248,9 @@ pub(crate) struct Newest {
     services: Index,
     #[n(2)]
     checks: Index,
-    /// When a service lost its last instance.
+    /// When a service last lost its last instance.
     #[n(3)]
-    extinction: Index,
+    service_removal: Index,
     /// The newest change of a check from or to each status.
     #[n(4)]
     status: [Index; 4],
@@ -288,7 +288,6 @@ impl table::Table for Table {
     }
 }
 
-/// Counts.
 impl Snapshot {
     /// The number of nodes.
     pub fn node_count(&self) -> usize {

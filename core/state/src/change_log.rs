@@ -1,4 +1,4 @@
-//! The newest changes of one table, from which clients follow it.
+//! The newest changes of one table, for clients that request all changes after an index.
 //!
 //! Each server keeps its own log, in memory only. Equal indexes have equal changes on all servers, so a
 //! client can continue at another one.
@@ -114,7 +114,7 @@ impl<R, const LEN_MAX: usize> Default for ChangeLog<R, LEN_MAX> {
     }
 }
 
-/// Tables with equal rows are equal, however these rows came about.
+/// All logs are equal, so that a comparison of tables compares only their rows.
 impl<R, const LEN_MAX: usize> PartialEq for ChangeLog<R, LEN_MAX> {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -1,5 +1,5 @@
-//! Coordinates of nodes without an agent, which a monitor has measured and stored. Agents keep theirs
-//! in the gossip pool.
+//! Network coordinates of nodes without an agent. An external monitor measures and stores them. Agents
+//! exchange their coordinates in the gossip pool instead.
 //!
 //! No blocking query waits for coordinates.
 
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
     /// The stored coordinate of a node.
     pub fn coordinate(self, node: &str) -> Option<Coordinate> {
         let Table(rows) = &self.state.coordinate;
-        // Most clusters have none, and answers look up each of their rows.
+        // Most clusters store none. Return early, because an answer calls this for each of its rows.
         if rows.is_empty() || !self.sees(Resource::Node, node) {
             return None;
         }
@@ -162,8 +162,8 @@ mod tests {
         let all: Vec<_> = store.view().all().coordinates().collect();
         assert_eq!(all, [("n1", coordinate(2.0))]);
 
-        let gone = Deregistration { node: "n1".into(), ..Deregistration::default() };
-        store.next(catalog::Command::Deregister(gone));
+        let deregistration = Deregistration { node: "n1".into(), ..Deregistration::default() };
+        store.next(catalog::Command::Deregister(deregistration));
         store.next(catalog::Command::Register(node));
         assert_eq!(store.view().all().coordinates().count(), 0);
     }

@@ -7,7 +7,7 @@ use tribune_base::time::{LeaderTime, WallTime};
 
 use crate::table::Command;
 
-/// What the log holds: the commands of one request or of one synchronisation.
+/// A log entry: the commands of one request or of one synchronisation.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Entry {
     /// The leader's wall-clock time when it proposed the entry.
@@ -19,7 +19,7 @@ pub struct Entry {
     /// Applied in this order, at one index.
     #[n(2)]
     pub commands: Vec<Command>,
-    /// The time for deadlines in the state. Zero: the leader does not know it yet.
+    /// The time that deadlines in the state are compared with. Zero: the leader does not know it yet.
     #[n(3)]
     pub clock: LeaderTime,
 }

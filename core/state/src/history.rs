@@ -1,10 +1,10 @@
-//! When things happened: the times of log entries, changes of health, and leaders.
+//! The history of the cluster: the times of log entries, changes of health, and leaders.
 //!
-//! Rows have indexes but no times. This table knows the approximate time of each index: samples that are at
-//! least a second apart, of which fewer remain the older they are. So the time of any row costs nothing.
+//! Rows contain indexes but no times. This table maps an index to its approximate time. It stores samples
+//! that are at least a second apart, and removes more of them the older they are.
 //!
-//! Changes of health are kept up to a limit, which the configuration of the leader sets. A check that changes
-//! all the time displaces only changes of its own service.
+//! The table keeps a limited number of changes of health. The configuration of the leader sets the limit. A
+//! check that changes all the time displaces only changes of its own service.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
 use crate::table::{self, Snapshot, Tx};
 
-/// What is recorded beside the changes of the catalog.
+/// A new event for the history. Changes of health need no command, because they follow from the catalog.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 #[cbor(flat)]
 pub enum Command {
@@ -103,7 +103,7 @@ pub(crate) enum Record {
     Leader(#[n(0)] Leadership),
 }
 
-/// What a change of health is about.
+/// The node or service whose check has changed.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Owner {
     Node(Name),
@@ -113,7 +113,7 @@ enum Owner {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Table {
     times: Tree<Index, WallTime>,
-    /// By their numbers, which grow.
+    /// By number, in the order of the changes.
     health: Tree<u64, Arc<HealthChange>>,
     /// Invariant: one for each of `health`.
     owners: Tree<(Owner, u64), ()>,
@@ -181,7 +181,7 @@ impl table::Table for Table {
             }
             Record::Leader(it) => self.leaders.insert(it.term, it.into()).is_none(),
         };
-        if is_new { Ok(()) } else { Err("the history contains something twice") }
+        if is_new { Ok(()) } else { Err("the history contains a record twice") }
     }
 
     fn check(state: &Snapshot) -> Result<(), &'static str> {
@@ -273,7 +273,7 @@ impl Table {
         };
         let (owner, number) = (owner(&change), self.health.last().map_or(0, |it| it.0 + 1));
         let numbers = self.numbers(&owner);
-        if OWN_HEALTH_MAX <= numbers.len() {
+        if OWNER_HEALTH_MAX <= numbers.len() {
             self.health.remove(&numbers[0]);
             self.owners.remove(&(owner.clone(), numbers[0]));
         }
@@ -292,6 +292,7 @@ impl Table {
         }
     }
 
+    /// The numbers of an owner's changes of health, the oldest first.
     fn numbers(&self, owner: &Owner) -> Vec<u64> {
         let all = (owner.clone(), 0)..=(owner.clone(), u64::MAX);
         self.owners.range(all).map(|((_, number), ())| *number).collect()
@@ -306,11 +307,11 @@ fn owner(change: &HealthChange) -> Owner {
     }
 }
 
-/// How many changes of health are kept if the configuration does not say. They take about 5 MB.
+/// The default for the number of changes of health that are kept. They take about 5 MB.
 pub const HEALTH_MAX: u32 = 20_000;
 
-/// How many changes are kept of one service, and of one node.
-const OWN_HEALTH_MAX: usize = 100;
+/// The number of changes of health that are kept for each owner.
+const OWNER_HEALTH_MAX: usize = 100;
 
 const LEADERS_MAX: usize = 100;
 

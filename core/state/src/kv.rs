@@ -1,9 +1,9 @@
 //! The key/value table.
 //!
-//! A deletion leaves a tombstone with its index, which is the index of later reads of that key. One
-//! tombstone stands for all keys under a prefix. The leader reaps tombstones when no blocking query
-//! can wait for them any more. The table remembers the newest index among the reaped tombstones,
-//! because the index of a read must never go back.
+//! A deletion leaves a tombstone with its index, which is the index of later reads of that key. The deletion
+//! of a prefix leaves one tombstone for all keys under it. The leader reaps tombstones when no blocking query
+//! can wait for them any more. The table stores the newest index among the reaped tombstones, because the
+//! index of a read must never go back.
 //!
 //! `lock.rs` has the locks of keys, their delays, and keys that expire.
 
@@ -22,7 +22,7 @@ use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::{Key, Tree};
 
 pub use self::entry::{Entry, Expiry, Lock};
-use self::entry::{Keyed, Parts, Row, Wanted};
+use self::entry::{Keyed, Parts, Row, SearchKey};
 pub use self::lock::Availability;
 use self::lock::Due;
 pub(crate) use self::lock::end_locks;
@@ -79,7 +79,7 @@ pub enum Command {
         #[cbor(n(0), with = "cbor::bytes")]
         prefix: Bytes,
     },
-    /// Forgets deletions up to and including the index `through`.
+    /// Removes the tombstones up to and including the index `through`.
     #[n(6)]
     ReapTombstones {
         #[n(0)]
@@ -109,8 +109,8 @@ pub enum Command {
         #[n(3)]
         session: SessionId,
     },
-    /// Unlocks a key whose lock was acquired at this index, and not again since. The client that waited
-    /// for the lock is gone.
+    /// Unlocks a key if its lock was acquired at this index, and not again since. A server returns a lock
+    /// when the client that waited for it has disconnected.
     #[n(9)]
     Return {
         #[cbor(n(0), with = "cbor::bytes")]
@@ -118,7 +118,7 @@ pub enum Command {
         #[n(1)]
         acquired: Index,
     },
-    /// Deletes a key after this time, unless it is written again.
+    /// Gives a key a TTL, after which it is deleted. The next write removes the TTL.
     #[n(10)]
     Limit {
         #[cbor(n(0), with = "cbor::bytes")]
@@ -126,12 +126,12 @@ pub enum Command {
         #[n(1)]
         ttl: Duration,
     },
-    /// Deletes keys whose time is over, and ends lock delays.
+    /// Deletes the keys whose TTL has passed, and ends the lock delays that have passed.
     #[n(11)]
     Expire,
 }
 
-/// What a blocking query for keys waits for.
+/// The keys that a blocking query waits for.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Topic {
     /// One key, whether or not it exists.
@@ -144,7 +144,7 @@ pub enum Topic {
 #[derive(Clone, Debug)]
 pub enum Change {}
 
-/// The newest changes of keys. They keep up to 16 MiB of memory from being released.
+/// The newest changes of keys. They use up to 16 MiB of memory.
 pub type Changes = ChangeLog<Entry, { 16 << 20 }>;
 
 /// A record of a snapshot. The table comes first, then keys and tombstones in order.
@@ -186,8 +186,8 @@ pub(crate) enum Record {
 /// All keys, and the tombstones of deleted ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
-    /// A set of rows and not a map from keys to rows, so that keys are not stored twice. Inner nodes
-    /// of the tree may keep a replaced row alive, at most one for each leaf.
+    /// A set of rows instead of a map from keys to rows, so that keys are not stored twice. Inner nodes of
+    /// the tree may keep a replaced row in memory, at most one for each leaf.
     rows: Tree<Row, ()>,
     /// When a key was deleted. Invariants: newer than the prefix tombstones that cover it, and no
     /// such key exists.
@@ -307,7 +307,7 @@ impl table::Table for Table {
                 self.prefix_tombstones.insert((*prefix).into(), at).is_none()
             }
         };
-        if is_new { Ok(()) } else { Err("a key twice") }
+        if is_new { Ok(()) } else { Err("a key has two records") }
     }
 
     fn check(state: &Snapshot) -> Result<(), &'static str> {
@@ -334,7 +334,7 @@ impl Snapshot {
         self.kv.rows.len()
     }
 
-    /// The number of deletions that the table remembers. If it is zero, there is nothing to reap.
+    /// The number of tombstones. If it is zero, there is nothing to reap.
     pub fn tombstone_count(&self) -> usize {
         self.kv.tombstones.len() + self.kv.prefix_tombstones.len()
     }
@@ -369,8 +369,8 @@ impl<'a> Reader<'a> {
 
 impl Table {
     fn get(&self, key: &[u8]) -> Option<&Entry> {
-        let wanted: &dyn Keyed = &Wanted::new(key);
-        self.rows.get_key_value(wanted).map(|(row, ())| &row.entry)
+        let search_key: &dyn Keyed = &SearchKey::new(key);
+        self.rows.get_key_value(search_key).map(|(row, ())| &row.entry)
     }
 
     fn list<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
@@ -407,10 +407,10 @@ impl Table {
             return cmp::max(self.newest, Index(1));
         }
         let live = self.list(prefix).map(Entry::modify).max();
-        let dead = self.tombstones.prefix(prefix).map(|(_, at)| *at).max();
-        let dead_prefixes = self.prefix_tombstones.prefix(prefix).map(|(_, at)| *at).max();
-        let known = live.max(dead).max(dead_prefixes).or_else(|| self.prefix_tombstone(prefix));
-        // A reaped tombstone may have been under `prefix`, and newer than all that is left there.
+        let deleted = self.tombstones.prefix(prefix).map(|(_, at)| *at).max();
+        let inner = self.prefix_tombstones.prefix(prefix).map(|(_, at)| *at).max();
+        let known = live.max(deleted).max(inner).or_else(|| self.prefix_tombstone(prefix));
+        // A reaped tombstone may have been under `prefix`, and newer than all rows and tombstones there.
         let index = known.map_or(self.newest, |it| it.max(self.reaped));
         cmp::max(index, Index(1))
     }
@@ -435,7 +435,7 @@ impl Table {
         self.get(key).map_or(Index(0), Entry::modify)
     }
 
-    /// Forgets deletions up to and including `through`.
+    /// Removes the tombstones up to and including `through`.
     fn reap(&mut self, through: Index) {
         for tombstones in [&mut self.tombstones, &mut self.prefix_tombstones] {
             let old = tombstones.iter().filter(|(_, at)| **at <= through);
@@ -453,11 +453,10 @@ impl Table {
         self.put(old.as_ref(), Parts { key, value, flags, expiry: None, ..before }, effects);
     }
 
-    /// Replaces the entry `old`. If the two differ only in what blocking queries do not return for, the
-    /// index stays.
+    /// Replaces the entry `old`. The index stays the same if no [watched](Parts::watched) part has changed.
     fn put(&mut self, old: Option<&Entry>, mut new: Parts<'_>, effects: &mut Effects) {
         let before = old.map(Entry::parts);
-        let is_change = before.is_none_or(|it| it.shown() != new.shown()) || bug!(K11);
+        let is_change = before.is_none_or(|it| it.watched() != new.watched()) || bug!(K11);
         if is_change {
             new.create = before.map_or(effects.at, |it| it.create);
             new.modify = effects.at;
@@ -476,7 +475,7 @@ impl Table {
 
     fn delete(&mut self, key: &[u8], effects: &mut Effects) {
         let Some(entry) = self.get(key).cloned() else { return };
-        self.rows.remove::<dyn Keyed>(&Wanted::new(key));
+        self.rows.remove::<dyn Keyed>(&SearchKey::new(key));
         self.reindex(Some(entry.parts()), None);
         if !bug!(K10) {
             self.tombstones.insert(key.into(), effects.at);
@@ -486,12 +485,12 @@ impl Table {
     }
 
     fn delete_tree(&mut self, prefix: &[u8], effects: &mut Effects) {
-        let dead: Vec<_> = self.list(prefix).cloned().collect();
-        if dead.is_empty() {
+        let entries: Vec<_> = self.list(prefix).cloned().collect();
+        if entries.is_empty() {
             return;
         }
-        for entry in dead {
-            self.rows.remove::<dyn Keyed>(&Wanted::new(entry.key()));
+        for entry in entries {
+            self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
             self.reindex(Some(entry.parts()), None);
             if !bug!(K08) {
                 effects.change_key(Some(entry), None);
@@ -509,10 +508,10 @@ impl Table {
 }
 
 impl Table {
-    /// Remembers the changes of keys among what an entry has touched.
+    /// Adds the changes of keys to the change log. `touched` has all changes of a log entry.
     pub(crate) fn record_changes(&mut self, at: Index, touched: &[ChangedTopic]) {
-        for touch in touched {
-            if let ChangedTopic::Key { old, new } = touch {
+        for changed in touched {
+            if let ChangedTopic::Key { old, new } = changed {
                 let len = old.as_ref().map_or(0, Entry::len);
                 self.changes.push(at, old.clone(), new.clone(), len);
             }

@@ -25,7 +25,7 @@
 //! [`Store::apply`] executes log entries. [`table`] has the list of tables and the trait that they
 //! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`] and
 //! [`history`]. [`txn`] has the operations of transactions. [`watch`] parks blocking queries,
-//! [`change_log`] remembers the newest changes, and [`snapshot`] describes the format of snapshots.
+//! [`change_log`] keeps the newest changes, and [`snapshot`] describes the format of snapshots.
 //!
 //! # Adding a table
 //!

@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 
 use crate::txn::Row;
 
-/// The result of a command. It travels to the server that has the client.
+/// The result of a command. The leader returns it to the server that forwarded the request.
 pub type Outcome = Result<Reply, Refusal>;
 
 /// The result of a command that was not refused.
@@ -26,10 +26,10 @@ pub enum Reply {
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq, thiserror::Error)]
 #[error("{text}")]
 pub struct Refusal {
-    /// What callers distinguish.
+    /// The kind of refusal, for callers that handle some kinds differently.
     #[n(0)]
     pub reason: Reason,
-    /// The error of the original, which clients may expect.
+    /// The error message of the original, which clients may expect.
     #[n(1)]
     pub text: String,
 }

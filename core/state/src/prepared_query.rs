@@ -63,7 +63,7 @@ pub struct Template {
     pub remove_empty_tags: bool,
 }
 
-/// Selects instances of a service, here or in other datacenters.
+/// Selects instances of a service, in this datacenter or in others.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
 #[allow(missing_docs)] // The fields are those of the API.
 pub struct ServiceQuery {
@@ -73,7 +73,7 @@ pub struct ServiceQuery {
     pub failover: Failover,
     #[n(2)]
     pub only_passing: bool,
-    /// Here and below, clients can tell an absent list from an empty one.
+    /// `None` here and below: the client has sent no list. The API also returns none then.
     #[n(3)]
     pub ignore_check_ids: Option<Vec<String>>,
     #[n(4)]
@@ -89,14 +89,14 @@ pub struct ServiceQuery {
     pub connect: bool,
 }
 
-/// The datacenters to ask if there is no instance in this one.
+/// The datacenters to query if this one has no matching instance.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
 #[allow(missing_docs)] // The fields are those of the API.
 pub struct Failover {
-    /// First, this number of the nearest datacenters.
+    /// The number of datacenters to query first, the nearest ones.
     #[n(0)]
     pub nearest_n: u64,
-    /// Then these.
+    /// The datacenters to query after those.
     #[n(1)]
     pub datacenters: Option<Vec<String>>,
 }
@@ -281,7 +281,7 @@ impl Table {
         Ok(())
     }
 
-    /// Why the other queries exclude `query`.
+    /// The refusal, if the name of `query` conflicts with another query.
     fn refusal(&self, query: &PreparedQuery) -> Option<Refusal> {
         let owner = query.is_named().then(|| self.names.get(&fold(&query.name))).flatten();
         if owner.is_some_and(|it| *it != query.id) {

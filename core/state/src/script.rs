@@ -1,4 +1,4 @@
-//! Random commands for tests. They have few names, so that they affect the same rows.
+//! Random commands for tests. They use few names, so that many commands affect the same row.
 
 use std::collections::BTreeMap;
 
@@ -311,7 +311,7 @@ pub(crate) fn lock_command() -> impl Strategy<Value = kv::Command> {
     ]
 }
 
-/// Any command. The parts are on the heap, because the stack of a test has no room for all of them.
+/// Any command. The strategies are boxed, because all of them together would overflow the stack of a test.
 pub(crate) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         8 => kv_command().prop_map(Command::from).boxed(),
@@ -377,9 +377,12 @@ pub(crate) fn topics() -> Vec<Topic> {
 /// The answer to the queries that wait for `topic`, as text.
 pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
     match topic {
-        Topic::Kv(kv::Topic::Key(key)) => format!("{:?}", state.all().kv_get(key).1.map(shown)),
+        Topic::Kv(kv::Topic::Key(key)) => format!("{:?}", state.all().kv_get(key).1.map(watched)),
         Topic::Kv(kv::Topic::Prefix(prefix)) => {
-            format!("{:?}", state.all().kv_list(prefix).1.map(|it| shown(it.1)).collect::<Vec<_>>())
+            format!(
+                "{:?}",
+                state.all().kv_list(prefix).1.map(|it| watched(it.1)).collect::<Vec<_>>()
+            )
         }
         Topic::Session(session::Topic::All) => {
             format!("{:?}", state.all().sessions().1.collect::<Vec<_>>())
@@ -399,8 +402,8 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
     }
 }
 
-/// What blocking queries return for: neither a new fencing token nor a new TTL wakes them.
-fn shown(entry: &kv::Entry) -> impl std::fmt::Debug {
+/// The parts of a key whose changes wake blocking queries. A new fencing token or TTL does not wake them.
+fn watched(entry: &kv::Entry) -> impl std::fmt::Debug {
     let indexes = (entry.create(), entry.modify(), entry.lock_index());
     let value = (entry.value().to_vec(), entry.flags(), entry.session());
     (entry.key().to_vec(), value, indexes)

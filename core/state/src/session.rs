@@ -5,15 +5,15 @@
 //!
 //! # Countdowns
 //!
-//! Renewals do not enter the log: the leader remembers them. But if nothing were in the log, each new leader
-//! would have to start all countdowns again, and frequent elections would keep dead sessions alive. So the
+//! Renewals are not log entries. Only the leader knows them. But a new leader that knew no countdown would
+//! have to start all of them again, and frequent elections would keep dead sessions alive. Therefore the
 //! state contains the countdowns of those sessions that may be dead:
 //!
 //! | event | countdown in the state |
 //! | --- | --- |
 //! | a client creates the session | starts |
 //! | a client renews it, for the first time or late | ends: [`Command::Renew`] |
-//! | a client renews it in time | there is none |
+//! | a client renews it in time | none |
 //! | no renewal arrives in time | starts at the last renewal: [`Command::CountDown`] |
 //! | the countdown reaches zero | ends with the session: [`Command::Expire`] |
 
@@ -96,7 +96,7 @@ pub enum Change {
     Ended(SessionId),
 }
 
-/// What a blocking query for sessions waits for.
+/// The sessions that a blocking query waits for.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Topic {
     /// All sessions.
@@ -112,7 +112,7 @@ pub enum Topic {
 pub(crate) struct Record {
     #[cbor(n(0), with = "cbor::shared")]
     session: Arc<Session>,
-    /// The end of its countdown.
+    /// The end of the session's countdown, if it has one.
     #[n(1)]
     due: Option<LeaderTime>,
 }
@@ -195,8 +195,8 @@ impl table::Table for Table {
             catalog::Change::NodeDeregistered(node) => (node, None),
             catalog::Change::NodeRemoved(_) | catalog::Change::Health { .. } => return,
         };
-        // A later part of the same command may have repaired the check.
-        if check.is_some_and(|it| tx.state.catalog.is_well(node, it)) {
+        // A later part of the same command may have made the check pass again.
+        if check.is_some_and(|it| tx.state.catalog.is_healthy(node, it)) {
             return;
         }
         let ended = tx.state.session.on_node(node);
@@ -378,7 +378,7 @@ fn touch(session: &Session, effects: &mut Effects) {
     effects.touch(Topic::One(session.id));
 }
 
-/// The longest time for which the locks of an ended session stay closed.
+/// The maximum lock delay.
 pub const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// How much later than its TTL an exact session ends at most.

@@ -1,4 +1,4 @@
-//! The state as a sequence of records, for disks and for other servers.
+//! The format of snapshots: the state as a sequence of records, for files and for other servers.
 //!
 //! ```text
 //!   snapshot := header record* count     each a CBOR value
@@ -6,12 +6,12 @@
 //!   count    := number of records
 //! ```
 //!
-//! The sequence is cut into chunks between two values. Files and connections have checksums of their
-//! own, so chunks arrive complete and in order or not at all. But they may come from a later release,
-//! end early, or not be a snapshot.
+//! The sequence is split into chunks, each of which contains whole values. Files and connections have their
+//! own checksums, so chunks arrive complete and in order or not at all. But they may come from a later
+//! release, end early, or not be a snapshot.
 //!
-//! Indexes that follow from other rows are not saved, but built again. Equal states have equal bytes,
-//! so the digest of the bytes identifies the state.
+//! Indexes over rows are not saved. Restoring builds them again. Equal states have equal bytes, so the digest
+//! of the bytes identifies the state.
 
 use std::convert::Infallible;
 
@@ -30,7 +30,7 @@ use crate::table::Snapshot;
 struct Header {
     #[n(0)]
     version: u64,
-    /// Of the last entry that was applied.
+    /// The index of the last entry that was applied.
     #[n(1)]
     index: Index,
     #[n(2)]
@@ -97,7 +97,7 @@ impl Snapshot {
         chunks
     }
 
-    /// A number that is equal for equal states, and hardly ever for others. O(size).
+    /// A hash of the state, for comparisons. O(size).
     pub fn digest(&self) -> u64 {
         let mut digest = 0;
         let Ok(()) = self.save(|chunk| {
@@ -172,7 +172,7 @@ fn decode<'b, T: Decode<'b, ()>>(decoder: &mut Decoder<'b>) -> Result<T, Malform
     decoder.decode().map_err(|error| Malformed { at: error.position() })
 }
 
-/// Multiplies and rotates, a word at a time: enough to tell states apart, but not for secrets.
+/// Updates a digest with `bytes`, a word at a time. This detects differences, but not deliberate collisions.
 fn mix(digest: u64, bytes: &[u8]) -> u64 {
     let words = bytes.chunks(8).map(|it| {
         let mut word = [0; 8];

@@ -17,20 +17,20 @@ pub struct Store {
     state: Snapshot,
 }
 
-/// The effects of a log entry.
+/// The results of a log entry.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Applied {
     /// One for each command.
     pub outcomes: Vec<Outcome>,
-    /// What changed. Pass each to [`Watches::touch`](crate::Watches::touch).
+    /// The changed keys and topics. Pass each to [`Watches::touch`](crate::Watches::touch).
     pub touched: Vec<ChangedTopic>,
 }
 
 impl Store {
     /// Applies the log entry at `at`.
     ///
-    /// All commands run even after one has failed, because clients want to know every failure. If
-    /// the entry is atomic and one has failed, nothing changes but the index.
+    /// All commands run even after one has failed, because a transaction reports every failure. If the entry
+    /// is atomic and one command has failed, only the index changes.
     pub fn apply(&mut self, at: Index, entry: &Entry) -> Applied {
         assert!(self.state.index < at, "applied {at} after {}", self.state.index);
         self.state.clock = self.state.clock.max(entry.clock);

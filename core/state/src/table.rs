@@ -19,17 +19,17 @@ use crate::watch::ChangedTopic;
 pub trait Table: Clone + Default + Eq {
     /// One change that a client or the leader requests.
     type Command;
-    /// One row, or what the table remembers beside its rows.
+    /// One row, or other data of the table.
     type Record;
-    /// What other tables react to. An empty enum, if they react to nothing.
+    /// A change that other tables react to. An empty enum, if there is none.
     type Change;
-    /// What a blocking query waits for.
+    /// A part of the table that blocking queries wait for.
     type Topic;
 
     /// Executes a command at the index [`Effects::at`].
     ///
     /// Check all conditions first: a command that is refused or whose condition does not hold must
-    /// not change anything. Mark the topic of every query whose answer is different now, and no other.
+    /// not change anything. Touch the topic of every query whose answer is different now, and no other.
     ///
     /// # Errors
     ///
@@ -39,8 +39,8 @@ pub trait Table: Clone + Default + Eq {
     /// Reacts to a change of any table, before the next command.
     fn follow(_: &mut Tx<'_>, _: &Change) {}
 
-    /// What ends next because time passes: when, and the command that ends it. The leader commits the
-    /// command then, and again until nothing is due. Compare deadlines with [`Snapshot::clock`].
+    /// The next deadline of the table, and the command to commit then. The leader repeats the command until
+    /// no deadline has passed. Compare deadlines with [`Snapshot::clock`].
     fn expiry(&self) -> Option<(LeaderTime, Self::Command)> {
         None
     }
@@ -81,7 +81,7 @@ pub struct Tx<'a> {
     pub effects: Effects,
 }
 
-/// The effects of a log entry beside its changes of the tables.
+/// The effects of a log entry, in addition to its changes of the tables.
 #[derive(Debug)]
 pub struct Effects {
     /// The index of the entry.
@@ -111,7 +111,7 @@ impl Effects {
         self.topics.insert(topic.into());
     }
 
-    /// Lets all tables [follow](Table::follow) a change after the current command.
+    /// Reports a change to all tables, which [react](Table::follow) to it after the current command.
     pub fn change(&mut self, change: impl Into<Change>) {
         self.changes.push_back(change.into());
     }
@@ -154,7 +154,7 @@ macro_rules! tables {
         #[allow(missing_docs)] // See the module of each table.
         pub enum Change { $($Variant(crate::$module::Change),)* }
 
-        /// What a blocking query waits for.
+        /// A part of the state that blocking queries wait for.
         #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
         #[allow(missing_docs)] // See the module of each table.
         pub enum Topic { $($Variant(crate::$module::Topic),)* }
@@ -186,7 +186,7 @@ macro_rules! tables {
         )*
 
         impl Snapshot {
-            /// Executes a command, and then lets all tables follow its changes.
+            /// Executes a command. Afterwards, all tables react to its changes.
             pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
                 let outcome = match command {
                     $(Command::$Variant(it) => crate::$module::Table::apply(tx, it),)*
@@ -197,7 +197,7 @@ macro_rules! tables {
                 outcome
             }
 
-            /// Remembers the topics that an entry has touched.
+            /// Records the index at which each table last had a touched topic.
             pub(crate) fn set_last_changes(&mut self, effects: &Effects) {
                 for topic in &effects.topics {
                     let number = match topic { $(Topic::$Variant(_) => $number,)* };
@@ -215,7 +215,7 @@ macro_rules! tables {
                 index.max(Index(1))
             }
 
-            /// What ends next in each table because time passes, and the commands that end it.
+            /// The next deadline of each table, and the command to commit then.
             pub fn expiries(&self) -> impl Iterator<Item = (LeaderTime, Command)> {
                 let all = [$(self.$module.expiry().map(|(at, it)| (at, Command::$Variant(it))),)*];
                 all.into_iter().flatten()

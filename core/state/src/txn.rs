@@ -105,7 +105,7 @@ pub enum Row {
     Catalog(#[n(0)] catalog::Row),
 }
 
-/// No table reacts to operations: they are changes of other tables.
+/// No table reacts to operations, because they change the rows of other tables.
 #[derive(Clone, Debug)]
 pub enum Change {}
 
@@ -113,7 +113,7 @@ pub enum Change {}
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Topic {}
 
-/// There are no rows.
+/// The table has no rows, so it saves no records.
 pub(crate) type Record = ();
 
 /// A table without rows.

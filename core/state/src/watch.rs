@@ -1,4 +1,4 @@
-//! Blocking queries. Each is an entry in a map with a deadline, and not a thread.
+//! Blocking queries. Each is an entry in a map and has a deadline. It needs no thread.
 //!
 //! A query waits for one [`Topic`]. Log entries yield [`ChangedTopic`]es, and each wakes exactly the queries
 //! whose answer it may have changed. Waking a query removes it. The caller evaluates it again, and
@@ -18,14 +18,14 @@ use crate::table::Topic;
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct WatchId(pub u64);
 
-/// What a log entry changed.
+/// A key or topic that a log entry has changed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ChangedTopic {
     /// A changed key: its row before the change, if it existed, and the one after it, unless it was
     /// deleted. Wakes the queries for the key and for its prefixes.
     #[allow(missing_docs)]
     Key { old: Option<kv::Entry>, new: Option<kv::Entry> },
-    /// The answer to the queries that wait for this topic. It is not about keys.
+    /// A topic of another table than that of keys. Wakes the queries that wait for it.
     Topic(Topic),
 }
 
@@ -58,9 +58,9 @@ impl Watches {
     }
 
     /// Removes the queries that a change wakes, and returns them in a fixed order.
-    pub fn touch(&mut self, touch: &ChangedTopic) -> Vec<WatchId> {
+    pub fn touch(&mut self, changed: &ChangedTopic) -> Vec<WatchId> {
         let mut woken = Vec::new();
-        match touch {
+        match changed {
             ChangedTopic::Topic(topic) => {
                 woken.extend(self.by_topic.remove(topic).into_iter().flatten());
             }
@@ -83,11 +83,11 @@ impl Watches {
         let Some((deadline, topic)) = self.parked.remove(&id) else { return };
         self.deadlines.remove(&(deadline, id));
         if let Topic::Kv(kv::Topic::Key(key)) = &topic {
-            leave(&mut self.by_key, key, id);
+            remove_id(&mut self.by_key, key, id);
         } else if let Topic::Kv(kv::Topic::Prefix(prefix)) = &topic {
-            leave(&mut self.by_prefix, prefix, id);
+            remove_id(&mut self.by_prefix, prefix, id);
         } else {
-            leave(&mut self.by_topic, &topic, id);
+            remove_id(&mut self.by_topic, &topic, id);
         }
     }
 
@@ -132,10 +132,10 @@ impl Watches {
         let mut len = Some(key.len());
         while let Some(end) = len {
             let up_to = (Bound::Unbounded, Bound::Included(&key[..end]));
-            let waited = self.by_prefix.range::<[u8], _>(up_to).next_back();
-            let Some((waited, _)) = waited else { return };
-            let shared = shared_len(waited, key);
-            if shared == waited.len() {
+            let greatest = self.by_prefix.range::<[u8], _>(up_to).next_back();
+            let Some((greatest, _)) = greatest else { return };
+            let shared = shared_len(greatest, key);
+            if shared == greatest.len() {
                 let ids = self.by_prefix.remove(&key[..shared]);
                 woken.extend(ids.into_iter().flatten());
                 len = shared.checked_sub(1);
@@ -148,14 +148,15 @@ impl Watches {
 
 /// The length of the common prefix of two keys.
 ///
-/// In an ordered set, take the greatest element that is not greater than `key`. No prefix of `key` in
-/// the set is longer than what `key` shares with this element, because it would lie between the two.
+/// This finds the longest prefix of a key in an ordered set. Take the greatest element that is not greater
+/// than the key. No prefix of the key in the set is longer than the common prefix with this element, because
+/// it would lie between the two.
 pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 /// Removes `id` from the set at `key`, and the set if it becomes empty.
-fn leave<Q, K>(sets: &mut BTreeMap<K, BTreeSet<WatchId>>, key: &Q, id: WatchId)
+fn remove_id<Q, K>(sets: &mut BTreeMap<K, BTreeSet<WatchId>>, key: &Q, id: WatchId)
 where
     K: Ord + std::borrow::Borrow<Q>,
     Q: Ord + ?Sized,

@@ -1,5 +1,5 @@
-//! The bytes of everything that lies on disk or travels. Later releases must read them, so existing
-//! lines of `testdata/formats.txt` never change after a release. `UPDATE_GOLDEN=1` writes the file.
+//! The bytes of log entries, outcomes and snapshots. Later releases must read them, so existing lines of
+//! `testdata/formats.txt` never change after a release. `UPDATE_GOLDEN=1` writes the file.
 
 #![allow(clippy::unwrap_used)] // The whole file is a test.
 

@@ -10,14 +10,14 @@ use tribune_api::http::Response;
 use tribune_api::plan::{Consistency, Context, Read, Write, WriteAnswer};
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::{Answer, Call, Config, Input, Node, Output, RenderJob, RequestId, Restored};
+use tribune_core::{Agent, Answer, Call, Config, Input, Output, RenderJob, RequestId, Restored};
 use tribune_local::ServiceDefinition;
 use tribune_raft::PersistSeq;
 use tribune_state::{Command, kv};
 
 /// A node, and everything it asked for that has not been done.
 struct Server {
-    node: Node,
+    node: Agent,
     now: Instant,
     writes: VecDeque<PersistSeq>,
     replies: BTreeMap<RequestId, Response>,
@@ -33,6 +33,7 @@ impl Server {
         let id = NodeId(Uuid(1));
         let config = Config {
             id,
+            server: true,
             name: "n1".into(),
             address: "127.0.0.1".into(),
             server_port: 8_300,
@@ -58,7 +59,7 @@ impl Server {
             kv_replication: None,
             started: WallTime(0),
         };
-        let node = Node::new(config, Restored::default(), 1, Instant::START);
+        let node = Agent::new(config, Restored::default(), 1, Instant::START);
         let mut server = Self {
             node,
             now: Instant::START,

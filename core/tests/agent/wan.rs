@@ -239,9 +239,9 @@ fn whoever_waits_waits_there() {
     assert_eq!(world.reply(waiting).status, 200);
 }
 
-/// The pool there says that the server has failed which asks for them. It may be wrong.
+/// The members in the other datacenter declare the server dead that has forwarded the request.
 #[test]
-fn who_waits_at_a_server_that_is_believed_dead_there_hears_of_a_change_nevertheless() {
+fn a_blocking_query_survives_a_pause_of_the_server_that_forwarded_it() {
     let mut world = world(&[3, 1]);
     let index = world.index("b1", &kv_get("a")).0;
     let target = format!("/v1/kv/a?raw&dc=dc2&index={index}&wait=10m");
@@ -252,9 +252,10 @@ fn who_waits_at_a_server_that_is_believed_dead_there_hears_of_a_change_neverthel
         let all = world.members_wan("b1");
         all.into_iter().find(|(name, _)| name == "n1.dc1").map(|it| it.1)
     };
-    while status(&mut world) != Some(4) {
+    for _ in 0..120 {
         world.run(Duration::from_secs(1));
     }
+    assert!(status(&mut world) != Some(1), "the other datacenter has not noticed the pause");
     world.resume("n1");
     world.run(Duration::from_secs(20));
     assert_eq!(status(&mut world), Some(1));

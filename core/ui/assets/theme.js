@@ -1,4 +1,4 @@
-// Runs before the page is drawn, so that it never appears in the wrong theme.
+// Sets the theme before the page is drawn, so that it never appears in the wrong one.
 {
   const { dataset } = document.documentElement;
   dataset.script = "";

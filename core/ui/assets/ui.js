@@ -7,12 +7,14 @@
 const root = document.documentElement;
 const $ = (selector, within = document) => within.querySelector(selector);
 const $$ = (selector, within = document) => [...within.querySelectorAll(selector)];
+/** Creates an element. */
 const make = (name, props = {}, ...children) => {
   const element = Object.assign(document.createElement(name), props);
   element.append(...children);
   return element;
 };
-const kept = (key, value) => {
+/** Reads a preference of the user, or sets it to `value`. */
+const preference = (key, value) => {
   try {
     return value === undefined ? localStorage.getItem(key) : localStorage.setItem(key, value);
   } catch {
@@ -22,16 +24,18 @@ const kept = (key, value) => {
 
 // Updating the page in place
 
-const OWNED = new Set(["open", "aria-selected"]); // by the user, not by the server
-const alike = (a, b) => a.nodeName === b.nodeName && (a.id || "") === (b.id || "");
-const typing = (element) => element === document.activeElement && element.matches("input, textarea, select");
+/** Attributes that the user changes, and that an update must not overwrite. */
+const OWNED = new Set(["open", "aria-selected"]);
+const isSame = (a, b) => a.nodeName === b.nodeName && (a.id || "") === (b.id || "");
+const isEdited = (element) => element === document.activeElement && element.matches("input, textarea, select");
 
+/** Changes the element `old` into `next`, and keeps its child elements where possible. */
 function morph(old, next) {
   if (old.nodeType !== Node.ELEMENT_NODE) {
     if (old.data !== next.data) old.data = next.data;
     return;
   }
-  if (old.hasAttribute("data-keep") || typing(old)) return;
+  if (old.hasAttribute("data-keep") || isEdited(old)) return;
   const changed = old.dataset.state && next.dataset.state && old.dataset.state !== next.dataset.state;
   for (const { name } of [...old.attributes])
     if (!next.hasAttribute(name) && !OWNED.has(name)) old.removeAttribute(name);
@@ -41,7 +45,7 @@ function morph(old, next) {
   let at = old.firstChild;
   for (const child of [...next.childNodes]) {
     const same =
-      at && alike(at, child) ? at : child.id && [...old.children].find((it) => alike(it, child));
+      at && isSame(at, child) ? at : child.id && [...old.children].find((it) => isSame(it, child));
     if (!same) old.insertBefore(child, at);
     else {
       if (same === at) at = at.nextSibling;
@@ -66,9 +70,10 @@ function show(html) {
   if (focused.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
 }
 
-// The server writes absolute times and local addresses, so that all readers get the same page.
+// The server writes absolute times and the address `localhost:8500`, so that all users get the same page.
+// The script replaces them by ages and by the address of this page.
 
-let skew = 0;
+let skew = 0; // The server's clock minus the local clock, in milliseconds.
 let index = performance
   .getEntriesByType("navigation")[0]
   ?.serverTiming?.find((it) => it.name === "index")?.description;
@@ -100,10 +105,10 @@ const localised = (text) =>
 prepare();
 setInterval(prepare, 10000);
 
-// A browser opens at most six connections to a server, so only visible pages hold one.
+// A browser opens at most six connections to a server, so only visible pages keep a request open.
 
 let stop = new AbortController();
-let wake = () => {};
+let endPause = () => {};
 
 async function follow() {
   let wait = 1000;
@@ -128,9 +133,9 @@ async function follow() {
       wait = 1000; // Limits the rate in datacenters that change constantly.
     } catch {
       if (stop.signal.aborted) continue;
-      const sign = $(".live:not(.lost)");
-      sign?.classList.add("lost");
-      if (sign) sign.textContent = `Not live since ${new Date().toLocaleTimeString()}, trying again`;
+      const indicator = $(".live:not(.lost)");
+      indicator?.classList.add("lost");
+      if (indicator) indicator.textContent = `Not live since ${new Date().toLocaleTimeString()}, trying again`;
       wait = Math.min(wait * 2, 30000);
     }
     if (!every) await pause(wait);
@@ -138,18 +143,18 @@ async function follow() {
 }
 const pause = (ms) =>
   new Promise((done) => {
-    wake = done;
+    endPause = done;
     setTimeout(done, ms);
   });
 document.addEventListener("visibilitychange", () => document.hidden && stop.abort());
 follow();
 
 /** Shows the list with other parameters, without another entry in the browser's history. */
-function go(url) {
+function showList(url) {
   history.replaceState(null, "", url);
   index = undefined;
   stop.abort();
-  wake();
+  endPause();
 }
 
 // Filters follow the input.
@@ -157,7 +162,7 @@ function go(url) {
 let typed;
 function filter(form) {
   const fields = [...new FormData(form)].filter(([, value]) => value);
-  go(`?${new URLSearchParams(fields)}`);
+  showList(`?${new URLSearchParams(fields)}`);
 }
 document.addEventListener("input", (event) => {
   if (!event.target.matches("[data-filter]")) return;
@@ -197,7 +202,7 @@ document.addEventListener("click", (event) => {
   if (at("[data-palette]")) (event.preventDefault(), find());
   if (at("[data-theme-next]")) {
     const next = THEMES[(THEMES.indexOf(root.dataset.theme ?? "") + 1) % THEMES.length];
-    kept("theme", next);
+    preference("theme", next);
     if (next) root.dataset.theme = next;
     else delete root.dataset.theme;
   }
@@ -215,11 +220,11 @@ document.addEventListener("keydown", (event) => {
       $("summary", menu).focus();
     }
   if (key === "k" && (event.ctrlKey || event.metaKey)) return (event.preventDefault(), find());
-  const writes = event.target.closest("input:not([type=checkbox]), textarea, select, dialog");
-  if (writes || event.ctrlKey || event.metaKey || event.altKey || kept("keys") === "off") return;
+  const isInput = event.target.closest("input:not([type=checkbox]), textarea, select, dialog");
+  if (isInput || event.ctrlKey || event.metaKey || event.altKey || preference("keys") === "off") return;
   const rows = $$("main tbody").filter((it) => $("a.name", it));
   const row = rows.findIndex((it) => it.contains(document.activeElement));
-  const does = {
+  const actions = {
     "/": find,
     "?": help,
     e: () => $("[data-edit]")?.click(),
@@ -230,7 +235,7 @@ document.addEventListener("keydown", (event) => {
   const link = before === "g" && GO[key] && $(`.i-${GO[key]}`)?.closest("a");
   before = key;
   if (link) link.click();
-  else if (does[key]) (event.preventDefault(), does[key]());
+  else if (actions[key]) (event.preventDefault(), actions[key]());
 });
 
 function help() {
@@ -243,8 +248,8 @@ function help() {
   ];
   const off = make("input", {
     type: "checkbox",
-    checked: kept("keys") === "off",
-    onchange: () => kept("keys", off.checked ? "off" : "on"),
+    checked: preference("keys") === "off",
+    onchange: () => preference("keys", off.checked ? "off" : "on"),
   });
   const list = make(
     "dl",
@@ -287,12 +292,12 @@ function find() {
     options[chosen]?.scrollIntoView({ block: "nearest" });
     input.setAttribute("aria-activedescendant", options[chosen]?.id ?? "");
   };
-  const look = async () => {
+  const search = async () => {
     const url = new URL($("[data-palette]").href);
     const text = input.value;
     url.searchParams.set("q", text);
     const html = await (await fetch(url)).text();
-    if (text !== input.value) return; // A later answer has arrived.
+    if (text !== input.value) return; // The user has typed more, so these results are outdated.
     const links = $$("#found a", new DOMParser().parseFromString(html, "text/html"));
     const options = links.map((link, i) => {
       const href = new URL(link.getAttribute("href"), url);
@@ -303,17 +308,17 @@ function find() {
     list.replaceChildren(...options);
     choose(0);
   };
-  input.addEventListener("input", look);
+  input.addEventListener("input", search);
   input.addEventListener("keydown", (event) => {
-    const by = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (by) (event.preventDefault(), choose(chosen + by));
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (step) (event.preventDefault(), choose(chosen + step));
     if (event.key === "Enter") (event.preventDefault(), list.children[chosen]?.click());
   });
   dialog.addEventListener("close", () => dialog.remove());
   dialog.addEventListener("click", (event) => event.target === dialog && dialog.close());
   document.body.append(dialog);
   dialog.showModal();
-  look();
+  search();
 }
 
 // The editor is a text area with transparent text in front of an element that shows it in colour. The

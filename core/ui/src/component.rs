@@ -25,7 +25,7 @@ pub(crate) fn copy(text: &str, what: &str) -> Markup {
     }
 }
 
-/// The state of the live updates, which the script maintains. The server reports each change.
+/// The indicator of live updates, which the script maintains. The server reports each change.
 pub(crate) fn live() -> Markup {
     html! {
         span.live.script title="This page updates itself" {
@@ -44,7 +44,7 @@ pub(crate) fn live_every(seconds: u32) -> Markup {
     }
 }
 
-/// What returns the same from a terminal: names, and commands.
+/// Commands for a terminal that return the content of the page, each with a name.
 pub(crate) fn terminal(commands: &[(&str, String)]) -> Markup {
     html! {
         footer.shell aria-label="The same from a terminal" {
@@ -62,7 +62,7 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
         @for problem in problems.iter().take(PROBLEMS_MAX) {
             tr.why.w[problem.health == Health::Warning] {
                 td colspan=(columns) {
-                    (some(&problem.places))
+                    (first_names(&problem.places))
                     @if problem.health == Health::Maintenance {
                         " in maintenance"
                         @if !problem.output.is_empty() { ": " (problem.output) }
@@ -79,7 +79,7 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
 }
 
 /// The first names of a list, and the number of the others.
-fn some(names: &[&str]) -> Markup {
+fn first_names(names: &[&str]) -> Markup {
     let shown = &names[..names.len().min(NAMES_MAX)];
     html! {
         (shown.join(", "))
@@ -98,10 +98,10 @@ pub(crate) fn time(at: Option<WallTime>) -> Markup {
     }
 }
 
-/// The title of a page about one object, with the way to it, and what can be done with it.
-pub(crate) fn top(way: &Markup, title: &Markup, end: &Markup) -> Markup {
+/// The heading of a page about one object: breadcrumbs, the title, and buttons for actions.
+pub(crate) fn heading(breadcrumbs: &Markup, title: &Markup, actions: &Markup) -> Markup {
     html! {
-        div.top { p.crumbs { (way) } h1 { (title) } div.end { (end) } }
+        div.top { p.crumbs { (breadcrumbs) } h1 { (title) } div.end { (actions) } }
     }
 }
 
@@ -115,9 +115,9 @@ pub(crate) fn note(class: &str, role: &str, text: &Markup) -> Markup {
     }
 }
 
-/// A question before an action that cannot be undone. A button with the attribute `popovertarget=id` opens
-/// it, also without the script. `form` has the button that executes the action.
-pub(crate) fn question(id: &str, title: &str, text: &str, form: &Markup) -> Markup {
+/// A confirmation before an action that cannot be undone. A button with the attribute `popovertarget=id`
+/// opens it, also without the script. `form` has the button that executes the action.
+pub(crate) fn confirmation(id: &str, title: &str, text: &str, form: &Markup) -> Markup {
     html! {
         dialog id=(id) popover aria-labelledby={ (id) "-title" } {
             h2 id={ (id) "-title" } { (title) }

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 use similar::{ChangeTag, TextDiff};
 
-/// The changed lines between two texts, each with a line around it, and their number. `None`: the texts are
-/// too long to be compared.
+/// The number of changed lines between two texts, and these lines with one line before and after. `None`: the
+/// texts are too long to be compared.
 pub(crate) fn difference(old: &str, new: &str) -> Option<(usize, Markup)> {
     if LINES_MAX < old.lines().count() + new.lines().count() {
         return None;

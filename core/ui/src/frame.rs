@@ -7,7 +7,7 @@ use crate::asset::{SCRIPT, STYLE, THEME};
 use crate::component::milliseconds;
 use crate::link::Links;
 
-/// What all pages show around their content.
+/// The part around each page.
 #[derive(Clone, Debug)]
 pub struct Frame<'a> {
     /// The URLs of other pages.
@@ -76,8 +76,8 @@ impl Section {
         }
     }
 
-    /// What the section contains many of.
-    pub(crate) const fn one(self) -> &'static str {
+    /// The name of one object in the section.
+    pub(crate) const fn object(self) -> &'static str {
         match self {
             Self::Services => "service",
             Self::Nodes => "node",
@@ -101,7 +101,7 @@ impl Section {
 
 impl Frame<'_> {
     /// The document with `content` as its main part.
-    pub(crate) fn around(&self, title: &str, content: &Markup) -> Markup {
+    pub(crate) fn document(&self, title: &str, content: &Markup) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -170,7 +170,7 @@ impl Frame<'_> {
         (count != 0).then_some(count)
     }
 
-    /// The note above the content if the leader does not answer.
+    /// The note above the content if the leader does not respond.
     fn unconfirmed(&self) -> Markup {
         html! {
             p.note.crit role="status" data-unconfirmed {

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 #[allow(missing_docs)] // The words are those of the API.
 pub enum Health {
     Passing,
-    /// An operator has switched it off.
+    /// An operator has put the object into maintenance.
     Maintenance,
     Warning,
     Critical,
@@ -42,7 +42,7 @@ impl Health {
         }
     }
 
-    /// The class of its bars and periods in the stylesheet; empty for passing.
+    /// The class of bars and periods in the stylesheet; empty for passing.
     pub(crate) const fn letter(self) -> &'static str {
         match self {
             Self::Passing => "",

@@ -1,4 +1,4 @@
-//! Values of keys in colour. `assets/ui.js` does the same while the user types.
+//! Syntax highlighting for the values of keys. `assets/ui.js` does the same while the user types.
 
 use maud::{Markup, html};
 
@@ -43,7 +43,7 @@ impl Syntax {
     }
 }
 
-/// The text with its parts in colour.
+/// The text with its tokens in colour.
 pub(crate) fn highlight(text: &str, syntax: Syntax) -> Markup {
     if syntax == Syntax::Text {
         return html! { (text) };
@@ -59,7 +59,7 @@ pub(crate) fn highlight(text: &str, syntax: Syntax) -> Markup {
     }
 }
 
-/// The class and the length of the first token. `is_start`: a space or nothing is before it.
+/// The class and the length of the first token. `is_start`: it follows white space or the start of the text.
 fn token(text: &str, is_start: bool) -> (Option<&'static str>, usize) {
     let line = text.find('\n').unwrap_or(text.len());
     let first = text.chars().next().unwrap_or_default();

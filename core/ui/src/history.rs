@@ -1,4 +1,4 @@
-//! What happened to the health of an object.
+//! The history of an object's health.
 
 use maud::{Markup, html};
 use tribune_base::time::WallTime;
@@ -6,14 +6,14 @@ use tribune_base::time::WallTime;
 use crate::component::time;
 use crate::health::Health;
 
-/// A time in which an object did not pass.
+/// A period in which an object was not passing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Period {
-    /// When it began. Zero: before the history.
+    /// When it began. Zero: before the start of the history.
     pub start: WallTime,
     /// When it ended. `None`: it continues.
     pub end: Option<WallTime>,
-    /// The worst health in this time.
+    /// The worst health in this period.
     pub health: Health,
 }
 
@@ -43,11 +43,12 @@ pub(crate) fn day(periods: &[Period]) -> Markup {
     };
     html! {
         svg.day.script viewBox="0 0 1440 12" preserveAspectRatio="none" role="img" aria-label=(label) {
-            rect y="5" width=(FAR) height="2" {}
+            rect y="5" width=(LAST_MINUTE) height="2" {}
             @for it in periods {
-                @let end = it.end.map_or(FAR, minute);
+                @let end = it.end.map_or(LAST_MINUTE, minute);
                 // Short periods are widened, so that they are visible, also if they have just begun.
-                @let start = minute(it.start).min(end.saturating_sub(SHORT)).saturating_sub(SHORT / 2);
+                @let start = minute(it.start).min(end.saturating_sub(PERIOD_MIN));
+                @let start = start.saturating_sub(PERIOD_MIN / 2);
                 rect class=(it.health.letter()) x=(start) height="12" width=(end - start) {}
             }
         }
@@ -80,8 +81,8 @@ pub(crate) fn log(events: &[Event<'_>]) -> Markup {
     }
 }
 
-/// The minutes that a period takes at least in the picture.
-const SHORT: u64 = 8;
+/// The minimum width of a period in the picture, in minutes.
+const PERIOD_MIN: u64 = 8;
 
-/// A minute after all others: the year 2160.
-const FAR: u64 = 100_000_000;
+/// The end of the time axis, in minutes since 1970: the year 2160.
+const LAST_MINUTE: u64 = 100_000_000;

@@ -5,9 +5,9 @@
 //!   api::ui: query, state ──> page::Services { frame, list, rows } ──render──> HTML
 //! ```
 //!
-//! The crate `tribune-api` selects the rows and fills the structs. Pages contain no time and nothing
-//! about the reader, so that the server renders a page once for all its readers. `assets/ui.js` shows
-//! ages, and keeps the page up to date.
+//! The crate `tribune-api` selects the rows and fills the structs. The HTML depends neither on the current
+//! time nor on the user, so that the server renders a page once for all users with equal permissions.
+//! `assets/ui.js` shows ages, and keeps the page up to date.
 //!
 //! # Where to start reading
 //!
@@ -49,5 +49,5 @@ pub trait Page {
 
 /// Renders the complete document.
 pub fn render(page: &impl Page) -> String {
-    page.frame().around(page.title(), &page.content()).into_string()
+    page.frame().document(page.title(), &page.content()).into_string()
 }

@@ -77,8 +77,9 @@ pub(crate) fn segment(name: &str) -> String {
 
 /// A key as a path. `is_followed`: another segment follows.
 ///
-/// Browsers and servers shorten paths with empty segments, `.` and `..`, and the last segments `edit` and
-/// `create` name pages. The slashes beside them are escaped, so that the key stays as it is.
+/// Browsers and servers normalize paths with empty segments, `.` and `..`, and the last segments `edit` and
+/// `create` are the names of pages. The slashes next to such segments are escaped, so that the key does not
+/// change.
 pub fn key_path(key: &[u8], is_followed: bool) -> String {
     let segments: Vec<_> = key.split(|it| *it == b'/').collect();
     let mut path = String::with_capacity(key.len());
@@ -116,7 +117,7 @@ fn names_stay_one_segment_of_a_url() {
 }
 
 #[test]
-fn the_path_of_a_key_has_no_segment_with_a_meaning() {
+fn the_path_of_a_key_has_no_segment_with_a_special_meaning() {
     let cases = [
         ("a/b.json", "a/b.json", "a/b.json"),
         ("a/b/", "a/b/", "a/b%2F"),

@@ -68,7 +68,7 @@ impl List {
 
     /// The head of a column that sorts the list. The link of the current order restores the default.
     pub(crate) fn column(&self, name: &str, order: Order) -> Markup {
-        // The column with the names stands for the default order too.
+        // The column with the names is also the current one in the default order.
         let is_current = self.order == order || order == Order::Name && self.order == Order::Health;
         let next = if self.order == order { Order::Health } else { order };
         let sort = match self.order {
@@ -146,7 +146,7 @@ impl List {
         }
     }
 
-    /// What an empty list shows if other parameters would show rows.
+    /// The text of an empty list if other parameters would show rows.
     pub(crate) fn no_match(&self, what: &str) -> Markup {
         let all = self.link(|it| *it = Self { order: it.order, ..Self::default() });
         html! { p.empty { "Nothing here matches. " a href=(all) { "Show all " (what) } } }
@@ -222,7 +222,7 @@ impl Counts {
 const BARS_MAX: usize = 20;
 
 #[test]
-fn the_url_of_a_list_contains_what_differs_from_the_default() {
+fn the_url_of_a_list_contains_only_parameters_that_differ_from_the_default() {
     let list = List::default();
     assert_eq!(list.link(|_| {}), "?");
     let worst = |it: &mut List| (it.health, it.page) = (Some(Health::Critical), 2);

@@ -163,9 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_valid_in_one_place_of_one_history() {
+    fn a_frame_is_valid_only_at_its_position_and_after_the_same_frame() {
         let bytes = sample();
-        assert!(read(&bytes, AT, 43).is_none(), "another history");
+        assert!(read(&bytes, AT, 43).is_none(), "another frame before it");
         let elsewhere = Position { segment: SegmentId(8), ..AT };
         assert!(read(&bytes, elsewhere, 42).is_none(), "another segment");
         let moved = [&[0; 8], &bytes[..]].concat();

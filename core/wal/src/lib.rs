@@ -4,7 +4,6 @@
 //! back. The caller owns the files. The fuzzer, the simulated disk and the test that enumerates crash
 //! states use the same code.
 //!
-//!
 //! # Assumptions about disk and kernel
 //!
 //! 1. After a crash, a write without a confirmed sync may be there in any part: each 512-byte sector
@@ -39,8 +38,9 @@
 //!
 //! **`crc`** is the CRC-32 of the segment's number, the frame's offset and all bytes of the frame after
 //! `crc`. It continues the `crc` of the previous frame; the first frame of a segment continues
-//! `previous`, the last `crc` of the segment before. Therefore a frame is valid in only one place of one
-//! history. A stale, misdirected, reordered or torn frame is invalid, and so are all frames after it.
+//! `previous`, the last `crc` of the segment before. Therefore a frame is valid only at its own position,
+//! and only after the same frames as when it was written. A stale, misdirected, reordered or torn frame is
+//! invalid, and so are all frames after it.
 //!
 //! **`start`** contains what a reader needs if older segments were removed: the hard state, the number
 //! of the last batch and the index of the next entry. It is written together with the segment's first
@@ -57,9 +57,9 @@
 //!
 //! Recovery reads frames in order. The log ends with the last valid commit. The first invalid frame
 //! after it is either a **torn tail**, which the caller clears, or **damage**, which recovery reports and
-//! the caller must not clear. Later commits make the difference: a commit that says "synced up to *q*",
-//! for a *q* after the invalid frame, proves that this frame was valid and confirmed. Batches of the same
-//! flush prove nothing about each other, because none of them was confirmed before the flush ended.
+//! the caller must not clear. Later commits make the difference: a commit whose synced position is after
+//! the invalid frame proves that this frame was valid and confirmed. Batches of the same flush prove
+//! nothing about each other, because none of them was confirmed before the flush ended.
 //!
 //! No later commit protects the last flush, so corruption there looks like a torn tail. Therefore an idle
 //! writer appends an empty batch, which needs no sync: once it is on the disk, it proves that the batches
@@ -92,8 +92,8 @@
 //! 4. If there is room, append an empty batch and sync it before relying on recovered data. It proves that
 //!    this data was durable.
 //!
-//! Clearing is necessary. The checksums reject stale frames of another history. But if a lost frame is
-//! written again with the same bytes, the stale frames after it would become valid again.
+//! Clearing is necessary. The checksums reject a stale frame only if the frames before it have changed. If a
+//! lost frame is written again with the same bytes, the stale frames after it become valid again.
 //!
 //! # Snapshot files
 //!
@@ -108,6 +108,7 @@
 //! ```
 //!
 //! A file without an `end`, or with bytes after it, is not a snapshot.
+
 #![forbid(unsafe_code)]
 
 mod frame;

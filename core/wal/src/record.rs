@@ -12,7 +12,7 @@ pub enum Record {
     /// [`Record::Truncate`].
     Entry(Entry),
 
-    /// Replace the hard state.
+    /// Replaces the hard state.
     HardState(HardState),
 
     /// Removes all entries from `from` on. If `from` is after the end of the log, removes all

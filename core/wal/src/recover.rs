@@ -122,7 +122,7 @@ pub struct Recovery {
     missing: Option<SegmentId>,
     /// The first position that could not be read.
     reached: Position,
-    /// The log does not continue in the next segment.
+    /// Whether the log has ended before the next segment.
     ended: bool,
     torn: bool,
     damage: Option<Damage>,
@@ -275,8 +275,8 @@ impl Recovery {
         self.detached = self.detached.min(self.entries.len());
     }
 
-    /// Examines the rest of segment `id` after the end of the log. It has zeros, stale bytes, or a
-    /// commit which proves that the log was longer.
+    /// Examines the rest of segment `id` after the end of the log. The rest has zeros, stale bytes, or a
+    /// commit that proves that the log was longer.
     fn examine_rest(&mut self, id: SegmentId, bytes: &Bytes) {
         let end = self.tail.position();
         let from = if end.segment == id { end.offset } else { 0 };

@@ -108,7 +108,7 @@ impl Start {
         Some((start, frame.crc))
     }
 
-    /// The segment whose start `bytes` have, if it is not `segment`.
+    /// The segment that the start in `bytes` belongs to, if it is not `segment`.
     pub(crate) fn other_segment(segment: SegmentId, bytes: &[u8]) -> Option<SegmentId> {
         let claimed = SegmentId(frame::u64_at(bytes, frame::HEADER_LEN + 8)?);
         let is_other = claimed != segment && Self::read(claimed, bytes).is_some();

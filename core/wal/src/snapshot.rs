@@ -80,7 +80,7 @@ impl SnapshotWriter {
     fn put(&mut self, kind: Kind, out: &mut Vec<u8>, write_body: impl FnOnce(&mut Vec<u8>)) {
         let from = out.len();
         let chain = frame::put(out, kind, self.0.position(), self.0.chain, write_body);
-        self.0.pass((out.len() - from) as u64, chain);
+        self.0.advance((out.len() - from) as u64, chain);
     }
 }
 
@@ -102,7 +102,7 @@ impl SnapshotReader {
         if self.ended || frame.end != bytes.len() {
             return None;
         }
-        self.place.pass(frame.end as u64, frame.crc);
+        self.place.advance(frame.end as u64, frame.crc);
         self.count += 1;
         let body = bytes.slice(frame.body);
         match frame.kind {
@@ -135,7 +135,7 @@ impl Place {
         Position { segment: SegmentId(0), offset: self.offset }
     }
 
-    const fn pass(&mut self, len: u64, chain: u32) {
+    const fn advance(&mut self, len: u64, chain: u32) {
         self.offset += len;
         self.chain = chain;
     }

@@ -64,14 +64,14 @@ impl Tail {
             }
             let crc =
                 frame::put(out, record.kind(), self.position, self.chain, |it| record.put(it));
-            self.pass(record.encoded_len(), crc);
+            self.advance(record.encoded_len(), crc);
             self.apply(record).expect("the index was just compared");
         }
         let count = u32::try_from(records.len()).expect("a batch is smaller than a segment");
         self.sequence += 1;
         let commit = Commit { sequence: self.sequence, synced: self.synced, count };
         let crc = commit.put(self.position, self.chain, out);
-        self.pass(COMMIT_LEN, crc);
+        self.advance(COMMIT_LEN, crc);
     }
 
     /// Inserts a [`Record::Truncate`] before an entry whose index is after the next one. Such an
@@ -173,7 +173,7 @@ impl Tail {
         expected.then_some(())
     }
 
-    const fn pass(&mut self, len: usize, crc: u32) {
+    const fn advance(&mut self, len: usize, crc: u32) {
         self.position.offset += len as u64;
         self.chain = crc;
     }

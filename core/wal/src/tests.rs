@@ -2,6 +2,5 @@
 
 mod crash_states;
 mod faults;
-
 mod properties;
 mod workload;

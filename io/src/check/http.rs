@@ -1,4 +1,4 @@
-//! HTTP checks. Of this folder, only this file uses hyper.
+//! HTTP checks, which send a request and judge the status of the response.
 
 use std::fmt::Display;
 use std::future::poll_fn;
@@ -21,122 +21,123 @@ use super::critical;
 use super::url::Url;
 use crate::tls::{Connector, Stream};
 
-/// Sends the request of a check, and follows redirections if the check allows it.
+/// Executes an HTTP check.
 pub(super) async fn run(
     connector: &Connector,
     spec: &CheckSpec,
     timeout: Duration,
 ) -> CheckOutcome {
-    let CheckSpec::Http { url, method, .. } = spec else { panic!("not for HTTP: {spec:?}") };
-    let mut at = url.clone();
-    match ask(connector, spec, &mut at, Instant::now() + timeout).await {
-        Ok(answer) => {
-            let Answer { status, reason, body } = answer;
+    let CheckSpec::Http { url, method, .. } = spec else { panic!("not an HTTP check: {spec:?}") };
+    let mut location = url.clone();
+    match send(connector, spec, &mut location, Instant::now() + timeout).await {
+        Ok(FinalResponse { status, reason, body }) => {
             let code = status.as_u16();
             let output = format!("HTTP {method} {url}: {code} {reason} Output: {body}");
-            CheckOutcome { status: judge(status), output }
+            CheckOutcome { status: check_status(status), output }
         }
-        Err(error) => critical(format!("{} {at:?}: {error}", verb(method))),
+        Err(error) => critical(format!("{} {location:?}: {error}", verb(method))),
     }
 }
 
-/// The final response.
-struct Answer {
+/// A response that is not a followed redirection.
+struct FinalResponse {
     status: StatusCode,
     reason: String,
     body: String,
 }
 
 /// The result of a single request.
-enum Reply {
-    Answer(Answer),
+enum Exchange {
+    Final(FinalResponse),
     /// A redirection to follow, with its status and location. Its body is not read.
-    Elsewhere(StatusCode, String),
+    Redirect(StatusCode, String),
 }
 
 /// The parts of a request that a redirection can change.
-struct Ask {
+struct RequestParts {
     url: Url,
     method: Method,
     headers: HeaderMap,
     body: Bytes,
 }
 
-/// Sends requests until a response is no redirection. `at` receives the location of the last
-/// request, for error messages.
-async fn ask(
+/// Sends the request of a check, and follows redirections. Replaces `location` by that of each redirection,
+/// for error messages.
+async fn send(
     connector: &Connector,
     spec: &CheckSpec,
-    at: &mut String,
+    location: &mut String,
     deadline: Instant,
-) -> Result<Answer, String> {
+) -> Result<FinalResponse, String> {
     let CheckSpec::Http { url, method, headers, body, follow_redirects, tls, output_max } = spec
     else {
-        panic!("not for HTTP: {spec:?}")
+        panic!("not an HTTP check: {spec:?}")
     };
-    let mut ask = Ask {
+    let mut request = RequestParts {
         url: Url::parse(url).map_err(|error| error.to_string())?,
         method: method.parse().map_err(|_| format!("net/http: invalid method {method:?}"))?,
         headers: read_headers(headers)?,
         body: Bytes::from(body.clone()),
     };
     for _ in 0..REDIRECT_COUNT_MAX {
-        let tls = (ask.url.scheme == "https").then_some(tls);
-        let (stream, _) = within(deadline, connector.connect(&ask.url.address(), tls)).await?;
-        match exchange(&ask, stream, deadline, *follow_redirects, *output_max).await? {
-            Reply::Answer(answer) => return Ok(answer),
-            Reply::Elsewhere(status, location) => {
-                at.clone_from(&location);
-                redirect(&mut ask, status, &location)?;
+        let tls = (request.url.scheme == "https").then_some(tls);
+        let (stream, _) = within(deadline, connector.connect(&request.url.address(), tls)).await?;
+        match exchange(&request, stream, deadline, *follow_redirects, *output_max).await? {
+            Exchange::Final(response) => return Ok(response),
+            Exchange::Redirect(status, next) => {
+                location.clone_from(&next);
+                redirect(&mut request, status, &next)?;
             }
         }
     }
     Err(format!("stopped after {REDIRECT_COUNT_MAX} redirects"))
 }
 
-/// Changes the request as a redirection requires (RFC 9110, section 15.4). Removes secrets if the
-/// host changes.
-fn redirect(ask: &mut Ask, status: StatusCode, location: &str) -> Result<(), String> {
-    let url = ask.url.join(location).map_err(|error| error.to_string())?;
-    let keeps = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    if !keeps && ask.method != Method::HEAD {
-        ask.method = Method::GET;
-        ask.body = Bytes::new();
-        ask.headers.remove(header::CONTENT_TYPE);
+/// Changes the request as a redirection requires (RFC 9110, section 15.4). Removes secrets if the host
+/// changes.
+fn redirect(request: &mut RequestParts, status: StatusCode, location: &str) -> Result<(), String> {
+    let url = request.url.join(location).map_err(|error| error.to_string())?;
+    let keeps_method =
+        matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+    if !keeps_method && request.method != Method::HEAD {
+        request.method = Method::GET;
+        request.body = Bytes::new();
+        request.headers.remove(header::CONTENT_TYPE);
     }
-    if url.host != ask.url.host {
+    if url.host != request.url.host {
         for secret in [header::AUTHORIZATION, header::COOKIE, header::HOST] {
-            ask.headers.remove(secret);
+            request.headers.remove(secret);
         }
     }
-    // Send credentials only to the host that they are for.
-    let basic = url.basic.clone().filter(|_| url.host == ask.url.host || location.contains('@'));
-    ask.url = Url { basic, ..url };
+    // Send credentials to another host only if the new URL contains them.
+    let basic =
+        url.basic.clone().filter(|_| url.host == request.url.host || location.contains('@'));
+    request.url = Url { basic, ..url };
     Ok(())
 }
 
 /// Sends one request, and reads the response until the deadline.
 async fn exchange(
-    ask: &Ask,
+    request: &RequestParts,
     stream: Stream,
     deadline: Instant,
     follow_redirects: bool,
     len_max: usize,
-) -> Result<Reply, String> {
-    let request = build(ask)?;
+) -> Result<Exchange, String> {
+    let request = build(request)?;
     let builder = &mut http1::Builder::new();
     let handshake = builder.title_case_headers(true).handshake(TokioIo::new(stream));
     let (mut sender, connection) = within(deadline, handshake).await?;
     let exchange = async move {
         let response = within(deadline, sender.send_request(request)).await?;
-        let location = leads_to(&response).filter(|_| follow_redirects);
+        let location = redirect_location(&response).filter(|_| follow_redirects);
         Ok(match location {
-            Some(location) => Reply::Elsewhere(response.status(), location),
-            None => Reply::Answer(read(response, deadline, len_max).await),
+            Some(location) => Exchange::Redirect(response.status(), location),
+            None => Exchange::Final(read(response, deadline, len_max).await),
         })
     };
-    // `connection` transfers the data that `exchange` waits for. Continue until the exchange is
-    // complete, even if the connection ends first.
+    // `connection` transfers the data that `exchange` waits for. It may end first, while `exchange` still has
+    // to process the received data.
     let (mut exchange, mut connection) = (pin!(exchange), pin!(connection));
     tokio::select! {
         biased;
@@ -145,7 +146,7 @@ async fn exchange(
     }
 }
 
-/// Waits for `future` until the deadline, and then returns a timeout error.
+/// Waits for `future`. Returns a timeout error at the deadline.
 async fn within<T, E: Display>(
     deadline: Instant,
     future: impl Future<Output = Result<T, E>>,
@@ -156,27 +157,27 @@ async fn within<T, E: Display>(
     }
 }
 
-/// Returns the location of a redirection.
-fn leads_to(response: &Response<Incoming>) -> Option<String> {
-    let leads = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
-    let location = response.headers().get(header::LOCATION).filter(|_| leads)?;
+/// Returns the location, if the response is a redirection.
+fn redirect_location(response: &Response<Incoming>) -> Option<String> {
+    let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
+    let location = response.headers().get(header::LOCATION).filter(|_| is_redirect)?;
     location.to_str().ok().map(str::to_owned)
 }
 
-async fn read(response: Response<Incoming>, deadline: Instant, len_max: usize) -> Answer {
+async fn read(response: Response<Incoming>, deadline: Instant, len_max: usize) -> FinalResponse {
     let (head, body) = response.into_parts();
-    let own = head.extensions.get::<ReasonPhrase>().map(|it| it.as_bytes().to_vec());
-    let usual = || head.status.canonical_reason().unwrap_or_default().as_bytes().to_vec();
-    let reason = own.unwrap_or_else(usual);
-    Answer {
+    let sent = head.extensions.get::<ReasonPhrase>().map(|it| it.as_bytes().to_vec());
+    let standard = || head.status.canonical_reason().unwrap_or_default().as_bytes().to_vec();
+    let reason = sent.unwrap_or_else(standard);
+    FinalResponse {
         status: head.status,
         reason: String::from_utf8_lossy(&reason).into_owned(),
         body: collect(body, deadline, len_max).await,
     }
 }
 
-/// Reads at most `len_max` bytes of a body. The status of the check is already known, so an
-/// incomplete body is no error, and is included in the output.
+/// Reads at most `len_max` bytes of a body. The status of the check is already known, so this also returns an
+/// incomplete body.
 async fn collect(mut body: Incoming, deadline: Instant, len_max: usize) -> String {
     let mut bytes = BytesMut::new();
     while bytes.len() < len_max {
@@ -189,20 +190,20 @@ async fn collect(mut body: Incoming, deadline: Instant, len_max: usize) -> Strin
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn build(ask: &Ask) -> Result<Request<Full<Bytes>>, String> {
-    let mut request = Request::new(Full::new(ask.body.clone()));
-    *request.method_mut() = ask.method.clone();
+fn build(parts: &RequestParts) -> Result<Request<Full<Bytes>>, String> {
+    let mut request = Request::new(Full::new(parts.body.clone()));
+    *request.method_mut() = parts.method.clone();
     *request.uri_mut() =
-        ask.url.target.parse().map_err(|_| "invalid URI for request".to_owned())?;
-    *request.headers_mut() = ask.headers.clone();
+        parts.url.target.parse().map_err(|_| "invalid URI for request".to_owned())?;
+    *request.headers_mut() = parts.headers.clone();
     let headers = request.headers_mut();
-    let invalid = |_| format!("invalid URI for request: {:?}", ask.url.host);
-    let host = HeaderValue::from_str(&ask.url.host).map_err(invalid)?;
+    let invalid = |_| format!("invalid URI for request: {:?}", parts.url.host);
+    let host = HeaderValue::from_str(&parts.url.host).map_err(invalid)?;
     headers.entry(header::HOST).or_insert(host);
     headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
     headers.entry(header::ACCEPT).or_insert(HeaderValue::from_static(ACCEPT));
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-    if let Some(basic) = &ask.url.basic {
+    if let Some(basic) = &parts.url.basic {
         let value = HeaderValue::from_str(&format!("Basic {basic}"));
         let value = value.expect("base64 has only visible characters");
         headers.entry(header::AUTHORIZATION).or_insert(value);
@@ -221,7 +222,7 @@ fn read_headers(pairs: &[(String, String)]) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-fn judge(status: StatusCode) -> Status {
+fn check_status(status: StatusCode) -> Status {
     match status.as_u16() {
         200..300 => Status::Passing,
         429 => Status::Warning,
@@ -229,7 +230,7 @@ fn judge(status: StatusCode) -> Status {
     }
 }
 
-/// Returns a method as it appears in error messages: `Get` for `GET`.
+/// Returns a method in the form of error messages: `Get` for `GET`.
 fn verb(method: &str) -> String {
     let (first, rest) = method.split_at_checked(1).unwrap_or((method, ""));
     first.to_ascii_uppercase() + &rest.to_ascii_lowercase()

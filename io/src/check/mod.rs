@@ -1,6 +1,7 @@
 //! Executes health checks. Each check ends within its timeout and has an outcome.
 //!
-//! [`run`] is the only entry point. `tribune_local` decides what an outcome means for a service.
+//! [`run`] executes one check. `tribune_local` decides when to run it, and what its outcome means for a
+//! service.
 
 mod http;
 mod script;
@@ -14,9 +15,9 @@ use tribune_state::Status;
 
 use crate::tls::Connector;
 
-/// Executes one check, and returns shortly after `timeout` at the latest. A timeout is a critical
-/// outcome, unless the service has already responded or need not respond. Dropping the future stops
-/// everything that the check has started.
+/// Executes one check, for at most a little longer than `timeout`. After a timeout, the outcome is critical,
+/// unless the service has already sent a status or need not respond. Dropping the future stops the check and
+/// its processes.
 pub async fn run(connector: &Connector, spec: &CheckSpec, timeout: Duration) -> CheckOutcome {
     match spec {
         CheckSpec::Http { .. } => http::run(connector, spec, timeout).await,

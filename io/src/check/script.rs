@@ -15,12 +15,12 @@ use super::critical;
 use crate::tail::Tail;
 use crate::tls::reason;
 
-/// Runs a program until it ends or the timeout has elapsed.
+/// Runs a program until it ends, and kills it after the timeout.
 pub(super) async fn run(args: &[String], output_max: usize, timeout: Duration) -> CheckOutcome {
     let Some(program) = args.first() else { return critical("no program to run".into()) };
     let (mut child, pipe) = match start(args) {
         Ok(started) => started,
-        Err(error) => return critical(explain(program, &error)),
+        Err(error) => return critical(start_error(program, &error)),
     };
     let group = Group(child.id());
     let mut tail = Tail::new(output_max);
@@ -28,9 +28,9 @@ pub(super) async fn run(args: &[String], output_max: usize, timeout: Duration) -
     match result {
         Ok(Ok(status)) => {
             group.disarm();
-            CheckOutcome { status: judge(status), output: tail.into_output() }
+            CheckOutcome { status: check_status(status), output: tail.into_output() }
         }
-        Ok(Err(error)) => critical(explain(program, &error)),
+        Ok(Err(error)) => critical(start_error(program, &error)),
         Err(_) => {
             drop(group);
             // Wait for the killed program, so that it does not remain as a zombie process.
@@ -48,17 +48,16 @@ fn start(args: &[String]) -> io::Result<(Child, pipe::Receiver)> {
     let mut command = Command::new(&args[0]);
     command.args(&args[1..]).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
     command.stdout(writer.try_clone()?).stderr(writer);
-    // Dropping the command closes the agent's copies of the writer. Otherwise the reader would
-    // never reach the end.
+    // Dropping the command closes the writers of this process. Otherwise the reader would never reach the
+    // end.
     Ok((command.spawn()?, reader))
 }
 
-/// A process group. Dropping it kills all its processes.
+/// A process group. Dropping it kills all its processes, unless it was disarmed.
 struct Group(Option<u32>);
 
 impl Group {
-    /// Keeps the group from being killed. Its leader has ended, and another process may soon have
-    /// the same id.
+    /// Does not kill the group. Its leader has ended, so another process may soon have the same id.
     fn disarm(mut self) {
         self.0 = None;
     }
@@ -67,8 +66,8 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         let Some(id) = self.0 else { return };
-        // The runtime reaps the `kill` process. Its result is not needed, because dropping the
-        // child kills the group leader again.
+        // The runtime reaps the `kill` process. Ignore an error, because dropping the `Child` also kills the
+        // leader of the group.
         let mut kill = Command::new("kill");
         kill.args(["-KILL", "--", &format!("-{id}")]);
         kill.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -76,21 +75,22 @@ impl Drop for Group {
     }
 }
 
-fn judge(status: ExitStatus) -> Status {
+fn check_status(status: ExitStatus) -> Status {
     match status.code() {
         Some(0) => Status::Passing,
         Some(1) => Status::Warning,
-        // A program that was ended by a signal has no exit code.
+        // A program that a signal has ended has no exit code.
         Some(_) | None => Status::Critical,
     }
 }
 
-fn explain(program: &str, error: &io::Error) -> String {
+/// Returns the output for a program that cannot be started or read.
+fn start_error(program: &str, error: &io::Error) -> String {
     if error.kind() == ErrorKind::NotFound && !program.contains('/') {
         return format!("exec: {program:?}: executable file not found in $PATH");
     }
     format!("fork/exec {program}: {}", reason(error))
 }
 
-/// How long to wait for a killed program to end.
+/// The maximum time to wait for the end of a killed program.
 const REAP_MAX: Duration = Duration::from_secs(1);

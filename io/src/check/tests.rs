@@ -13,38 +13,38 @@ async fn run(spec: &CheckSpec, timeout: Duration) -> CheckOutcome {
     super::run(&Connector::default(), spec, timeout).await
 }
 
-/// Starts a server that sends the next of `answers` to each connection. Returns its address and a
-/// task that ends with the received requests.
-async fn server(answers: Vec<String>) -> (String, JoinHandle<Vec<String>>) {
+/// Starts a server that sends the next of `responses` to each connection. Returns its address, and a task
+/// that returns the received requests.
+async fn server(responses: Vec<String>) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let task = tokio::spawn(async move {
-        let mut asked = Vec::new();
-        for answer in answers {
+        let mut requests = Vec::new();
+        for response in responses {
             let (mut stream, _) = listener.accept().await.unwrap();
-            asked.push(hear(&mut stream).await);
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            requests.push(read_request(&mut stream).await);
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
-        asked
+        requests
     });
     (address, task)
 }
 
-/// Starts a server that sends `answer` once and keeps the connection open. Returns its address.
-async fn silent_after(answer: String) -> String {
+/// Starts a server that sends `response` once, and then keeps the connection open. Returns its address.
+async fn start_stalling_server(response: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        hear(&mut stream).await;
-        stream.write_all(answer.as_bytes()).await.unwrap();
+        read_request(&mut stream).await;
+        stream.write_all(response.as_bytes()).await.unwrap();
         std::future::pending::<()>().await;
     });
     address
 }
 
 /// Reads a complete request.
-async fn hear(stream: &mut TcpStream) -> String {
+async fn read_request(stream: &mut TcpStream) -> String {
     let mut request = Vec::new();
     while !is_complete(&request) {
         assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0, "the request is incomplete");
@@ -52,6 +52,7 @@ async fn hear(stream: &mut TcpStream) -> String {
     String::from_utf8(request).unwrap()
 }
 
+/// Returns whether `request` has as many bytes as its head announces.
 fn is_complete(request: &[u8]) -> bool {
     let text = str::from_utf8(request).unwrap().to_ascii_lowercase();
     let Some((head, body)) = text.split_once("\r\n\r\n") else { return false };
@@ -59,7 +60,7 @@ fn is_complete(request: &[u8]) -> bool {
     len.map_or(0, |it| it.parse().unwrap()) <= body.len()
 }
 
-fn answer(head: &str, body: &str) -> String {
+fn response(head: &str, body: &str) -> String {
     format!("HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }
 
@@ -79,102 +80,107 @@ fn script(args: &[&str]) -> CheckSpec {
     CheckSpec::Script { args: args.iter().map(|it| (*it).to_owned()).collect(), output_max: 64 }
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout of checks that should end earlier.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn the_status_of_a_response_determines_the_status_of_the_check() {
     let cases = [
         ("200 OK", Status::Passing),
-        ("299 Whatever", Status::Passing),
+        ("299 Custom", Status::Passing),
         ("429 Too Many Requests", Status::Warning),
         ("404 Not Found", Status::Critical),
         ("500 Internal Server Error", Status::Critical),
     ];
     for (head, status) in cases {
-        let (address, task) = server(vec![answer(head, "hi")]).await;
+        let (address, task) = server(vec![response(head, "hi")]).await;
         let url = format!("http://{address}/health?x=1");
-        let outcome = run(&http(&url), PATIENCE).await;
+        let outcome = run(&http(&url), TIMEOUT).await;
         let output = format!("HTTP GET {url}: {head} Output: hi");
         assert_eq!(outcome, CheckOutcome { status, output });
-        let asked = task.await.unwrap().remove(0);
-        assert!(asked.starts_with("GET /health?x=1 HTTP/1.1\r\n"), "{asked}");
+        let request = task.await.unwrap().remove(0);
+        assert!(request.starts_with("GET /health?x=1 HTTP/1.1\r\n"), "{request}");
         for field in [
             &format!("Host: {address}"),
             "User-Agent: Consul Health Check",
             "Accept: text/plain, text/*, */*",
             "Connection: close",
         ] {
-            assert!(asked.contains(&format!("{field}\r\n")), "{field} in {asked}");
+            assert!(request.contains(&format!("{field}\r\n")), "{field} in {request}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_request_has_the_method_headers_and_body_of_the_check() {
-    let (address, task) = server(vec![answer("200 OK", "")]).await;
+    let (address, task) = server(vec![response("200 OK", "")]).await;
     let mut spec = http(&format!("http://user:word@{address}/"));
     let CheckSpec::Http { method, headers, body, .. } = &mut spec else { unreachable!() };
     *method = "PUT".into();
     *body = "ping".into();
     let pairs = [("X-A", "1"), ("X-A", "2"), ("Host", "web"), ("User-Agent", "mine")];
     *headers = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    assert_eq!(run(&spec, PATIENCE).await.status, Status::Passing);
+    assert_eq!(run(&spec, TIMEOUT).await.status, Status::Passing);
 
-    let asked = task.await.unwrap().remove(0);
-    assert!(asked.starts_with("PUT / HTTP/1.1\r\n") && asked.ends_with("\r\n\r\nping"), "{asked}");
+    let request = task.await.unwrap().remove(0);
+    assert!(
+        request.starts_with("PUT / HTTP/1.1\r\n") && request.ends_with("\r\n\r\nping"),
+        "{request}"
+    );
     for field in ["Host: web", "User-Agent: mine", "X-A: 1", "X-A: 2", "Content-Length: 4"] {
-        assert!(asked.contains(&format!("{field}\r\n")), "{field} in {asked}");
+        assert!(request.contains(&format!("{field}\r\n")), "{field} in {request}");
     }
-    assert!(asked.contains("Authorization: Basic dXNlcjp3b3Jk\r\n"), "{asked}");
+    assert!(request.contains("Authorization: Basic dXNlcjp3b3Jk\r\n"), "{request}");
 }
 
 #[tokio::test]
-async fn a_long_body_is_truncated() {
-    let (address, task) = server(vec![answer("200 OK", &"x".repeat(100_000))]).await;
-    let outcome = run(&http(&format!("http://{address}/")), PATIENCE).await;
+async fn a_long_response_body_is_truncated() {
+    let (address, task) = server(vec![response("200 OK", &"x".repeat(100_000))]).await;
+    let outcome = run(&http(&format!("http://{address}/")), TIMEOUT).await;
     assert!(outcome.output.ends_with(&format!("Output: {}", "x".repeat(64))), "{}", outcome.output);
     task.abort();
 }
 
 #[tokio::test]
 async fn redirections_are_followed_unless_disabled() {
-    let redirect = "HTTP/1.1 302 Found\r\nLocation: /there\r\nContent-Length: 0\r\n\r\n".to_owned();
-    let (address, task) = server(vec![redirect.clone(), answer("200 OK", "found")]).await;
+    let redirect =
+        "HTTP/1.1 302 Found\r\nLocation: /target\r\nContent-Length: 0\r\n\r\n".to_owned();
+    let (address, task) = server(vec![redirect.clone(), response("200 OK", "found")]).await;
     let url = format!("http://{address}/here");
-    let outcome = run(&http(&url), PATIENCE).await;
+    let outcome = run(&http(&url), TIMEOUT).await;
     assert_eq!(outcome.output, format!("HTTP GET {url}: 200 OK Output: found"));
-    assert!(task.await.unwrap()[1].starts_with("GET /there "));
+    assert!(task.await.unwrap()[1].starts_with("GET /target "));
 
     let (address, _task) = server(vec![redirect.clone()]).await;
     let mut spec = http(&format!("http://{address}/here"));
     let CheckSpec::Http { follow_redirects, .. } = &mut spec else { unreachable!() };
     *follow_redirects = false;
-    assert_eq!(run(&spec, PATIENCE).await.status, Status::Critical);
+    assert_eq!(run(&spec, TIMEOUT).await.status, Status::Critical);
 
     let (address, _task) = server(vec![redirect; 10]).await;
-    let outcome = run(&http(&format!("http://{address}/here")), PATIENCE).await;
-    assert_eq!(outcome.output, r#"Get "/there": stopped after 10 redirects"#);
+    let outcome = run(&http(&format!("http://{address}/here")), TIMEOUT).await;
+    assert_eq!(outcome.output, r#"Get "/target": stopped after 10 redirects"#);
 }
 
 #[tokio::test]
-async fn a_redirection_to_another_host_does_not_pass_on_secrets() {
-    let (there, task) = server(vec![answer("200 OK", "")]).await;
+async fn a_redirection_to_another_host_does_not_forward_secrets() {
+    let (target, task) = server(vec![response("200 OK", "")]).await;
     let redirect =
-        format!("HTTP/1.1 307 X\r\nLocation: http://{there}/\r\nContent-Length: 0\r\n\r\n");
+        format!("HTTP/1.1 307 X\r\nLocation: http://{target}/\r\nContent-Length: 0\r\n\r\n");
     let (here, _task) = server(vec![redirect]).await;
     let mut spec = http(&format!("http://user:word@{here}/"));
     let CheckSpec::Http { headers, method, body, .. } = &mut spec else { unreachable!() };
     *headers = vec![("Cookie".into(), "secret".into()), ("X-A".into(), "1".into())];
     *method = "POST".into();
     *body = "ping".into();
-    assert_eq!(run(&spec, PATIENCE).await.status, Status::Passing);
-    let asked = task.await.unwrap().remove(0);
-    assert!(asked.starts_with("POST / ") && asked.ends_with("ping"), "{asked}");
+    assert_eq!(run(&spec, TIMEOUT).await.status, Status::Passing);
+    let request = task.await.unwrap().remove(0);
+    assert!(request.starts_with("POST / ") && request.ends_with("ping"), "{request}");
     assert!(
-        asked.contains("X-A: 1\r\n") && asked.contains(&format!("Host: {there}\r\n")),
-        "{asked}"
+        request.contains("X-A: 1\r\n") && request.contains(&format!("Host: {target}\r\n")),
+        "{request}"
     );
-    assert!(!asked.contains("Cookie") && !asked.contains("Authorization"), "{asked}");
+    assert!(!request.contains("Cookie") && !request.contains("Authorization"), "{request}");
 }
 
 #[tokio::test]
@@ -189,35 +195,35 @@ async fn an_https_check_uses_its_own_tls_settings() {
         spec
     };
     let unknown = format!("Get \"{url}\": x509: certificate signed by unknown authority");
-    assert_eq!(run(&check(Tls::default()), PATIENCE).await, critical(unknown));
+    assert_eq!(run(&check(Tls::default()), TIMEOUT).await, critical(unknown));
     let passed = passing(format!("HTTP GET {url}: 200 OK Output: hi"));
     let skip = Tls { skip_verify: true, ..Tls::default() };
-    assert_eq!(run(&check(skip.clone()), PATIENCE).await, passed);
+    assert_eq!(run(&check(skip.clone()), TIMEOUT).await, passed);
     let connector = Connector::new(&authority.files(None)).unwrap();
     let named = Tls { server_name: "web.local".into(), ..Tls::default() };
-    assert_eq!(super::run(&connector, &check(named), PATIENCE).await, passed);
+    assert_eq!(super::run(&connector, &check(named), TIMEOUT).await, passed);
 
     let tcp = |tls| CheckSpec::Tcp { address: address.clone(), tls };
-    assert_eq!(run(&tcp(Some(skip)), PATIENCE).await.status, Status::Passing);
-    assert_eq!(run(&tcp(Some(Tls::default())), PATIENCE).await.status, Status::Critical);
+    assert_eq!(run(&tcp(Some(skip)), TIMEOUT).await.status, Status::Passing);
+    assert_eq!(run(&tcp(Some(Tls::default())), TIMEOUT).await.status, Status::Critical);
 }
 
-/// Returns an address without a listener. The port may be assigned again later.
-async fn nobody() -> String {
+/// Returns an address without a listener. Other processes may use its port later.
+async fn unused_address() -> String {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
 
 #[tokio::test]
 async fn a_check_that_cannot_connect_is_critical_and_gives_the_reason() {
-    let nobody = nobody().await;
-    let refused = format!("dial tcp {nobody}: connect: connection refused");
+    let unused = unused_address().await;
+    let refused = format!("dial tcp {unused}: connect: connection refused");
     let cases = [
-        (format!("http://{nobody}/"), format!("Get \"http://{nobody}/\": {refused}")),
+        (format!("http://{unused}/"), format!("Get \"http://{unused}/\": {refused}")),
         ("nope".into(), r#"Get "nope": unsupported protocol scheme """#.into()),
         ("zz://a/".into(), r#"Get "zz://a/": unsupported protocol scheme "zz""#.into()),
     ];
     for (url, output) in cases {
-        assert_eq!(run(&http(&url), PATIENCE).await, critical(output));
+        assert_eq!(run(&http(&url), TIMEOUT).await, critical(output));
     }
 }
 
@@ -231,16 +237,16 @@ async fn an_http_check_without_a_response_is_critical() {
 }
 
 #[tokio::test]
-async fn a_malformed_response_is_critical() {
+async fn an_http_check_with_a_malformed_response_is_critical() {
     for broken in ["", "nonsense\r\n\r\n", "HTTP/1.1 abc\r\n\r\n"] {
         let (address, _task) = server(vec![broken.to_owned()]).await;
-        let outcome = run(&http(&format!("http://{address}/")), PATIENCE).await;
+        let outcome = run(&http(&format!("http://{address}/")), TIMEOUT).await;
         assert_eq!(outcome.status, Status::Critical, "{broken:?}");
     }
-    // An incomplete body after a valid status does not matter.
+    // The status is valid, so the check passes although the body is incomplete.
     let cut = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\ncut".to_owned();
     let (address, _task) = server(vec![cut]).await;
-    let outcome = run(&http(&format!("http://{address}/")), PATIENCE).await;
+    let outcome = run(&http(&format!("http://{address}/")), TIMEOUT).await;
     assert!(outcome.output.ends_with("200 OK Output: cut"), "{}", outcome.output);
 }
 
@@ -252,7 +258,10 @@ async fn a_body_that_exceeds_the_timeout_does_not_change_the_status() {
         ("Content-Length: 9\r\n\r\n", "500 No", Status::Critical, ""),
     ];
     let [a, b, c] = cases.map(|(rest, head, status, body)| async move {
-        let url = format!("http://{}/", silent_after(format!("HTTP/1.1 {head}\r\n{rest}")).await);
+        let url = format!(
+            "http://{}/",
+            start_stalling_server(format!("HTTP/1.1 {head}\r\n{rest}")).await
+        );
         let output = format!("HTTP GET {url}: {head} Output: {body}");
         let outcome = run(&http(&url), Duration::from_secs(1)).await;
         assert_eq!(outcome, CheckOutcome { status, output });
@@ -263,18 +272,18 @@ async fn a_body_that_exceeds_the_timeout_does_not_change_the_status() {
 #[tokio::test]
 async fn an_endless_body_is_read_only_up_to_the_output_limit() {
     let endless = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(65));
-    let url = format!("http://{}/", silent_after(endless).await);
-    let outcome = tokio::time::timeout(PATIENCE, run(&http(&url), PATIENCE * 10)).await;
+    let url = format!("http://{}/", start_stalling_server(endless).await);
+    let outcome = tokio::time::timeout(TIMEOUT, run(&http(&url), TIMEOUT * 10)).await;
     assert_eq!(outcome.expect("the check waited for the rest of the body").status, Status::Passing);
 }
 
 #[tokio::test]
 async fn a_check_does_not_wait_for_the_body_of_a_redirection() {
-    let (there, _task) = server(vec![answer("200 OK", "found")]).await;
+    let (target, _task) = server(vec![response("200 OK", "found")]).await;
     let redirect =
-        format!("HTTP/1.1 302 X\r\nLocation: http://{there}/\r\nContent-Length: 9\r\n\r\n");
-    let url = format!("http://{}/", silent_after(redirect).await);
-    let outcome = tokio::time::timeout(PATIENCE, run(&http(&url), PATIENCE * 10)).await;
+        format!("HTTP/1.1 302 X\r\nLocation: http://{target}/\r\nContent-Length: 9\r\n\r\n");
+    let url = format!("http://{}/", start_stalling_server(redirect).await);
+    let outcome = tokio::time::timeout(TIMEOUT, run(&http(&url), TIMEOUT * 10)).await;
     assert_eq!(
         outcome.expect("the check waited for the body of the redirection").output,
         format!("HTTP GET {url}: 200 OK Output: found")
@@ -286,17 +295,17 @@ async fn a_tcp_check_passes_if_it_can_connect() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let tcp = |address: &str| CheckSpec::Tcp { address: address.to_owned(), tls: None };
-    let outcome = run(&tcp(&address), PATIENCE).await;
+    let outcome = run(&tcp(&address), TIMEOUT).await;
     assert_eq!(outcome, passing(format!("TCP connect {address}: Success")));
 
     let name = format!("localhost:{}", listener.local_addr().unwrap().port());
-    assert_eq!(run(&tcp(&name), PATIENCE).await.status, Status::Passing);
+    assert_eq!(run(&tcp(&name), TIMEOUT).await.status, Status::Passing);
 
-    let nobody = nobody().await;
-    let refused = format!("dial tcp {nobody}: connect: connection refused");
-    assert_eq!(run(&tcp(&nobody), PATIENCE).await, critical(refused));
+    let unused = unused_address().await;
+    let refused = format!("dial tcp {unused}: connect: connection refused");
+    assert_eq!(run(&tcp(&unused), TIMEOUT).await, critical(refused));
     let missing = "dial tcp: address 127.0.0.1: missing port in address";
-    assert_eq!(run(&tcp("127.0.0.1"), PATIENCE).await, critical(missing.into()));
+    assert_eq!(run(&tcp("127.0.0.1"), TIMEOUT).await, critical(missing.into()));
 }
 
 #[tokio::test]
@@ -307,7 +316,7 @@ async fn a_udp_check_passes_unless_the_packet_is_refused() {
     let outcome = run(&udp(&address), Duration::from_millis(50)).await;
     assert_eq!(outcome.status, Status::Passing);
     drop(socket);
-    assert_eq!(run(&udp(&address), PATIENCE).await.status, Status::Critical);
+    assert_eq!(run(&udp(&address), TIMEOUT).await.status, Status::Critical);
 }
 
 #[tokio::test]
@@ -319,34 +328,34 @@ async fn the_exit_code_of_a_program_determines_the_status() {
         ("kill -9 $$", Status::Critical, ""),
     ];
     for (line, status, output) in cases {
-        let outcome = run(&script(&["sh", "-c", line]), PATIENCE).await;
+        let outcome = run(&script(&["sh", "-c", line]), TIMEOUT).await;
         assert_eq!(outcome, CheckOutcome { status, output: output.into() }, "{line}");
     }
 }
 
 #[tokio::test]
-async fn a_missing_program_is_critical() {
+async fn a_script_check_without_its_program_is_critical() {
     let cases = [
         ("/no/such", "fork/exec /no/such: no such file or directory"),
         ("no-such-program", r#"exec: "no-such-program": executable file not found in $PATH"#),
     ];
     for (program, output) in cases {
-        assert_eq!(run(&script(&[program]), PATIENCE).await, critical(output.into()));
+        assert_eq!(run(&script(&[program]), TIMEOUT).await, critical(output.into()));
     }
-    assert_eq!(run(&script(&[]), PATIENCE).await.status, Status::Critical);
+    assert_eq!(run(&script(&[]), TIMEOUT).await.status, Status::Critical);
 }
 
 #[tokio::test]
-async fn the_end_of_a_long_output_is_kept() {
-    let outcome = run(&script(&["sh", "-c", "seq 1000"]), PATIENCE).await;
+async fn a_script_check_keeps_the_end_of_a_long_output() {
+    let outcome = run(&script(&["sh", "-c", "seq 1000"]), TIMEOUT).await;
     assert_eq!(outcome.status, Status::Passing);
     assert!(outcome.output.starts_with("Captured 64 of 3893 bytes\n...\n"), "{}", outcome.output);
     assert!(outcome.output.ends_with("\n999\n1000\n"), "{}", outcome.output);
 }
 
 #[tokio::test]
-async fn a_program_that_exceeds_the_timeout_is_killed_with_its_children() {
-    // The grandchild process keeps the writer of the pipe open until it ends.
+async fn a_program_is_killed_with_its_children_after_the_timeout() {
+    // The child process of the shell keeps the writer of the pipe open until it ends.
     let (reader, writer) = std::io::pipe().unwrap();
     let fd = std::os::fd::OwnedFd::from(writer);
     let path = format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&fd));
@@ -355,19 +364,19 @@ async fn a_program_that_exceeds_the_timeout_is_killed_with_its_children() {
     assert_eq!(outcome, critical("Timed out (1s) running check\n\nstarted\n".into()));
     drop(fd);
     let mut reader = tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into()).unwrap();
-    let end = tokio::time::timeout(PATIENCE, reader.read_u8())
+    let end = tokio::time::timeout(TIMEOUT, reader.read_u8())
         .await
-        .expect("the grandchild process still runs");
+        .expect("the child process of the shell still runs");
     assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
 }
 
 #[tokio::test]
 async fn a_check_does_not_wait_for_a_daemon_that_its_program_started() {
     let line = "sleep 1000 & echo $!";
-    let outcome = run(&script(&["sh", "-c", line]), PATIENCE).await;
+    let outcome = run(&script(&["sh", "-c", line]), TIMEOUT).await;
     assert_eq!(outcome.status, Status::Passing);
     let daemon = outcome.output.trim();
     // The check has not killed the daemon, so this `kill` succeeds.
-    let killed = run(&script(&["sh", "-c", &format!("kill {daemon}")]), PATIENCE).await;
+    let killed = run(&script(&["sh", "-c", &format!("kill {daemon}")]), TIMEOUT).await;
     assert_eq!(killed.status, Status::Passing, "{killed:?}");
 }

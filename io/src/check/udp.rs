@@ -11,9 +11,8 @@ use tribune_local::CheckOutcome;
 use super::{critical, passing};
 use crate::tls::{lookup, reason};
 
-/// Sends a packet to `address`. The check is critical if the address cannot be resolved or a
-/// network error is reported, for example that no process listens there. It passes if there is no
-/// response.
+/// Sends a packet to `address`. The check is critical if the address cannot be resolved, or if the network
+/// reports an error, for example that no process listens there. Otherwise it passes, even without a response.
 pub(super) async fn run(address: &str, timeout: Duration) -> CheckOutcome {
     let exchange = async {
         let addrs = lookup(address).await.map_err(|error| error.to_string())?;
@@ -27,7 +26,7 @@ pub(super) async fn run(address: &str, timeout: Duration) -> CheckOutcome {
     }
 }
 
-/// Sends a packet, and waits for any response or a network error.
+/// Sends a packet, and waits for a response or a network error.
 async fn exchange(addr: SocketAddr) -> io::Result<()> {
     let any: SocketAddr = if addr.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
     let socket = UdpSocket::bind(any).await?;

@@ -9,7 +9,7 @@ pub(super) struct Url {
     pub(super) scheme: String,
     /// `host` or `host:port`, as written.
     pub(super) host: String,
-    /// The value after `Basic ` in the `Authorization` header, if the URL names a user.
+    /// The credentials for the `Authorization` header, after `Basic `. `None` if the URL has no user.
     pub(super) basic: Option<String>,
     /// The path and the query. Starts with a slash.
     pub(super) target: String,
@@ -40,8 +40,7 @@ impl Url {
         Ok(Self { scheme, host: host.to_owned(), basic, target: format!("{slash}{target}") })
     }
 
-    /// Resolves `reference` relative to this URL (RFC 3986, section 5, but without removing dot
-    /// segments).
+    /// Resolves `reference` relative to this URL (RFC 3986, section 5). Does not remove dot segments.
     pub(super) fn join(&self, reference: &str) -> Result<Self, UrlError> {
         let Self { scheme, host, target, .. } = self;
         if reference.split(['/', '?', '#']).next().is_some_and(|it| it.contains(':')) {
@@ -63,8 +62,8 @@ impl Url {
 
     /// Returns `host:port`, with the default port of the scheme if the URL has none.
     pub(super) fn address(&self) -> String {
-        let port = self.host.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
-        match (port, self.scheme.as_str()) {
+        let has_port = self.host.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
+        match (has_port, self.scheme.as_str()) {
             (true, _) => self.host.clone(),
             (false, "https") => format!("{}:443", self.host),
             (false, _) => format!("{}:80", self.host),
@@ -72,6 +71,7 @@ impl Url {
     }
 }
 
+/// Decodes percent-encoded bytes. Invalid escapes stay.
 fn decode_percents(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
@@ -112,7 +112,7 @@ fn a_url_is_split_into_address_target_and_credentials() {
 }
 
 #[test]
-fn a_reference_is_resolved_relative_to_its_base() {
+fn a_reference_is_resolved_relative_to_the_base_url() {
     let base = Url::parse("http://a:1/b/c?d").unwrap();
     let cases = [
         ("/x", "a:1", "/x"),

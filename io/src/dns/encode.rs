@@ -1,9 +1,8 @@
 //! Encodes DNS messages (RFC 1035, section 4) with compressed names (section 4.1.4).
 //!
-//! The encoder of `hickory_proto` takes several microseconds for an answer, mostly to allocate
-//! names, and it stops compressing after some dozens of names. This encoder supports only the few
-//! kinds of records that Tribune sends, and most of them have the name in the question. The tests
-//! decode its output with `hickory_proto`.
+//! The encoder of `hickory_proto` takes several microseconds for an answer, mostly to allocate names, and it
+//! stops compressing after some dozens of names. This encoder supports only the types of records that Tribune
+//! sends. The tests decode its output with `hickory_proto`.
 
 use hickory_proto::op::Query;
 use tribune_api::dns::{Owner, Record, RecordData};
@@ -19,13 +18,15 @@ pub(super) struct Writer<'a> {
     counts: [u16; 4],
 }
 
-/// The positions of names in the message, by the hash of the name from that label on.
+/// A hash table with the positions of names in a message, for compression. It also contains each suffix of a
+/// name that starts at a label.
 ///
-/// If two names have the same slot, the later one replaces the earlier one, which is then not used
-/// for compression.
+/// If two names have the same slot, the later one replaces the earlier one. Later records then repeat the
+/// earlier name instead of pointing to it.
 #[derive(Debug)]
 pub(super) struct Names {
-    coordinates: Box<[u16; PLACES]>,
+    /// Zero in empty slots.
+    positions: Box<[u16; SLOTS]>,
     compress: bool,
 }
 
@@ -51,14 +52,15 @@ pub(super) struct Header {
     pub(super) rcode: u8,
 }
 
-/// The error for a name that is too long, or that has an empty label or one that is too long.
+/// The error for a record that DNS cannot represent: a name or a label has an invalid length, or the data is
+/// too long.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Unwritable;
+struct EncodeError;
 
 impl<'a> Writer<'a> {
     /// Starts a message at the end of `buf`.
     pub(super) fn new(buf: &'a mut Vec<u8>, names: &'a mut Names, compress: bool) -> Self {
-        names.coordinates.fill(0);
+        names.positions.fill(0);
         names.compress = compress;
         let start = buf.len();
         buf.resize(start + HEADER_LEN, 0);
@@ -70,33 +72,31 @@ impl<'a> Writer<'a> {
         self.buf.len() - self.start
     }
 
-    /// Writes the question. `text` is its name, which [`Owner::Question`] refers to in later
-    /// records.
+    /// Writes the question. `text` is its name. Later records refer to it with [`Owner::Question`].
     pub(super) fn question(&mut self, query: &Query, text: &str) {
-        let mut coordinates = [0; LABELS_MAX];
+        let mut positions = [0; LABELS_MAX];
         let mut count = 0;
         for label in query.name().iter() {
-            coordinates[count] = self.len() as u16;
+            positions[count] = self.len() as u16;
             count += 1;
             self.buf.push(label.len() as u8);
             self.buf.extend_from_slice(label);
         }
         self.buf.push(0);
-        for (hash, place) in suffixes(text).iter().zip(&coordinates[..count]) {
-            self.names.coordinates[hash.place()] = *place;
+        for (hash, position) in suffixes(text).iter().zip(&positions[..count]) {
+            self.names.positions[hash.slot()] = *position;
         }
         self.put_u16(query.query_type().into());
         self.put_u16(query.query_class().into());
         self.counts[0] += 1;
     }
 
-    /// Writes a record, if the message stays within `len_max`. Returns false if it would not.
+    /// Writes a record. Returns false, and writes nothing, if the message would exceed `len_max`.
     ///
-    /// A record with a name that is invalid in DNS is skipped, because no client could ask for that
-    /// name.
-    pub(super) fn row(&mut self, section: Section, record: &Record, len_max: usize) -> bool {
+    /// Skips a record that DNS cannot represent, and returns true.
+    pub(super) fn record(&mut self, section: Section, record: &Record, len_max: usize) -> bool {
         let before = self.buf.len();
-        let written = self.try_row(record);
+        let written = self.try_record(record);
         let fits = self.len() <= len_max;
         if written.is_ok() && fits {
             self.counts[section as usize] += 1;
@@ -106,13 +106,18 @@ impl<'a> Writer<'a> {
         written.is_err() || fits
     }
 
-    /// Writes the OPT record (RFC 6891, section 6.1.2). `subnet` is the body of a client subnet
-    /// option.
-    pub(super) fn opt(&mut self, len_max: u16, rcode_high: u8, ok: bool, subnet: Option<&[u8]>) {
+    /// Writes the OPT record (RFC 6891, section 6.1.2). `subnet` is the body of a client subnet option.
+    pub(super) fn opt(
+        &mut self,
+        len_max: u16,
+        rcode_high: u8,
+        dnssec_ok: bool,
+        subnet: Option<&[u8]>,
+    ) {
         self.buf.push(0);
         self.put_u16(OPT);
         self.put_u16(len_max);
-        self.put_u32(u32::from(rcode_high) << 24 | u32::from(ok) << 15);
+        self.put_u32(u32::from(rcode_high) << 24 | u32::from(dnssec_ok) << 15);
         match subnet {
             Some(subnet) => {
                 let len = subnet.len() as u16;
@@ -139,17 +144,17 @@ impl<'a> Writer<'a> {
             | u16::from(header.rcode & 0xf);
         let [questions, answers, authority, additionals] = self.counts;
         let fields = [header.id, flags, questions, answers, authority, additionals];
-        let room = &mut self.buf[self.start..self.start + HEADER_LEN];
-        for (room, field) in room.chunks_exact_mut(2).zip(fields) {
-            room.copy_from_slice(&field.to_be_bytes());
+        let bytes = &mut self.buf[self.start..self.start + HEADER_LEN];
+        for (bytes, field) in bytes.chunks_exact_mut(2).zip(fields) {
+            bytes.copy_from_slice(&field.to_be_bytes());
         }
     }
 
-    fn try_row(&mut self, record: &Record) -> Result<(), Unwritable> {
+    fn try_record(&mut self, record: &Record) -> Result<(), EncodeError> {
         match &record.owner {
             // The name of the question always follows the header.
             Owner::Question if self.names.compress => self.put_u16(POINTER | HEADER_LEN as u16),
-            Owner::Question => self.question_again(),
+            Owner::Question => self.repeat_question(),
             Owner::Name(name) => self.name(name, self.names.compress)?,
         }
         let kind = match &record.data {
@@ -169,12 +174,12 @@ impl<'a> Writer<'a> {
         let len_at = self.buf.len();
         self.put_u16(0);
         self.data(&record.data)?;
-        let len = u16::try_from(self.buf.len() - len_at - 2).map_err(|_| Unwritable)?;
+        let len = u16::try_from(self.buf.len() - len_at - 2).map_err(|_| EncodeError)?;
         self.buf[len_at..len_at + 2].copy_from_slice(&len.to_be_bytes());
         Ok(())
     }
 
-    fn data(&mut self, data: &RecordData) -> Result<(), Unwritable> {
+    fn data(&mut self, data: &RecordData) -> Result<(), EncodeError> {
         match data {
             RecordData::A(address) => self.buf.extend_from_slice(&address.octets()),
             RecordData::Aaaa(address) => self.buf.extend_from_slice(&address.octets()),
@@ -204,16 +209,16 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes `name`. With `compress`, a pointer replaces a suffix that the message already has.
-    fn name(&mut self, name: &str, compress: bool) -> Result<(), Unwritable> {
+    /// Writes `name`. If `compress` is true, a pointer replaces a suffix that the message already contains.
+    fn name(&mut self, name: &str, compress: bool) -> Result<(), EncodeError> {
         let name = name.strip_suffix('.').unwrap_or(name);
         if NAME_LEN_MAX < name.len() {
-            return Err(Unwritable);
+            return Err(EncodeError);
         }
         let mut rest = name;
         for hash in suffixes(name).iter() {
-            let place = &mut self.names.coordinates[hash.place()];
-            let known = usize::from(*place);
+            let position = &mut self.names.positions[hash.slot()];
+            let known = usize::from(*position);
             let here = self.buf.len() - self.start;
             if known != 0 && is_at(&self.buf[self.start..], known, rest) {
                 if compress {
@@ -221,11 +226,11 @@ impl<'a> Writer<'a> {
                     return Ok(());
                 }
             } else if here < usize::from(POINTER_MAX) {
-                *place = here as u16;
+                *position = here as u16;
             }
             let (label, after) = rest.split_once('.').unwrap_or((rest, ""));
             if label.is_empty() || LABEL_LEN_MAX < label.len() {
-                return Err(Unwritable);
+                return Err(EncodeError);
             }
             self.buf.push(label.len() as u8);
             self.buf.extend_from_slice(label.as_bytes());
@@ -235,7 +240,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn question_again(&mut self) {
+    /// Writes the name of the question again, for messages without compression.
+    fn repeat_question(&mut self) {
         let from = self.start + HEADER_LEN;
         let mut end = from;
         while self.buf[end] != 0 {
@@ -255,11 +261,11 @@ impl<'a> Writer<'a> {
 
 impl Default for Names {
     fn default() -> Self {
-        Self { coordinates: Box::new([0; PLACES]), compress: true }
+        Self { positions: Box::new([0; SLOTS]), compress: true }
     }
 }
 
-/// Returns whether `message` has `name` at position `at`. Follows pointers.
+/// Returns whether the name at position `at` of `message` is `name`. Follows pointers.
 fn is_at(message: &[u8], mut at: usize, name: &str) -> bool {
     for label in name.split('.') {
         let Some(start) = follow(message, at) else { return false };
@@ -274,8 +280,8 @@ fn is_at(message: &[u8], mut at: usize, name: &str) -> bool {
     message.get(at) == Some(&0)
 }
 
-/// Returns the position of the label at `at`, after following pointers. Pointers must lead
-/// backwards.
+/// Follows pointers from position `at`, and returns the position of the next label. Returns `None` if a
+/// pointer does not lead backwards, because pointers could otherwise form a loop.
 fn follow(message: &[u8], mut at: usize) -> Option<usize> {
     loop {
         let high = *message.get(at)?;
@@ -293,8 +299,7 @@ fn follow(message: &[u8], mut at: usize) -> Option<usize> {
 /// Returns the hashes of all suffixes of a name, the longest first.
 fn suffixes(name: &str) -> Suffixes {
     let mut suffixes = Suffixes { hashes: [Hash(0); LABELS_MAX], start: LABELS_MAX };
-    // This is FNV-1a from the last byte to the first, so the hash of each suffix is an intermediate
-    // result.
+    // FNV-1a from the last byte to the first. So the hash of each suffix is an intermediate result.
     let mut hash = 0x811c_9dc5_u32;
     for byte in name.bytes().rev() {
         if byte == b'.' {
@@ -308,6 +313,7 @@ fn suffixes(name: &str) -> Suffixes {
     suffixes
 }
 
+/// The hashes of the suffixes of one name, at the end of `hashes`.
 struct Suffixes {
     hashes: [Hash; LABELS_MAX],
     start: usize,
@@ -315,7 +321,7 @@ struct Suffixes {
 
 impl Suffixes {
     fn push(&mut self, hash: Hash) {
-        // A name with more labels is too long, and `Writer::name` rejects it.
+        // A name with more than `LABELS_MAX` labels is too long, so `Writer::name` rejects it.
         self.start = self.start.saturating_sub(1);
         self.hashes[self.start] = hash;
     }
@@ -329,22 +335,23 @@ impl Suffixes {
 struct Hash(u32);
 
 impl Hash {
-    const fn place(self) -> usize {
-        (self.0 ^ self.0 >> 16) as usize % PLACES
+    const fn slot(self) -> usize {
+        (self.0 ^ self.0 >> 16) as usize % SLOTS
     }
 }
 
-/// The number of slots for names.
-const PLACES: usize = 512;
+/// The number of slots in [`Names`].
+const SLOTS: usize = 512;
 
-/// RFC 1035, sections 2.3.4 and 4.1. A name of 253 letters takes 255 bytes.
+/// RFC 1035, sections 2.3.4 and 4.1. A name of 253 characters takes 255 bytes in a message.
 const HEADER_LEN: usize = 12;
 const LABEL_LEN_MAX: usize = 63;
 const LABELS_MAX: usize = 128;
 const NAME_LEN_MAX: usize = 253;
 
-/// The two bits that mark a pointer to the rest of the name, in place of a label.
+/// The two bits that distinguish a pointer from a label.
 const POINTER: u16 = 0xc000;
+/// Pointers lead to positions below this one.
 const POINTER_MAX: u16 = 0x4000;
 
 const CLASS_IN: u16 = 1;

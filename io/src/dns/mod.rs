@@ -6,9 +6,8 @@
 //!   tcp ──┘                                      └─────────── Question ───┘
 //! ```
 //!
-//! The task that receives a question also answers it, from the newest snapshot of its [`Source`]
-//! and without the node's thread. Questions that need another datacenter or a recursor are answered
-//! by a separate task.
+//! The task that receives a question also answers it, from the newest view of its [`Source`] and without the
+//! thread of the agent. If the answer needs another datacenter or a recursor, a separate task waits for it.
 //!
 //! # Where to start reading
 //!
@@ -37,9 +36,9 @@ use tribune_api::http::Response;
 use tribune_api::plan::Consistency;
 use tribune_api::query::{Asker, Execution, Rows};
 use tribune_base::rng::Rng;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::Duration;
 use tribune_core::rpc::{Forward, Recipient, Request};
-use tribune_core::{Answer, Call, View};
+use tribune_core::{Answer, Call};
 use tribune_state::Snapshot;
 
 pub use self::recursor::Recursion;
@@ -51,21 +50,15 @@ use crate::net::{Listener as _, Net, Udp};
 
 /// The data and the settings that answers depend on.
 pub trait Source: Send + Sync + 'static {
-    /// Returns the newest state. `None` means that no leader is known and stale answers are not
-    /// allowed.
-    fn snapshot(&self) -> Option<Snapshot>;
-
-    /// Returns the known network coordinates of nodes.
-    fn coordinates(&self) -> Arc<Coordinates>;
+    /// Returns the newest data, or `None` if it is not fresh enough. With `allow_stale`, it may be older than
+    /// that of the leader.
+    fn view(&self, allow_stale: bool) -> Option<DnsView>;
 
     /// Returns the current settings.
     fn config(&self) -> Arc<Config>;
 
-    /// Returns the seconds since 1970, which are the serial number of the zone.
-    fn now_unix(&self) -> u64;
-
-    /// Returns the node that sends questions to other agents, if there is one.
-    fn node(&self) -> Option<&NodeHandle> {
+    /// Returns the agent that this source belongs to. It forwards questions to other agents.
+    fn agent(&self) -> Option<&NodeHandle> {
         None
     }
 
@@ -75,26 +68,38 @@ pub trait Source: Send + Sync + 'static {
     }
 }
 
-/// A received question.
+/// The data for the answer to one question.
 #[derive(Clone, Debug)]
-struct Asked {
+pub struct DnsView {
+    /// The catalog.
+    pub snapshot: Snapshot,
+    /// The known network coordinates of nodes.
+    pub coordinates: Arc<Coordinates>,
+    /// The seconds since 1970, which are the serial number of the zone.
+    pub now_unix: u64,
+}
+
+/// A question from a client.
+#[derive(Clone, Debug)]
+struct ReceivedQuestion {
     packet: Bytes,
     transport: Transport,
     from: SocketAddr,
 }
 
-impl Asked {
+impl ReceivedQuestion {
     fn new(packet: &[u8], transport: Transport, from: SocketAddr) -> Self {
         Self { packet: Bytes::copy_from_slice(packet), transport, from }
     }
 
+    /// Returns an error response.
     fn refuse(&self, rcode: Rcode) -> Bytes {
         refuse(&self.packet, rcode).into()
     }
 }
 
-/// Returns the information about the client that its address gives.
-fn asker(from: SocketAddr) -> Asker {
+/// Returns the client at the address `from`. Its agent is unknown.
+fn caller_at(from: SocketAddr) -> Asker {
     Asker { ip: Some(from.ip()), ..Asker::default() }
 }
 
@@ -104,7 +109,7 @@ fn asker(from: SocketAddr) -> Asker {
 pub struct Settings(Arc<ArcSwap<Config>>);
 
 impl Settings {
-    /// Returns shared settings that start as `config`.
+    /// Returns shared settings with the initial value `config`.
     pub fn new(config: Config) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(config)))
     }
@@ -120,44 +125,43 @@ impl Settings {
     }
 }
 
-/// The catalog of an agent as the source of answers.
+/// The newest view of an agent, as a [`Source`].
 #[derive(Clone, Debug)]
 pub struct Catalog {
-    node: NodeHandle,
+    agent: NodeHandle,
     settings: Settings,
     recursion: Option<Arc<Recursion>>,
 }
 
 impl Catalog {
-    /// Returns the catalog of `node`. Questions about other zones need a `recursion`.
+    /// Returns the source of `agent`. Without `recursion`, questions about other zones are not answered.
     pub const fn new(
-        node: NodeHandle,
+        agent: NodeHandle,
         settings: Settings,
         recursion: Option<Arc<Recursion>>,
     ) -> Self {
-        Self { node, settings, recursion }
+        Self { agent, settings, recursion }
     }
 }
 
 impl Source for Catalog {
-    fn snapshot(&self) -> Option<Snapshot> {
-        fresh(&self.node.view(), self.node.now(), self.settings.get().allow_stale)
-    }
-
-    fn coordinates(&self) -> Arc<Coordinates> {
-        Arc::clone(&self.node.view().coordinates)
+    fn view(&self, allow_stale: bool) -> Option<DnsView> {
+        let (view, now) = (self.agent.view(), self.agent.now());
+        let is_fresh = view.satisfies(now, Consistency::Default, None)
+            || allow_stale && view.satisfies(now, Consistency::Stale, None);
+        is_fresh.then(|| DnsView {
+            snapshot: view.snapshot.clone(),
+            coordinates: Arc::clone(&view.coordinates),
+            now_unix: view.wall(now).0 / 1_000,
+        })
     }
 
     fn config(&self) -> Arc<Config> {
         self.settings.get()
     }
 
-    fn now_unix(&self) -> u64 {
-        self.node.view().wall(self.node.now()).0 / 1_000
-    }
-
-    fn node(&self) -> Option<&NodeHandle> {
-        Some(&self.node)
+    fn agent(&self) -> Option<&NodeHandle> {
+        Some(&self.agent)
     }
 
     fn recursion(&self) -> Option<&Arc<Recursion>> {
@@ -165,119 +169,113 @@ impl Source for Catalog {
     }
 }
 
-/// Returns the snapshot of `view`, if it is fresh enough at `now` to answer DNS questions.
-fn fresh(view: &View, now: Instant, allow_stale: bool) -> Option<Snapshot> {
-    let fresh = view.satisfies(now, Consistency::Default, None)
-        || allow_stale && view.satisfies(now, Consistency::Stale, None);
-    fresh.then(|| view.snapshot.clone())
-}
-
-/// Whether `source` belongs to a client agent, which has no catalog and forwards questions to servers.
+/// Returns whether `source` belongs to a client agent. Client agents have no catalog, so they forward
+/// questions to servers.
 fn is_forwarding(source: &impl Source) -> bool {
-    source.node().is_some_and(|it| !it.view().is_server)
+    source.agent().is_some_and(|it| !it.view().is_server)
 }
 
-/// Returns the response of a client agent. Servers and recursors provide it.
-async fn forward<S: Source>(source: &Arc<S>, asked: &Asked) -> Bytes {
-    let Some(node) = source.node() else { return Bytes::new() };
-    let response = if recursor::is_theirs(&**source, asked) {
-        asked.refuse(Rcode::Refused)
+/// Returns the response of a client agent, which comes from a server, a recursor or both.
+async fn forward<S: Source>(source: &Arc<S>, question: &ReceivedQuestion) -> Bytes {
+    let Some(agent) = source.agent() else { return Bytes::new() };
+    let response = if recursor::needs_recursor(&**source, question) {
+        question.refuse(Rcode::Refused)
     } else {
-        let answered = ask(node, asked, &source.config(), Recipient::AnyServer).await;
-        answered.unwrap_or_else(|_| asked.refuse(Rcode::ServFail))
+        let answered = ask(agent, question, &source.config(), Recipient::AnyServer).await;
+        answered.unwrap_or_else(|_| question.refuse(Rcode::ServFail))
     };
-    recursor::complete(source, asked, response).await
+    recursor::complete(source, question, response).await
 }
 
-/// Returns the response to a question that needs other datacenters or recursors. Returns `unknown`
-/// if there are none to ask.
+/// Returns the response to a question that needs other datacenters or recursors. Returns `fallback` if there
+/// are none to ask.
 async fn ask_elsewhere<S: Source>(
     source: &Arc<S>,
-    asked: &Asked,
+    question: &ReceivedQuestion,
     elsewhere: Elsewhere,
-    unknown: Bytes,
+    fallback: Bytes,
 ) -> Bytes {
-    let response = match (elsewhere, source.node()) {
-        (Elsewhere::Recursor, _) | (_, None) => unknown,
-        (Elsewhere::Datacenter(datacenter), Some(node)) => {
-            let there = Recipient::Datacenter(datacenter);
-            match ask(node, asked, &source.config(), there).await {
+    let response = match (elsewhere, source.agent()) {
+        (Elsewhere::Recursor, _) | (_, None) => fallback,
+        (Elsewhere::Datacenter(datacenter), Some(agent)) => {
+            let recipient = Recipient::Datacenter(datacenter);
+            match ask(agent, question, &source.config(), recipient).await {
                 Ok(response) => response,
-                Err(Error::NoPathToDatacenter) => unknown,
-                Err(_) => asked.refuse(Rcode::ServFail),
+                Err(Error::NoPathToDatacenter) => fallback,
+                Err(_) => question.refuse(Rcode::ServFail),
             }
         }
-        (Elsewhere::Query(execution), Some(node)) => match find(node, execution).await {
+        (Elsewhere::Query(execution), Some(agent)) => match execute(agent, execution).await {
             Some(found) => {
-                let mut responder = Responder::new(Arc::clone(source), node.draw());
-                let (asker, mut response) = (asker(asked.from), Vec::new());
-                let (packet, transport) = (&asked.packet, asked.transport);
-                responder.respond(packet, transport, &asker, Some(&found), &mut response);
+                let mut responder = Responder::new(Arc::clone(source), agent.draw());
+                let (caller, mut response) = (caller_at(question.from), Vec::new());
+                let (packet, transport) = (&question.packet, question.transport);
+                responder.respond(packet, transport, &caller, Some(&found), &mut response);
                 response.into()
             }
-            None => unknown,
+            None => fallback,
         },
     };
-    recursor::complete(source, asked, response).await
+    recursor::complete(source, question, response).await
 }
 
-/// Has `recipient` answer a question, with the settings `config` of this agent.
+/// Forwards a question to `recipient`, with the settings `config` of this agent, and returns the response.
 async fn ask(
-    node: &NodeHandle,
-    asked: &Asked,
+    agent: &NodeHandle,
+    question: &ReceivedQuestion,
     config: &Config,
     recipient: Recipient,
 ) -> Result<Bytes, Error> {
-    let question = ForwardedQuestion {
-        packet: asked.packet.clone(),
-        tcp: asked.transport == Transport::Tcp,
-        client: asked.from.ip(),
+    let forwarded = ForwardedQuestion {
+        packet: question.packet.clone(),
+        tcp: question.transport == Transport::Tcp,
+        client: question.from.ip(),
         node: config.node.clone(),
         zone: config.clone(),
         translate_wan_addrs: config.translate_wan_addrs,
     };
-    let forward = Forward { request: Request::Dns(Box::new(question)), recipient };
-    let reply = node.submit(Call::Forward { forward, wait: Duration::ZERO }).await?;
+    let forward = Forward { request: Request::Dns(Box::new(forwarded)), recipient };
+    let reply = agent.submit(Call::Forward { forward, wait: Duration::ZERO }).await?;
     Ok(Response::from(Answer::from(reply)).body)
 }
 
-/// Answers a question that another agent has forwarded to this server. `ours` are the settings of the
-/// server.
+/// Answers a question that another agent has forwarded to this server. `own` are the settings of this server.
 pub(crate) async fn answer_forwarded(
-    node: &NodeHandle,
-    ours: &Settings,
-    question: ForwardedQuestion,
+    agent: &NodeHandle,
+    own: &Settings,
+    forwarded: ForwardedQuestion,
     recipient: &Recipient,
 ) -> Bytes {
-    let across = matches!(recipient, Recipient::Datacenter(_));
-    let settings = Settings::new(question.config(&ours.get(), across));
-    let source = Arc::new(Catalog::new(node.clone(), settings, None));
-    let transport = if question.tcp { Transport::Tcp } else { Transport::Udp };
-    let asked = Asked { packet: question.packet, transport, from: (question.client, 0).into() };
+    let is_remote = matches!(recipient, Recipient::Datacenter(_));
+    let settings = Settings::new(forwarded.config(&own.get(), is_remote));
+    let source = Arc::new(Catalog::new(agent.clone(), settings, None));
+    let transport = if forwarded.tcp { Transport::Tcp } else { Transport::Udp };
+    let from = (forwarded.client, 0).into();
+    let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
     let (mut responder, mut response) =
-        (Responder::new(Arc::clone(&source), node.draw()), Vec::new());
-    responder.respond(&asked.packet, transport, &asker(asked.from), None, &mut response);
+        (Responder::new(Arc::clone(&source), agent.draw()), Vec::new());
+    responder.respond(&question.packet, transport, &caller_at(from), None, &mut response);
     match responder.elsewhere() {
-        // A question crosses the border of a datacenter only once.
-        Some(Elsewhere::Datacenter(_)) if across => response.into(),
-        Some(elsewhere) => ask_elsewhere(&source, &asked, elsewhere, response.into()).await,
+        // Each question is forwarded to another datacenter at most once.
+        Some(Elsewhere::Datacenter(_)) if is_remote => response.into(),
+        Some(elsewhere) => ask_elsewhere(&source, &question, elsewhere, response.into()).await,
         None => response.into(),
     }
 }
 
-/// Executes a prepared query, and returns the instances that it finds in any datacenter. Returns
-/// `None` if that fails.
-async fn find(node: &NodeHandle, execution: Box<Execution>) -> Option<Rows> {
-    let reply = node.submit(Call::Read { read: (*execution).into(), seen: None }).await.ok()?;
+/// Executes a prepared query, and returns the instances that it finds in any datacenter. Returns `None` if
+/// that fails.
+async fn execute(agent: &NodeHandle, execution: Box<Execution>) -> Option<Rows> {
+    let reply = agent.submit(Call::Read { read: (*execution).into(), seen: None }).await.ok()?;
     let response = Response::from(Answer::from(reply));
     Rows::decode(&response.body).ok().filter(|_| response.status == 200)
 }
 
-/// The maximum number of connections from one address. Further ones are closed at once.
+/// The maximum number of connections from one address. The server closes further ones at once.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 1_024;
 
-/// The maximum number of questions from one socket that are forwarded at the same time. Further
-/// ones are dropped.
+/// The maximum number of questions from one UDP socket that wait for other agents or recursors. The server
+/// drops further ones.
 const FORWARDS_MAX: usize = 1_024;
 
 /// A running DNS server. Dropping it stops the server.
@@ -313,13 +311,13 @@ impl Server {
         for _ in 1..sockets {
             tasks.spawn(udp::serve(net.bind(addr).await?, responder()));
         }
-        let open = Connections::new(CONNECTIONS_PER_ADDRESS_MAX, 0);
-        tasks.spawn(tcp::serve(listener, Arc::clone(&source), open, rng.draw()));
+        let limits = Connections::new(CONNECTIONS_PER_ADDRESS_MAX, 0);
+        tasks.spawn(tcp::serve(listener, Arc::clone(&source), limits, rng.draw()));
         Ok(Self { addr, _tasks: tasks })
     }
 
-    /// Starts a server at `addr` for TCP only. Use [`serve_udp`] to answer UDP packets on other
-    /// threads. The connections share the total limit of `connections`.
+    /// Starts a server at `addr` for TCP only. [`serve_udp`] answers UDP packets, on other threads. The
+    /// server shares the total limit of `connections`.
     ///
     /// # Errors
     ///
@@ -331,11 +329,11 @@ impl Server {
         connections: &Connections,
         seed: u64,
     ) -> io::Result<Self> {
-        let open = connections.share(CONNECTIONS_PER_ADDRESS_MAX);
+        let limits = connections.share(CONNECTIONS_PER_ADDRESS_MAX);
         let listener = net.listen(addr).await?;
         let addr = listener.local_addr()?;
         let mut tasks = JoinSet::new();
-        tasks.spawn(tcp::serve(listener, source, open, seed));
+        tasks.spawn(tcp::serve(listener, source, limits, seed));
         Ok(Self { addr, _tasks: tasks })
     }
 
@@ -345,11 +343,11 @@ impl Server {
     }
 }
 
-/// Answers the packets that arrive at `socket`, without end. Run it on its own thread with its own
-/// runtime, so that no packet waits for another thread to wake up.
+/// Answers the packets that arrive at `socket`, without end. Run it on its own thread with its own runtime.
+/// Otherwise a packet may have to wait until another thread wakes up.
 pub async fn serve_udp<U: Udp, S: Source>(socket: U, source: Arc<S>, seed: u64) {
     if is_forwarding(&*source) {
-        return udp::pass_on(socket, source).await;
+        return udp::serve_forwarding(socket, source).await;
     }
     udp::serve(socket, Responder::new(source, seed)).await;
 }

@@ -1,8 +1,8 @@
 //! Queries to recursors, for names in other zones and for the addresses of hosts with such names.
 //!
-//! Responses are passed on without a cache. Only failures are remembered, for a short time. Each
-//! question leaves from its own socket with a random id, and only a response to this socket with
-//! the same id and question is accepted (RFC 5452).
+//! The agent caches no responses, but remembers failures for a short time. It sends each question from a new
+//! socket with a random id. It accepts only a response to this socket with the same id and the same question
+//! (RFC 5452).
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,73 +24,80 @@ use tribune_api::dns::{Config, Rcode, Recursors};
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-use super::wire::{len_max, spell};
-use super::{Asked, Source, Transport};
+use super::wire::{len_max, write_name};
+use super::{ReceivedQuestion, Source, Transport};
 use crate::entropy;
 use crate::tls;
 
 /// The client for recursors. All DNS sockets of an agent share it.
 #[derive(Debug)]
 pub struct Recursion {
-    coordinates: Semaphore,
-    /// The sockets of the questions in progress. A question that arrives from one of them is this
-    /// agent's own: the agent is configured as its own recursor.
+    /// A permit for each question that may still be sent.
+    permits: Semaphore,
+    /// The sockets of the questions in progress. If a question arrives from one of them, this agent is
+    /// configured as its own recursor.
     origins: Mutex<Vec<Origin>>,
-    /// The questions that no recursor could answer, with their times, the oldest first (RFC 9520).
-    /// Without this, agents that are configured as each other's recursors would ask each other
-    /// without end.
+    /// The questions that no recursor could answer, with the times of the failures, the oldest first. The
+    /// agent does not repeat them for a while (RFC 9520). Otherwise agents that are configured as each
+    /// other's recursors would ask each other without end.
     failures: Mutex<VecDeque<(Instant, Question)>>,
 }
 
+/// The transport, the address and the port of a socket.
 type Origin = (Transport, IpAddr, u16);
 
-/// The transport and the packet without its id.
+/// The transport of a question, and its packet without the id.
 type Question = (Transport, Vec<u8>);
 
-/// A question in progress.
+/// A question in progress. Dropping it removes its socket from [`Recursion::origins`].
 #[derive(Debug)]
-struct UnderWay<'a> {
+struct InProgress<'a> {
     recursion: &'a Recursion,
     origin: Origin,
 }
 
-/// Returns whether `asked` is about another zone and there is a recursor to ask.
-pub(super) fn is_theirs(source: &impl Source, asked: &Asked) -> bool {
+/// Returns whether `question` is about another zone, and there is a recursor to ask.
+pub(super) fn needs_recursor(source: &impl Source, question: &ReceivedQuestion) -> bool {
     let config = source.config();
-    let asks = source.recursion().is_some() && !config.recursors.addrs.is_empty();
-    asks && Message::from_vec(&asked.packet).is_ok_and(|it| is_left(&it, false, &config))
+    let has_recursors = source.recursion().is_some() && !config.recursors.addrs.is_empty();
+    has_recursors
+        && Message::from_vec(&question.packet).is_ok_and(|it| is_for_recursors(&it, false, &config))
 }
 
-/// Returns the final response to `asked`: `response`, which is the one from the catalog, or that of
-/// a recursor, or a combination of both.
-pub(super) async fn complete<S: Source>(source: &Arc<S>, asked: &Asked, response: Bytes) -> Bytes {
+/// Returns the final response to `question`. `response` is the one from the catalog. A response of a recursor
+/// may replace it or add records to it.
+pub(super) async fn complete<S: Source>(
+    source: &Arc<S>,
+    question: &ReceivedQuestion,
+    response: Bytes,
+) -> Bytes {
     let config = source.config();
     let Some(recursion) = source.recursion() else { return response };
     if config.recursors.addrs.is_empty() || response.len() < HEADER_LEN {
         return response;
     }
-    let Ok(request) = Message::from_vec(&asked.packet) else { return response };
+    let Ok(request) = Message::from_vec(&question.packet) else { return response };
     let authoritative = response[2] & AUTHORITATIVE != 0;
     let unknown = !authoritative && rcode(&response) == Rcode::ServFail as u8;
-    let mut response = if is_left(&request, unknown, &config) {
-        recursion.pass_on(asked, &request, &config).await
+    let mut response = if is_for_recursors(&request, unknown, &config) {
+        recursion.forward(question, &request, &config).await
     } else {
-        let located = recursion.locate(asked, &request, &config, &response).await;
-        located.unwrap_or_else(|| response.into())
+        let extended = recursion.add_addresses(question, &request, &config, &response).await;
+        extended.unwrap_or_else(|| response.into())
     };
     response[3] |= RECURSION_AVAILABLE;
     response.into()
 }
 
-/// Returns whether recursors answer `request`: it is about another zone, or about an address that
+/// Returns whether `request` is a question for recursors: it is about another zone, or about an address that
 /// is `unknown` in the catalog.
-fn is_left(request: &Message, unknown: bool, config: &Config) -> bool {
+fn is_for_recursors(request: &Message, unknown: bool, config: &Config) -> bool {
     let [query] = request.queries.as_slice() else { return false };
-    let plain = request.metadata.op_code == OpCode::Query && query.query_class() == DNSClass::IN;
+    let is_query = request.metadata.op_code == OpCode::Query && query.query_class() == DNSClass::IN;
     let mut name = String::new();
-    spell(query.name(), &mut name);
+    write_name(query.name(), &mut name);
     name.make_ascii_lowercase();
-    plain
+    is_query
         && match name::parse(&name, config) {
             Err(NameError::OutsideDomain) => true,
             Ok(parsed) => unknown && matches!(parsed.lookup, Lookup::Reverse(_)),
@@ -100,39 +107,44 @@ fn is_left(request: &Message, unknown: bool, config: &Config) -> bool {
 
 impl Default for Recursion {
     fn default() -> Self {
-        let coordinates = Semaphore::new(UNDER_WAY_MAX);
-        Self { coordinates, origins: Mutex::default(), failures: Mutex::default() }
+        let permits = Semaphore::new(IN_PROGRESS_MAX);
+        Self { permits, origins: Mutex::default(), failures: Mutex::default() }
     }
 }
 
 impl Recursion {
-    /// Returns the recursors' response to `asked`, truncated to the length that the client accepts.
-    async fn pass_on(&self, asked: &Asked, request: &Message, config: &Config) -> Vec<u8> {
-        let failed = || asked.refuse(Rcode::ServFail).into();
-        if self.is_own(asked) {
-            debug!("a recursor is this agent itself");
+    /// Returns the recursors' response to `question`, truncated to the length that the client accepts.
+    async fn forward(
+        &self,
+        question: &ReceivedQuestion,
+        request: &Message,
+        config: &Config,
+    ) -> Vec<u8> {
+        let failed = || question.refuse(Rcode::ServFail).into();
+        if self.is_own(question) {
+            debug!("this agent is configured as its own recursor");
             return failed();
         }
-        let response = self.ask(&asked.packet, asked.transport, &config.recursors).await;
+        let response = self.ask(&question.packet, question.transport, &config.recursors).await;
         let Some(mut response) = response else { return failed() };
-        response[..2].copy_from_slice(&asked.packet[..2]);
+        response[..2].copy_from_slice(&question.packet[..2]);
         if config.disable_compression
             && let Ok(message) = Message::from_vec(&response)
         {
             response = encode(&message, config).unwrap_or(response);
         }
-        if response.len() <= len_max(asked.transport, request) {
+        if response.len() <= len_max(question.transport, request) {
             return response;
         }
         let message = Message::from_vec(&response).ok();
         message.and_then(|it| encode(&it.truncate(), config)).unwrap_or_else(failed)
     }
 
-    /// Adds the addresses of the hosts in other zones that `response` names. Returns `None` if
-    /// there is nothing to add.
-    async fn locate(
+    /// Returns `response` with the addresses of the hosts in other zones that it names. Returns `None` if
+    /// there are none to add.
+    async fn add_addresses(
         self: &Arc<Self>,
-        asked: &Asked,
+        question: &ReceivedQuestion,
         request: &Message,
         config: &Arc<Config>,
         response: &[u8],
@@ -141,27 +153,28 @@ impl Recursion {
         let kind = request.queries.first()?.query_type();
         let mut questions = JoinSet::new();
         for host in hosts(&message, config) {
-            let (this, config, transport) = (Arc::clone(self), Arc::clone(config), asked.transport);
+            let (this, config, transport) =
+                (Arc::clone(self), Arc::clone(config), question.transport);
             questions.spawn(async move {
-                let rows = this.rows(host, kind, transport, &config.recursors).await;
-                rows.unwrap_or_default()
+                let records = this.records(host, kind, transport, &config.recursors).await;
+                records.unwrap_or_default()
             });
         }
-        let rows: Vec<_> = questions.join_all().await.into_iter().flatten().collect();
-        if rows.is_empty() {
+        let records: Vec<_> = questions.join_all().await.into_iter().flatten().collect();
+        if records.is_empty() {
             return None;
         }
-        let mut count = rows.len();
+        let mut count = records.len();
         loop {
-            let mut fuller = message.clone();
+            let mut extended = message.clone();
             if kind == RecordType::SRV {
-                fuller.additionals.extend_from_slice(&rows[..count]);
+                extended.additionals.extend_from_slice(&records[..count]);
             } else {
-                fuller.answers.extend_from_slice(&rows[..count]);
-                fuller.metadata.truncation |= config.enable_truncate && count < rows.len();
+                extended.answers.extend_from_slice(&records[..count]);
+                extended.metadata.truncation |= config.enable_truncate && count < records.len();
             }
-            let bytes = encode(&fuller, config)?;
-            if bytes.len() <= len_max(asked.transport, request) {
+            let bytes = encode(&extended, config)?;
+            if bytes.len() <= len_max(question.transport, request) {
                 return Some(bytes);
             }
             // Drop half of the records and try again. It does not matter which ones remain.
@@ -169,9 +182,9 @@ impl Recursion {
         }
     }
 
-    /// Returns the addresses of `host` and its aliases. `kind` is the record type in the client's
-    /// question.
-    async fn rows(
+    /// Asks recursors for the addresses of `host`. Returns the address records, and the aliases that lead to
+    /// them. `kind` is the record type in the client's question.
+    async fn records(
         &self,
         host: Name,
         kind: RecordType,
@@ -187,9 +200,9 @@ impl Recursion {
         if response[2] & TRUNCATED != 0 {
             response = self.ask(&packet, Transport::Tcp, recursors).await.unwrap_or(response);
         }
-        let mut rows = Message::from_vec(&response).ok()?.answers;
-        rows.retain(|it| matches!(it.data, RData::A(_) | RData::AAAA(_) | RData::CNAME(_)));
-        Some(rows)
+        let mut records = Message::from_vec(&response).ok()?.answers;
+        records.retain(|it| matches!(it.data, RData::A(_) | RData::AAAA(_) | RData::CNAME(_)));
+        Some(records)
     }
 
     /// Returns the recursors' response to `packet`, unless they have recently failed to answer it.
@@ -203,9 +216,9 @@ impl Recursion {
         if self.failures().iter().any(|(_, it)| *it == question) {
             return None;
         }
-        // Fail at once if too many questions are in progress: the client repeats its question. This
-        // is not a failure of the recursors, so it is not remembered.
-        let _place = self.coordinates.try_acquire().ok()?;
+        // Fail at once if too many questions are in progress, because the client repeats its question. This
+        // is not a failure of the recursors, so do not remember it.
+        let _permit = self.permits.try_acquire().ok()?;
         let response = self.ask_each(packet, transport, recursors).await;
         if response.is_none() {
             let mut failures = self.failures();
@@ -231,17 +244,17 @@ impl Recursion {
         for addr in addrs {
             let id = entropy::draw().ok()? as u16;
             packet[..2].copy_from_slice(&id.to_be_bytes());
-            let answer = async {
+            let response = async {
                 match transport {
                     Transport::Udp => self.ask_udp(&packet, addr).await,
                     Transport::Tcp => self.ask_tcp(&packet, addr).await,
                 }
             };
-            match time::timeout(recursors.timeout, answer).await {
-                Ok(Ok(response)) if is_known(&response) => return Some(response),
+            match time::timeout(recursors.timeout, response).await {
+                Ok(Ok(response)) if is_definite(&response) => return Some(response),
                 Ok(Ok(response)) => debug!(%addr, rcode = rcode(&response), "a recursor failed"),
-                Ok(Err(error)) => debug!(%addr, %error, "a recursor cannot be asked"),
-                Err(_) => debug!(%addr, "a recursor does not answer"),
+                Ok(Err(error)) => debug!(%addr, %error, "cannot send a question to a recursor"),
+                Err(_) => debug!(%addr, "a recursor did not respond in time"),
             }
         }
         None
@@ -252,7 +265,7 @@ impl Recursion {
         // The operating system selects a random port, and drops packets from other addresses.
         let socket = UdpSocket::bind(any).await?;
         socket.connect(addr).await?;
-        let _under_way = self.under_way(Transport::Udp, socket.local_addr()?);
+        let _in_progress = self.track(Transport::Udp, socket.local_addr()?);
         socket.send(packet).await?;
         let mut response = Vec::with_capacity(usize::from(u16::MAX));
         loop {
@@ -266,23 +279,25 @@ impl Recursion {
 
     async fn ask_tcp(&self, packet: &[u8], addr: SocketAddr) -> io::Result<Vec<u8>> {
         let mut stream = tls::open(addr).await?;
-        let _under_way = self.under_way(Transport::Tcp, stream.local_addr()?);
+        let _in_progress = self.track(Transport::Tcp, stream.local_addr()?);
         let len = u16::try_from(packet.len()).map_err(io::Error::other)?;
         stream.write_all(&[&len.to_be_bytes(), packet].concat()).await?;
         let mut response = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut response).await?;
-        let answer = is_answer(&response, packet);
-        answer.then_some(response).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        let is_answer = is_answer(&response, packet);
+        is_answer.then_some(response).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    fn under_way(&self, transport: Transport, from: SocketAddr) -> UnderWay<'_> {
+    /// Records the socket of a question that is about to be sent.
+    fn track(&self, transport: Transport, from: SocketAddr) -> InProgress<'_> {
         let origin = origin(transport, from);
         self.origins().push(origin);
-        UnderWay { recursion: self, origin }
+        InProgress { recursion: self, origin }
     }
 
-    fn is_own(&self, asked: &Asked) -> bool {
-        self.origins().contains(&origin(asked.transport, asked.from))
+    /// Returns whether this agent has sent the question itself.
+    fn is_own(&self, question: &ReceivedQuestion) -> bool {
+        self.origins().contains(&origin(question.transport, question.from))
     }
 
     fn origins(&self) -> MutexGuard<'_, Vec<Origin>> {
@@ -299,36 +314,36 @@ impl Recursion {
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InProgress<'_> {
     fn drop(&mut self) {
         let mut origins = self.recursion.origins();
-        let at = origins.iter().position(|it| *it == self.origin);
-        origins.swap_remove(at.expect("a question in progress has an origin"));
+        let position = origins.iter().position(|it| *it == self.origin);
+        origins.swap_remove(position.expect("a question in progress has an origin"));
     }
 }
 
-/// Returns the identity of a socket. A socket for both IP versions reports IPv4 addresses as IPv6
-/// ones, so the address is normalized.
+/// Returns the origin for a socket address. A socket for both IP versions reports IPv4 addresses in IPv6
+/// notation, so this converts them back.
 fn origin(transport: Transport, from: SocketAddr) -> Origin {
     (transport, from.ip().to_canonical(), from.port())
 }
 
-/// Returns the hosts in other zones that `message` names without their addresses.
+/// Returns the hosts in other zones whose addresses `message` does not contain.
 fn hosts(message: &Message, config: &Config) -> Vec<Name> {
-    let rows = || message.answers.iter().chain(&message.additionals);
+    let records = || message.answers.iter().chain(&message.additionals);
     let (mut hosts, mut text) = (Vec::new(), String::new());
-    for row in rows() {
-        let host = if let RData::CNAME(host) = &row.data {
+    for record in records() {
+        let host = if let RData::CNAME(host) = &record.data {
             &host.0
-        } else if let RData::SRV(service) = &row.data {
+        } else if let RData::SRV(service) = &record.data {
             &service.target
         } else {
             continue;
         };
-        spell(host, &mut text);
+        write_name(host, &mut text);
         text.make_ascii_lowercase();
         let foreign = name::parse(&text, config) == Err(NameError::OutsideDomain);
-        if foreign && !hosts.contains(host) && !rows().any(|it| it.name == *host) {
+        if foreign && !hosts.contains(host) && !records().any(|it| it.name == *host) {
             hosts.push(host.clone());
         }
         if hosts.len() == HOSTS_MAX {
@@ -348,22 +363,22 @@ fn encode(message: &Message, config: &Config) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Returns whether `response` answers `packet`. An error response may omit the question.
+/// Returns whether `response` belongs to the question in `packet`. An error response may omit the question.
 fn is_answer(response: &[u8], packet: &[u8]) -> bool {
-    let same_question = || match (question(response), question(packet)) {
-        (Some((name, kind)), Some((asked, wanted))) => {
-            name.eq_ignore_ascii_case(asked) && kind == wanted
+    let same_question = || match (first_question(response), first_question(packet)) {
+        (Some((name, kind)), Some((asked_name, asked_kind))) => {
+            name.eq_ignore_ascii_case(asked_name) && kind == asked_kind
         }
         _ => false,
     };
     HEADER_LEN <= response.len()
         && response[..2] == packet[..2]
         && response[2] & RESPONSE != 0
-        && (same_question() || response.len() == HEADER_LEN && !is_known(response))
+        && (same_question() || response.len() == HEADER_LEN && !is_definite(response))
 }
 
 /// Returns the name of the first question in a message, and its type and class.
-fn question(message: &[u8]) -> Option<(&[u8], &[u8])> {
+fn first_question(message: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut end = HEADER_LEN;
     while *message.get(end)? != 0 {
         end += 1 + usize::from(message[end]);
@@ -371,8 +386,9 @@ fn question(message: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&message[HEADER_LEN..end], message.get(end + 1..end + 5)?))
 }
 
-/// Returns whether `response` has a definite result: records, or that the name does not exist.
-fn is_known(response: &[u8]) -> bool {
+/// Returns whether `response` has a result: records, or that the name does not exist. Other response codes
+/// are errors.
+fn is_definite(response: &[u8]) -> bool {
     [Rcode::NoError as u8, Rcode::NxDomain as u8].contains(&rcode(response))
 }
 
@@ -380,18 +396,18 @@ const fn rcode(response: &[u8]) -> u8 {
     response[3] & 0x0f
 }
 
-/// The maximum number of questions in progress. Further ones fail, because each takes a socket and
-/// other parts of the agent need some too.
-pub(super) const UNDER_WAY_MAX: usize = 256;
+/// The maximum number of questions in progress. Further ones fail, so that enough sockets remain for other
+/// parts of the agent.
+pub(super) const IN_PROGRESS_MAX: usize = 256;
 
 /// The maximum number and age of remembered failures. RFC 9520 requires at least one second.
 const FAILURES_MAX: usize = 256;
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum number of hosts in one answer whose addresses are looked up.
+/// The maximum number of hosts in one answer for which recursors are asked.
 const HOSTS_MAX: usize = 16;
 
-/// RFC 1035, section 4.1.1: the header, and bits of its third and fourth bytes.
+/// The length of the header, and flags in its third and fourth bytes (RFC 1035, section 4.1.1).
 const HEADER_LEN: usize = 12;
 const RESPONSE: u8 = 0x80;
 const AUTHORITATIVE: u8 = 0x04;

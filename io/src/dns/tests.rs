@@ -12,40 +12,33 @@ use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use proptest::prelude::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tribune_api::coordinate::Coordinates;
 use tribune_api::dns::Config;
 use tribune_api::query::Asker;
 use tribune_base::id::Index;
 use tribune_state::{Command, Registration, Service, Snapshot, Store};
 
-use super::{Responder, Server, Source, Transport};
+use super::{DnsView, Responder, Server, Source, Transport};
 use crate::net::TokioNet;
 
-struct Fixed {
+/// A source whose data and settings do not change.
+struct FixedSource {
     snapshot: Option<Snapshot>,
     config: Arc<Config>,
 }
 
-impl Source for Fixed {
-    fn snapshot(&self) -> Option<Snapshot> {
-        self.snapshot.clone()
-    }
-
-    fn coordinates(&self) -> Arc<Coordinates> {
-        Arc::default()
+impl Source for FixedSource {
+    fn view(&self, _: bool) -> Option<DnsView> {
+        let snapshot = self.snapshot.clone()?;
+        Some(DnsView { snapshot, coordinates: Arc::default(), now_unix: 1_700_000_000 })
     }
 
     fn config(&self) -> Arc<Config> {
         Arc::clone(&self.config)
     }
-
-    fn now_unix(&self) -> u64 {
-        1_700_000_000
-    }
 }
 
 /// Returns a catalog with `count` instances of `web`, each on its own node.
-fn crowd(count: u8) -> Snapshot {
+fn catalog(count: u8) -> Snapshot {
     let mut store = Store::default();
     for n in 1..=count {
         let service =
@@ -63,9 +56,9 @@ fn crowd(count: u8) -> Snapshot {
     store.snapshot()
 }
 
-fn responder(count: u8, config: Config) -> Responder<Fixed> {
-    let fixed = Fixed { snapshot: Some(crowd(count)), config: Arc::new(config) };
-    Responder::new(Arc::new(fixed), 7)
+fn responder(count: u8, config: Config) -> Responder<FixedSource> {
+    let source = FixedSource { snapshot: Some(catalog(count)), config: Arc::new(config) };
+    Responder::new(Arc::new(source), 7)
 }
 
 fn question(name: &str, kind: RecordType) -> Message {
@@ -82,7 +75,11 @@ fn with_edns(mut message: Message, len_max: u16) -> Message {
     message
 }
 
-fn ask_bytes(responder: &mut Responder<Fixed>, message: &Message, transport: Transport) -> Vec<u8> {
+fn ask_bytes(
+    responder: &mut Responder<FixedSource>,
+    message: &Message,
+    transport: Transport,
+) -> Vec<u8> {
     let mut response = Vec::new();
     assert!(responder.respond(
         &message.to_vec().unwrap(),
@@ -94,7 +91,7 @@ fn ask_bytes(responder: &mut Responder<Fixed>, message: &Message, transport: Tra
     response
 }
 
-fn ask(responder: &mut Responder<Fixed>, message: &Message, transport: Transport) -> Message {
+fn ask(responder: &mut Responder<FixedSource>, message: &Message, transport: Transport) -> Message {
     Message::from_vec(&ask_bytes(responder, message, transport)).unwrap()
 }
 
@@ -123,10 +120,11 @@ fn records_of_every_type_can_be_decoded() {
         let mut responder = responder(2, config);
         let mut text = |name: &str, kind| {
             let response = ask(&mut responder, &question(name, kind), Transport::Tcp);
-            let rows = response.all_sections().map(ToString::to_string);
-            rows.collect::<BTreeSet<_>>()
+            let records = response.all_sections().map(ToString::to_string);
+            records.collect::<BTreeSet<_>>()
         };
-        let set = |rows: &[&str]| rows.iter().map(|it| (*it).to_owned()).collect::<BTreeSet<_>>();
+        let set =
+            |records: &[&str]| records.iter().map(|it| (*it).to_owned()).collect::<BTreeSet<_>>();
 
         let want = set(&[
             "web.service.consul. 0 IN SRV 1 1 80 n1.node.dc1.consul.",
@@ -141,22 +139,21 @@ fn records_of_every_type_can_be_decoded() {
         assert_eq!(text("web.service.consul.", RecordType::TXT), set(&[soa]));
         let ptr = "1.0.0.10.in-addr.arpa. 0 IN PTR n1.node.dc1.consul.";
         assert_eq!(text("1.0.0.10.in-addr.arpa.", RecordType::PTR), set(&[ptr]));
-        let six = "20010db8000000000000000000000005.addr.consul. 0 IN AAAA 2001:db8::5";
+        let aaaa = "20010db8000000000000000000000005.addr.consul. 0 IN AAAA 2001:db8::5";
         let name = "20010db8000000000000000000000005.addr.consul.";
-        assert_eq!(text(name, RecordType::AAAA), set(&[six]));
+        assert_eq!(text(name, RecordType::AAAA), set(&[aaaa]));
     }
 }
 
 #[test]
-fn long_answers_are_truncated_to_the_length_that_the_client_accepts() {
-    // Transport, EDNS size and record type, then the expected number of answers and the truncation
-    // bit.
+fn a_long_answer_is_truncated_to_the_length_that_the_client_accepts() {
+    // Transport, EDNS length and record type, then the expected number of answers and the truncation bit.
     let (udp, tcp) = (Transport::Udp, Transport::Tcp);
     let cases = [
-        // Small responses have at most three answers, and this is no truncation.
+        // Clients without EDNS get only three answers. This does not set the truncation bit.
         (udp, None, RecordType::A, 3, false),
         (udp, Some(512), RecordType::A, 3, false),
-        // A size below the minimum counts as the minimum.
+        // A length below the minimum counts as the minimum.
         (udp, Some(100), RecordType::A, 3, false),
         (udp, Some(1_232), RecordType::A, 74, true),
         (udp, Some(4_096), RecordType::A, 200, false),
@@ -185,9 +182,8 @@ fn long_answers_are_truncated_to_the_length_that_the_client_accepts() {
     }
 }
 
-/// Metadata records are left out before instances, and each instance keeps its address.
 #[test]
-fn additional_records_without_addresses_are_left_out_first() {
+fn metadata_records_are_omitted_before_instances_and_their_addresses() {
     let mut responder = responder(20, Config::new("dc1"));
     let request = question("web.service.consul.", RecordType::SRV);
     let mut ask = |len_max: u16| {
@@ -213,15 +209,18 @@ fn every_instance_has_its_address_without_compression() {
     let response = ask(&mut responder, &request, Transport::Udp);
     let hosts = response.additionals.iter().filter(|it| matches!(it.data, RData::A(_)));
     let (answers, hosts) = (response.answers.len(), hosts.count());
-    assert!((11..=13).contains(&answers) && answers == hosts, "{answers} with {hosts}");
+    assert!(
+        (11..=13).contains(&answers) && answers == hosts,
+        "{answers} instances with {hosts} addresses"
+    );
 }
 
 #[test]
-fn a_disabled_truncation_bit_is_set_only_if_no_answer_fits() {
-    let quiet = Config { enable_truncate: false, ..Config::new("dc1") };
-    let mut quiet = responder(200, quiet);
+fn a_disabled_truncation_bit_is_still_set_if_no_answer_fits() {
+    let without_bit = Config { enable_truncate: false, ..Config::new("dc1") };
+    let mut without_bit = responder(200, without_bit);
     let request = with_edns(question("web.service.consul.", RecordType::A), 1_232);
-    let response = ask(&mut quiet, &request, Transport::Udp);
+    let response = ask(&mut without_bit, &request, Transport::Udp);
     assert_eq!((response.answers.len(), response.metadata.truncation), (74, false));
     // The metadata of this node does not fit into a UDP response.
     let mut store = Store::default();
@@ -233,8 +232,8 @@ fn a_disabled_truncation_bit_is_set_only_if_no_answer_fits() {
     };
     store.apply(Index(1), &Command::from(registration).into());
     let config = Config { enable_truncate: false, ..Config::new("dc1") };
-    let fixed = Fixed { snapshot: Some(store.snapshot()), config: Arc::new(config) };
-    let mut long = Responder::new(Arc::new(fixed), 1);
+    let source = FixedSource { snapshot: Some(store.snapshot()), config: Arc::new(config) };
+    let mut long = Responder::new(Arc::new(source), 1);
     let request = question("big.node.consul.", RecordType::TXT);
     let response = ask(&mut long, &request, Transport::Udp);
     assert_eq!((response.answers.len(), response.metadata.truncation), (0, true));
@@ -272,14 +271,14 @@ fn invalid_and_unsupported_questions_get_the_matching_response_code() {
     two.add_query(web().queries[0].clone());
     let mut update = web();
     update.metadata.op_code = OpCode::Status;
-    let mut chaos = web();
-    chaos.queries[0].set_query_class(DNSClass::CH);
+    let mut chaos_class = web();
+    chaos_class.queries[0].set_query_class(DNSClass::CH);
     let cases = [
         ("no question", none, ResponseCode::FormErr),
         ("two questions", two, ResponseCode::FormErr),
         ("not a query", update, ResponseCode::NotImp),
-        ("another class", chaos, ResponseCode::Refused),
-        ("elsewhere", question("example.com.", RecordType::A), ResponseCode::Refused),
+        ("another class", chaos_class, ResponseCode::Refused),
+        ("another zone", question("example.com.", RecordType::A), ResponseCode::Refused),
         ("a whole zone", question("consul.", RecordType::AXFR), ResponseCode::NotImp),
         ("no such name", question("no.service.consul.", RecordType::A), ResponseCode::NXDomain),
     ];
@@ -302,7 +301,7 @@ fn invalid_and_unsupported_questions_get_the_matching_response_code() {
 }
 
 #[test]
-fn responses_and_incomplete_headers_are_ignored() {
+fn packets_that_are_not_requests_get_no_response() {
     let mut responder = responder(1, Config::new("dc1"));
     let mut reply = question("web.service.consul.", RecordType::A);
     reply.metadata.message_type = MessageType::Response;
@@ -321,8 +320,8 @@ fn responses_and_incomplete_headers_are_ignored() {
 
 #[test]
 fn a_server_without_a_leader_responds_with_a_server_failure() {
-    let fixed = Fixed { snapshot: None, config: Arc::new(Config::new("dc1")) };
-    let mut responder = Responder::new(Arc::new(fixed), 1);
+    let source = FixedSource { snapshot: None, config: Arc::new(Config::new("dc1")) };
+    let mut responder = Responder::new(Arc::new(source), 1);
     let request = question("web.service.consul.", RecordType::A);
     let response = ask(&mut responder, &request, Transport::Udp);
     assert_eq!(response.metadata.response_code, ResponseCode::ServFail);
@@ -343,13 +342,12 @@ fn a_dot_within_a_label_does_not_separate_labels() {
     );
 }
 
-/// Returns random packets: valid questions with some bytes changed and the end cut off, and
-/// arbitrary bytes.
+/// Generates packets: valid questions with changed bytes and a missing end, and arbitrary bytes.
 fn packets() -> impl Strategy<Value = Vec<u8>> {
     let names =
         ["web.service.consul.", "n1.node.consul.", "1.0.0.10.in-addr.arpa.", "consul.", "."];
     let kinds = [1u16, 2, 5, 6, 12, 16, 28, 33, 251, 252, 255, 999];
-    let good = (0..names.len(), 0..kinds.len(), any::<Option<u16>>()).prop_map(
+    let valid = (0..names.len(), 0..kinds.len(), any::<Option<u16>>()).prop_map(
         move |(name, kind, edns)| {
             let message = question(names[name], kinds[kind].into());
             let message = match edns {
@@ -360,7 +358,7 @@ fn packets() -> impl Strategy<Value = Vec<u8>> {
         },
     );
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6);
-    let near = (good, changes, 0..20_usize).prop_map(|(mut packet, changes, cut)| {
+    let changed = (valid, changes, 0..20_usize).prop_map(|(mut packet, changes, cut)| {
         for (at, byte) in changes {
             let at = at.index(packet.len());
             packet[at] = byte;
@@ -368,19 +366,20 @@ fn packets() -> impl Strategy<Value = Vec<u8>> {
         packet.truncate(packet.len() - cut.saturating_sub(12));
         packet
     });
-    prop_oneof![near, prop::collection::vec(any::<u8>(), 0..300)]
+    prop_oneof![changed, prop::collection::vec(any::<u8>(), 0..300)]
 }
 
 proptest! {
     #[test]
     fn any_packet_gets_no_response_or_one_within_the_limits(packet in packets()) {
-        static CROWD: LazyLock<Snapshot> = LazyLock::new(|| crowd(60));
+        static CATALOG: LazyLock<Snapshot> = LazyLock::new(|| catalog(60));
         let config = Arc::new(Config::new("dc1"));
-        let fixed = Fixed { snapshot: Some(CROWD.clone()), config };
-        let mut responder = Responder::new(Arc::new(fixed), 7);
+        let source = FixedSource { snapshot: Some(CATALOG.clone()), config };
+        let mut responder = Responder::new(Arc::new(source), 7);
         for (transport, len_max) in [(Transport::Udp, 4_096), (Transport::Tcp, 65_535)] {
             let mut response = vec![0xff; 2];
-            let answered = responder.respond(&packet, transport, &Asker::default(), None, &mut response);
+            let asker = Asker::default();
+            let answered = responder.respond(&packet, transport, &asker, None, &mut response);
             let response = &response[2..];
             prop_assert_eq!(answered, !response.is_empty());
             prop_assert!(response.len() <= len_max);
@@ -388,16 +387,16 @@ proptest! {
                 let message = Message::from_vec(response).unwrap();
                 prop_assert_eq!(&response[..2], &packet[..2]);
                 prop_assert_eq!(message.metadata.message_type, MessageType::Response);
-                let spoke_edns = message.edns.is_some();
-                prop_assert!(spoke_edns || transport == Transport::Tcp || response.len() <= 512);
+                let has_edns = message.edns.is_some();
+                prop_assert!(has_edns || transport == Transport::Tcp || response.len() <= 512);
             }
         }
     }
 }
 
 async fn start() -> Server {
-    let fixed = Fixed { snapshot: Some(crowd(20)), config: Arc::new(Config::new("dc1")) };
-    serve(Arc::new(fixed)).await
+    let source = FixedSource { snapshot: Some(catalog(20)), config: Arc::new(Config::new("dc1")) };
+    serve(Arc::new(source)).await
 }
 
 /// Starts a server for `source`. Tries again if the selected port is free for UDP but not for TCP.
@@ -427,7 +426,7 @@ async fn questions_are_answered_over_udp() {
 }
 
 #[tokio::test]
-async fn questions_are_answered_over_tcp_in_their_order() {
+async fn questions_over_tcp_are_answered_in_order() {
     let server = start().await;
     let mut client = tokio::net::TcpStream::connect(server.local_addr()).await.unwrap();
     let mut sent = Vec::new();
@@ -458,7 +457,7 @@ async fn questions_are_answered_over_tcp_in_their_order() {
 }
 
 #[tokio::test]
-async fn a_client_that_announces_a_too_long_question_is_disconnected() {
+async fn a_client_that_announces_an_overlong_question_is_disconnected() {
     let server = start().await;
     let mut client = tokio::net::TcpStream::connect(server.local_addr()).await.unwrap();
     client.write_all(&[0xff, 0xff, 1, 2, 3]).await.unwrap();

@@ -10,7 +10,9 @@ use tracing::debug;
 use tribune_api::agent::Timer;
 use tribune_api::dns::Elsewhere;
 
-use super::{Asked, FORWARDS_MAX, Responder, Source, Transport, ask_elsewhere, asker, forward};
+use super::{
+    FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at, forward,
+};
 use crate::handle::NodeHandle;
 use crate::net::Udp;
 
@@ -21,51 +23,56 @@ pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder
     let mut response = Vec::new();
     loop {
         let mut received = socket.recv(&mut packet).await;
-        let (begun, mut count) = (responder.source().node().map(NodeHandle::now), 0);
-        // Packets often arrive in bursts, so try to receive more before waiting.
+        let (start, mut count) = (responder.source().agent().map(NodeHandle::now), 0);
+        // Packets often arrive in bursts, so try to receive another one before waiting.
         for _ in 0..BATCH_MAX {
             match received {
                 Ok((len, from)) => {
                     count += 1;
                     response.clear();
-                    let (packet, asker) = (&packet[..len], asker(from));
+                    let (packet, caller) = (&packet[..len], caller_at(from));
                     let answered =
-                        responder.respond(packet, Transport::Udp, &asker, None, &mut response);
+                        responder.respond(packet, Transport::Udp, &caller, None, &mut response);
                     match responder.elsewhere() {
                         _ if !answered => {}
                         Some(elsewhere) => {
-                            let asked = Asked::new(packet, Transport::Udp, from);
-                            let unknown = Bytes::copy_from_slice(&response);
+                            let question = ReceivedQuestion::new(packet, Transport::Udp, from);
+                            let fallback = Bytes::copy_from_slice(&response);
                             let (source, socket) = (responder.source(), Arc::clone(&socket));
-                            ask_apart(&mut tasks, source, socket, (asked, elsewhere, unknown));
+                            spawn_answer(
+                                &mut tasks,
+                                source,
+                                socket,
+                                (question, elsewhere, fallback),
+                            );
                         }
                         None => send(&*socket, &response, from).await,
                     }
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    debug!(%error, "receiving a question failed");
+                    debug!(%error, "cannot receive a DNS question");
                     tokio::time::sleep(ERROR_PAUSE).await;
                     break;
                 }
             }
             received = socket.try_recv(&mut packet);
         }
-        // One look at the clock is enough for all questions that were answered in a row.
-        if let (Some(node), Some(begun), 1..) = (responder.source().node(), begun, count) {
-            let each = node.now().since(begun) / count;
-            node.meter().time_all(Timer::DnsQuery, each, count.into());
+        // Read the clock once for each batch, and record the average time of its questions.
+        if let (Some(agent), Some(start), 1..) = (responder.source().agent(), start, count) {
+            let average = agent.now().since(start) / count;
+            agent.meter().time_all(Timer::DnsQuery, average, count.into());
         }
     }
 }
 
-/// Starts a task that answers a question with the help of other agents or recursors. Other
-/// questions do not wait for it.
-fn ask_apart<U: Udp, S: Source>(
+/// Starts a task that answers a question with the help of other agents or recursors, so that other questions
+/// do not wait. Drops the question if there are too many such tasks.
+fn spawn_answer<U: Udp, S: Source>(
     tasks: &mut JoinSet<()>,
     source: &Arc<S>,
     socket: Arc<U>,
-    (asked, elsewhere, unknown): (Asked, Elsewhere, Bytes),
+    (question, elsewhere, fallback): (ReceivedQuestion, Elsewhere, Bytes),
 ) {
     while tasks.try_join_next().is_some() {}
     if FORWARDS_MAX <= tasks.len() {
@@ -73,15 +80,15 @@ fn ask_apart<U: Udp, S: Source>(
     }
     let source = Arc::clone(source);
     tasks.spawn(async move {
-        let response = ask_elsewhere(&source, &asked, elsewhere, unknown).await;
+        let response = ask_elsewhere(&source, &question, elsewhere, fallback).await;
         if !response.is_empty() {
-            send(&*socket, &response, asked.from).await;
+            send(&*socket, &response, question.from).await;
         }
     });
 }
 
-/// Forwards the packets that arrive at `socket`, without end.
-pub(super) async fn pass_on<U: Udp, S: Source>(socket: U, source: Arc<S>) {
+/// Answers the packets that arrive at the `socket` of a client agent, without end. Forwards each to a server.
+pub(super) async fn serve_forwarding<U: Udp, S: Source>(socket: U, source: Arc<S>) {
     let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
     let mut packet = vec![0; PACKET_LEN_MAX];
     loop {
@@ -89,13 +96,13 @@ pub(super) async fn pass_on<U: Udp, S: Source>(socket: U, source: Arc<S>) {
         match socket.recv(&mut packet).await {
             Ok(_) if FORWARDS_MAX <= tasks.len() => {}
             Ok((len, from)) => {
-                let asked = Asked::new(&packet[..len], Transport::Udp, from);
+                let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, from);
                 let (socket, source) = (Arc::clone(&socket), Arc::clone(&source));
                 tasks.spawn(async move {
-                    let begun = source.node().map(NodeHandle::now);
-                    let response = forward(&source, &asked).await;
-                    if let (Some(node), Some(begun)) = (source.node(), begun) {
-                        node.meter().time(Timer::DnsQuery, node.now().since(begun));
+                    let start = source.agent().map(NodeHandle::now);
+                    let response = forward(&source, &question).await;
+                    if let (Some(agent), Some(start)) = (source.agent(), start) {
+                        agent.meter().time(Timer::DnsQuery, agent.now().since(start));
                     }
                     if !response.is_empty() {
                         send(&*socket, &response, from).await;
@@ -103,14 +110,14 @@ pub(super) async fn pass_on<U: Udp, S: Source>(socket: U, source: Arc<S>) {
                 });
             }
             Err(error) => {
-                debug!(%error, "receiving a question failed");
+                debug!(%error, "cannot receive a DNS question");
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
         }
     }
 }
 
-/// Sends a response. If that fails, the response is lost, as it may be in the network.
+/// Sends a response. An error is only logged, because clients repeat a question that gets no response.
 async fn send<U: Udp>(socket: &U, response: &[u8], to: SocketAddr) {
     let sent = match socket.try_send(response, to) {
         Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
@@ -119,15 +126,16 @@ async fn send<U: Udp>(socket: &U, response: &[u8], to: SocketAddr) {
         sent => sent,
     };
     if let Err(error) = sent {
-        debug!(%error, %to, "sending an answer failed");
+        debug!(%error, %to, "cannot send a DNS response");
     }
 }
 
-/// The maximum length of a question. A longer packet is cut off, and then rejected as malformed.
+/// The maximum length of a question. The end of a longer packet is lost, and the rest is rejected as
+/// malformed.
 const PACKET_LEN_MAX: usize = 4_096;
 
-/// How many packets to answer before other tasks on this thread may run.
+/// The maximum number of packets to answer before other tasks on this thread may run.
 const BATCH_MAX: usize = 64;
 
-/// How long to wait after an error, because another attempt would fail at once too.
+/// The pause after an error, because an immediate attempt would fail too.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! Decodes questions, and encodes answers within the size that the client accepts.
+//! Decodes questions, and encodes answers within the length that the client accepts.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -13,13 +13,13 @@ use tribune_api::dns::{
 use tribune_api::query::{Asker, Rows};
 use tribune_base::rng::Rng;
 
-use super::Source;
 use super::encode::{Header, Names, Section, Writer};
+use super::{DnsView, Source};
 
 /// The transport of a question and its response.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Transport {
-    /// UDP. Responses are small, unless the client announces a larger size.
+    /// UDP. Responses have at most 512 bytes, unless the client announces with EDNS that it accepts more.
     Udp,
     /// TCP.
     Tcp,
@@ -32,7 +32,7 @@ pub struct Responder<S> {
     rng: Rng,
     /// The name in the question, as text.
     name: String,
-    /// Where to find the answer to the last question, if this datacenter does not have it.
+    /// Where to find the answer to the last question, if the catalog of this datacenter does not have it.
     elsewhere: Option<Elsewhere>,
     names: Names,
 }
@@ -44,9 +44,8 @@ impl<S: Source> Responder<S> {
         Self { source, rng: Rng::new(seed), name, elsewhere: None, names }
     }
 
-    /// Takes the place where the answer to the last question can be found, if this datacenter does
-    /// not have it. If that place has no answer either, send the response that
-    /// [`respond`](Self::respond) has written.
+    /// Takes the location of the answer to the last question, if this datacenter does not have the answer. If
+    /// that location does not have it either, send the response that [`respond`](Self::respond) has written.
     pub fn elsewhere(&mut self) -> Option<Elsewhere> {
         self.elsewhere.take()
     }
@@ -56,15 +55,16 @@ impl<S: Source> Responder<S> {
         &self.source
     }
 
-    /// Appends the response to `packet`, which `asker` has sent, to `response`. Returns false if
-    /// `packet` is not a request. Such a packet gets no response, because otherwise two servers
-    /// could answer each other without end. `found` contains the results from other datacenters, if
-    /// they were asked.
+    /// Appends the response to `packet`, which `caller` has sent, to `response`. `found` contains the results
+    /// from other datacenters, if they were asked.
+    ///
+    /// Returns false, without a response, if `packet` is not a request. Otherwise two servers could answer
+    /// each other's responses without end.
     pub fn respond(
         &mut self,
         packet: &[u8],
         transport: Transport,
-        asker: &Asker,
+        caller: &Asker,
         found: Option<&Rows>,
         response: &mut Vec<u8>,
     ) -> bool {
@@ -84,32 +84,33 @@ impl<S: Source> Responder<S> {
             return refuse(Rcode::FormErr, &mut self.names, response);
         };
         let config = self.source.config();
-        let sender = Sender::new(transport, message.edns.as_ref());
-        let mut answer = self.answer(query, &sender, asker, found, &config);
-        let recursors = !config.recursors.addrs.is_empty();
-        // The original leaves unknown addresses to recursors, and sets the flag for them even if it
-        // has no recursor. This server does the same.
-        let recursor = answer.elsewhere == Some(Elsewhere::Recursor);
-        let recursion_available = recursors || recursor && answer.rcode == Rcode::ServFail;
-        self.elsewhere = answer.elsewhere.take().filter(|_| recursors || !recursor);
+        let client = Client::new(transport, message.edns.as_ref());
+        let mut answer = self.answer(query, &client, caller, found, &config);
+        let has_recursors = !config.recursors.addrs.is_empty();
+        // The original leaves unknown addresses to recursors. In these responses, it sets the RA flag even if
+        // it has no recursor. This server does the same.
+        let needs_recursor = answer.elsewhere == Some(Elsewhere::Recursor);
+        let recursion_available =
+            has_recursors || needs_recursor && answer.rcode == Rcode::ServFail;
+        self.elsewhere = answer.elsewhere.take().filter(|_| has_recursors || !needs_recursor);
 
         let mut writer = Writer::new(response, &mut self.names, !config.disable_compression);
         writer.question(query, &self.name);
         let header = Header { recursion_available, ..header };
-        write(writer, header, &answer, &sender, &config);
+        write(writer, header, &answer, &client, &config);
         true
     }
 
     fn answer(
         &mut self,
         query: &Query,
-        sender: &Sender,
-        asker: &Asker,
+        client: &Client,
+        caller: &Asker,
         found: Option<&Rows>,
         config: &Config,
     ) -> Answer {
-        spell(query.name(), &mut self.name);
-        if sender.version_unknown {
+        write_name(query.name(), &mut self.name);
+        if client.version_unknown {
             // The OPT record has the response code for this error.
             return Answer::default();
         }
@@ -117,22 +118,18 @@ impl<S: Source> Responder<S> {
             return Answer { rcode: Rcode::Refused, ..Answer::default() };
         }
         let kind = kind(query.query_type().into());
-        let answers_max = sender.answers_max(kind, config);
-        let asker = &sender.asker(asker);
+        let answers_max = client.answers_max(kind, config);
+        let asker = &client.caller(caller);
         let question = Question { name: &self.name, kind, answers_max, asker, found };
-        match self.source.snapshot() {
-            Some(snapshot) => {
-                let now_unix = self.source.now_unix();
-                let coordinates = self.source.coordinates();
-                dns::answer(
-                    &question,
-                    snapshot.all(),
-                    &coordinates,
-                    config,
-                    now_unix,
-                    &mut self.rng,
-                )
-            }
+        match self.source.view(config.allow_stale) {
+            Some(DnsView { snapshot, coordinates, now_unix }) => dns::answer(
+                &question,
+                snapshot.all(),
+                &coordinates,
+                config,
+                now_unix,
+                &mut self.rng,
+            ),
             None => dns::unavailable(&question, config),
         }
     }
@@ -156,39 +153,39 @@ pub(super) fn refuse(packet: &[u8], rcode: Rcode) -> Vec<u8> {
 
 /// Returns the maximum length of a response to `request`.
 pub(super) fn len_max(transport: Transport, request: &Message) -> usize {
-    Sender::new(transport, request.edns.as_ref()).len_max
+    Client::new(transport, request.edns.as_ref()).len_max
 }
 
-/// The properties of a client that its response depends on.
+/// The properties of a client that determine the form of its response.
 #[derive(Debug)]
-struct Sender {
+struct Client {
     transport: Transport,
     /// The maximum length of a message to the client.
     len_max: usize,
     /// The EDNS parameters of the request (RFC 6891), if it has any.
-    edns: Option<SenderEdns>,
-    /// The request has an EDNS version that this server does not support.
+    edns: Option<ClientEdns>,
+    /// Whether the request has an EDNS version that this server does not support.
     version_unknown: bool,
 }
 
 #[derive(Debug)]
-struct SenderEdns {
+struct ClientEdns {
     len_max: u16,
     dnssec_ok: bool,
     /// The body of a client subnet option (RFC 7871).
     subnet: Option<Vec<u8>>,
     /// The address in that option.
-    client: Option<IpAddr>,
+    addr: Option<IpAddr>,
 }
 
-impl Sender {
+impl Client {
     fn new(transport: Transport, edns: Option<&Edns>) -> Self {
         let version_unknown = edns.is_some_and(|it| it.version() != 0);
-        let edns = edns.map(|it| SenderEdns {
+        let edns = edns.map(|it| ClientEdns {
             len_max: it.max_payload().clamp(UDP_LEN, UDP_LEN_MAX),
             dnssec_ok: it.flags().dnssec_ok,
-            subnet: it.option(EdnsCode::Subnet).and_then(subnet),
-            client: it.option(EdnsCode::Subnet).and_then(client),
+            subnet: it.option(EdnsCode::Subnet).and_then(subnet_response),
+            addr: it.option(EdnsCode::Subnet).and_then(subnet_addr),
         });
         let len_max = match transport {
             Transport::Udp => edns.as_ref().map_or(UDP_LEN, |it| it.len_max),
@@ -197,78 +194,79 @@ impl Sender {
         Self { transport, len_max: len_max.into(), edns, version_unknown }
     }
 
-    /// Returns the original client. A resolver may name it in a client subnet option.
-    fn asker<'a>(&self, asker: &'a Asker) -> Cow<'a, Asker> {
-        match self.edns.as_ref().and_then(|it| it.client) {
-            Some(ip) => Cow::Owned(Asker { ip: Some(ip), ..asker.clone() }),
-            None => Cow::Borrowed(asker),
+    /// Returns `caller` with the address of the original client, if a resolver has sent it in a client subnet
+    /// option.
+    fn caller<'a>(&self, caller: &'a Asker) -> Cow<'a, Asker> {
+        match self.edns.as_ref().and_then(|it| it.addr) {
+            Some(ip) => Cow::Owned(Asker { ip: Some(ip), ..caller.clone() }),
+            None => Cow::Borrowed(caller),
         }
     }
 
-    /// Returns whether the client gets only a few records, even if more would fit.
-    fn is_given_few(&self) -> bool {
+    /// Returns whether the client gets at most [`UDP_ANSWERS_MAX`] records, even if more would fit.
+    fn gets_few_records(&self) -> bool {
         self.transport == Transport::Udp && self.len_max <= UDP_LEN.into()
     }
 
-    /// Returns the maximum number of records to select. Encoding may leave out some of them to stay
-    /// within the length.
+    /// Returns the maximum number of records to select. Encoding may omit some of them to limit the length.
     fn answers_max(&self, kind: RecordKind, config: &Config) -> usize {
         match (self.transport, kind) {
-            _ if self.is_given_few() => match config.udp_answer_limit {
+            _ if self.gets_few_records() => match config.udp_answer_limit {
                 0 => UDP_ANSWERS_MAX,
                 limit => limit.min(UDP_ANSWERS_MAX),
             },
-            (Transport::Udp, _) => self.len_max / ROW_LEN_MIN,
+            (Transport::Udp, _) => self.len_max / RECORD_LEN_MIN,
             (Transport::Tcp, RecordKind::Srv) => TCP_SRV_ANSWERS_MAX,
             (Transport::Tcp, _) => TCP_ANSWERS_MAX,
         }
     }
 
+    /// Returns the length of the OPT record in the response.
     fn opt_len(&self) -> usize {
-        let subnet = |it: &SenderEdns| it.subnet.as_ref().map_or(0, |it| 4 + it.len());
+        let subnet = |it: &ClientEdns| it.subnet.as_ref().map_or(0, |it| 4 + it.len());
         self.edns.as_ref().map_or(0, |it| OPT_LEN + subnet(it))
     }
 }
 
-/// Writes `answer`, and leaves out the records that do not fit, additional ones first. The
-/// addresses of services are an exception: an instance without its address costs the client another
-/// question, so one instance fewer is better.
+/// Writes `answer`, and omits the records that do not fit, additional ones first. Services are an exception:
+/// without the address of an instance, the client would need another question. So this omits both the
+/// instance and its address.
 ///
-/// Additional records that do not fit do not set the truncation bit, because the client can do
-/// without them (RFC 2181, section 9). Neither do records that were left out to give the client
-/// only a few, because every client would then ask again over TCP.
+/// Omitted additional records do not set the truncation bit, because they are optional (RFC 2181, section 9).
+/// The limit of [`Client::gets_few_records`] does not set it either, because every client would then repeat
+/// its question over TCP.
 fn write(
     mut writer: Writer<'_>,
     header: Header,
     answer: &Answer,
-    sender: &Sender,
+    client: &Client,
     config: &Config,
 ) {
-    let len_max = sender.len_max.saturating_sub(sender.opt_len());
-    let fits = |section, writer: &mut Writer<'_>, rows: &[dns::Record]| {
-        rows.iter().all(|it| writer.row(section, it, len_max))
+    let len_max = client.len_max.saturating_sub(client.opt_len());
+    let fits = |section, writer: &mut Writer<'_>, records: &[dns::Record]| {
+        records.iter().all(|it| writer.record(section, it, len_max))
     };
     let before = writer.len();
-    let left_out = answer.truncated && !sender.is_given_few();
-    let (mut whole, empty);
-    if sender.edns.is_some() && sender.transport == Transport::Udp && is_service(answer) {
+    let selected_all = !answer.truncated || client.gets_few_records();
+    let (mut is_complete, is_empty);
+    if client.edns.is_some() && client.transport == Transport::Udp && is_service(answer) {
         let compress = !config.disable_compression;
-        whole = write_service(&mut writer, answer, len_max, compress) && !left_out;
-        empty = writer.len() == before;
+        is_complete = write_service(&mut writer, answer, len_max, compress) && selected_all;
+        is_empty = writer.len() == before;
     } else {
-        whole = fits(Section::Answer, &mut writer, &answer.answers) && !left_out;
-        empty = writer.len() == before;
-        whole &= fits(Section::Authority, &mut writer, &answer.authority);
+        is_complete = fits(Section::Answer, &mut writer, &answer.answers) && selected_all;
+        is_empty = writer.len() == before;
+        is_complete &= fits(Section::Authority, &mut writer, &answer.authority);
         fits(Section::Additional, &mut writer, &answer.additionals);
     }
 
-    if let Some(edns) = &sender.edns {
-        let rcode_high = if sender.version_unknown { BADVERS_HIGH } else { 0 };
+    if let Some(edns) = &client.edns {
+        let rcode_high = if client.version_unknown { BADVERS_HIGH } else { 0 };
         writer.opt(edns.len_max, rcode_high, edns.dnssec_ok, edns.subnet.as_deref());
     }
-    // The truncation bit tells the client to repeat the question over TCP, so it has no use there.
-    let told = config.enable_truncate || empty;
-    let truncated = !whole && told && sender.transport == Transport::Udp;
+    // The truncation bit asks the client to repeat the question over TCP, so it is only for UDP.
+    let may_truncate = config.enable_truncate || is_empty;
+    let truncated = !is_complete && may_truncate && client.transport == Transport::Udp;
     writer.finish(Header {
         authoritative: answer.authoritative,
         truncated,
@@ -277,42 +275,45 @@ fn write(
     });
 }
 
+/// Returns whether `answer` contains the instances of a service (SRV records).
 fn is_service(answer: &Answer) -> bool {
     let srv = |it: &dns::Record| matches!(it.data, RecordData::Srv { .. });
     answer.answers.first().is_some_and(srv) && answer.authority.is_empty()
 }
 
-/// Writes the instances of a service together with the addresses of their hosts, and then other
-/// records about these hosts if they fit. Returns false if not all instances fit.
+/// Writes the instances of a service and the addresses of their hosts, and then other records about these
+/// hosts if they fit. Returns whether all instances fit.
 fn write_service(writer: &mut Writer<'_>, answer: &Answer, len_max: usize, compress: bool) -> bool {
     // The additional records have the same order as the instances.
     let is_address = |it: &&dns::Record| address_len(it, compress) != 0;
     let addresses = || answer.additionals.iter().filter(is_address);
-    let (mut ahead, mut reserved, mut kept) = (addresses().peekable(), 0, 0);
-    for row in &answer.answers {
-        let mut own = reserved;
-        while let Some(address) = ahead.next_if(|it| is_about(it, row)) {
-            own += address_len(address, compress);
+    // `reserved` is the length of the addresses of all instances up to the current one.
+    let (mut unreserved, mut reserved, mut count) = (addresses().peekable(), 0, 0);
+    for instance in &answer.answers {
+        let mut needed = reserved;
+        while let Some(address) = unreserved.next_if(|it| is_about(it, instance)) {
+            needed += address_len(address, compress);
         }
         // Always write the first instance, even if its addresses do not fit.
-        let room = if kept == 0 { len_max } else { len_max.saturating_sub(own) };
-        if !writer.row(Section::Answer, row, room) {
+        let room = if count == 0 { len_max } else { len_max.saturating_sub(needed) };
+        if !writer.record(Section::Answer, instance, room) {
             break;
         }
-        (reserved, kept) = (own, kept + 1);
+        (reserved, count) = (needed, count + 1);
     }
-    let whole = kept == answer.answers.len();
-    let kept = &answer.answers[..kept];
-    let of_kept = |it: &&dns::Record| whole || kept.iter().any(|row| is_about(it, row));
+    let is_complete = count == answer.answers.len();
+    let written = &answer.answers[..count];
+    let is_needed =
+        |it: &&dns::Record| is_complete || written.iter().any(|instance| is_about(it, instance));
     let others = answer.additionals.iter().filter(|it| !is_address(it));
-    let mut additionals = addresses().chain(others).filter(of_kept);
-    additionals.all(|it| writer.row(Section::Additional, it, len_max));
-    whole
+    let mut additionals = addresses().chain(others).filter(is_needed);
+    additionals.all(|it| writer.record(Section::Additional, it, len_max));
+    is_complete
 }
 
-/// Returns whether `additional` is about the host of the service instance in `row`.
-fn is_about(additional: &dns::Record, row: &dns::Record) -> bool {
-    match (&additional.owner, &row.data) {
+/// Returns whether `additional` is about the host of a service instance.
+fn is_about(additional: &dns::Record, instance: &dns::Record) -> bool {
+    match (&additional.owner, &instance.data) {
         (Owner::Name(name), RecordData::Srv { target, .. }) => name == target,
         _ => false,
     }
@@ -352,9 +353,9 @@ fn request_header(packet: &[u8]) -> Option<Header> {
     })
 }
 
-/// Writes `name` as text. A backslash replaces each byte that cannot be part of a name in the
-/// catalog. A dot within a label, for example, would otherwise separate two labels.
-pub(super) fn spell(name: &Name, text: &mut String) {
+/// Replaces `text` by `name`. A backslash stands for each byte that cannot be part of a name in the catalog.
+/// A dot within a label, for example, would otherwise separate two labels.
+pub(super) fn write_name(name: &Name, text: &mut String) {
     text.clear();
     for label in name.iter() {
         if !text.is_empty() {
@@ -365,15 +366,15 @@ pub(super) fn spell(name: &Name, text: &mut String) {
     }
 }
 
-/// Returns the client subnet option for the response. Its scope is zero: the answer does not depend
-/// on the client's subnet.
-fn subnet(option: &EdnsOption) -> Option<Vec<u8>> {
+/// Returns the body of the client subnet option for the response. Its scope is zero, because the answer does
+/// not depend on the client's subnet.
+fn subnet_response(option: &EdnsOption) -> Option<Vec<u8>> {
     let EdnsOption::Subnet(subnet) = option else { return None };
-    let unused = ClientSubnet::new(subnet.addr(), subnet.source_prefix(), 0);
-    Vec::try_from(&unused).ok()
+    let response = ClientSubnet::new(subnet.addr(), subnet.source_prefix(), 0);
+    Vec::try_from(&response).ok()
 }
 
-fn client(option: &EdnsOption) -> Option<IpAddr> {
+fn subnet_addr(option: &EdnsOption) -> Option<IpAddr> {
     let EdnsOption::Subnet(subnet) = option else { return None };
     Some(subnet.addr())
 }
@@ -394,13 +395,13 @@ const fn kind(number: u16) -> RecordKind {
     }
 }
 
-/// The message length that every client supports (RFC 1035, section 4.2.1).
+/// The maximum length of a UDP response without EDNS (RFC 1035, section 4.2.1).
 const UDP_LEN: u16 = 512;
 
-/// The maximum length of a UDP response, even if the client accepts more.
+/// The maximum length of a UDP response with EDNS, even if the client accepts more.
 const UDP_LEN_MAX: u16 = 4_096;
 
-/// The maximum length of a message over TCP, given by its length prefix.
+/// The maximum length of a message over TCP, whose length prefix has 16 bits.
 const TCP_LEN_MAX: u16 = u16::MAX;
 
 /// The maximum number of records in a UDP response without EDNS, even if the settings allow more.
@@ -411,7 +412,7 @@ const TCP_ANSWERS_MAX: usize = 4_096;
 const TCP_SRV_ANSWERS_MAX: usize = 1_024;
 
 /// The length of the shortest record, which has an IPv4 address.
-const ROW_LEN_MIN: usize = 16;
+const RECORD_LEN_MIN: usize = 16;
 
 /// The length of an OPT record without options.
 const OPT_LEN: usize = 11;

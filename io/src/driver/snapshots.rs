@@ -11,7 +11,7 @@ use tribune_core::Input;
 use tribune_raft::SnapshotMeta;
 
 use super::{SAVE_RETRY, Storage};
-use crate::handle::ToNode;
+use crate::handle::ToAgent;
 
 /// One operation on a snapshot.
 #[derive(Debug)]
@@ -30,17 +30,17 @@ pub(super) enum SnapshotTask {
 pub(super) struct Snapshots(mpsc::UnboundedSender<SnapshotTask>);
 
 impl Snapshots {
-    /// Starts the task on the runtime `edge`. It reports its results to `node`.
+    /// Starts the task on the runtime `edge`. It sends its results to the agent over `messages`.
     pub(super) fn start<S: Storage>(
         storage: S,
         edge: &Handle,
-        node: mpsc::UnboundedSender<ToNode>,
+        messages: mpsc::UnboundedSender<ToAgent>,
     ) -> Self {
         let (tasks, mut queue) = mpsc::unbounded_channel();
         edge.spawn(async move {
             while let Some(task) = queue.recv().await {
-                let done = perform(&storage, task).await;
-                if node.send(ToNode::Report(done)).is_err() {
+                let result = execute(&storage, task).await;
+                if messages.send(ToAgent::Report(result)).is_err() {
                     return;
                 }
             }
@@ -48,14 +48,13 @@ impl Snapshots {
         Self(tasks)
     }
 
-    /// Queues `task`.
     pub(super) fn add(&self, task: SnapshotTask) {
         // The receiver exists as long as the process.
         let _ = self.0.send(task);
     }
 }
 
-async fn perform<S: Storage>(storage: &S, task: SnapshotTask) -> Input {
+async fn execute<S: Storage>(storage: &S, task: SnapshotTask) -> Input {
     match task {
         SnapshotTask::Read { to, last, offset, len } => {
             let piece = storage.read_snapshot(last, offset, len).await;

@@ -51,7 +51,7 @@ pub enum FileError {
 
 /// The initial keyring of a pool.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Beginning {
+pub struct InitialKeyring {
     /// The keys, or `None` if the pool is not encrypted.
     pub keyring: Option<Keyring>,
     /// Whether the keyring file lacks the key in the configuration. The file takes precedence, so
@@ -66,18 +66,18 @@ pub struct Beginning {
 /// # Errors
 ///
 /// The file is invalid, or it cannot be read or created.
-pub fn begin(path: Option<&Path>, configured: Option<&Key>) -> Result<Beginning, FileError> {
+pub fn begin(path: Option<&Path>, configured: Option<&Key>) -> Result<InitialKeyring, FileError> {
     let fresh = || configured.cloned().map(Keyring::new);
-    let Some(path) = path else { return Ok(Beginning { keyring: fresh(), differs: false }) };
+    let Some(path) = path else { return Ok(InitialKeyring { keyring: fresh(), differs: false }) };
     if let Some(keyring) = load(path)? {
         let differs = configured.is_some_and(|it| !keyring.keys().contains(it));
-        return Ok(Beginning { keyring: Some(keyring), differs });
+        return Ok(InitialKeyring { keyring: Some(keyring), differs });
     }
     let keyring = fresh();
     if let Some(keyring) = &keyring {
         save(path, keyring)?;
     }
-    Ok(Beginning { keyring, differs: false })
+    Ok(InitialKeyring { keyring, differs: false })
 }
 
 /// Reads the keyring at `path`, if the file exists.
@@ -162,9 +162,9 @@ mod tests {
     #[test]
     fn the_configured_key_is_saved_if_there_is_no_keyring_file() {
         let folder = Folder::new("first");
-        let begun = begin(Some(&folder.lan()), Some(&key(1))).unwrap();
-        let want = Beginning { keyring: Some(Keyring::new(key(1))), differs: false };
-        assert_eq!(begun, want);
+        let initial = begin(Some(&folder.lan()), Some(&key(1))).unwrap();
+        let want = InitialKeyring { keyring: Some(Keyring::new(key(1))), differs: false };
+        assert_eq!(initial, want);
         let text = fs::read_to_string(folder.lan()).unwrap();
         assert_eq!(text, format!("[\"{}\"]", key(1).to_base64()));
         let mode = fs::metadata(folder.lan()).unwrap().permissions().mode();
@@ -181,7 +181,7 @@ mod tests {
         keyring.make_primary(&key(2)).unwrap();
         save(&folder.lan(), &keyring).unwrap();
         let begin = |n| begin(Some(&folder.lan()), Some(&key(n))).unwrap();
-        let kept = |differs| Beginning { keyring: Some(keyring.clone()), differs };
+        let kept = |differs| InitialKeyring { keyring: Some(keyring.clone()), differs };
         assert_eq!(begin(1), kept(false));
         assert_eq!(begin(3), kept(true));
         assert_eq!(load(&folder.lan()).unwrap(), Some(keyring.clone()));
@@ -191,8 +191,8 @@ mod tests {
     fn only_the_configuration_counts_if_keyring_files_are_disabled() {
         let folder = Folder::new("without");
         save(&folder.lan(), &Keyring::new(key(1))).unwrap();
-        let begun = begin(None, Some(&key(2))).unwrap();
-        assert_eq!(begun, Beginning { keyring: Some(Keyring::new(key(2))), differs: false });
+        let initial = begin(None, Some(&key(2))).unwrap();
+        assert_eq!(initial, InitialKeyring { keyring: Some(Keyring::new(key(2))), differs: false });
         assert_eq!(begin(None, None).unwrap().keyring, None);
         // Without a file and a configured key, the pool is not encrypted and no file is written.
         let path = folder.0.join(WAN);

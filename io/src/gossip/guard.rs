@@ -54,7 +54,7 @@ struct Keys {
     first: u128,
     used: AtomicU64,
     /// The number of received messages that none of the keys could decrypt.
-    strange: AtomicU64,
+    undecryptable: AtomicU64,
 }
 
 impl Guard {
@@ -77,7 +77,7 @@ impl Guard {
             strictness,
             first: entropy,
             used: AtomicU64::new(0),
-            strange: AtomicU64::new(0),
+            undecryptable: AtomicU64::new(0),
         })))
     }
 
@@ -107,7 +107,7 @@ impl Guard {
     ///
     /// The command was refused and the keys are unchanged. The text gives the reason in the words
     /// of the original.
-    pub fn carry_out(&self, order: &KeyOrder) -> KeysOrWhy {
+    pub fn execute(&self, order: &KeyOrder) -> KeysOrWhy {
         let change = *order != KeyOrder::List;
         let none = if change { "No keyring to modify" } else { "Keyring is empty" };
         let none = || format!("{none} (encryption not enabled)");
@@ -146,15 +146,17 @@ impl Guard {
     /// Decrypts an incoming message. Returns `None` if it must be dropped.
     pub fn open(&self, kind: Kind, bytes: Bytes) -> Option<Bytes> {
         let Some(keys) = &self.0 else {
-            // The pool drops what it cannot read, and only this side can know why.
+            // The pool drops malformed messages without a warning. The sender probably encrypts them, so warn
+            // about that here.
             let header = codec::open(bytes.clone(), None);
             if matches!(header, Err(PacketError::Malformed(_))) {
                 let count = UNREADABLE.fetch_add(1, Ordering::Relaxed) + 1;
                 if count.is_power_of_two() {
                     warn!(
                         target: "gossip", count,
-                        "what another agent sent cannot be read: that agent probably has an \
-                         `encrypt` key, and this one has none. Every agent of a pool needs the same"
+                        "received an unreadable gossip message: its sender probably has an \
+                         `encrypt` key, and this agent has none. All agents of a pool need the \
+                         same key"
                     );
                 }
             }
@@ -165,16 +167,16 @@ impl Guard {
             // The message may be unencrypted. If it is not, the pool rejects it as malformed.
             Err(_) if !keys.strictness.incoming => Some(bytes),
             Err(error) => {
-                let count = keys.strange.fetch_add(1, Ordering::Relaxed) + 1;
-                debug!(target: "gossip", ?kind, %error, "dropped a gossip message that could not be decrypted");
+                let count = keys.undecryptable.fetch_add(1, Ordering::Relaxed) + 1;
+                debug!(target: "gossip", ?kind, %error, "dropped an undecryptable gossip message");
                 // Warn about the first message, the second, the fourth and so on, so that the log
                 // does not overflow.
                 if count.is_power_of_two() {
                     let pool = &keys.pool;
                     warn!(
                         target: "gossip", pool, count,
-                        "dropped what was sealed with another key, or none: every agent of a pool \
-                         needs the same `encrypt`"
+                        "dropped a gossip message that is unencrypted or encrypted with another \
+                         key: all agents of a pool need the same `encrypt` key"
                     );
                 }
                 None
@@ -203,7 +205,7 @@ impl Keys {
     }
 }
 
-/// The number of messages that a pool without keys could not read.
+/// The number of malformed messages that agents without keys have received.
 static UNREADABLE: AtomicU64 = AtomicU64::new(0);
 
 /// Omits the keys, so that they do not appear in logs.
@@ -241,9 +243,9 @@ mod tests {
         assert!(passes(&one, &other) && passes(&other, &one));
         let sealed = one.seal(Kind::Packet, PLAIN.into());
         assert!(!sealed.windows(PLAIN.len()).any(|it| it == PLAIN));
-        for stranger in [guard(2, "dc1", STRICT), guard(1, "dc2", STRICT), Guard::default()] {
-            assert!(!passes(&one, &stranger), "{stranger:?}");
-            assert!(!passes(&stranger, &one), "{stranger:?}");
+        for outsider in [guard(2, "dc1", STRICT), guard(1, "dc2", STRICT), Guard::default()] {
+            assert!(!passes(&one, &outsider), "{outsider:?}");
+            assert!(!passes(&outsider, &one), "{outsider:?}");
         }
     }
 
@@ -286,7 +288,7 @@ mod tests {
                     1 => KeyOrder::Use(new.to_base64()),
                     _ => KeyOrder::Remove(old.to_base64()),
                 };
-                assert_eq!(member.clone().carry_out(&order), Ok(vec![]));
+                assert_eq!(member.clone().execute(&order), Ok(vec![]));
                 assert!(passes(&one, &other) && passes(&other, &one), "step {step}");
             }
         }
@@ -308,10 +310,10 @@ mod tests {
             (&on, KeyOrder::Remove(text(1)), "Removing the primary key is not allowed"),
         ];
         for (guard, order, want) in cases.into_iter().chain(more) {
-            assert_eq!(guard.carry_out(&order), Err(want.to_owned()), "{order:?}");
+            assert_eq!(guard.execute(&order), Err(want.to_owned()), "{order:?}");
         }
-        assert_eq!(on.carry_out(&KeyOrder::Remove(text(3))), Ok(vec![]));
-        assert_eq!(on.carry_out(&KeyOrder::List), Ok(vec![text(1)]));
+        assert_eq!(on.execute(&KeyOrder::Remove(text(3))), Ok(vec![]));
+        assert_eq!(on.execute(&KeyOrder::List), Ok(vec![text(1)]));
     }
 
     #[test]

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::net::{Net as _, TokioNet};
 
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const WAIT_MAX: Duration = Duration::from_secs(5);
 
     fn guard(key: u8) -> Guard {
         let keyring = Keyring::new(Key::new(&[key; 16]).unwrap());
@@ -110,7 +110,7 @@ mod tests {
     #[tokio::test]
     async fn a_socket_drops_packets_that_are_not_encrypted_with_its_key() {
         let (ours, to) = socket(guard(1)).await;
-        let (packets, mut heard) = mpsc::channel(8);
+        let (packets, mut received) = mpsc::channel(8);
         let receiving = tokio::spawn(ours.receive(packets));
         // The member sends last, so the packets of the others have been received before.
         for (sender, text) in [(Guard::default(), "in the clear"), (guard(2), "another key")] {
@@ -118,7 +118,7 @@ mod tests {
         }
         let (member, from) = socket(guard(1)).await;
         member.send(to, "hello".into());
-        let packet = tokio::time::timeout(PATIENCE, heard.recv()).await.unwrap().unwrap();
+        let packet = tokio::time::timeout(WAIT_MAX, received.recv()).await.unwrap().unwrap();
         assert_eq!((packet.from, &packet.bytes[..]), (from, &b"hello"[..]));
         receiving.abort();
     }

@@ -169,12 +169,12 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_primary_before_all_members_have_it_is_rejected() {
-        let mut hasty = Keyring::new(key(1));
-        hasty.install(key(2));
-        hasty.make_primary(&key(2)).unwrap();
-        let late = Keyring::new(key(1));
-        assert_eq!(open(&late, AAD, &sealed(&hasty, b"m")), Err(OpenError::NoKey));
+    fn a_message_is_rejected_if_the_receiver_does_not_have_the_key_of_the_sender() {
+        let mut sender = Keyring::new(key(1));
+        sender.install(key(2));
+        sender.make_primary(&key(2)).unwrap();
+        let receiver = Keyring::new(key(1));
+        assert_eq!(open(&receiver, AAD, &sealed(&sender, b"m")), Err(OpenError::NoKey));
     }
 
     #[test]
@@ -183,9 +183,9 @@ mod tests {
         let sealed = sealed(&keyring, b"hello");
         for at in 0..sealed.len() {
             for bit in [1, 128] {
-                let mut touched = sealed.to_vec();
-                touched[at] ^= bit;
-                assert!(open(&keyring, AAD, &touched).is_err(), "byte {at}");
+                let mut changed = sealed.to_vec();
+                changed[at] ^= bit;
+                assert!(open(&keyring, AAD, &changed).is_err(), "byte {at}");
             }
             let want =
                 if at == 0 || at < OVERHEAD { OpenError::TooShort } else { OpenError::NoKey };

@@ -12,10 +12,10 @@ use tribune_api::http::Method;
 use tribune_api::kv::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
-use super::receive::{Answering, BODY_PAUSE_MAX, BODY_STEP};
+use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
 
-/// Reads a body of at most `max` bytes, independently of `Content-Length`. The client must make
-/// progress, see [`BODY_PAUSE_MAX`]. `setting` is named in the error if the body is too long.
+/// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
+/// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long.
 pub(super) async fn collect(
     method: Method,
     mut body: Incoming,
@@ -25,20 +25,20 @@ pub(super) async fn collect(
     if body.is_end_stream() || matches!(method, Method::Get | Method::Head | Method::Options) {
         return Ok(Bytes::new());
     }
-    let promised = body.size_hint().lower();
+    let announced = body.size_hint().lower();
     let too_large = |len| Error::BodyTooLarge { len, max, setting };
-    if max < promised {
-        return Err(too_large(promised));
+    if max < announced {
+        return Err(too_large(announced));
     }
     let mut bytes = BytesMut::new();
-    let mut only = Bytes::new();
+    let mut first = Bytes::new();
     let (mut deadline, mut len_next) = (Instant::now() + BODY_PAUSE_MAX, BODY_STEP as u64);
     loop {
         let frame = timeout_at(deadline, poll_fn(|cx| Pin::new(&mut body).poll_frame(cx))).await;
         let Some(frame) = frame.map_err(|_| Error::BodyTooSlow)? else { break };
         let frame = frame.map_err(|_| Error::bad("the body ended early"))?;
         let Ok(data) = frame.into_data() else { continue };
-        let len = (only.len() + bytes.len() + data.len()) as u64;
+        let len = (first.len() + bytes.len() + data.len()) as u64;
         if max < len {
             return Err(too_large(len));
         }
@@ -46,14 +46,14 @@ pub(super) async fn collect(
             (deadline, len_next) = (Instant::now() + BODY_PAUSE_MAX, len + BODY_STEP as u64);
         }
         // Most bodies arrive in one frame, which needs no copy.
-        if only.is_empty() && bytes.is_empty() {
-            only = data;
+        if first.is_empty() && bytes.is_empty() {
+            first = data;
             continue;
         }
-        bytes.extend_from_slice(&std::mem::take(&mut only));
+        bytes.extend_from_slice(&std::mem::take(&mut first));
         bytes.extend_from_slice(&data);
     }
-    Ok(if bytes.is_empty() { only } else { bytes.freeze() })
+    Ok(if bytes.is_empty() { first } else { bytes.freeze() })
 }
 
 /// The content of a response body.
@@ -61,24 +61,24 @@ pub(super) async fn collect(
 pub(super) enum Body {
     /// The whole body.
     Full(Bytes),
-    /// A long list, of which one piece is rendered at a time, as the client reads it.
+    /// A long list. Each piece is rendered when the connection has room for it.
     List(Box<Pieces>),
-    /// The first piece, and those that have to be requested.
-    Stream { first: Bytes, rest: LaterPieces },
+    /// The first piece, and the pieces that are requested later.
+    Stream { first: Bytes, later: LaterPieces },
 }
 
-/// The body of a response. While it is written, the connection counts as busy.
+/// The body of a response. The connection counts as busy until this value is dropped.
 #[derive(Debug)]
 pub(super) struct ResponseBody {
     body: Body,
-    /// Whether this task has yielded to other connections since the last piece.
-    rested: bool,
-    _answering: Answering,
+    /// Whether this task has yielded to other tasks since the last piece.
+    yielded: bool,
+    _guard: ResponseGuard,
 }
 
 impl ResponseBody {
-    pub(super) const fn new(body: Body, answering: Answering) -> Self {
-        Self { body, rested: true, _answering: answering }
+    pub(super) const fn new(body: Body, guard: ResponseGuard) -> Self {
+        Self { body, yielded: true, _guard: guard }
     }
 }
 
@@ -93,16 +93,17 @@ impl hyper::body::Body for ResponseBody {
         let this = &mut *self;
         let piece = match &mut this.body {
             Body::Full(bytes) => Some(std::mem::take(bytes)).filter(|it| !it.is_empty()).map(Ok),
-            // Without this, a fast client with a long body could occupy this thread for seconds.
-            Body::List(_) | Body::Stream { .. } if !std::mem::replace(&mut this.rested, true) => {
+            // Yield before each further piece. Otherwise a long body for a fast client could occupy this
+            // thread for seconds.
+            Body::List(_) | Body::Stream { .. } if !std::mem::replace(&mut this.yielded, true) => {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
             Body::List(pieces) => pieces.next().map(Ok),
             Body::Stream { first, .. } if !first.is_empty() => Some(Ok(std::mem::take(first))),
-            Body::Stream { rest, .. } => ready!(rest.poll_piece(cx)),
+            Body::Stream { later, .. } => ready!(later.poll_piece(cx)),
         };
-        this.rested = false;
+        this.yielded = false;
         Poll::Ready(piece.map(|it| it.map(Frame::data)))
     }
 

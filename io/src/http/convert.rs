@@ -11,7 +11,7 @@ use tribune_core::Answer;
 
 use super::body::{Body, ResponseBody};
 use super::pieces::LaterPieces;
-use super::receive::Answering;
+use super::receive::ResponseGuard;
 
 pub(super) fn method(method: &hyper::Method) -> Method {
     match *method {
@@ -26,7 +26,7 @@ pub(super) fn method(method: &hyper::Method) -> Method {
     }
 }
 
-/// Returns `X-Consul-Token`, or else the bearer token of `Authorization`. The name of that scheme
+/// Returns the value of `X-Consul-Token`, or else the bearer token of `Authorization`. The name of the scheme
 /// is case-insensitive.
 pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
     if let Some(token) = headers.get("x-consul-token") {
@@ -36,20 +36,20 @@ pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
 
-/// Returns the parameters of a request. Clients of event streams (`EventSource`) cannot change them when they
-/// reconnect, and send headers instead, which become the parameters `index` and `stream`.
+/// Returns the parameters of a request. A browser that reconnects to an event stream (`EventSource`) repeats
+/// the same URL and adds headers. These headers become the parameters `index` and `stream`.
 pub(super) fn parameters(head: &http::request::Parts) -> Cow<'_, str> {
-    let given = head.uri.query().unwrap_or_default();
+    let query = head.uri.query().unwrap_or_default();
     let accepted = text(&head.headers, header::ACCEPT);
     if !accepted.is_some_and(|it| it.contains("text/event-stream")) {
-        return Cow::Borrowed(given);
+        return Cow::Borrowed(query);
     }
     let index = text(&head.headers, "last-event-id").and_then(|it| it.parse::<u64>().ok());
     let index = index.map_or_else(String::new, |it| format!("index={it}&"));
-    Cow::Owned(format!("{index}stream&{given}"))
+    Cow::Owned(format!("{index}stream&{query}"))
 }
 
-/// Returns what the headers say about the page that has sent the request.
+/// Returns the headers that identify the page that has sent the request.
 pub(super) fn sender(headers: &HeaderMap) -> Sender<'_> {
     Sender {
         site: text(headers, "sec-fetch-site"),
@@ -73,21 +73,23 @@ fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// Makes the response of hyper. `rest` has the pieces that follow the body of `response`.
+/// Returns the response for hyper. `later_pieces` follow the body of `response`. `configured` are the
+/// additional headers from the configuration. `is_head`: the response has no body, because the method is
+/// `HEAD`.
 pub(super) fn response(
     Answer { response, pieces }: Answer,
-    rest: Option<LaterPieces>,
-    extra: &[(String, String)],
-    headless: bool,
-    answering: Answering,
+    later_pieces: Option<LaterPieces>,
+    configured: &[(String, String)],
+    is_head: bool,
+    guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
-    let body = match (pieces, rest) {
-        _ if headless => Body::Full(Bytes::new()),
+    let body = match (pieces, later_pieces) {
+        _ if is_head => Body::Full(Bytes::new()),
         (Some(pieces), _) => Body::List(pieces),
-        (None, Some(rest)) => Body::Stream { first: response.body, rest },
+        (None, Some(later)) => Body::Stream { first: response.body, later },
         (None, None) => Body::Full(response.body),
     };
-    let mut out = hyper::Response::new(ResponseBody::new(body, answering));
+    let mut out = hyper::Response::new(ResponseBody::new(body, guard));
     *out.status_mut() =
         hyper::StatusCode::from_u16(response.status).expect("the API uses known status codes");
     let headers = out.headers_mut();
@@ -102,9 +104,9 @@ pub(super) fn response(
             headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
             Some("text/plain")
         }
-        Content::Html => Some(of_page(headers, "text/html; charset=utf-8")),
-        Content::Style => Some(of_page(headers, "text/css; charset=utf-8")),
-        Content::Script => Some(of_page(headers, "text/javascript; charset=utf-8")),
+        Content::Html => Some(protect_page(headers, "text/html; charset=utf-8")),
+        Content::Style => Some(protect_page(headers, "text/css; charset=utf-8")),
+        Content::Script => Some(protect_page(headers, "text/javascript; charset=utf-8")),
     };
     if response.content == Content::Events {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
@@ -118,12 +120,12 @@ pub(super) fn response(
         let known = if meta.known_leader { "true" } else { "false" };
         headers.insert(INDEX, HeaderValue::from(meta.index.0));
         if response.content == Content::Html {
-            // Scripts can read this header of the page that they are part of, but no other.
+            // The scripts of a page can read this header, but no other header of the page's response.
             let timing = HeaderValue::try_from(format!("index;desc={}", meta.index));
             timing.into_iter().for_each(|it| _ = headers.insert("server-timing", it));
         }
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(known));
-        // The leader sends most responses, and always this value. A static one needs no allocation.
+        // Responses of the leader always have this value. A static value needs no allocation.
         let contact = if millis == 0 { HeaderValue::from_static("0") } else { millis.into() };
         headers.insert(LAST_CONTACT, contact);
         if let Some(effective) = meta.effective {
@@ -135,11 +137,10 @@ pub(super) fn response(
             headers.insert(EFFECTIVE, HeaderValue::from_static(effective));
         }
     }
-    let named = response.headers.iter().map(|(name, value)| (*name, value));
-    let extra = extra.iter().map(|(name, value)| (name.as_str(), value));
-    for (name, value) in named.chain(extra) {
-        // The API's own headers are valid, and those of the configuration were checked when it was
-        // loaded.
+    let own = response.headers.iter().map(|(name, value)| (*name, value));
+    let configured = configured.iter().map(|(name, value)| (name.as_str(), value));
+    for (name, value) in own.chain(configured) {
+        // The headers of the API are valid, and those of the configuration were checked when it was loaded.
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
             headers.insert(name, value);
         }
@@ -147,8 +148,8 @@ pub(super) fn response(
     out
 }
 
-/// Adds the headers that protect pages of the web interface and their files. Returns `content_type`.
-fn of_page(headers: &mut HeaderMap, content_type: &'static str) -> &'static str {
+/// Adds the security headers for pages, styles and scripts of the web interface. Returns `content_type`.
+fn protect_page(headers: &mut HeaderMap, content_type: &'static str) -> &'static str {
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("same-origin"));
@@ -156,7 +157,7 @@ fn of_page(headers: &mut HeaderMap, content_type: &'static str) -> &'static str 
     content_type
 }
 
-/// Pages load nothing from other servers, and other sites cannot embed them.
+/// Forbids pages to load anything from other servers, and forbids other sites to embed pages.
 const PAGE_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
     img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";

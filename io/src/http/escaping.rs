@@ -11,9 +11,9 @@ use super::receive::Phase;
 
 /// A connection whose first request line may have unescaped characters: `?filter=Node=="n1"`.
 ///
-/// `curl` sends a URL as it is typed. The original accepts such a request, but hyper's parser
-/// rejects it without an explanation. Clients that reuse a connection escape correctly, so only the
-/// first bytes are checked.
+/// `curl` sends such characters without escaping them. The original accepts these requests, but hyper
+/// rejects them without an explanation. Clients that reuse a connection escape correctly, so this reader
+/// checks only the first bytes of a connection.
 #[derive(Debug)]
 pub(super) struct EscapingReader<S> {
     stream: S,
@@ -30,6 +30,7 @@ impl<S> EscapingReader<S> {
 }
 
 impl<S: AsyncRead + Unpin> EscapingReader<S> {
+    /// Reads from the stream without escaping.
     fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -47,12 +48,12 @@ impl<S: AsyncRead + Unpin> EscapingReader<S> {
 /// Returns `head` with its request line escaped, or `None` if that changes nothing.
 fn escaped(head: &[u8]) -> Option<Vec<u8>> {
     let line = head.split(|it| *it == b'\n').next().unwrap_or_default();
-    if !line.iter().any(|it| is_bare(*it)) {
+    if !line.iter().any(|it| needs_escape(*it)) {
         return None;
     }
     let mut out = Vec::with_capacity(head.len() + 64);
     for byte in line {
-        if is_bare(*byte) {
+        if needs_escape(*byte) {
             out.extend(format!("%{byte:02X}").into_bytes());
         } else {
             out.push(*byte);
@@ -62,9 +63,8 @@ fn escaped(head: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Returns whether `byte` is invalid in a request target (RFC 3986, section 2), but sent by some
-/// clients.
-const fn is_bare(byte: u8) -> bool {
+/// Returns whether `byte` is invalid in a request target (RFC 3986, section 2), but some clients send it.
+const fn needs_escape(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'`')
 }
 

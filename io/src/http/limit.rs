@@ -11,7 +11,7 @@ use tribune_base::time::Duration;
 use crate::limit::Refusal;
 use crate::net::Stream;
 
-/// Refuses connections, and logs warnings about it.
+/// Refuses connections that exceed a limit. Warns the operator if the limit is that of open files.
 #[derive(Debug)]
 pub(super) struct Refusals {
     permits: Arc<Semaphore>,
@@ -25,8 +25,8 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    /// Returns a future that sends the error and closes the connection. Returns `None`, and closes
-    /// the connection at once, if too many others are being refused.
+    /// Returns a future that sends the error and closes the connection. If too many connections are being
+    /// refused already, closes this one at once and returns `None`.
     pub(super) fn refuse<S: Stream>(
         &mut self,
         stream: S,
@@ -36,8 +36,8 @@ impl Refusals {
         if refusal == Refusal::Agent && is_due {
             self.warned_at = Some(Instant::now());
             warn!(
-                "clients are refused: there are as many connections as the limit of open files \
-                 allows; raise that limit"
+                "this agent refuses clients, because it has as many connections as its limit of \
+                 open files allows; raise that limit"
             );
         }
         let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
@@ -61,13 +61,13 @@ async fn refuse<S: Stream>(mut stream: S, refusal: Refusal) {
              raise that limit, or ask another agent\n",
         ),
     };
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\n\
          Connection: close\r\nContent-Length: {}\r\n\r\n{text}",
         text.len()
     );
     let refuse = async {
-        stream.write_all(answer.as_bytes()).await?;
+        stream.write_all(response.as_bytes()).await?;
         stream.shutdown().await?;
         // Closing a connection with unread bytes resets it, and the client may then lose the
         // response.

@@ -1,5 +1,5 @@
-//! The HTTP server of the agent. Only this folder uses hyper. Requests have size limits, and every
-//! request gets a response, even if its processing fails.
+//! The HTTP server of the agent, which uses hyper. It limits the size of requests, and responds to every
+//! request, even if its processing fails.
 
 mod body;
 mod convert;
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use hyper::body::Incoming;
+use hyper::header::HeaderMap;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -44,29 +45,29 @@ use body::ResponseBody;
 use escaping::EscapingReader;
 use limit::Refusals;
 use pieces::LaterPieces;
-use receive::{Answering, HeadDeadline, Phase};
+use receive::{HeadDeadline, Phase, ResponseGuard};
 
-/// The configuration and the connections to other components that an HTTP connection needs.
+/// The settings and the other components that HTTP connections need.
 #[derive(Debug)]
 pub struct Api {
-    /// The node.
+    /// The agent that answers requests.
     pub node: NodeHandle,
     /// Additional headers of every response: `http_config.response_headers`.
     pub headers: Vec<(String, String)>,
     /// Decides which requests are refused.
     pub admission: HttpAdmission,
-    /// The limits on open connections, shared by all listeners. A client beyond the limit receives
-    /// an error and is disconnected.
+    /// The limits on open connections, which all listeners share. A client that exceeds a limit gets an error
+    /// and is disconnected.
     pub connections: Connections,
     /// The maximum length of a request's head in bytes, within [`HEAD_LEN`].
     pub head_len_max: usize,
     /// The channel to the task that reloads the configuration, if there is one.
     pub reloads: Option<Reloads>,
-    /// The log of the process, if clients may follow it.
+    /// The log of the process, if clients may read it.
     pub log: Option<Monitor>,
-    /// The port of an address to join in the LAN pool, if the request names none.
+    /// The default port of agents in the LAN pool, for requests to join one.
     pub join_port: u16,
-    /// The port of an address to join in the WAN pool, if the request names none.
+    /// The default port of servers in the WAN pool, for requests to join one.
     pub join_port_wan: u16,
     /// Whether responses have a `Date` header. Simulations turn it off, because hyper reads the
     /// real clock for it.
@@ -74,10 +75,10 @@ pub struct Api {
 }
 
 /// A channel for requests to reload the configuration. The receiver replies when the new
-/// configuration is in force, or with its error. A request is refused if the channel is full.
+/// configuration is in use, or with its error. A request fails if the channel is full.
 pub type Reloads = mpsc::Sender<oneshot::Sender<Result<(), String>>>;
 
-/// Accepts and serves connections until `stop` is true, and then until all responses are sent.
+/// Accepts and serves connections until `stop` is true. Returns when all responses are sent.
 pub async fn listen<L>(listener: L, api: Arc<Api>, mut stop: watch::Receiver<bool>)
 where
     L: Listener,
@@ -102,20 +103,19 @@ where
                     });
                 }
                 Err(refusal) => {
-                    if let Some(refuse) = refusals.refuse(stream, refusal) {
-                        tasks.spawn(refuse);
+                    if let Some(response) = refusals.refuse(stream, refusal) {
+                        tasks.spawn(response);
                     }
                 }
             },
             Err(error) => {
-                // The process probably has no file descriptors left. Another attempt would fail at
-                // once too.
+                // The process probably has too many open files. An immediate attempt would fail too.
                 warn!(%error, "cannot accept an HTTP connection");
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }
     }
-    // The listener accepts no more connections. Requests in progress still get their responses.
+    // Requests in progress still get their responses.
     while tasks.join_next().await.is_some() {}
 }
 
@@ -129,37 +129,37 @@ async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watc
     let mut head = HeadDeadline::new(phase.clone());
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request| {
-        let (api, answering) = (Arc::clone(&api), phase.answer());
-        async move { Ok::<_, Infallible>(handle(request, remote, &api, answering).await) }
+        let (api, guard) = (Arc::clone(&api), phase.start_response());
+        async move { Ok::<_, Infallible>(handle(request, remote, &api, guard).await) }
     });
     let connection = http1::Builder::new()
-        .title_case_headers(true) // `X-Consul-Index`, for clients that compare bytes.
+        .title_case_headers(true) // `X-Consul-Index`: some clients compare the names byte by byte.
         .auto_date_header(date)
         .max_buf_size(head_len_max)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     let mut watcher = stop.clone();
     let mut stopped = pin!(watcher.changed());
-    let (mut asked, mut stopping) = (false, false);
-    // `select!` would poll `stop` at every step of every connection, and all connections would
-    // contend for its lock. One poll is enough to register the waker.
+    let (mut is_registered, mut is_stopping) = (false, false);
+    // `select!` would poll `stop` whenever this task runs, and all connections would contend for its lock.
+    // One poll is enough to register the waker.
     let served = poll_fn(|cx| {
-        let look = !stopping && (!asked || stop.has_changed().unwrap_or(true));
-        if look && stopped.as_mut().poll(cx).is_ready() {
-            stopping = true;
+        let must_poll = !is_stopping && (!is_registered || stop.has_changed().unwrap_or(true));
+        if must_poll && stopped.as_mut().poll(cx).is_ready() {
+            is_stopping = true;
             connection.as_mut().graceful_shutdown();
         }
-        asked = true;
+        is_registered = true;
         let polled = connection.as_mut().poll(cx);
         if polled.is_pending() && head.has_passed(cx) {
-            debug!(%from, "a request took too long to arrive");
+            debug!(%from, "closed a connection: the head of a request did not arrive in time");
             return Poll::Ready(Ok(()));
         }
         polled
     })
     .await;
     if let Err(error) = served {
-        debug!(%from, %error, "connection ended");
+        debug!(%from, %error, "an HTTP connection failed");
     }
 }
 
@@ -168,14 +168,14 @@ async fn handle(
     request: hyper::Request<Incoming>,
     remote: Option<IpAddr>,
     api: &Arc<Api>,
-    answering: Answering,
+    guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
     let (head, body) = request.into_parts();
     let method = convert::method(&head.method);
     let path = match api.admission.locate(head.uri.path()) {
         Ok(path) => path,
         Err(response) => {
-            return convert::response(response.into(), None, &api.headers, false, answering);
+            return convert::response(response.into(), None, &api.headers, false, guard);
         }
     };
     let parameters = convert::parameters(&head);
@@ -185,7 +185,7 @@ async fn handle(
     } else {
         (BODY_LEN_MAX, "This release, and no configuration,")
     };
-    let mut rest = None;
+    let mut later = None;
     let answer = match body::collect(method, body, body_max, setting).await {
         Ok(body) => {
             let request = Request {
@@ -199,45 +199,57 @@ async fn handle(
                 wants_text: convert::wants_text(&head.headers),
                 agent: None,
             };
-            let admitted = api.admission.admit(&request);
-            match admitted
-                .and_then(|()| api.admission.admit_form(&request, &convert::sender(&head.headers)))
-            {
+            match admit(&api.admission, &request, &head.headers) {
                 Ok(()) => {
-                    let begun = api.node.now();
+                    let start = api.node.now();
                     let mut answer = answer_or_explain(&request, api).await;
-                    let duration = api.node.now().since(begun);
+                    let duration = api.node.now().since(start);
                     api.node.meter().request(method, request.path, duration);
-                    rest = answer.response.next.take().map(|next| rest_of(next, &request, api));
+                    later =
+                        answer.response.next.take().map(|next| later_pieces(next, &request, api));
                     answer
                 }
-                Err(refused) => refused.into(),
+                Err(error) => error.into(),
             }
         }
         Err(error) => error.into(),
     };
-    debug!(method = %head.method, path = head.uri.path(), status = answer.response.status, "answered");
-    convert::response(answer, rest, &api.headers, method == Method::Head, answering)
+    let status = answer.response.status;
+    debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
+    convert::response(answer, later, &api.headers, method == Method::Head, guard)
 }
 
-/// Answers a request. Every error becomes a response, and a page if a browser has sent the request.
+/// Checks whether the client may make this request.
+fn admit(
+    admission: &HttpAdmission,
+    request: &Request<'_>,
+    headers: &HeaderMap,
+) -> Result<(), Error> {
+    admission.admit(request)?;
+    // Only the web interface has forms. Other requests need no search for these headers.
+    if request.path.starts_with("/ui/") {
+        admission.admit_form(request, &convert::sender(headers))?;
+    }
+    Ok(())
+}
+
+/// Answers a request. Every error becomes a response. For the web interface, that response is a page.
 async fn answer_or_explain(request: &Request<'_>, api: &Api) -> Answer {
     let mut response = answer(request, api).await.unwrap_or_else(Answer::from);
-    // The rest is only for pages. Most requests have none.
     if !request.path.starts_with("/ui/") {
         return response;
     }
     if let Some(query) = ui::without_leader(request, &response.response) {
-        let again = Request { query: &query, ..request.clone() };
-        response = answer(&again, api).await.unwrap_or_else(Answer::from);
+        let stale = Request { query: &query, ..request.clone() };
+        response = answer(&stale, api).await.unwrap_or_else(Answer::from);
     }
     let context = &api.node.view().context;
     response.response = ui::explain(request, context, response.response);
     response
 }
 
-/// The pieces of a body that follow the first one.
-fn rest_of(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPieces {
+/// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.
+fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPieces {
     let (request, api) = (request.to_owned(&api.node.view().context.node), Arc::clone(api));
     LaterPieces::new(next, move |parameters| {
         let (request, api) = (request.for_next(parameters), Arc::clone(&api));
@@ -245,11 +257,12 @@ fn rest_of(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPieces {
     })
 }
 
+/// Answers a request from the view if possible, and otherwise submits a call to the agent.
 async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
-    let (node, meter) = (&api.node, api.node.meter());
-    let call = match node.step(request, None) {
+    let (agent, meter) = (&api.node, api.node.meter());
+    let call = match agent.step(request, None) {
         Step::Done(answer) => {
-            // Only answers from the replicated state have such metadata.
+            // Only answers from the replicated state have metadata.
             meter.count(Counter::RpcQuery, answer.response.meta.is_some().into());
             return Ok(answer);
         }
@@ -275,16 +288,16 @@ async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
         }
     };
     meter.count(Counter::RpcQuery, matches!(call, Call::Read { .. }).into());
-    let (timer, begun) = (timer(&call), node.now());
-    let reply = node.submit(call).await;
+    let (timer, start) = (write_timer(&call), agent.now());
+    let reply = agent.submit(call).await;
     if let Some(timer) = timer {
-        meter.time(timer, node.now().since(begun));
+        meter.time(timer, agent.now().since(start));
     }
     reply.map(Answer::from)
 }
 
-/// The timer for the time until a write is committed.
-fn timer(call: &Call) -> Option<Timer> {
+/// Returns the timer that measures how long it takes to commit `call`, if it is a write.
+fn write_timer(call: &Call) -> Option<Timer> {
     let Call::Write(write) = call else { return None };
     match write.entry.commands.first()? {
         _ if write.entry.atomic => Some(Timer::TxnApply),
@@ -300,25 +313,26 @@ fn timer(call: &Call) -> Option<Timer> {
     }
 }
 
+/// Requests a reload of the configuration, and waits for the result.
 async fn reload(api: &Api) -> Result<Response, Error> {
-    let (done, outcome) = oneshot::channel();
+    let (reply, result) = oneshot::channel();
     let reloads = api.reloads.as_ref().ok_or(Error::ShuttingDown)?;
-    reloads.try_send(done).map_err(|error| match error {
+    reloads.try_send(reply).map_err(|error| match error {
         mpsc::error::TrySendError::Full(_) => Error::Overloaded,
         mpsc::error::TrySendError::Closed(_) => Error::ShuttingDown,
     })?;
-    match outcome.await {
+    match result.await {
         Ok(Ok(())) => Ok(Response::empty(200)),
         Ok(Err(text)) => Err(Error::Reload(text)),
         Err(_) => Err(Error::ShuttingDown),
     }
 }
 
-/// The range of `head_len_max` in bytes. A connection also reads at most that many bytes at once.
+/// The allowed values of [`Api::head_len_max`]. A connection also reads at most `head_len_max` bytes at once.
 pub const HEAD_LEN: RangeInclusive<usize> = 8 << 10..=400 << 10;
 
-/// The maximum length of a body, except for the value of a key.
+/// The maximum length of a request body, except for the value of a key.
 const BODY_LEN_MAX: u64 = 4 << 20;
 
-/// How long to wait after an error of the listener.
+/// The pause after an error of the listener.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);

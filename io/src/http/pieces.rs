@@ -8,31 +8,35 @@ use bytes::Bytes;
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 
-/// The response with the next piece.
-pub(super) type Pending = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send>>;
+/// A request in progress, whose response contains the next piece.
+pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send>>;
 
-/// A body after its first piece. It requests a piece when the connection has room for it, so a slow
-/// client costs no memory. Dropping it cancels the request.
+/// The pieces of a body after the first one. Each piece is requested when the connection has room for it, so
+/// a slow client needs no memory. Dropping this value cancels the current request.
 pub(super) struct LaterPieces {
     /// The parameters for the next piece. `None` after the last one.
     next: Option<String>,
-    request: Box<dyn FnMut(&str) -> Pending + Send>,
-    pending: Option<Pending>,
+    request: Box<dyn FnMut(&str) -> ResponseFuture + Send>,
+    pending: Option<ResponseFuture>,
 }
 
-/// A piece of a body is missing. The connection breaks, so that the client does not take the pieces
-/// before it for the whole body.
+/// The error for a piece that cannot be read. It breaks the connection. Otherwise the client would treat the
+/// earlier pieces as the whole body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the rest of the body is not available")]
 pub(super) struct Incomplete;
 
 impl LaterPieces {
-    /// A body that continues with the response to `request`, called with the parameters `next`.
-    pub(super) fn new(next: String, request: impl FnMut(&str) -> Pending + Send + 'static) -> Self {
+    /// Returns the pieces that start with the response to `request(next)`. `request` takes the parameters of
+    /// the next piece.
+    pub(super) fn new(
+        next: String,
+        request: impl FnMut(&str) -> ResponseFuture + Send + 'static,
+    ) -> Self {
         Self { next: Some(next), request: Box::new(request), pending: None }
     }
 
-    /// Waits for the next piece, which may be empty. `None`: the body is complete.
+    /// Returns the next piece, which may be empty, or `None` if the body is complete.
     pub(super) fn poll_piece(
         &mut self,
         cx: &mut Context<'_>,
@@ -74,14 +78,15 @@ mod tests {
     use crate::http::body::{Body, ResponseBody};
     use crate::http::receive::Phase;
 
-    /// Serves one response with the pieces that `request` returns, after a client has asked for it.
-    async fn connect(request: impl FnMut(&str) -> Pending + Send + 'static) -> DuplexStream {
+    /// Serves one response with the pieces that `request` returns. Returns its client, which has sent the
+    /// request.
+    async fn connect(request: impl FnMut(&str) -> ResponseFuture + Send + 'static) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(16 << 10);
-        let rest = Mutex::new(Some(LaterPieces::new("1".to_owned(), request)));
+        let later = Mutex::new(Some(LaterPieces::new("1".to_owned(), request)));
         let service = service_fn(move |_| {
-            let rest = rest.lock().unwrap().take().expect("the client makes one request");
-            let body = Body::Stream { first: Bytes::from_static(b"0,"), rest };
-            let body = ResponseBody::new(body, Phase::default().answer());
+            let later = later.lock().unwrap().take().expect("the client makes one request");
+            let body = Body::Stream { first: Bytes::from_static(b"0,"), later };
+            let body = ResponseBody::new(body, Phase::default().start_response());
             async { Ok::<_, Infallible>(hyper::Response::new(body)) }
         });
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(server), service));
@@ -101,14 +106,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_consists_of_its_pieces_until_one_has_no_successor() {
+    async fn a_body_ends_after_the_piece_that_names_no_next_one() {
         let client = connect(|next| {
-            let answer = match next {
+            let response = match next {
                 "1" => piece("1,", Some("2")),
                 "2" => piece("", Some("3")),
                 _ => piece("3", None),
             };
-            Box::pin(async { answer })
+            Box::pin(async { response })
         });
         let text = read(client.await).await;
         assert!(text.ends_with("\r\n\r\n2\r\n0,\r\n2\r\n1,\r\n1\r\n3\r\n0\r\n\r\n"), "{text}");
@@ -141,33 +146,32 @@ mod tests {
                 tokio::task::yield_now().await;
             }
             let requested = requested.load(Ordering::Relaxed);
-            assert!(before < requested, "the client gets no more pieces");
+            assert!(before < requested, "no more pieces were requested");
             assert!(requested < before + 20, "{requested} pieces wait for the client");
             before = requested;
             client.read_exact(&mut vec![0; 1 << 20]).await.unwrap();
-            before = before.max(requested);
         }
     }
 
     #[tokio::test]
     async fn the_request_for_a_piece_is_cancelled_when_the_client_disconnects() {
-        let waiting = Arc::new(());
-        let held = Arc::clone(&waiting);
+        let alive = Arc::new(());
+        let in_closure = Arc::clone(&alive);
         let mut client = connect(move |_| {
-            let held = Arc::clone(&held);
+            let in_request = Arc::clone(&in_closure);
             Box::pin(async move {
                 std::future::pending::<()>().await;
-                drop(held);
+                drop(in_request);
                 Err(Error::Timeout)
             })
         })
         .await;
         _ = client.read(&mut [0; 1_024]).await.unwrap();
-        while Arc::strong_count(&waiting) < 3 {
+        while Arc::strong_count(&alive) < 3 {
             tokio::task::yield_now().await;
         }
         drop(client);
-        while Arc::strong_count(&waiting) != 1 {
+        while Arc::strong_count(&alive) != 1 {
             tokio::task::yield_now().await;
         }
     }

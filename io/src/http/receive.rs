@@ -1,8 +1,8 @@
 //! Deadlines for clients that start a request and do not complete it.
 //!
 //! A connection may be idle between requests for any time. The head of a request must be complete
-//! within [`HEAD_MAX`] of its first byte. The body must advance by [`BODY_STEP`] in every
-//! [`BODY_PAUSE_MAX`], so a long upload may take any time.
+//! within [`HEAD_MAX`] of its first byte. After that, the client must send [`BODY_STEP`] bytes of the
+//! body in every [`BODY_PAUSE_MAX`], so a long upload may take any time.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use tribune_base::time::Duration;
 pub(super) struct Phase(Arc<AtomicU8>);
 
 /// No byte has arrived since the last response.
-const RESTING: u8 = 0;
+const IDLE: u8 = 0;
 /// A part of a request's head has arrived.
-const RECEIVING: u8 = 1;
+const RECEIVING_HEAD: u8 = 1;
 /// The head is complete, and the response is not sent yet.
-const ANSWERING: u8 = 2;
+const RESPONDING: u8 = 2;
 
-/// A response in progress. Dropping it makes the connection idle.
+/// Marks the connection as busy with a response. Dropping it makes the connection idle.
 #[derive(Debug)]
-pub(super) struct Answering(Phase);
+pub(super) struct ResponseGuard(Phase);
 
 /// The deadline for the head of a request.
 #[derive(Debug)]
@@ -39,21 +39,21 @@ pub(super) struct HeadDeadline {
 impl Phase {
     /// Records that bytes have arrived.
     pub(super) fn received(&self) {
-        if self.0.load(Ordering::Relaxed) == RESTING {
-            self.0.store(RECEIVING, Ordering::Relaxed);
+        if self.0.load(Ordering::Relaxed) == IDLE {
+            self.0.store(RECEIVING_HEAD, Ordering::Relaxed);
         }
     }
 
     /// Records that the head of a request is complete.
-    pub(super) fn answer(&self) -> Answering {
-        self.0.store(ANSWERING, Ordering::Relaxed);
-        Answering(self.clone())
+    pub(super) fn start_response(&self) -> ResponseGuard {
+        self.0.store(RESPONDING, Ordering::Relaxed);
+        ResponseGuard(self.clone())
     }
 }
 
-impl Drop for Answering {
+impl Drop for ResponseGuard {
     fn drop(&mut self) {
-        self.0.0.store(RESTING, Ordering::Relaxed);
+        self.0.0.store(IDLE, Ordering::Relaxed);
     }
 }
 
@@ -62,10 +62,10 @@ impl HeadDeadline {
         Self { phase, timer: None }
     }
 
-    /// Returns whether the client has exceeded the deadline. If not, the task is woken at the
-    /// deadline. The task must call this whenever its connection is pending.
+    /// Returns whether the client has exceeded the deadline. If not, wakes the task at the deadline. The task
+    /// must call this whenever its connection is pending.
     pub(super) fn has_passed(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.phase.0.load(Ordering::Relaxed) != RECEIVING {
+        if self.phase.0.load(Ordering::Relaxed) != RECEIVING_HEAD {
             self.timer = None;
             return false;
         }
@@ -74,10 +74,10 @@ impl HeadDeadline {
     }
 }
 
-/// How long the head of a request may take.
+/// The maximum time from the first byte of a request to the end of its head.
 pub(super) const HEAD_MAX: Duration = Duration::from_secs(10);
 
-/// How long the client may take for the next [`BODY_STEP`] of a body, or for its end.
+/// The maximum time for the next [`BODY_STEP`] bytes of a body, or for its end.
 pub(super) const BODY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The number of bytes after which the deadline of a body is extended.

@@ -1,4 +1,4 @@
-//! Tests of connections with slow clients and with long responses. Time is simulated.
+//! Tests of slow clients and long responses.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ fn connect() -> DuplexStream {
     connect_to(&Store::default())
 }
 
-/// Returns a connection to an agent that answers reads from a view of `store`. Its node does not
-/// respond.
+/// Returns a connection to an agent that answers reads from a view of `store`. The agent itself does not run,
+/// so other requests get no response.
 fn connect_to(store: &Store) -> DuplexStream {
     let lease_until = Some(tribune_base::time::Instant::NEVER);
     let freshness = Freshness { leads: true, lease_until, current_as_of: None };
@@ -40,15 +40,15 @@ fn connect_to(store: &Store) -> DuplexStream {
         date: false,
     });
     let (client, server) = tokio::io::duplex(8 << 20);
-    let (running, stop) = watch::channel(false);
+    let (stop_sender, stop) = watch::channel(false);
     tokio::spawn(async move {
         serve(server, ([127, 0, 0, 1], 1).into(), api, stop).await;
-        drop((running, queue));
+        drop((stop_sender, queue));
     });
     client
 }
 
-/// Reads one response that has a short body or none.
+/// Reads one short response.
 async fn response(client: &mut DuplexStream) -> String {
     let mut answer = vec![0; 4_096];
     let len = client.read(&mut answer).await.unwrap();
@@ -58,10 +58,10 @@ async fn response(client: &mut DuplexStream) -> String {
 const GET: &[u8] = b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n";
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_ends_when_the_head_of_a_request_does_not_arrive() {
+async fn the_server_closes_a_connection_when_the_head_of_a_request_is_late() {
     let mut client = connect();
     for wait in [0, 3_600] {
-        // An idle connection stays open, before the first request and between two.
+        // An idle connection stays open, both before the first request and between requests.
         sleep(Duration::from_secs(wait)).await;
         client.write_all(GET).await.unwrap();
         assert!(response(&mut client).await.starts_with("HTTP/1.1 404"));
@@ -80,7 +80,7 @@ async fn a_connection_ends_when_the_head_of_a_request_does_not_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_body_is_accepted_while_it_makes_progress() {
+async fn the_server_accepts_a_slow_body_while_it_makes_progress() {
     let len = 64 * receive::BODY_STEP;
     let head = format!("PUT /v1/kv/ HTTP/1.1\r\nHost: x\r\nContent-Length: {len}\r\n\r\n");
 
@@ -107,7 +107,6 @@ async fn a_slow_body_is_accepted_while_it_makes_progress() {
     assert_eq!(start.elapsed().as_secs(), receive::BODY_PAUSE_MAX.as_secs());
 }
 
-/// The task of the connection shares its thread with all other tasks.
 #[tokio::test]
 async fn other_tasks_run_while_a_long_list_is_sent() {
     let mut store = Store::default();
@@ -126,7 +125,7 @@ async fn other_tasks_run_while_a_long_list_is_sent() {
         let (mut answer, mut piece) = (Vec::new(), vec![0; 8 << 20]);
         loop {
             let len = client.read(&mut piece).await.unwrap();
-            assert!(len < 512 << 10, "{len} bytes were rendered in one turn");
+            assert!(len < 512 << 10, "the server sent {len} bytes without yielding");
             answer.extend_from_slice(&piece[..len]);
             if len == 0 {
                 return answer;

@@ -1,21 +1,21 @@
-//! Memory for frames that are still arriving.
+//! Limits the memory for long frames that are still arriving.
 //!
 //! A peer announces the length of a frame before it sends the frame, and any host can claim to be a
-//! peer. So the long frames of all connections share a budget, of which one address gets half.
+//! peer. So the long frames of all connections share a budget, and one address gets at most half of it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-/// Counts the bytes of all long frames that are arriving. A clone counts the same ones.
+/// Counts the bytes of all long frames that are arriving. Clones share their count.
 #[derive(Clone, Debug)]
 pub(super) struct Budget {
     max: usize,
-    /// Invariant: no address without bytes.
+    /// The number of bytes for each address. Invariant: none is zero.
     reserved: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
 
-/// The memory of one frame. Given back when dropped.
+/// The reservation for one frame. Dropping it returns the bytes to the budget.
 #[derive(Debug)]
 pub(super) struct Reserved {
     budget: Budget,
@@ -24,14 +24,14 @@ pub(super) struct Reserved {
 }
 
 impl Budget {
-    /// `max` bytes in all.
+    /// Allows `max` bytes in total.
     pub(super) fn new(max: usize) -> Self {
         Self { max, reserved: Arc::default() }
     }
 
-    /// Memory for a frame of `len` bytes that arrives from an address, unless too much is arriving.
+    /// Reserves `len` bytes for a frame from an address. Returns `None` if that would exceed a limit.
     pub(super) fn reserve(&self, from: IpAddr, len: usize) -> Option<Reserved> {
-        let mut reserved = self.reserved.lock().expect("no code panics while holding it");
+        let mut reserved = self.reserved.lock().expect("no code panics while it holds the lock");
         let of_address = reserved.get(&from).copied().unwrap_or(0) + len;
         if self.max / 2 < of_address || self.max < reserved.values().sum::<usize>() + len {
             return None;
@@ -43,7 +43,8 @@ impl Budget {
 
 impl Drop for Reserved {
     fn drop(&mut self) {
-        let mut reserved = self.budget.reserved.lock().expect("no code panics while holding it");
+        let mut reserved =
+            self.budget.reserved.lock().expect("no code panics while it holds the lock");
         let of_address = reserved.get_mut(&self.from).expect("a reserved frame is counted");
         *of_address -= self.len;
         if *of_address == 0 {
@@ -53,7 +54,7 @@ impl Drop for Reserved {
 }
 
 #[test]
-fn one_address_gets_half_of_the_budget_and_all_together_no_more_than_it() {
+fn one_address_gets_half_of_the_budget_and_all_addresses_share_the_whole() {
     let address = |last| IpAddr::from([127, 0, 0, last]);
     let budget = Budget::new(100);
     let first = budget.reserve(address(1), 50);

@@ -1,5 +1,5 @@
-//! One connection to one peer: opened when there is something to send. It carries requests and
-//! messages there, and responses back.
+//! An outgoing connection to another agent. It carries requests and messages to the peer, and responses
+//! back. It is opened when there is a frame to send.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -23,7 +23,7 @@ use super::preamble::{HandshakeError, HandshakeRefusal, Preamble};
 use super::{Limits, Rpc};
 use crate::net::Net;
 
-/// The task of a connection.
+/// The state of a connection's task.
 #[derive(Debug)]
 pub(super) struct Conn<N> {
     net: N,
@@ -32,9 +32,9 @@ pub(super) struct Conn<N> {
     channel: Channel,
     queue: mpsc::Receiver<Queued>,
     results: mpsc::UnboundedSender<CallResult>,
-    /// Frames that were taken from `queue` and not sent.
+    /// Frames that were taken from `queue` and are not sent yet.
     waiting: VecDeque<Queued>,
-    /// Requests that were sent and have no response.
+    /// Requests that were sent and have no response yet.
     pending: BTreeSet<CallId>,
     rng: Rng,
 }
@@ -44,14 +44,15 @@ pub(super) struct Conn<N> {
 enum Ended {
     /// The agent stops.
     Done,
-    /// There was nothing to carry for long.
+    /// There was no frame to send for [`Limits::idle_max`].
     Idle,
     /// The connection is lost.
     Broken(io::Error),
 }
 
 impl<N: Net> Conn<N> {
-    /// A connection that carries `queue` to an address.
+    /// Returns a connection that sends the frames in `queue` to an address, and the results of calls to
+    /// `results`.
     pub(super) fn new(
         net: N,
         rpc: Rpc,
@@ -63,7 +64,8 @@ impl<N: Net> Conn<N> {
         Self { net, rpc, address, channel, queue, results, waiting, pending, rng }
     }
 
-    /// Connects while there is something to send, and sends it.
+    /// Connects when there is a frame to send, and reconnects after errors. Ends when the connection is
+    /// idle or the agent stops.
     pub(super) async fn run(mut self) {
         let mut failures = 0;
         loop {
@@ -86,14 +88,14 @@ impl<N: Net> Conn<N> {
                 }
                 Err(error) => {
                     self.log_failure(&error);
-                    self.give_back();
+                    self.fail_requests();
                     let pause = self.pause(failures, &error);
                     failures += 1;
                     sleep(pause).await;
                     if self.queue.is_closed() {
                         return;
                     }
-                    self.forget_late();
+                    self.drop_late_messages();
                 }
             }
         }
@@ -104,28 +106,30 @@ impl<N: Net> Conn<N> {
         let _ = self.results.send((id, Err(error)));
     }
 
-    /// Resolves the peer's address, connects and exchanges preambles. Returns what came after the
-    /// peer's.
+    /// Connects to the peer and exchanges preambles. Returns the stream, and the bytes that arrived after the
+    /// peer's preamble.
     async fn connect(&self) -> Result<(N::Stream, BytesMut), HandshakeError> {
         let mut stream = self.dial().await?;
-        let ours = self.rpc.0.ours.with_across(self.channel == Channel::Wan);
+        let ours = self.rpc.0.own_preamble.for_connection(self.channel == Channel::Wan);
         let mut incoming = BytesMut::new();
         let exchange = async {
             stream.write_all(&ours.encode()).await?;
             Preamble::read(&mut stream, &mut incoming).await
         };
-        let theirs = timeout(self.rpc.0.limits.silence_max, exchange).await.map_err(late)??;
-        let version = ours.agree(&theirs)?;
+        let theirs =
+            timeout(self.rpc.0.limits.silence_max, exchange).await.map_err(timed_out)??;
+        let version = ours.negotiate(&theirs)?;
         debug!(target: "rpc", peer = %self.address, server = %theirs.server.0, version, "connected");
         Ok((stream, incoming))
     }
 
+    /// Resolves the address of the peer, and tries each result.
     async fn dial(&self) -> io::Result<N::Stream> {
         let Limits { resolve_max, connect_max, .. } = self.rpc.0.limits;
         let found = timeout(resolve_max, self.net.resolve(&self.address)).await;
         let mut last = io::Error::from(io::ErrorKind::NotFound);
-        for addr in found.map_err(late)?? {
-            match timeout(connect_max, self.net.connect(addr)).await.map_err(late).flatten() {
+        for addr in found.map_err(timed_out)?? {
+            match timeout(connect_max, self.net.connect(addr)).await.map_err(timed_out).flatten() {
                 Ok((stream, _)) => return Ok(stream),
                 Err(error) => last = error,
             }
@@ -136,7 +140,7 @@ impl<N: Net> Conn<N> {
     /// Carries frames in both directions until the connection ends.
     async fn carry(&mut self, mut duplex: Duplex<N::Stream>) -> Ended {
         let limits = self.rpc.0.limits;
-        // When the last frame was sent, and the first one that nothing has followed from the peer.
+        // The time when the last frame was sent, and the time of the first frame since the peer's last bytes.
         let (mut sent_at, mut silent_since) = (Instant::now(), None);
         loop {
             if let Err(error) = self.receive(&mut duplex.incoming) {
@@ -168,7 +172,7 @@ impl<N: Net> Conn<N> {
                 },
                 frame = self.queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
                     let Some(frame) = frame else {
-                        // The agent stops: responses have no use any more.
+                        // The agent stops and no longer needs responses.
                         let _ = duplex.close().await;
                         return Ended::Done;
                     };
@@ -183,7 +187,7 @@ impl<N: Net> Conn<N> {
         }
     }
 
-    /// Takes every whole frame out of `incoming`, and reports the responses.
+    /// Removes all complete frames from `incoming`, and reports the responses.
     fn receive(&mut self, incoming: &mut BytesMut) -> io::Result<()> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let len_max = self.rpc.0.limits.frame_len_max;
@@ -198,14 +202,14 @@ impl<N: Net> Conn<N> {
                 Ok(Frame::Request { .. } | Frame::Cancel(_) | Frame::Message(_)) => {
                     self.rpc.counts().misplaced.add(1);
                 }
-                // The caller's deadline ends a call whose response this release does not know.
+                // This may be a response of a later release. Its call ends at the deadline of the caller.
                 Err(_) => self.rpc.counts().unknown.add(1),
             }
         }
         Ok(())
     }
 
-    /// Moves frames that wait into `outgoing`, up to a limit. Returns whether there were any.
+    /// Moves waiting frames to `outgoing`, up to a limit. Returns whether there were any.
     fn fill(&mut self, outgoing: &mut BytesMut) -> bool {
         let (limits, now) = (self.rpc.0.limits, Instant::now());
         let mut filled = false;
@@ -227,8 +231,8 @@ impl<N: Net> Conn<N> {
         filled
     }
 
-    /// Reports the requests that wait as unsent, so that their callers can ask another agent.
-    fn give_back(&mut self) {
+    /// Reports all waiting requests as unsent, so that their callers can try another agent.
+    fn fail_requests(&mut self) {
         while let Ok(queued) = self.queue.try_recv() {
             self.waiting.push_back(queued);
         }
@@ -241,16 +245,17 @@ impl<N: Net> Conn<N> {
         }
     }
 
-    /// Drops messages that have waited for too long: newer ones have replaced them.
-    fn forget_late(&mut self) {
-        self.give_back();
+    /// Drops messages that have waited for too long, because newer ones have replaced them.
+    fn drop_late_messages(&mut self) {
+        self.fail_requests();
         let (now, limits) = (Instant::now(), &self.rpc.0.limits);
         let before = self.waiting.len();
         self.waiting.retain(|it| !it.is_late(now, limits));
         self.rpc.counts().dropped_late.add((before - self.waiting.len()) as u64);
     }
 
-    /// How long to wait before the next attempt. A peer that refused this agent will refuse it again.
+    /// Returns the pause before the next attempt to connect. It is long after a refused handshake, because
+    /// the peer will probably refuse the next one too.
     fn pause(&mut self, failures: u32, error: &HandshakeError) -> Duration {
         let Limits { backoff_min, backoff_max, .. } = self.rpc.0.limits;
         let base = match error {
@@ -271,20 +276,20 @@ impl<N: Net> Conn<N> {
             return;
         }
         match error {
-            HandshakeError::Refused(HandshakeRefusal::Oneself) => {
-                info!(target: "rpc", peer, "the address belongs to this server itself: {error}");
+            HandshakeError::Refused(HandshakeRefusal::SameAgent) => {
+                info!(target: "rpc", peer, "the address belongs to this agent: {error}");
             }
             HandshakeError::Io(_)
             | HandshakeError::Magic
             | HandshakeError::Frame(_)
             | HandshakeError::Malformed(_)
             | HandshakeError::Refused(_) => {
-                warn!(target: "rpc", peer, "an agent cannot be reached: {error}");
+                warn!(target: "rpc", peer, "cannot connect to another agent: {error}");
             }
         }
     }
 }
 
-fn late(_: Elapsed) -> io::Error {
+fn timed_out(_: Elapsed) -> io::Error {
     io::ErrorKind::TimedOut.into()
 }

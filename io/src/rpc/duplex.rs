@@ -1,7 +1,7 @@
-//! Both directions of a connection at once.
+//! Reads and writes a connection at the same time.
 //!
-//! Either side may have a long message for the other one. A side that only read after it has written
-//! could wait for the other side for ever.
+//! Both sides may send a long message at once. If each of them wrote the whole message before it reads, both
+//! would wait for ever.
 
 use std::future::{Future as _, poll_fn};
 use std::io;
@@ -15,15 +15,15 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 #[derive(Debug)]
 pub(super) struct Duplex<S> {
     stream: S,
-    /// Bytes that arrived. The owner takes frames out.
+    /// Received bytes. The owner removes complete frames.
     pub(super) incoming: BytesMut,
-    /// Bytes to write. The owner puts frames in.
+    /// Bytes to write. The owner appends frames.
     pub(super) outgoing: BytesMut,
-    /// The most bytes that `outgoing` has held since it was allocated.
+    /// The maximum length of `outgoing` since it was allocated.
     outgoing_peak: usize,
 }
 
-/// What has happened on a connection.
+/// A step of a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Progress {
     /// Bytes were written.
@@ -35,14 +35,14 @@ pub(super) enum Progress {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
-    /// `incoming` holds bytes that arrived before.
+    /// `incoming` has the bytes that were read from `stream` before.
     pub(super) fn new(stream: S, incoming: BytesMut) -> Self {
         Self { stream, incoming, outgoing: BytesMut::new(), outgoing_peak: 0 }
     }
 
-    /// Waits until bytes are written or read. Nothing is lost if the future is dropped.
+    /// Waits until bytes are written or read. No bytes are lost if the future is dropped.
     pub(super) async fn progress(&mut self) -> io::Result<Progress> {
-        // The memory of a long message is not kept.
+        // Free the buffer after a long message.
         if self.outgoing.is_empty() && KEPT_LEN_MAX < self.outgoing_peak {
             (self.outgoing, self.outgoing_peak) = (BytesMut::new(), 0);
         }
@@ -67,15 +67,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
         .await
     }
 
-    /// Writes what is left, and closes this direction.
+    /// Writes the rest of `outgoing`, and closes this direction.
     pub(super) async fn close(mut self) -> io::Result<()> {
         self.stream.write_all_buf(&mut self.outgoing).await?;
         self.stream.shutdown().await
     }
 }
 
-/// How much is read at once, at least.
+/// The minimum free space in the buffer for each read.
 pub(super) const READ_LEN: usize = 64 << 10;
 
-/// The longest buffer that is kept for the next messages.
+/// The maximum length of a buffer that is reused for the next messages.
 const KEPT_LEN_MAX: usize = 512 << 10;

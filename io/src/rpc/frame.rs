@@ -1,29 +1,29 @@
-//! Frames: where one payload ends and the next begins, and whether it arrived as it was sent.
+//! The frames of a connection. A frame has the length of its payload and a checksum.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
-/// Why bytes are not a frame. Where the next one begins is unknown: the connection is of no more
-/// use.
+/// Why bytes are not a valid frame. The start of the next frame is then unknown, so the caller must close the
+/// connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than anything that is sent here.
+    /// The announced length exceeds the limit.
     #[error("a frame of {len} bytes is longer than {len_max}")]
     TooLong {
-        /// How long it says it is.
+        /// The announced length.
         len: u32,
-        /// How long it may be.
+        /// The limit.
         len_max: usize,
     },
-    /// Not the bytes that were sent.
+    /// The frame was damaged during the transmission.
     #[error("the checksum of a frame is wrong")]
     Checksum,
 }
 
-/// Append `payload` to `out` as a frame.
+/// Appends `payload` to `out` as a frame.
 ///
 /// # Panics
 ///
-/// It is 4 GiB or longer.
+/// The payload has 4 GiB or more.
 pub fn put(payload: &[u8], out: &mut BytesMut) {
     let len = u32::try_from(payload.len()).expect("limits are far below 4 GiB");
     out.reserve(HEADER_LEN + payload.len());
@@ -32,11 +32,12 @@ pub fn put(payload: &[u8], out: &mut BytesMut) {
     out.put_slice(payload);
 }
 
-/// Take the first payload out of `buffer`, or `None` if more bytes have to come.
+/// Removes the first frame from `buffer`, and returns its payload. Returns `None` if the frame is not
+/// complete yet.
 ///
 /// # Errors
 ///
-/// It does not begin with a frame of at most `len_max` bytes.
+/// The buffer does not start with a valid frame whose payload has at most `len_max` bytes.
 pub fn take(buffer: &mut BytesMut, len_max: usize) -> Result<Option<Bytes>, FrameError> {
     let Some((head, _)) = buffer.split_first_chunk::<HEADER_LEN>() else { return Ok(None) };
     let mut head = &head[..];
@@ -52,7 +53,7 @@ pub fn take(buffer: &mut BytesMut, len_max: usize) -> Result<Option<Bytes>, Fram
     if crc == checksum(len, &payload) { Ok(Some(payload)) } else { Err(FrameError::Checksum) }
 }
 
-/// How long the frame is that `buffer` begins with, if that has arrived.
+/// Returns the length of the payload of the first frame in `buffer`, if the length has arrived.
 pub fn announced_len(buffer: &[u8]) -> Option<usize> {
     let (len, _) = buffer.split_first_chunk::<4>()?;
     usize::try_from(u32::from_le_bytes(*len)).ok()
@@ -65,7 +66,7 @@ fn checksum(len: u32, payload: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// What stands before a payload.
+/// The number of bytes before a payload.
 pub const HEADER_LEN: usize = 8;
 
 #[cfg(test)]
@@ -83,9 +84,8 @@ mod tests {
     }
 
     proptest! {
-        /// However TCP cuts the stream.
         #[test]
-        fn payloads_come_back_in_order(
+        fn payloads_are_read_in_order_however_tcp_splits_the_stream(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 0..9),
             cut in 1..60_usize,
         ) {
@@ -101,14 +101,14 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_frames_or_an_error(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_cause_a_panic(bytes: Vec<u8>) {
             let mut buffer = BytesMut::from(&bytes[..]);
             while let Ok(Some(_)) = take(&mut buffer, LEN_MAX) {}
         }
     }
 
     #[test]
-    fn every_flipped_bit_shows() {
+    fn every_flipped_bit_is_detected() {
         let whole = framed(&[b"payload".to_vec()]);
         for bit in 0..whole.len() * 8 {
             let mut flipped = whole.clone();
@@ -118,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_no_frame() {
+    fn zeros_are_not_a_valid_frame() {
         let mut zeros = BytesMut::zeroed(64);
         assert_eq!(take(&mut zeros, LEN_MAX), Err(FrameError::Checksum));
     }
 
     #[test]
-    fn a_promise_of_too_much_is_refused_before_it_is_kept() {
+    fn a_frame_that_is_too_long_is_refused_before_memory_is_allocated() {
         let mut buffer = BytesMut::from(&b"\xff\xff\xff\x7f\0\0\0\0"[..]);
         let capacity = buffer.capacity();
         let error = FrameError::TooLong { len: 0x7fff_ffff, len_max: LEN_MAX };

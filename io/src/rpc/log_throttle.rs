@@ -1,4 +1,4 @@
-//! Limits how often the log repeats itself about a peer.
+//! Limits how often messages about the same peer are logged.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,20 +6,20 @@ use std::sync::Mutex;
 use tokio::time::Instant;
 use tribune_base::time::Duration;
 
-/// Remembers which subjects were logged lately, so that a peer that tries again ten times a second
-/// does not fill the log.
+/// The subjects that were logged recently. Without this limit, a peer that reconnects ten times a second
+/// would fill the log.
 #[derive(Debug, Default)]
 pub(super) struct LogThrottle(Mutex<BTreeMap<String, Instant>>);
 
 impl LogThrottle {
-    /// Whether a subject may be logged now.
+    /// Returns whether a subject may be logged now. If so, it may not be logged again for [`INTERVAL`].
     pub(super) fn is_due(&self, subject: &str) -> bool {
         let now = Instant::now();
-        let mut logged = self.0.lock().expect("no code panics while holding it");
+        let mut logged = self.0.lock().expect("no code panics while it holds the lock");
         if logged.get(subject).is_some_and(|it| now.duration_since(*it) < INTERVAL) {
             return false;
         }
-        // Subjects come from outside: a host could invent many of them.
+        // Subjects contain input from other hosts, which could send many different ones.
         if SUBJECTS_MAX <= logged.len() {
             logged.retain(|_, at| now.duration_since(*at) < INTERVAL);
         }
@@ -31,14 +31,14 @@ impl LogThrottle {
     }
 }
 
-/// How long a subject is not logged again.
+/// The minimum time between two log messages about the same subject.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// How many subjects are remembered. More are not logged.
+/// The maximum number of subjects in an interval. Further subjects are not logged.
 const SUBJECTS_MAX: usize = 256;
 
 #[test]
-fn a_subject_is_not_logged_twice_in_a_row() {
+fn a_subject_is_logged_once_per_interval() {
     let throttle = LogThrottle::default();
     assert!(throttle.is_due("a"));
     assert!(!throttle.is_due("a"));

@@ -6,10 +6,10 @@
 //!                           one for each address and channel    one for each connection
 //! ```
 //!
-//! The agent that has something to say opens a connection, and the responses to its calls return over
-//! it. So it knows which calls are lost when the connection breaks, and the other agent knows which
-//! results are no longer needed. There are up to three connections to a peer, one for each
-//! [`Channel`](tribune_core::rpc::Channel), so that a long message delays no heartbeat.
+//! An agent opens a connection when it has a frame to send, and the responses to its calls return over
+//! the same connection. So the caller knows which calls are lost when the connection breaks, and the other
+//! agent knows which results are no longer needed. There are up to three connections to a peer, one for
+//! each [`Channel`](tribune_core::rpc::Channel), so that a long message does not delay a heartbeat.
 //!
 //! # The format
 //!
@@ -20,33 +20,36 @@
 //! ```
 //!
 //! The magic is `tribrpc` and a line feed. `crc` is the CRC-32 (IEEE 802.3) of the four bytes of
-//! `len` and the payload: eight zero bytes are no frame. Payloads are CBOR: the preamble's is a
-//! [`Preamble`], and every other one a [`Frame`](tribune_core::rpc::Frame).
+//! `len` and the payload, so eight zero bytes are not a valid frame. Payloads are CBOR: the payload of the
+//! preamble is a [`Preamble`], and all others are a [`Frame`](tribune_core::rpc::Frame).
 //!
-//! Both sides go on with the lower of the two newest versions. If one of them does not speak it, or
-//! the datacenters differ, both close and say so in their logs; so it is if the magic is wrong. The
-//! datacenters may differ on a connection of which both say that they may; but it carries nothing that
-//! is a datacenter's own business, and what does come there is dropped.
+//! # The handshake
 //!
-//! The listener shows that bytes arrive: it sends a frame at least every [`Limits::keepalive_min`]
-//! after it has read something, a keepalive if there is no response. A dialer that has written
-//! something and reads nothing for [`Limits::silence_max`] gives the connection up. While it waits for
+//! Both sides use the lower of their newest protocol versions. If one of them does not support it, if the
+//! datacenters differ, or if the magic is wrong, both sides close the connection and log the reason. The
+//! datacenters may differ if both preambles mark the connection as one between datacenters. Such a
+//! connection carries only calls of the WAN channel, and all others are dropped.
+//!
+//! # Keepalives
+//!
+//! The listener confirms that bytes arrive: after it has read something, it sends a frame within
+//! [`Limits::keepalive_min`], which is a keepalive if there is no response. The dialer closes the connection
+//! if it has written something and then reads nothing for [`Limits::silence_max`]. While it waits for
 //! responses, it sends a keepalive every [`Limits::keepalive_max`]. TCP alone would need minutes to
-//! notice that a peer is gone.
+//! detect that a peer has crashed.
 //!
-//! # Damage and malice
+//! # Damaged and malicious input
 //!
-//! * `len` is compared with [`Limits::frame_len_max`] before anything is done with it, and memory
-//!   grows as bytes arrive, never because they are promised.
-//! * Until a peer has introduced itself, 4 KiB of what it sends are kept. Afterwards, its long frames
-//!   share [`Limits::arriving_len_max`] with those of all other connections: any host can introduce
-//!   itself.
-//! * A wrong checksum or length ends the connection: what follows cannot be found.
-//! * A payload that is no message is counted and skipped: a later release said it, most likely.
-//! * TCP ends in the middle of a frame when a peer crashes. The rest is gone, which is loss.
+//! * `len` is compared with [`Limits::frame_len_max`] first. Memory is allocated for bytes that have arrived,
+//!   not for the announced length.
+//! * Before the handshake is complete, at most 4 KiB from a peer are buffered. After that, the long frames of
+//!   all connections share [`Limits::arriving_len_max`], because any host can complete the handshake.
+//! * A wrong checksum or length ends the connection, because the start of the next frame is unknown.
+//! * A payload that cannot be decoded is counted and skipped. It is probably a message of a later release.
+//! * If a peer crashes, TCP can end in the middle of a frame. That frame is lost.
 //!
-//! Everything that queues or waits has a limit, all of them in [`Limits`]. What does not fit is
-//! dropped and counted in [`Counts`].
+//! Every queue and every wait has a limit in [`Limits`]. Messages that exceed a limit are dropped and counted
+//! in [`Counts`].
 
 mod budget;
 mod conn;
@@ -66,88 +69,89 @@ use tribune_base::id::ClusterId;
 use tribune_base::time::Duration;
 
 use log_throttle::LogThrottle;
-use preamble::Introduction;
+use preamble::OwnPreamble;
 
 pub use pool::{CallResult, Pool};
 pub use preamble::Preamble;
 pub use serve::{Received, Responses, Server};
 
-/// What everything that speaks for one server has in common. A clone is the same.
+/// The state that all connections of one agent share. Clones share it too.
 #[derive(Clone, Debug)]
 pub struct Rpc(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    ours: Introduction,
+    own_preamble: OwnPreamble,
     limits: Limits,
     counts: Counts,
     log_throttle: LogThrottle,
 }
 
 impl Rpc {
-    /// For a server that introduces itself with `ours`.
-    pub fn new(ours: Preamble, limits: Limits) -> Self {
-        let ours = Introduction::new(ours);
+    /// Returns the state for an agent that sends `preamble` in its handshakes.
+    pub fn new(preamble: Preamble, limits: Limits) -> Self {
+        let own_preamble = OwnPreamble::new(preamble);
         let (counts, log_throttle) = (Counts::default(), LogThrottle::default());
-        Self(Arc::new(Shared { ours, limits, counts, log_throttle }))
+        Self(Arc::new(Shared { own_preamble, limits, counts, log_throttle }))
     }
 
-    /// Tells other servers in new connections which cluster this one belongs to: the ids that it has had,
-    /// the current one last.
+    /// Sets the ids that the cluster of this agent has had, the current one last. Handshakes of new
+    /// connections include them.
     pub fn set_clusters(&self, clusters: &[ClusterId]) {
-        self.0.ours.set_clusters(clusters);
+        self.0.own_preamble.set_clusters(clusters);
     }
 
-    /// What was lost so far.
+    /// Returns the counters of dropped messages and refused connections.
     pub fn counts(&self) -> &Counts {
         &self.0.counts
     }
 }
 
-/// How much is kept for a peer, and for how long.
+/// The limits of connections between agents.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Messages that wait for one connection. The newest is dropped.
+    /// The maximum number of messages that wait for one connection. Further messages are dropped.
     pub queue_len_max: usize,
-    /// Bytes that wait for one connection. The newest message is dropped, unless it is alone.
+    /// The maximum number of bytes that wait for one connection. A message that exceeds it is dropped, unless
+    /// the queue is empty.
     pub queue_bytes_max: usize,
-    /// Bytes written at once; a single frame may be longer.
+    /// The number of bytes that are written at once. A single frame may be longer.
     pub write_len_max: usize,
-    /// The longest payload.
+    /// The maximum length of a payload.
     pub frame_len_max: usize,
-    /// Bytes of long frames that may be arriving at once, over all connections. One address may
-    /// send half of them. A connection that announces more is closed.
+    /// The maximum number of bytes in the long frames that are arriving over all connections. One address may
+    /// use half of them. A connection that announces more is closed.
     pub arriving_len_max: usize,
-    /// How long a long frame may take to arrive.
+    /// The time in which a long frame must arrive.
     pub arrival_max: Duration,
     /// How long a message may wait for a connection. Then it is dropped.
     pub age_max: Duration,
-    /// Bytes of responses that wait for one connection. Callers whose response does not fit are told
-    /// that this agent is overloaded.
+    /// The maximum number of bytes in the responses that wait for one connection. A caller whose response
+    /// exceeds it gets the error that this agent is overloaded.
     pub responses_len_max: usize,
-    /// How long it may take to find out where a peer is.
+    /// The timeout for resolving the address of a peer.
     pub resolve_max: Duration,
-    /// How long dialing a peer may take.
+    /// The timeout for connecting to one address of a peer.
     pub connect_max: Duration,
-    /// How long a peer that has connected may take to introduce itself.
+    /// How long the handshake of an accepted connection may take.
     pub handshake_max: Duration,
-    /// How long a peer may take no byte at all, or give no sign that it took one.
+    /// How long a peer may read nothing, or not confirm what it has read. Then the connection is closed.
     pub silence_max: Duration,
-    /// The shortest time between two signs that bytes arrive. Much less than `silence_max`, which
-    /// may be another server's.
+    /// The minimum time between two keepalives that confirm what was read. It must be much less than
+    /// `silence_max`, also that of other agents.
     pub keepalive_min: Duration,
-    /// How long a connection may carry nothing while responses are expected.
+    /// The maximum time without a frame while responses are expected. Then the dialer sends a keepalive.
     pub keepalive_max: Duration,
-    /// How long a connection may have nothing to carry. Listeners wait twice as long.
+    /// How long a connection may be idle. Listeners wait twice as long.
     pub idle_max: Duration,
-    /// The longest pause after the first failure to connect, and twice the shortest. It doubles
-    /// with each failure that follows.
+    /// The longest pause after the first failure to connect. The shortest pause is half of it. Both double
+    /// with each further failure.
     pub backoff_min: Duration,
     /// The longest pause between two attempts to connect.
     pub backoff_max: Duration,
-    /// Connections from one address. More are closed.
+    /// The maximum number of accepted connections from one address. Further ones are closed.
     pub connections_per_address_max: usize,
-    /// Connections in all. More are closed.
+    /// The maximum number of accepted connections. Further ones are closed.
     pub connections_max: usize,
 }
 
@@ -177,36 +181,35 @@ impl Default for Limits {
     }
 }
 
-/// What was lost on the way, and why. Raft does not mind; an operator may.
+/// Counts dropped messages and refused connections, for the metrics. Raft and gossip tolerate these losses.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Messages dropped because too many waited for a connection.
+    /// Messages that were dropped because too many waited for a connection.
     pub dropped_full: Count,
-    /// Messages dropped because they had waited for too long.
+    /// Messages that were dropped because they had waited for too long.
     pub dropped_late: Count,
-    /// Messages dropped because they were too long for a frame.
+    /// Messages that were dropped because they were too long for a frame.
     pub dropped_long: Count,
-    /// Payloads that came in and were no message this release knows.
+    /// Received payloads that this release cannot decode.
     pub unknown: Count,
-    /// Messages dropped because they came by a connection that is not for them.
+    /// Messages that were dropped because they arrived over the wrong kind of connection.
     pub misplaced: Count,
-    /// Connections that did not come about, because the two sides do not fit each other.
+    /// Connections that ended because of a refused handshake or a malformed frame.
     pub unfit: Count,
-    /// Connections closed because there were too many.
+    /// Connections that were closed because of a limit.
     pub crowded: Count,
 }
 
-/// A number that only grows.
+/// A counter.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
 impl Count {
-    /// Add `n`.
     pub(crate) fn add(&self, n: u64) {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// The number so far.
+    /// Returns the current count.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

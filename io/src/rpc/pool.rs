@@ -1,4 +1,4 @@
-//! Connections to other agents: a queue for each address and channel.
+//! Outgoing connections to other agents, with a queue for each address and channel.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::conn::Conn;
 use super::{Limits, Rpc};
 use crate::net::Net;
 
-/// Sends frames without waiting for any peer.
+/// Sends frames to other agents. No method waits for a peer.
 #[derive(Debug)]
 pub struct Pool<N> {
     net: N,
@@ -29,18 +29,18 @@ pub struct Pool<N> {
     conns: JoinSet<()>,
 }
 
-/// What came of a call. Every request that is sent has one, unless it is cancelled.
+/// The result of a call. Each request has exactly one result, unless it is cancelled.
 pub type CallResult = (CallId, Result<Reply, RpcError>);
 
-/// The way to a connection's task.
+/// The queue of a connection's task.
 #[derive(Debug)]
 struct Queue {
     frames: mpsc::Sender<Queued>,
-    /// Bytes in `frames`.
+    /// The number of bytes in `frames`.
     bytes: Arc<AtomicUsize>,
 }
 
-/// A frame that waits for its connection. Gives its bytes back when it is dropped.
+/// A frame that waits for its connection. Dropping it subtracts its length from the queue's bytes.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) since: Instant,
@@ -49,26 +49,26 @@ pub(super) struct Queued {
     bytes: Arc<AtomicUsize>,
 }
 
-/// What a connection has to know of a frame.
+/// The kind of a frame, as far as it matters to the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Kind {
-    /// A response is expected.
+    /// The caller expects a response.
     Request(CallId),
-    /// The response is not expected any more.
+    /// The caller no longer expects the response.
     Cancel(CallId),
-    /// No response is expected.
+    /// The frame has no response.
     Message,
 }
 
 impl<N: Net> Pool<N> {
-    /// A pool that speaks for `rpc`'s agent and reports the results of its calls. The pauses between
-    /// attempts to connect follow from `seed`.
+    /// Returns a pool that sends the results of calls to `results`. `seed` determines the random pauses
+    /// between attempts to connect.
     pub fn new(net: N, rpc: Rpc, seed: u64, results: mpsc::UnboundedSender<CallResult>) -> Self {
         Self { net, rpc, seed, results, queues: BTreeMap::new(), conns: JoinSet::new() }
     }
 
-    /// Sends a frame to the agent that listens at an address. Messages may be lost; a request that
-    /// cannot be sent has an error as its result. Call inside a runtime.
+    /// Sends a frame to the agent that listens at address `to`. Messages may be lost. The result of a request
+    /// that cannot be sent is an error. Call this inside a runtime.
     pub fn send(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) {
         let kind = Kind::of(frame);
         if let Err(error) = self.enqueue(to, channel, frame, kind)
@@ -91,12 +91,12 @@ impl<N: Net> Pool<N> {
         let payload = cbor::encode(frame);
         let len = payload.len();
         if limits.frame_len_max < len {
-            error!(target: "rpc", peer = %to, len, "dropped a message that is too long to be sent");
+            error!(target: "rpc", peer = %to, len, "dropped an outgoing message that is too long");
             counts.dropped_long.add(1);
             return Err(RpcError::Unsupported);
         }
         let key = (Arc::clone(to), channel);
-        // The task of a connection that had nothing to carry for long has ended.
+        // The task of an idle connection ends after a while.
         if self.queues.get(&key).is_none_or(|it| it.frames.is_closed()) {
             self.open(key.clone());
         }
@@ -115,12 +115,12 @@ impl<N: Net> Pool<N> {
         }
     }
 
-    /// Sends the frames that wait, for at most `patience`, and closes the connections.
-    pub async fn close(mut self, patience: Duration) {
+    /// Sends the queued frames, for at most `wait_max`, and closes the connections.
+    pub async fn close(mut self, wait_max: Duration) {
         self.queues.clear();
         let all = async { while self.conns.join_next().await.is_some() {} };
         // Frames that a peer does not read in time are lost.
-        let _ = tokio::time::timeout(patience, all).await;
+        let _ = tokio::time::timeout(wait_max, all).await;
     }
 
     fn open(&mut self, key: (Arc<str>, Channel)) {
@@ -153,7 +153,7 @@ impl Queued {
         Self { since: Instant::now(), payload, kind, bytes: Arc::clone(bytes) }
     }
 
-    /// Whether a frame has waited for so long that it is useless.
+    /// Whether this frame has waited for so long that it is useless.
     pub(super) fn is_late(&self, now: Instant, limits: &Limits) -> bool {
         limits.age_max < now.duration_since(self.since)
     }

@@ -1,4 +1,4 @@
-//! What both sides say first: who they are and which versions they speak.
+//! The handshake of a connection. Each side sends a preamble with its identity and its protocol versions.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -11,39 +11,38 @@ use tribune_base::id::{ClusterId, ServerId};
 
 use super::frame::{self, FrameError};
 
-/// How a server introduces itself.
+/// The first data that an agent sends on a connection.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Preamble {
-    /// The oldest version of the protocol it speaks.
+    /// The oldest version of the protocol that the agent supports.
     #[n(0)]
     pub oldest: u64,
-    /// The newest.
+    /// The newest version of the protocol that the agent supports.
     #[n(1)]
     pub newest: u64,
-    /// Who it is.
+    /// The id of the agent.
     #[n(2)]
     pub server: ServerId,
-    /// Its datacenter.
+    /// The datacenter of the agent.
     #[n(3)]
     pub datacenter: String,
-    /// Whether this connection carries what servers of different datacenters say to each other, and
-    /// nothing else.
+    /// Whether this connection carries only calls between datacenters.
     #[n(4)]
-    pub across: bool,
-    /// The ids that the server's cluster has had, the current one last. Empty if it has no cluster.
+    pub cross_datacenter: bool,
+    /// The ids that the agent's cluster has had, the current one last. Empty if the agent has no cluster.
     #[n(5)]
     #[cbor(default)]
     pub clusters: Vec<ClusterId>,
 }
 
-/// What this agent says in each handshake. It may begin or join a cluster while it runs.
+/// The preamble of this agent. Its cluster ids change when the agent creates or joins a cluster.
 #[derive(Debug)]
-pub(super) struct Introduction {
+pub(super) struct OwnPreamble {
     preamble: Preamble,
     clusters: Mutex<Vec<ClusterId>>,
 }
 
-impl Introduction {
+impl OwnPreamble {
     pub(super) const fn new(preamble: Preamble) -> Self {
         Self { preamble, clusters: Mutex::new(Vec::new()) }
     }
@@ -55,106 +54,112 @@ impl Introduction {
         }
     }
 
-    /// The preamble for a connection of one kind.
-    pub(super) fn with_across(&self, across: bool) -> Preamble {
+    /// Returns the preamble for a connection, which carries either only calls between datacenters or none.
+    pub(super) fn for_connection(&self, cross_datacenter: bool) -> Preamble {
         let clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Preamble { clusters, ..self.preamble.with_across(across) }
+        Preamble { clusters, ..self.preamble.with_cross_datacenter(cross_datacenter) }
     }
 }
 
-/// Why two servers have nothing to say to each other. An operator has to change something.
+/// Why two agents refuse to communicate. An operator must correct the configuration.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum HandshakeRefusal {
-    /// It is this server itself, or one that took its identity along with a copy of its disk.
+    /// The peer is this agent itself, or an agent with a copy of its data directory.
     #[error(
-        "it has the id of this server. If it is another one, its data directory is a copy of this \
-         one's: delete it there, and let that server join as a new one"
+        "the peer has the id of this agent. If it is another agent, its data directory is a copy of \
+         this one's: delete the copy, and let that agent join as a new one"
     )]
-    Oneself,
-    /// Servers of one cluster are of one datacenter.
+    SameAgent,
+    /// The peer belongs to another datacenter, and the connection is not one between datacenters.
     #[error(
-        "it belongs to datacenter \"{theirs}\", and this server to \"{ours}\": correct \
+        "the peer belongs to datacenter \"{theirs}\", and this agent to \"{ours}\": correct \
          `datacenter`, or the addresses in `retry_join`, on one of the two"
     )]
     Datacenter {
-        /// This server's.
+        /// The datacenter of this agent.
         ours: String,
-        /// The other's.
+        /// The datacenter of the peer.
         theirs: String,
     },
-    /// Their logs have nothing in common.
+    /// The peer belongs to another cluster, whose log has a different history.
     #[error(
-        "it belongs to cluster {theirs}, and this server to cluster {ours}. If it is to join this \
-         one, stop it, and start it again with an empty data directory"
+        "the peer belongs to cluster {theirs}, and this agent to cluster {ours}. To move the peer \
+         to this cluster, stop it, and start it again with an empty data directory"
     )]
     Cluster {
-        /// This server's.
+        /// The cluster of this agent.
         ours: ClusterId,
-        /// The other's.
+        /// The cluster of the peer.
         theirs: ClusterId,
     },
-    /// The releases are too far apart.
+    /// The two releases have no version of the protocol in common.
     #[error(
-        "it speaks versions {} to {} of the protocol, and this server {} to {}: upgrade the older \
-         one, through the releases between them", theirs.0, theirs.1, ours.0, ours.1
+        "the peer supports versions {} to {} of the protocol, and this agent {} to {}: upgrade the \
+         older one, through the releases between them", theirs.0, theirs.1, ours.0, ours.1
     )]
     Version {
-        /// This server's oldest and newest.
+        /// The oldest and the newest version of this agent.
         ours: (u64, u64),
-        /// The other's.
+        /// The oldest and the newest version of the peer.
         theirs: (u64, u64),
     },
 }
 
-/// Why there is no connection.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// The network's.
+    /// The connection failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Whoever it is speaks something else.
+    /// The peer uses another protocol.
     #[error(
-        "it does not speak this protocol. Only servers of this cluster may connect to `ports.server` \
-         and, over TCP, to `ports.serf_lan`: those are the ports that `retry_join` is to name"
+        "the peer does not use the protocol of this agent. Only agents of this cluster may connect \
+         to `ports.server` and, over TCP, to `ports.serf_lan`. The addresses in `retry_join` need \
+         one of these ports"
     )]
     Magic,
-    /// It begins like one of us, and does not go on like one.
-    #[error("its handshake is damaged: {0}")]
+    /// The frame of the peer's preamble is invalid.
+    #[error("the handshake of the peer is damaged: {0}")]
     Frame(#[from] FrameError),
-    /// The same.
-    #[error("its handshake is malformed: {0}")]
+    /// The content of the peer's preamble is invalid.
+    #[error("the handshake of the peer is malformed: {0}")]
     Malformed(#[from] Malformed),
-    /// It is one of us, but not one for us.
+    /// The peer is not allowed to communicate with this agent.
     #[error(transparent)]
     Refused(#[from] HandshakeRefusal),
 }
 
 impl Preamble {
-    /// This release's, for a server.
+    /// Returns the preamble of an agent with the protocol versions of this release.
     pub fn new(server: ServerId, datacenter: &str) -> Self {
-        let datacenter = datacenter.to_owned();
-        let clusters = Vec::new();
-        Self { oldest: OLDEST, newest: NEWEST, server, datacenter, across: false, clusters }
+        Self {
+            oldest: OLDEST,
+            newest: NEWEST,
+            server,
+            datacenter: datacenter.to_owned(),
+            cross_datacenter: false,
+            clusters: Vec::new(),
+        }
     }
 
-    /// The same, for a connection of the other kind, if it is `across`.
+    /// Returns a copy with another value of `cross_datacenter`.
     #[must_use]
-    pub fn with_across(&self, across: bool) -> Self {
-        Self { across, ..self.clone() }
+    pub fn with_cross_datacenter(&self, cross_datacenter: bool) -> Self {
+        Self { cross_datacenter, ..self.clone() }
     }
 
-    /// Its bytes.
+    /// Returns the magic and the encoded preamble.
     pub fn encode(&self) -> BytesMut {
         let mut out = BytesMut::from(&MAGIC[..]);
         frame::put(&cbor::encode(self), &mut out);
         out
     }
 
-    /// Take a preamble off the front of `buffer`, or `None` if more bytes have to come.
+    /// Removes the preamble from the start of `buffer`. Returns `None` if it is not complete yet.
     ///
     /// # Errors
     ///
-    /// It does not begin with one.
+    /// The buffer does not start with a valid preamble.
     pub fn take(buffer: &mut BytesMut) -> Result<Option<Self>, HandshakeError> {
         let len = buffer.len().min(MAGIC.len());
         if buffer[..len] != MAGIC[..len] {
@@ -173,11 +178,11 @@ impl Preamble {
         Ok(Some(cbor::decode(&payload)?))
     }
 
-    /// Read the other side's preamble. What came after it stays in `buffer`.
+    /// Reads the preamble of the peer. Bytes that follow it stay in `buffer`.
     ///
     /// # Errors
     ///
-    /// It does not come.
+    /// The connection ended, or the peer sent something else.
     pub async fn read(
         stream: &mut (impl AsyncRead + Unpin),
         buffer: &mut BytesMut,
@@ -192,25 +197,26 @@ impl Preamble {
         }
     }
 
-    /// The version to go on with.
+    /// Returns the version of the protocol that both agents use on this connection.
     ///
     /// # Errors
     ///
-    /// The two are not for each other.
-    pub fn agree(&self, theirs: &Self) -> Result<u64, HandshakeRefusal> {
+    /// The two agents must not communicate.
+    pub fn negotiate(&self, theirs: &Self) -> Result<u64, HandshakeRefusal> {
         if self.server == theirs.server {
-            return Err(HandshakeRefusal::Oneself);
+            return Err(HandshakeRefusal::SameAgent);
         }
-        let meant = self.across && theirs.across;
-        if self.datacenter != theirs.datacenter && !meant {
+        let cross_datacenter = self.cross_datacenter && theirs.cross_datacenter;
+        if self.datacenter != theirs.datacenter && !cross_datacenter {
             let (ours, theirs) = (self.datacenter.clone(), theirs.datacenter.clone());
             return Err(HandshakeRefusal::Datacenter { ours, theirs });
         }
-        if !meant && let (Some(ours), Some(other)) = (self.clusters.last(), theirs.clusters.last())
+        if !cross_datacenter
+            && let (Some(ours), Some(other)) = (self.clusters.last(), theirs.clusters.last())
         {
-            // A server that is behind a recovery still has an earlier id of the same cluster.
-            let related = self.clusters.contains(other) || theirs.clusters.contains(ours);
-            if !related {
+            // A recovery gives the cluster a new id. A server that has not applied it yet has an earlier id.
+            let is_same = self.clusters.contains(other) || theirs.clusters.contains(ours);
+            if !is_same {
                 return Err(HandshakeRefusal::Cluster { ours: *ours, theirs: *other });
             }
         }
@@ -223,14 +229,14 @@ impl Preamble {
     }
 }
 
-/// What every connection begins with.
+/// The first bytes of every connection, in both directions.
 pub const MAGIC: &[u8; 8] = b"tribrpc\n";
 
-/// The versions of the protocol that this release speaks.
+/// The versions of the protocol that this release supports.
 const OLDEST: u64 = 1;
 const NEWEST: u64 = 1;
 
-/// A name of a datacenter, and room for what later releases say.
+/// The maximum length of an encoded preamble. This leaves space for fields of later releases.
 pub(super) const LEN_MAX: usize = 4 << 10;
 
 #[cfg(test)]
@@ -242,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preamble_survives_in_whatever_pieces_it_comes() {
+    fn a_preamble_is_read_however_tcp_splits_it() {
         let mut bytes = preamble(7).encode();
         bytes.extend_from_slice(b"what follows");
         let len = bytes.len() - 12;
@@ -255,57 +261,60 @@ mod tests {
         }
     }
 
-    /// The bytes of the first release: later ones must still say this much.
+    /// Agents of all releases must be able to read each other's preambles.
     #[test]
-    fn bytes_of_a_preamble() {
+    fn the_bytes_of_a_preamble_do_not_change() {
         let text: String = preamble(7).encode().iter().map(|it| format!("{it:02x}")).collect();
-        let want = "747269627270630a 1a000000 614775cb 86 01 01 50 00000000000000000000000000000007 63646331 f4 80";
+        let want = "747269627270630a 1a000000 614775cb \
+                    86 01 01 50 00000000000000000000000000000007 63646331 f4 80";
         assert_eq!(text, want.replace(' ', ""));
     }
 
     #[test]
-    fn a_web_client_is_told_apart_at_its_first_byte() {
+    fn an_http_client_is_refused_before_a_whole_magic_has_arrived() {
         let mut buffer = BytesMut::from("GET");
         assert!(matches!(Preamble::take(&mut buffer), Err(HandshakeError::Magic)));
     }
 
     #[test]
-    fn servers_of_two_clusters_do_not_connect() {
+    fn agents_of_two_clusters_refuse_each_other() {
         let of = |server, clusters: &[u64]| {
             let clusters = clusters.iter().copied().map(ClusterId).collect();
             Preamble { clusters, ..preamble(server) }
         };
         let other = Err(HandshakeRefusal::Cluster { ours: ClusterId(7), theirs: ClusterId(8) });
-        assert_eq!(of(1, &[7]).agree(&of(2, &[8])), other);
-        assert_eq!(of(1, &[7]).with_across(true).agree(&of(2, &[8]).with_across(true)), Ok(1));
+        assert_eq!(of(1, &[7]).negotiate(&of(2, &[8])), other);
+        let [ours, theirs] = [of(1, &[7]), of(2, &[8])].map(|it| it.with_cross_datacenter(true));
+        assert_eq!(ours.negotiate(&theirs), Ok(1));
         for (ours, theirs) in [(&[7][..], &[7][..]), (&[7], &[]), (&[7], &[7, 8]), (&[7, 8], &[7])]
         {
-            assert_eq!(of(1, ours).agree(&of(2, theirs)), Ok(1), "{ours:?} and {theirs:?}");
+            assert_eq!(of(1, ours).negotiate(&of(2, theirs)), Ok(1), "{ours:?} and {theirs:?}");
         }
     }
 
     #[test]
-    fn who_fits_whom() {
+    fn agents_need_the_same_datacenter_and_a_common_version() {
         let ours = Preamble { oldest: 2, newest: 4, ..preamble(1) };
         let theirs = |oldest, newest| Preamble { oldest, newest, ..preamble(2) };
-        let unfit = |theirs| Err(HandshakeRefusal::Version { ours: (2, 4), theirs });
-        let elsewhere = Preamble { datacenter: "dc2".into(), ..theirs(2, 4) };
+        let refused = |theirs| Err(HandshakeRefusal::Version { ours: (2, 4), theirs });
+        let other_datacenter = Preamble { datacenter: "dc2".into(), ..theirs(2, 4) };
         let datacenter = HandshakeRefusal::Datacenter { ours: "dc1".into(), theirs: "dc2".into() };
-        let meant = elsewhere.with_across(true);
-        assert_eq!(ours.with_across(true).agree(&meant), Ok(4), "they know that they are not one");
-        assert_eq!(ours.agree(&meant), Err(datacenter.clone()));
-        assert_eq!(ours.with_across(true).agree(&elsewhere), Err(datacenter.clone()));
+        let [ours_marked, theirs_marked] =
+            [&ours, &other_datacenter].map(|it| it.with_cross_datacenter(true));
+        assert_eq!(ours_marked.negotiate(&theirs_marked), Ok(4), "both mark the connection");
+        assert_eq!(ours.negotiate(&theirs_marked), Err(datacenter.clone()));
+        assert_eq!(ours_marked.negotiate(&other_datacenter), Err(datacenter.clone()));
         let cases = [
-            ("the same", theirs(2, 4), Ok(4)),
-            ("an older one", theirs(1, 3), Ok(3)),
-            ("a newer one", theirs(4, 9), Ok(4)),
-            ("too old", theirs(1, 1), unfit((1, 1))),
-            ("too new", theirs(5, 9), unfit((5, 9))),
-            ("elsewhere", elsewhere, Err(datacenter)),
-            ("oneself", ours.clone(), Err(HandshakeRefusal::Oneself)),
+            ("the same versions", theirs(2, 4), Ok(4)),
+            ("an older release", theirs(1, 3), Ok(3)),
+            ("a newer release", theirs(4, 9), Ok(4)),
+            ("too old", theirs(1, 1), refused((1, 1))),
+            ("too new", theirs(5, 9), refused((5, 9))),
+            ("another datacenter", other_datacenter, Err(datacenter)),
+            ("the same agent", ours.clone(), Err(HandshakeRefusal::SameAgent)),
         ];
         for (name, theirs, want) in cases {
-            assert_eq!(ours.agree(&theirs), want, "{name}");
+            assert_eq!(ours.negotiate(&theirs), want, "{name}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The listening side: it takes connections, passes on calls and messages, and returns responses.
+//! Accepts connections of other agents, passes their calls and messages on, and returns the responses.
 
 use std::io;
 use std::net::IpAddr;
@@ -24,42 +24,42 @@ use super::{Limits, Rpc};
 use crate::limit::Connections;
 use crate::net::{Listener, Peer, Stream};
 
-/// What the connections of other agents bring.
+/// An event on an accepted connection.
 #[derive(Debug)]
 pub enum Received {
-    /// The frames of one read.
+    /// Frames have arrived.
     Frames {
-        /// The number of the connection. None is used twice.
+        /// The number of the connection. Numbers are not reused.
         connection: u64,
         /// The agent that opened it.
         from: ServerId,
         /// The frames, in order. Never empty.
         frames: Vec<Frame>,
-        /// The way back.
+        /// Sends the responses.
         responses: Responses,
     },
-    /// A connection is closed, and with it all calls that it carried.
+    /// The connection is closed. The responses to its calls are no longer needed.
     Closed {
         /// The number of the connection.
         connection: u64,
     },
 }
 
-/// The way back to the agent that opened a connection.
+/// Sends responses to the agent that opened a connection.
 #[derive(Clone, Debug)]
 pub struct Responses {
     queue: mpsc::UnboundedSender<Queued>,
-    /// Bytes in `queue`.
+    /// The number of bytes in `queue`.
     waiting: Arc<AtomicUsize>,
     waiting_max: usize,
     frame_len_max: usize,
 }
 
-/// What waits for a connection.
+/// An item in the queue of a connection.
 #[derive(Debug)]
 enum Queued {
     Payload(Bytes),
-    /// Confirm that everything before this is written.
+    /// Requests a confirmation when all earlier payloads are written.
     Flush(oneshot::Sender<()>),
 }
 
@@ -82,7 +82,7 @@ enum Ended {
     Idle,
     #[error("this agent is stopping")]
     Stopped,
-    #[error("the peer takes no bytes")]
+    #[error("the peer does not read")]
     Stuck,
     #[error("too many long messages are arriving")]
     Crowded,
@@ -97,7 +97,7 @@ enum Ended {
 }
 
 impl Responses {
-    /// Sends the result of a call. If too much waits already, the caller is told so instead.
+    /// Sends the result of a call. If it exceeds a limit, the caller gets an error instead.
     pub fn send(&self, id: CallId, result: Result<Reply, RpcError>) {
         let mut payload = cbor::encode(&Frame::Response { id, result });
         let waiting = self.waiting.load(Ordering::Relaxed);
@@ -112,7 +112,7 @@ impl Responses {
             payload = cbor::encode(&Frame::Response { id, result: Err(error) });
         }
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
-        // The connection may have been closed at this moment.
+        // This fails if the connection is closed.
         let _ = self.queue.send(Queued::Payload(payload));
     }
 
@@ -126,8 +126,8 @@ impl Responses {
 }
 
 impl Server {
-    /// A server that passes on what it receives. While `received` is full, it reads nothing, and the
-    /// peers' queues fill.
+    /// Returns a server that sends frames to `received`. While that channel is full, the server does not
+    /// read, so that the queues of the peers fill.
     pub fn new(rpc: Rpc, received: mpsc::Sender<Received>) -> Self {
         let Limits { connections_per_address_max, connections_max, .. } = rpc.0.limits;
         let connections = Connections::new(connections_per_address_max, connections_max);
@@ -135,7 +135,7 @@ impl Server {
         Self { rpc, connections, budget, received, last_connection: Arc::default() }
     }
 
-    /// Serve everybody who connects to `listener`, for as long as the future is polled.
+    /// Serves all connections to `listener`. Dropping the future closes them.
     pub async fn listen<L>(self, listener: L)
     where
         L: Listener,
@@ -157,10 +157,11 @@ impl Server {
                             drop(admitted);
                         });
                     }
-                    Err(_) => self.turn_away(from.ip()),
+                    Err(_) => self.reject(from.ip()),
                 },
                 Err(error) => {
-                    // Out of descriptors, most likely: the next one would fail as well, at once.
+                    // The process probably has no free file descriptors, and another attempt would fail at
+                    // once.
                     warn!(target: "rpc", %error, "cannot accept a connection from another agent");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
@@ -169,16 +170,16 @@ impl Server {
     }
 
     async fn serve<S: Stream>(&self, stream: S, ip: IpAddr) {
-        let Err(ended) = self.hear(stream, ip).await else { return };
+        let Err(ended) = self.serve_until_end(stream, ip).await else { return };
         match &ended {
-            // The side that dialed says the rest: it knows which address it was.
+            // The dialing agent reports these errors, because it knows the address that it dialed.
             Ended::Closed
             | Ended::Idle
             | Ended::Stopped
             | Ended::Stuck
             | Ended::Io(_)
             | Ended::Handshake(
-                HandshakeError::Io(_) | HandshakeError::Refused(HandshakeRefusal::Oneself),
+                HandshakeError::Io(_) | HandshakeError::Refused(HandshakeRefusal::SameAgent),
             ) => {
                 debug!(target: "rpc", %ip, "connection ended: {ended}");
             }
@@ -197,11 +198,11 @@ impl Server {
         }
     }
 
-    /// Carries frames in both directions until the connection ends.
-    async fn hear<S: Stream>(&self, mut stream: S, ip: IpAddr) -> Result<(), Ended> {
+    /// Completes the handshake, and carries frames in both directions until the connection ends.
+    async fn serve_until_end<S: Stream>(&self, mut stream: S, ip: IpAddr) -> Result<(), Ended> {
         let mut buffer = BytesMut::with_capacity(preamble::LEN_MAX);
-        let greeted = self.greet(&mut stream, &mut buffer);
-        let peer = timeout(self.rpc.0.limits.handshake_max, greeted).await;
+        let handshake = self.handshake(&mut stream, &mut buffer);
+        let peer = timeout(self.rpc.0.limits.handshake_max, handshake).await;
         let peer = peer.map_err(|_| Ended::Idle)??;
         let connection = self.last_connection.fetch_add(1, Ordering::Relaxed);
         let ended = self.carry(Duplex::new(stream, buffer), (ip, &peer, connection)).await;
@@ -272,28 +273,31 @@ impl Server {
         }
     }
 
-    /// Exchange preambles. The dialer hears who we are even if it does not fit: it has a log, too.
-    async fn greet<S: Stream>(
+    /// Exchanges preambles. The peer gets this agent's preamble even if it is refused, so that it can log the
+    /// reason too.
+    async fn handshake<S: Stream>(
         &self,
         stream: &mut S,
         buffer: &mut BytesMut,
     ) -> Result<Preamble, HandshakeError> {
         let theirs = Preamble::read(stream, buffer).await?;
-        let ours = self.rpc.0.ours.with_across(theirs.across);
+        let ours = self.rpc.0.own_preamble.for_connection(theirs.cross_datacenter);
         stream.write_all(&ours.encode()).await?;
-        ours.agree(&theirs)?;
+        ours.negotiate(&theirs)?;
         Ok(theirs)
     }
 
-    /// Takes every whole frame out of `buffer`.
+    /// Removes all complete frames from `buffer`, and decodes them.
     fn decode(&self, buffer: &mut BytesMut, peer: &Preamble) -> Result<Vec<Frame>, FrameError> {
         let mut frames = Vec::new();
         while let Some(payload) = frame::take(buffer, self.rpc.0.limits.frame_len_max)? {
             match cbor::decode::<Frame>(&payload) {
                 Ok(Frame::Keepalive) => {}
-                // Servers of other datacenters may make their own calls only, and no others may.
+                // Connections between datacenters carry only the WAN channel, and no others carry it.
                 Ok(frame)
-                    if frame.channel().is_some_and(|it| peer.across != (it == Channel::Wan)) =>
+                    if frame
+                        .channel()
+                        .is_some_and(|it| peer.cross_datacenter != (it == Channel::Wan)) =>
                 {
                     self.rpc.counts().misplaced.add(1);
                 }
@@ -310,12 +314,13 @@ impl Server {
         Ok(frames)
     }
 
-    fn turn_away(&self, ip: IpAddr) {
+    fn reject(&self, ip: IpAddr) {
         self.rpc.counts().crowded.add(1);
         if self.rpc.0.log_throttle.is_due(&format!("crowd of {ip}")) {
             warn!(
                 target: "rpc", %ip,
-                "a connection was closed because there are too many: see limits.rpc_max_conns_per_client"
+                "a connection was closed because there are too many. See \
+                 limits.rpc_max_conns_per_client"
             );
         }
     }
@@ -326,9 +331,9 @@ struct Timers {
     limits: Limits,
     read_at: Instant,
     sent_at: Instant,
-    /// When to show the peer that its bytes arrive.
+    /// The time of the next keepalive, which confirms to the peer that its bytes have arrived.
     keepalive_at: Option<Instant>,
-    /// Since when the peer has taken none of the bytes that wait.
+    /// The time since which the peer has not read any of the waiting bytes.
     stuck_since: Option<Instant>,
 }
 
@@ -347,7 +352,7 @@ impl Timers {
         self.stuck_since = None;
     }
 
-    /// Whether there is nothing to write.
+    /// Call this before each wait. `is_empty`: there are no bytes to write.
     fn on_outgoing(&mut self, is_empty: bool) {
         if is_empty {
             self.stuck_since = None;
@@ -362,30 +367,33 @@ impl Timers {
         self.keepalive_at.is_some_and(|it| it <= Instant::now())
     }
 
+    /// Returns the earliest deadline.
     fn next(&self, arriving: &Arriving) -> Instant {
         let stuck_at = self.stuck_since.map(|it| it + self.limits.silence_max);
-        let others = [self.keepalive_at, stuck_at, arriving.until()];
+        let others = [self.keepalive_at, stuck_at, arriving.deadline()];
         others.into_iter().flatten().fold(self.read_at + self.limits.idle_max * 2, Instant::min)
     }
 
+    /// Returns an error if a deadline that ends the connection has passed.
     fn check(&self, arriving: &Arriving) -> Result<(), Ended> {
         let now = Instant::now();
         if self.stuck_since.is_some_and(|it| it + self.limits.silence_max <= now) {
             return Err(Ended::Stuck);
         }
-        if arriving.until().is_some_and(|it| it <= now) {
+        if arriving.deadline().is_some_and(|it| it <= now) {
             return Err(Ended::Slow);
         }
         if self.read_at + self.limits.idle_max * 2 <= now { Err(Ended::Idle) } else { Ok(()) }
     }
 }
 
-/// The memory of the long frame that is arriving, if there is one, and until when it may take.
+/// The reservation and the deadline of the long frame that is arriving, if there is one.
 #[derive(Default)]
 struct Arriving(Option<(Reserved, Instant)>);
 
 impl Arriving {
-    /// Looks at the buffer after whole frames were taken out of it.
+    /// Reserves memory if `buffer` starts with an incomplete long frame. Call this after all complete frames
+    /// were removed. `len_before` is the length before that.
     fn update(
         &mut self,
         budget: &Budget,
@@ -405,10 +413,10 @@ impl Arriving {
         Ok(())
     }
 
-    fn until(&self) -> Option<Instant> {
-        self.0.as_ref().map(|(_, until)| *until)
+    fn deadline(&self) -> Option<Instant> {
+        self.0.as_ref().map(|(_, deadline)| *deadline)
     }
 }
 
-/// How long to leave the listener alone after it failed.
+/// The pause after an error of the listener.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! Agents that talk over the loopback interface.
+//! Connections between two agents over the loopback interface.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use super::preamble::MAGIC;
 use super::{CallResult, Limits, Pool, Preamble, Received, Responses, Rpc, Server, frame};
 use crate::net::{Net as _, TokioNet};
 
-/// Server 2, and what it received.
-struct Listening {
+/// Server 2, which accepts connections, with the frames that it has received.
+struct Listener {
     addr: SocketAddr,
     rpc: Rpc,
     received: mpsc::Receiver<Received>,
-    /// The way back over the connection that was used last.
+    /// Sends responses over the connection that delivered the last frames.
     responses: Option<Responses>,
     task: JoinHandle<()>,
 }
 
-impl Listening {
+impl Listener {
     async fn start(limits: Limits) -> Self {
         Self::start_at(([127, 0, 0, 1], 0).into(), limits).await
     }
@@ -48,7 +48,7 @@ impl Listening {
         address(self.addr)
     }
 
-    /// The next `count` frames.
+    /// Waits for the next `count` frames.
     async fn receive(&mut self, count: usize) -> Vec<Frame> {
         let mut all = Vec::new();
         while all.len() < count {
@@ -62,11 +62,11 @@ impl Listening {
     }
 
     async fn next(&mut self) -> Received {
-        timeout(PATIENCE, self.received.recv()).await.expect("nothing comes").unwrap()
+        timeout(WAIT_MAX, self.received.recv()).await.expect("no frame arrives").unwrap()
     }
 
     fn respond(&self, id: u64, result: Result<Reply, RpcError>) {
-        self.responses.as_ref().expect("something came").send(CallId(id), result);
+        self.responses.as_ref().expect("a frame has arrived").send(CallId(id), result);
     }
 }
 
@@ -80,7 +80,7 @@ fn rpc(server: u128, limits: Limits) -> Rpc {
     Rpc::new(Preamble::new(ServerId(server), "dc1"), limits)
 }
 
-/// The connections of server 1.
+/// Returns the pool of server 1, which opens connections.
 fn pool(limits: Limits) -> (Pool<TokioNet>, Rpc, Results) {
     let rpc = rpc(1, limits);
     let (sender, results) = mpsc::unbounded_channel();
@@ -88,11 +88,11 @@ fn pool(limits: Limits) -> (Pool<TokioNet>, Rpc, Results) {
 }
 
 async fn result(results: &mut Results) -> CallResult {
-    timeout(PATIENCE, results.recv()).await.expect("the call has no result").unwrap()
+    timeout(WAIT_MAX, results.recv()).await.expect("the call has no result").unwrap()
 }
 
-/// Short timeouts and short queues.
-fn hasty() -> Limits {
+/// Limits with short timeouts and short queues.
+fn small_limits() -> Limits {
     Limits {
         age_max: Duration::from_millis(100),
         handshake_max: Duration::from_millis(100),
@@ -111,12 +111,12 @@ fn request(id: u64, call: Call) -> Frame {
 }
 
 /// A call on the control channel.
-fn urgent(id: u64, len: usize) -> Frame {
+fn propose(id: u64, len: usize) -> Frame {
     request(id, Call::Propose(vec![vec![0; len].into()]))
 }
 
 /// A call on the bulk channel.
-fn bulk(id: u64, len: usize) -> Frame {
+fn exchange(id: u64, len: usize) -> Frame {
     let (from, payload) = (([127, 0, 0, 1], 1).into(), vec![b'x'; len].into());
     request(id, Call::Exchange { pool: PoolKind::Lan, from, payload })
 }
@@ -131,50 +131,51 @@ fn send_to(pool: &mut Pool<TokioNet>, to: &Arc<str>, frame: &Frame) {
     pool.send(to, frame.channel().unwrap_or(Channel::Control), frame);
 }
 
-fn send(pool: &mut Pool<TokioNet>, to: &Listening, frame: &Frame) {
+fn send(pool: &mut Pool<TokioNet>, to: &Listener, frame: &Frame) {
     send_to(pool, &to.address(), frame);
 }
 
-/// The address of a port that is closed.
-async fn nowhere() -> Arc<str> {
+/// Returns the address of a closed port.
+async fn closed_port() -> Arc<str> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     address(listener.local_addr().unwrap())
 }
 
-/// Connects by hand and sends `bytes`.
+/// Connects without a [`Pool`] and sends `bytes`.
 async fn dial(to: SocketAddr, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(to).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     stream
 }
 
-/// Everything that the other side sends until it closes.
+/// Returns all bytes that the peer sends until it closes the connection.
 async fn read_all(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // A close with unread bytes is a reset.
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut bytes)).await.expect("it stays open");
+    // If the peer has not read all bytes, the read ends with the error that the connection was reset.
+    let read = timeout(WAIT_MAX, stream.read_to_end(&mut bytes)).await;
+    let _ = read.expect("the connection stays open");
     bytes
 }
 
-/// Accepts a connection by hand, as server 2.
+/// Accepts a connection without a [`Server`], and sends the preamble of server 2.
 async fn accept(listener: &TcpListener) -> TcpStream {
-    let (mut stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+    let (mut stream, _) = timeout(WAIT_MAX, listener.accept()).await.unwrap().unwrap();
     stream.write_all(&Preamble::new(ServerId(2), "dc1").encode()).await.unwrap();
     stream
 }
 
 #[tokio::test]
-async fn each_channel_keeps_its_order() {
-    let mut there = Listening::start(Limits::default()).await;
+async fn frames_of_one_channel_arrive_in_order() {
+    let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, rpc, _results) = pool(Limits::default());
     let count = 500;
     for id in 0..count {
-        send(&mut pool, &there, &urgent(id, 100));
-        send(&mut pool, &there, &bulk(id, 5_000));
+        send(&mut pool, &peer, &propose(id, 100));
+        send(&mut pool, &peer, &exchange(id, 5_000));
     }
     let (mut on_control, mut on_bulk) = (Vec::new(), Vec::new());
-    for frame in there.receive(count as usize * 2).await {
-        let Frame::Request { id, call, .. } = frame else { panic!("no request: {frame:?}") };
+    for frame in peer.receive(count as usize * 2).await {
+        let Frame::Request { id, call, .. } = frame else { panic!("not a request: {frame:?}") };
         if call.channel() == Channel::Control { &mut on_control } else { &mut on_bulk }.push(id.0);
     }
     assert!(on_control.into_iter().eq(0..count));
@@ -185,38 +186,38 @@ async fn each_channel_keeps_its_order() {
 #[tokio::test]
 async fn responses_return_in_any_order_over_the_same_connection() {
     let limits = Limits { connections_max: 1, ..Limits::default() };
-    let mut there = Listening::start(limits).await;
+    let mut peer = Listener::start(limits).await;
     let (mut pool, _, mut results) = pool(Limits::default());
     for id in 1..=3 {
-        send(&mut pool, &there, &bulk(id, 10));
+        send(&mut pool, &peer, &exchange(id, 10));
     }
-    there.receive(3).await;
+    peer.receive(3).await;
     for id in [2, 3, 1] {
-        there.respond(id, reply(id as usize));
+        peer.respond(id, reply(id as usize));
         assert_eq!(result(&mut results).await, (CallId(id), reply(id as usize)));
     }
 }
 
-/// Neither side can write everything before the other one reads.
+/// The messages are longer than the buffers of the kernel.
 #[tokio::test]
 async fn long_messages_travel_in_both_directions_at_once() {
-    let mut there = Listening::start(Limits::default()).await;
+    let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, mut results) = pool(Limits::default());
-    send(&mut pool, &there, &bulk(1, 10));
-    there.receive(1).await;
-    there.respond(1, reply(20 << 20));
-    send(&mut pool, &there, &bulk(2, 20 << 20));
-    assert_eq!(there.receive(1).await, [bulk(2, 20 << 20)]);
+    send(&mut pool, &peer, &exchange(1, 10));
+    peer.receive(1).await;
+    peer.respond(1, reply(20 << 20));
+    send(&mut pool, &peer, &exchange(2, 20 << 20));
+    assert_eq!(peer.receive(1).await, [exchange(2, 20 << 20)]);
     assert_eq!(result(&mut results).await, (CallId(1), reply(20 << 20)));
 }
 
 #[tokio::test]
-async fn a_broken_connection_ends_its_calls() {
+async fn calls_fail_when_their_connection_breaks() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (mut pool, _, mut results) = pool(Limits::default());
     let to = address(listener.local_addr().unwrap());
-    send_to(&mut pool, &to, &urgent(1, 10));
-    send_to(&mut pool, &to, &urgent(2, 10));
+    send_to(&mut pool, &to, &propose(1, 10));
+    send_to(&mut pool, &to, &propose(2, 10));
     let mut stream = accept(&listener).await;
     let mut bytes = BytesMut::new();
     Preamble::read(&mut stream, &mut bytes).await.unwrap();
@@ -232,74 +233,74 @@ async fn a_broken_connection_ends_its_calls() {
 }
 
 #[tokio::test]
-async fn a_listener_learns_that_a_connection_is_closed() {
-    let mut there = Listening::start(Limits::default()).await;
+async fn a_server_reports_that_a_connection_is_closed() {
+    let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, _results) = pool(Limits::default());
-    send(&mut pool, &there, &urgent(1, 10));
-    there.receive(1).await;
-    pool.close(PATIENCE).await;
-    assert!(matches!(there.next().await, Received::Closed { .. }));
+    send(&mut pool, &peer, &propose(1, 10));
+    peer.receive(1).await;
+    pool.close(WAIT_MAX).await;
+    assert!(matches!(peer.next().await, Received::Closed { .. }));
 }
 
 #[tokio::test]
-async fn a_call_that_waits_for_long_keeps_its_connection() {
+async fn a_connection_stays_open_while_a_call_waits_for_its_response() {
     let idle_max = Duration::from_millis(30);
-    let mut there = Listening::start(Limits { idle_max, ..hasty() }).await;
-    let (mut pool, _, mut results) = pool(Limits { idle_max, ..hasty() });
-    send(&mut pool, &there, &bulk(1, 10));
-    there.receive(1).await;
+    let mut peer = Listener::start(Limits { idle_max, ..small_limits() }).await;
+    let (mut pool, _, mut results) = pool(Limits { idle_max, ..small_limits() });
+    send(&mut pool, &peer, &exchange(1, 10));
+    peer.receive(1).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    there.respond(1, reply(5));
+    peer.respond(1, reply(5));
     assert_eq!(result(&mut results).await, (CallId(1), reply(5)));
 }
 
 #[tokio::test]
 async fn a_long_message_arrives() {
-    let mut there = Listening::start(Limits::default()).await;
+    let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, _results) = pool(Limits::default());
-    send(&mut pool, &there, &bulk(1, 20 << 20));
-    assert_eq!(there.receive(1).await, [bulk(1, 20 << 20)]);
+    send(&mut pool, &peer, &exchange(1, 20 << 20));
+    assert_eq!(peer.receive(1).await, [exchange(1, 20 << 20)]);
 }
 
 #[tokio::test]
-async fn a_message_that_is_too_long_is_an_error_of_its_call() {
+async fn a_call_fails_if_its_request_is_too_long() {
     let (mut pool, rpc, mut results) = pool(Limits { frame_len_max: 1_000, ..Limits::default() });
-    send_to(&mut pool, &nowhere().await, &bulk(1, 1_000));
+    send_to(&mut pool, &closed_port().await, &exchange(1, 1_000));
     assert_eq!(rpc.counts().dropped_long.get(), 1);
     assert_eq!(result(&mut results).await, (CallId(1), Err(RpcError::Unsupported)));
 }
 
 #[tokio::test]
-async fn a_response_that_is_too_long_is_an_error_of_its_call() {
-    let mut there = Listening::start(Limits { frame_len_max: 1_000, ..Limits::default() }).await;
+async fn a_call_fails_if_its_response_is_too_long() {
+    let mut peer = Listener::start(Limits { frame_len_max: 1_000, ..Limits::default() }).await;
     let (mut pool, _, mut results) = pool(Limits::default());
-    send(&mut pool, &there, &bulk(1, 10));
-    there.receive(1).await;
-    there.respond(1, reply(1_000));
+    send(&mut pool, &peer, &exchange(1, 10));
+    peer.receive(1).await;
+    peer.respond(1, reply(1_000));
     assert_eq!(result(&mut results).await, (CallId(1), Err(RpcError::Unsupported)));
 }
 
 #[tokio::test]
-async fn a_call_to_a_closed_port_is_unsent() {
-    let (mut pool, _, mut results) = pool(hasty());
-    let to = nowhere().await;
+async fn a_call_to_a_closed_port_is_reported_as_unsent() {
+    let (mut pool, _, mut results) = pool(small_limits());
+    let to = closed_port().await;
     send_to(&mut pool, &to, &MESSAGE);
-    send_to(&mut pool, &to, &urgent(3, 10));
+    send_to(&mut pool, &to, &propose(3, 10));
     assert_eq!(result(&mut results).await, (CallId(3), Err(RpcError::Unsent)));
 }
 
-/// One peer is gone, and one accepts connections and sends nothing.
+/// One failed peer has a closed port. The other one accepts connections, but sends nothing.
 #[tokio::test]
-async fn a_dead_peer_does_not_delay_the_others() {
-    let mut there = Listening::start(Limits::default()).await;
+async fn failed_peers_do_not_delay_messages_to_others() {
+    let mut peer = Listener::start(Limits::default()).await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (mut pool, rpc, _results) = pool(hasty());
-    let (gone, silent) = (nowhere().await, address(silent.local_addr().unwrap()));
+    let (mut pool, rpc, _results) = pool(small_limits());
+    let (closed, silent) = (closed_port().await, address(silent.local_addr().unwrap()));
     for id in 0..50 {
-        send_to(&mut pool, &gone, &MESSAGE);
+        send_to(&mut pool, &closed, &MESSAGE);
         send_to(&mut pool, &silent, &MESSAGE);
-        send(&mut pool, &there, &urgent(id, 10));
-        assert_eq!(there.receive(1).await, [urgent(id, 10)]);
+        send(&mut pool, &peer, &propose(id, 10));
+        assert_eq!(peer.receive(1).await, [propose(id, 10)]);
     }
     assert_eq!(rpc.counts().dropped_full.get(), 0);
     // Messages that wait for too long are dropped.
@@ -308,64 +309,64 @@ async fn a_dead_peer_does_not_delay_the_others() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, all_dropped).await.expect("late messages are kept");
+    timeout(WAIT_MAX, all_dropped).await.expect("late messages are kept");
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_reading_costs_no_memory() {
-    let deaf = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (mut pool, rpc, _results) = pool(hasty());
-    let to = address(deaf.local_addr().unwrap());
-    send_to(&mut pool, &to, &urgent(0, 1));
-    let _stream = accept(&deaf).await;
+async fn the_queue_for_a_peer_that_does_not_read_is_limited() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (mut pool, rpc, _results) = pool(small_limits());
+    let to = address(listener.local_addr().unwrap());
+    send_to(&mut pool, &to, &propose(0, 1));
+    let _stream = accept(&listener).await;
 
     let (count, len) = (200, 1 << 20);
     for id in 0..count {
-        send_to(&mut pool, &to, &urgent(id, len));
+        send_to(&mut pool, &to, &propose(id, len));
         tokio::task::yield_now().await;
     }
     // Some requests wait in the queue, and others in the buffers of the kernel.
     let queued = count - rpc.counts().dropped_full.get();
     assert!(queued < 50, "{queued} of {count} MiB were taken");
-    // The connection is given up. The next call opens another one.
-    let again = async {
+    // The pool closes the connection. The next call opens another one.
+    let reconnected = async {
         loop {
-            send_to(&mut pool, &to, &urgent(1, 1));
+            send_to(&mut pool, &to, &propose(1, 1));
             tokio::select! {
                 biased;
-                accepted = deaf.accept() => return accepted,
+                accepted = listener.accept() => return accepted,
                 () = tokio::time::sleep(Duration::from_millis(5)) => {}
             }
         }
     };
-    timeout(PATIENCE, again).await.expect("the connection is kept").unwrap();
+    timeout(WAIT_MAX, reconnected).await.expect("the connection stays open").unwrap();
 }
 
 #[tokio::test]
-async fn a_peer_that_comes_back_is_found_again() {
-    let mut there = Listening::start(Limits::default()).await;
-    let (mut pool, _, _results) = pool(hasty());
-    send(&mut pool, &there, &urgent(1, 10));
-    assert_eq!(there.receive(1).await, [urgent(1, 10)]);
+async fn a_pool_reconnects_to_a_restarted_peer() {
+    let mut peer = Listener::start(Limits::default()).await;
+    let (mut pool, _, _results) = pool(small_limits());
+    send(&mut pool, &peer, &propose(1, 10));
+    assert_eq!(peer.receive(1).await, [propose(1, 10)]);
 
-    there.task.abort();
-    let addr = there.addr;
-    drop(there);
+    peer.task.abort();
+    let addr = peer.addr;
+    drop(peer);
     tokio::task::yield_now().await;
-    let mut there = Listening::start_at(addr, Limits::default()).await;
+    let mut peer = Listener::start_at(addr, Limits::default()).await;
     // A call over a connection that has just ended is lost.
     let received = async {
         loop {
-            send(&mut pool, &there, &urgent(2, 10));
+            send(&mut pool, &peer, &propose(2, 10));
             tokio::select! {
                 biased;
-                received = there.received.recv() => return received.unwrap(),
+                received = peer.received.recv() => return received.unwrap(),
                 () = tokio::time::sleep(Duration::from_millis(5)) => {}
             }
         }
     };
-    let received = timeout(PATIENCE, received).await.expect("nothing comes");
-    assert!(matches!(received, Received::Frames { frames, .. } if frames[0] == urgent(2, 10)));
+    let received = timeout(WAIT_MAX, received).await.expect("no frame arrives");
+    assert!(matches!(received, Received::Frames { frames, .. } if frames[0] == propose(2, 10)));
 }
 
 #[tokio::test]
@@ -388,15 +389,15 @@ async fn an_idle_connection_is_closed_and_opened_again() {
     }
 }
 
-/// As after a partition, or with a process that is stopped.
+/// This happens after a partition, or if the process of the peer is suspended.
 #[tokio::test]
-async fn a_connection_is_given_up_when_the_peer_shows_no_life() {
+async fn a_connection_is_closed_when_the_peer_sends_nothing() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (mut pool, _, mut results) = pool(hasty());
+    let (mut pool, _, mut results) = pool(small_limits());
     let to = address(silent.local_addr().unwrap());
     let mut streams = Vec::new();
     for id in 0..3 {
-        send_to(&mut pool, &to, &urgent(id, 1));
+        send_to(&mut pool, &to, &propose(id, 1));
         let mut stream = accept(&silent).await;
         assert!(!read_all(&mut stream).await.is_empty());
         assert_eq!(result(&mut results).await, (CallId(id), Err(RpcError::ConnectionLost)));
@@ -405,111 +406,111 @@ async fn a_connection_is_given_up_when_the_peer_shows_no_life() {
 }
 
 #[tokio::test]
-async fn a_connection_to_a_live_peer_stays() {
-    let mut there = Listening::start(Limits { connections_max: 1, ..hasty() }).await;
-    let (mut pool, _, _results) = pool(hasty());
-    // The last of them is followed by silence, and by a keepalive nevertheless.
+async fn keepalives_keep_a_connection_open() {
+    let mut peer = Listener::start(Limits { connections_max: 1, ..small_limits() }).await;
+    let (mut pool, _, _results) = pool(small_limits());
+    // Without keepalives, the pool would close the connection during one of the pauses.
     for id in 0..20 {
-        send(&mut pool, &there, &MESSAGE);
-        there.receive(1).await;
+        send(&mut pool, &peer, &MESSAGE);
+        peer.receive(1).await;
         tokio::time::sleep(Duration::from_millis(id * 5)).await;
     }
-    assert_eq!(there.rpc.counts().crowded.get(), 0, "it connected again");
+    assert_eq!(peer.rpc.counts().crowded.get(), 0, "the pool connected again");
 }
 
 #[tokio::test]
-async fn messages_that_wait_are_sent_before_the_agent_stops() {
-    let mut there = Listening::start(Limits::default()).await;
+async fn queued_messages_are_sent_when_the_pool_is_closed() {
+    let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, _results) = pool(Limits::default());
-    send(&mut pool, &there, &urgent(1, 10));
-    pool.close(PATIENCE).await;
-    assert_eq!(there.receive(1).await, [urgent(1, 10)]);
+    send(&mut pool, &peer, &propose(1, 10));
+    pool.close(WAIT_MAX).await;
+    assert_eq!(peer.receive(1).await, [propose(1, 10)]);
 }
 
 #[tokio::test]
-async fn servers_of_two_datacenters_do_not_share_a_cluster() {
-    let mut there = Listening::start(Limits::default()).await;
-    let rpc = Rpc::new(Preamble::new(ServerId(1), "dc2"), hasty());
+async fn servers_of_two_datacenters_refuse_a_connection_within_a_cluster() {
+    let mut peer = Listener::start(Limits::default()).await;
+    let rpc = Rpc::new(Preamble::new(ServerId(1), "dc2"), small_limits());
     let (sender, _results) = mpsc::unbounded_channel();
     let mut pool = Pool::new(TokioNet, rpc.clone(), 7, sender);
-    send(&mut pool, &there, &urgent(1, 10));
+    send(&mut pool, &peer, &propose(1, 10));
     let both = async {
-        while rpc.counts().unfit.get() == 0 || there.rpc.counts().unfit.get() == 0 {
+        while rpc.counts().unfit.get() == 0 || peer.rpc.counts().unfit.get() == 0 {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, both).await.expect("one of them accepts the other");
-    assert!(there.received.try_recv().is_err());
+    timeout(WAIT_MAX, both).await.expect("one server accepts the other");
+    assert!(peer.received.try_recv().is_err());
 }
 
-/// Servers of two datacenters have a connection for calls between datacenters. All other calls are
-/// ignored there.
+/// Calls between datacenters have connections of their own.
 #[tokio::test]
-async fn each_call_is_accepted_on_its_own_kind_of_connection_only() {
-    let mut there = Listening::start(Limits::default()).await;
+async fn a_call_over_the_wrong_kind_of_connection_is_dropped() {
+    let mut peer = Listener::start(Limits::default()).await;
     let (from, payload) = (([127, 0, 0, 1], 1).into(), Bytes::new());
     let wan = request(5, Call::Exchange { pool: PoolKind::Wan, from, payload });
-    for (datacenter, across, misplaced, accepted) in
-        [("dc2", true, urgent(1, 10), wan.clone()), ("dc1", false, wan, urgent(1, 10))]
+    for (datacenter, cross_datacenter, misplaced, accepted) in
+        [("dc2", true, propose(1, 10), wan.clone()), ("dc1", false, wan, propose(1, 10))]
     {
-        let before = there.rpc.counts().misplaced.get();
-        let mut bytes = Preamble::new(ServerId(1), datacenter).with_across(across).encode();
+        let before = peer.rpc.counts().misplaced.get();
+        let preamble = Preamble::new(ServerId(1), datacenter);
+        let mut bytes = preamble.with_cross_datacenter(cross_datacenter).encode();
         frame::put(&cbor::encode(&misplaced), &mut bytes);
         frame::put(&cbor::encode(&accepted), &mut bytes);
-        let _stream = dial(there.addr, &bytes).await;
-        assert_eq!(there.receive(1).await, [accepted]);
-        assert_eq!(there.rpc.counts().misplaced.get(), before + 1);
+        let _stream = dial(peer.addr, &bytes).await;
+        assert_eq!(peer.receive(1).await, [accepted]);
+        assert_eq!(peer.rpc.counts().misplaced.get(), before + 1);
     }
 }
 
 #[tokio::test]
-async fn another_protocol_is_cut_off() {
-    let there = Listening::start(Limits::default()).await;
-    let mut stream = dial(there.addr, b"GET / HTTP/1.1\r\n\r\n").await;
+async fn a_connection_with_another_protocol_is_closed() {
+    let peer = Listener::start(Limits::default()).await;
+    let mut stream = dial(peer.addr, b"GET / HTTP/1.1\r\n\r\n").await;
     assert_eq!(read_all(&mut stream).await, b"");
-    assert_eq!(there.rpc.counts().unfit.get(), 1);
+    assert_eq!(peer.rpc.counts().unfit.get(), 1);
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_introduce_itself_is_cut_off() {
-    let there = Listening::start(hasty()).await;
-    let mut stream = dial(there.addr, &MAGIC[..4]).await;
+async fn a_connection_without_a_complete_handshake_is_closed() {
+    let peer = Listener::start(small_limits()).await;
+    let mut stream = dial(peer.addr, &MAGIC[..4]).await;
     assert_eq!(read_all(&mut stream).await, b"");
 }
 
 #[tokio::test]
-async fn unknown_messages_are_skipped_and_broken_frames_end_the_connection() {
-    let mut there = Listening::start(Limits::default()).await;
+async fn unknown_messages_are_skipped_but_a_damaged_frame_ends_the_connection() {
+    let mut peer = Listener::start(Limits::default()).await;
     let mut bytes = Preamble::new(ServerId(1), "dc1").encode();
     frame::put(&cbor::encode(&(1_000_u32, [0_u8; 0])), &mut bytes);
     frame::put(&cbor::encode(&MESSAGE), &mut bytes);
-    let mut stream = dial(there.addr, &bytes).await;
-    assert_eq!(there.receive(1).await, [MESSAGE]);
-    assert_eq!(there.rpc.counts().unknown.get(), 1);
+    let mut stream = dial(peer.addr, &bytes).await;
+    assert_eq!(peer.receive(1).await, [MESSAGE]);
+    assert_eq!(peer.rpc.counts().unknown.get(), 1);
 
-    let mut broken = BytesMut::new();
-    frame::put(&cbor::encode(&MESSAGE), &mut broken);
-    broken[frame::HEADER_LEN] ^= 1;
-    stream.write_all(&broken).await.unwrap();
+    let mut damaged = BytesMut::new();
+    frame::put(&cbor::encode(&MESSAGE), &mut damaged);
+    damaged[frame::HEADER_LEN] ^= 1;
+    stream.write_all(&damaged).await.unwrap();
     let mut answer = BytesMut::from(&read_all(&mut stream).await[..]);
     assert_eq!(Preamble::take(&mut answer).unwrap().unwrap().server, ServerId(2));
-    assert!(matches!(there.next().await, Received::Closed { .. }));
+    assert!(matches!(peer.next().await, Received::Closed { .. }));
 }
 
 #[tokio::test]
 async fn the_number_of_connections_is_limited() {
     let limits = Limits { connections_per_address_max: 1, ..Limits::default() };
-    let mut there = Listening::start(limits).await;
+    let mut peer = Listener::start(limits).await;
     let mut bytes = Preamble::new(ServerId(1), "dc1").encode();
     frame::put(&cbor::encode(&MESSAGE), &mut bytes);
-    let _first = dial(there.addr, &bytes).await;
-    assert_eq!(there.receive(1).await, [MESSAGE]);
-    let mut second = TcpStream::connect(there.addr).await.unwrap();
+    let _first = dial(peer.addr, &bytes).await;
+    assert_eq!(peer.receive(1).await, [MESSAGE]);
+    let mut second = TcpStream::connect(peer.addr).await.unwrap();
     assert_eq!(read_all(&mut second).await, b"");
-    assert_eq!(there.rpc.counts().crowded.get(), 1);
+    assert_eq!(peer.rpc.counts().crowded.get(), 1);
 }
 
-/// A peer that has introduced itself as server 1 and announces a frame, without sending all of it.
+/// Completes the handshake as server 1, and sends the first 1,000 bytes of a frame with `len` bytes.
 async fn announce(to: SocketAddr, len: u32) -> TcpStream {
     let mut bytes = Preamble::new(ServerId(1), "dc1").encode();
     bytes.extend_from_slice(&len.to_le_bytes());
@@ -517,49 +518,49 @@ async fn announce(to: SocketAddr, len: u32) -> TcpStream {
     dial(to, &bytes).await
 }
 
-/// Any host can introduce itself.
+/// Any host can complete the handshake.
 #[tokio::test]
-async fn one_host_cannot_fill_the_memory_with_frames_that_it_announces() {
+async fn the_memory_for_frames_that_one_host_announces_is_limited() {
     let limits = Limits { arriving_len_max: 4 << 20, ..Limits::default() };
-    let mut there = Listening::start(limits).await;
-    let _first = announce(there.addr, 1 << 20).await;
-    let _second = announce(there.addr, 900 << 10).await;
-    let mut third = announce(there.addr, 1 << 20).await;
-    assert!(!read_all(&mut third).await.is_empty(), "it is closed after the introduction");
-    assert_eq!(there.rpc.counts().crowded.get(), 1);
+    let mut peer = Listener::start(limits).await;
+    let _first = announce(peer.addr, 1 << 20).await;
+    let _second = announce(peer.addr, 900 << 10).await;
+    let mut third = announce(peer.addr, 1 << 20).await;
+    assert!(!read_all(&mut third).await.is_empty(), "the handshake failed");
+    assert_eq!(peer.rpc.counts().crowded.get(), 1);
     // Short messages still arrive.
     let (mut pool, _, _results) = pool(Limits::default());
-    send(&mut pool, &there, &urgent(1, 10));
-    assert_eq!(there.receive(1).await, [urgent(1, 10)]);
+    send(&mut pool, &peer, &propose(1, 10));
+    assert_eq!(peer.receive(1).await, [propose(1, 10)]);
 }
 
 #[tokio::test]
-async fn a_frame_that_does_not_arrive_in_time_ends_its_connection() {
+async fn a_connection_is_closed_if_a_frame_does_not_arrive_in_time() {
     let limits = Limits { arrival_max: Duration::from_millis(20), ..Limits::default() };
-    let there = Listening::start(limits).await;
-    let mut slow = announce(there.addr, 1 << 20).await;
+    let peer = Listener::start(limits).await;
+    let mut slow = announce(peer.addr, 1 << 20).await;
     read_all(&mut slow).await;
-    assert_eq!(there.rpc.counts().crowded.get(), 1);
+    assert_eq!(peer.rpc.counts().crowded.get(), 1);
 }
 
 #[tokio::test]
-async fn a_long_introduction_is_refused() {
-    let there = Listening::start(Limits::default()).await;
+async fn a_preamble_that_is_too_long_is_refused() {
+    let peer = Listener::start(Limits::default()).await;
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&5_000_u32.to_le_bytes());
     bytes.extend_from_slice(&[0; 4]);
-    let mut stream = dial(there.addr, &bytes).await;
+    let mut stream = dial(peer.addr, &bytes).await;
     assert_eq!(read_all(&mut stream).await, b"");
-    assert_eq!(there.rpc.counts().unfit.get(), 1);
+    assert_eq!(peer.rpc.counts().unfit.get(), 1);
 }
 
-/// A value that is stored must not keep the buffer that it arrived in.
+/// Otherwise each stored value would keep the whole buffer in memory that it arrived in.
 #[tokio::test]
-async fn log_entries_have_memory_of_their_own() {
+async fn log_entries_do_not_share_memory_with_the_receive_buffer() {
     use tribune_base::id::{Index, LogId, Term};
     use tribune_raft::{Entry, Message, Payload};
 
-    let mut there = Listening::start(Limits::default()).await;
+    let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, _results) = pool(Limits::default());
     let payload = Payload::Command(Bytes::from_static(b"value"));
     let entry = Entry { id: LogId::new(Term(1), Index(1)), payload };
@@ -572,19 +573,19 @@ async fn log_entries_have_memory_of_their_own() {
             leader_commit: Index(0),
         },
     );
-    send(&mut pool, &there, &Frame::Message(append));
-    let mut frames = there.receive(1).await;
+    send(&mut pool, &peer, &Frame::Message(append));
+    let mut frames = peer.receive(1).await;
     let Some(Frame::Message(Wire::Raft(_, Message::AppendEntries { mut entries, .. }))) =
         frames.pop()
     else {
-        panic!("another message came");
+        panic!("unexpected message");
     };
     let Some(Entry { payload: Payload::Command(command), .. }) = entries.pop() else {
-        panic!("no entry came");
+        panic!("the message has no entry");
     };
     let own = command.try_into_mut().expect("the memory is not shared");
     assert_eq!((&own[..], own.capacity()), (&b"value"[..], 5));
 }
 
-/// How long a test waits.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a test waits for an event.
+const WAIT_MAX: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The trusted authorities and the own certificate of a connection, from files or from the system.
+//! TLS credentials from files or from the system: the trusted authorities, and the agent's own certificate.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,48 +12,49 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::verify::{AnyCertificate, TrustedCertificates};
 
-/// PEM files of an agent's TLS configuration. What is `None` is the system's, or nothing.
+/// The PEM files of a TLS configuration. Without `ca_file` and `ca_path`, the system's authorities are
+/// trusted.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Files {
-    /// Certificate authorities to trust.
+    /// Trusted certificate authorities.
     pub ca_file: Option<PathBuf>,
-    /// A directory of such files.
+    /// A directory of files with trusted certificate authorities.
     pub ca_path: Option<PathBuf>,
-    /// The certificate to present, and those that lead to its authority.
+    /// The agent's own certificate, followed by its chain of intermediate certificates.
     pub cert_file: Option<PathBuf>,
-    /// The key of that certificate.
+    /// The private key of that certificate.
     pub key_file: Option<PathBuf>,
 }
 
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// It cannot be read, or is not in PEM format.
+    /// The file cannot be read, or it is not in PEM format.
     #[error("{}: {reason}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the error.
         reason: String,
     },
-    /// A certificate without a key, or a key without a certificate.
+    /// There is a certificate without a key, or a key without a certificate.
     #[error("cert_file and key_file belong together, and one of them is missing")]
     Unpaired,
-    /// The key is not the certificate's.
+    /// The key does not belong to the certificate.
     #[error("cert_file and key_file do not match: {0}")]
     Mismatch(rustls::Error),
 }
 
-/// What TLS connections are made with.
+/// The configurations of outgoing TLS connections.
 #[derive(Debug)]
 pub(super) struct Configs {
-    /// The server's certificate has to lead to a trusted authority.
+    /// Accepts only servers with a trusted certificate.
     pub(super) verified: Arc<ClientConfig>,
-    /// The server may have any certificate.
+    /// Accepts servers with any certificate.
     pub(super) unverified: Arc<ClientConfig>,
 }
 
-/// A certificate to present, with its chain, and its key.
+/// The agent's own certificate with its chain, and the private key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 impl Files {
@@ -70,8 +71,8 @@ impl Files {
         for path in &paths {
             let found = certificates(path)?;
             for it in &found {
-                let readable = RootCertStore::empty().add(it.clone());
-                readable.map_err(|error| FilesError::new(path, error))?;
+                let added = RootCertStore::empty().add(it.clone());
+                added.map_err(|error| FilesError::new(path, error))?;
             }
             trusted.extend(found);
         }
@@ -94,9 +95,9 @@ impl FilesError {
 }
 
 impl Configs {
-    /// Trust in the system's authorities, and no certificate of our own.
+    /// Trusts the system's authorities, and has no certificate for the agent.
     pub(super) fn system() -> Self {
-        Self::new(system(), None).expect("only a certificate of our own can be refused")
+        Self::new(system(), None).expect("this fails only for an invalid certificate of the agent")
     }
 
     fn new(
@@ -135,8 +136,8 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     Ok(found)
 }
 
-/// What this machine trusts. Files that cannot be read are left out: a certificate of such an authority
-/// is refused, and the refusal says why.
+/// Returns the authorities that this machine trusts. Unreadable files are skipped, so certificates of their
+/// authorities are refused as unknown.
 fn system() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }

@@ -1,4 +1,4 @@
-//! Addresses to connect to, and the words for why a connection failed.
+//! Resolves addresses, opens TCP connections, and describes their errors.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -7,14 +7,14 @@ use tokio::net::{TcpStream, lookup_host};
 
 use crate::net::Peer;
 
-/// Why there is no connection, in the words of the original.
+/// Why a connection failed, in the words of the original.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// Not `host:port`.
+    /// The address is not `host:port`.
     #[error("dial tcp: address {0}: missing port in address")]
     MissingPort(String),
 
-    /// The name has no address, or no resolver could be asked.
+    /// The name has no address, or the resolver cannot be reached.
     #[error("dial tcp: lookup {0}: no such host")]
     Lookup(String),
 
@@ -22,23 +22,23 @@ pub enum ConnectError {
     #[error("dial tcp {0}: connect: {1}")]
     Connect(SocketAddr, String),
 
-    /// Not a name that a certificate can have.
+    /// The name is not a valid name in a certificate.
     #[error("tls: {0:?} is not a valid server name")]
     ServerName(String),
 
-    /// The handshake failed: the server does not speak TLS, or its certificate is not accepted.
+    /// The handshake failed: the server does not use TLS, or its certificate was refused.
     #[error("{0}")]
     Tls(String),
 }
 
-/// Opens a connection. All outgoing TCP connections of the process begin here.
+/// Opens a TCP connection. All outgoing TCP connections of the process use this function.
 pub(crate) async fn open(addr: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-/// Connects to `host:port`, trying each of the host's addresses.
+/// Connects to `host:port`. Tries the addresses of the host one after the other.
 pub(super) async fn connect(address: &str) -> Result<(TcpStream, Peer), ConnectError> {
     let mut last = ConnectError::Lookup(host(address).to_owned());
     for addr in lookup(address).await? {
@@ -50,10 +50,10 @@ pub(super) async fn connect(address: &str) -> Result<(TcpStream, Peer), ConnectE
     Err(last)
 }
 
-/// The addresses of `host:port`.
+/// Resolves `host:port`.
 pub(crate) async fn lookup(address: &str) -> Result<Vec<SocketAddr>, ConnectError> {
     let port = address.rsplit_once(':').filter(|(host, _)| {
-        // An IPv6 address has colons of its own; with a port it wears brackets.
+        // An IPv6 address contains colons itself, and has brackets if a port follows.
         !host.contains(':') || host.starts_with('[') && host.ends_with(']')
     });
     if port.is_none() {
@@ -63,9 +63,9 @@ pub(crate) async fn lookup(address: &str) -> Result<Vec<SocketAddr>, ConnectErro
     found.map(Iterator::collect).map_err(|_| ConnectError::Lookup(host(address).to_owned()))
 }
 
-/// What the original's users are used to read; the system's own words for everything else.
+/// Describes an error in the words of the original, or else in those of the system.
 pub(crate) fn reason(error: &io::Error) -> String {
-    #[allow(clippy::wildcard_enum_match_arm)] // The standard library's, and there are many.
+    #[allow(clippy::wildcard_enum_match_arm)] // The enum of the standard library has many variants.
     match error.kind() {
         ErrorKind::ConnectionRefused => "connection refused".into(),
         ErrorKind::ConnectionReset => "connection reset by peer".into(),
@@ -78,19 +78,19 @@ pub(crate) fn reason(error: &io::Error) -> String {
     }
 }
 
-/// The host of `host:port`, without the brackets of an IPv6 address.
+/// Returns the host of `host:port`, without the brackets of an IPv6 address.
 pub(super) fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host)
 }
 
-/// Why a handshake with `host` failed, in the words that users of the original search for.
+/// Describes why a handshake with `host` failed, in the words of the original.
 pub(super) fn explain(error: &io::Error, host: &str) -> String {
     use rustls::CertificateError as Certificate;
     let Some(error) = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) else {
         return format!("tls: {}", reason(error));
     };
-    #[allow(clippy::wildcard_enum_match_arm)] // The library's, and there are many.
+    #[allow(clippy::wildcard_enum_match_arm)] // The enum of the library has many variants.
     match error {
         rustls::Error::InvalidMessage(_) => {
             "tls: first record does not look like a TLS handshake".to_owned()

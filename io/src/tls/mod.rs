@@ -1,4 +1,4 @@
-//! Outgoing TCP connections, with TLS or without.
+//! Outgoing TCP connections, with or without TLS.
 //!
 //! [`Connector`] opens them for health checks, for the HTTP handlers of watches and for the command
 //! line. Connections between agents and to DNS recursors are not encrypted yet. They use the same
@@ -26,38 +26,39 @@ pub use credentials::{Files, FilesError};
 pub use dial::ConnectError;
 pub(crate) use dial::{lookup, open, reason};
 
-/// Opens connections. Trusts the system's certificate authorities unless it was made with
-/// [`Files`] that name others. Cheap to clone.
+/// Opens connections. Trusts the certificate authorities in its [`Files`], or else those of the system.
+/// Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
-    own: Option<Arc<Configs>>,
+    /// `None`: the system's certificate authorities, and no certificate for the agent.
+    configs: Option<Arc<Configs>>,
 }
 
 /// A connection.
 #[derive(Debug)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names explain the variants.
 pub enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 impl Connector {
-    /// A connector that trusts, and presents, what `files` hold.
+    /// Returns a connector with the authorities and the certificate in `files`.
     ///
     /// # Errors
     ///
-    /// The first file that cannot be used. The operator corrects it.
+    /// A file is invalid. The operator must correct it.
     pub fn new(files: &Files) -> Result<Self, FilesError> {
-        let own = (*files != Files::default()).then(|| files.load().map(Arc::new)).transpose()?;
-        Ok(Self { own })
+        let configs = (*files != Files::default()).then(|| files.load().map(Arc::new));
+        Ok(Self { configs: configs.transpose()? })
     }
 
-    /// Connect to `host:port`, trying each of the host's addresses. `tls` says what the server has to
-    /// prove; without it, the connection is plain.
+    /// Connects to `host:port`. Tries the addresses of the host one after the other. `tls` says how to
+    /// verify the server. Without it, the connection is not encrypted.
     ///
     /// # Errors
     ///
-    /// The last address that was tried did not answer, or the handshake failed.
+    /// No address accepts connections, or the TLS handshake failed.
     pub async fn connect(
         &self,
         address: &str,
@@ -71,15 +72,16 @@ impl Connector {
         };
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| ConnectError::ServerName(host.to_owned()))?;
-        let configs = self.own.as_ref().unwrap_or(&SYSTEM);
+        let configs = self.configs.as_ref().unwrap_or(&SYSTEM);
         let config = if tls.skip_verify { &configs.unverified } else { &configs.verified };
-        let shaken = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
-        let stream = shaken.map_err(|error| ConnectError::Tls(dial::explain(&error, host)))?;
+        let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
+        let stream = handshake.map_err(|error| ConnectError::Tls(dial::explain(&error, host)))?;
         Ok((Stream::Tls(Box::new(stream)), peer))
     }
 }
 
-/// Trust in the system's certificate authorities, read when the first TLS connection is opened.
+/// The configurations with the system's certificate authorities, which are read for the first TLS
+/// connection.
 static SYSTEM: LazyLock<Arc<Configs>> = LazyLock::new(|| Arc::new(Configs::system()));
 
 impl AsyncRead for Stream {

@@ -1,4 +1,4 @@
-//! Handshakes on loopback, with certificates that are made for the test.
+//! TLS handshakes over the loopback interface, with certificates that each test creates.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-/// A certificate authority and a directory with its certificate, as long as the value lives.
+/// A certificate authority, and a directory with its certificate. Dropping this value deletes the directory.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     dir: PathBuf,
@@ -32,7 +32,7 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), dir }
     }
 
-    /// Trust in this authority, and a certificate of `own` to present if there is one.
+    /// Returns files that trust this authority, and contain a client certificate for the name `own`, if any.
     pub(crate) fn files(&self, own: Option<&str>) -> Files {
         let mut files = Files { ca_file: Some(self.dir.join("ca.pem")), ..Files::default() };
         if let Some(name) = own {
@@ -51,8 +51,8 @@ impl Authority {
         (params.signed_by(&key, &self.issuer).unwrap(), key)
     }
 
-    /// A server called `name` that says `answer` on each connection, to clients with a certificate of
-    /// this authority if `mutual`. Where it listens.
+    /// Starts a server with a certificate for `name`, and returns its address. It sends `answer` on each
+    /// connection. If `mutual`, it accepts only clients with a certificate of this authority.
     pub(crate) async fn serve(&self, name: &str, answer: &'static str, mutual: bool) -> String {
         let provider = Arc::new(default_provider());
         let mut clients = WebPkiClientVerifier::no_client_auth();
@@ -86,7 +86,7 @@ async fn serve(
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            // A client that does not like the certificate hangs up.
+            // The handshake fails if the client refuses the certificate.
             let Ok(mut stream) = acceptor.accept(stream).await else { continue };
             _ = stream.write_all(answer.as_bytes()).await;
             _ = stream.shutdown().await;
@@ -101,21 +101,22 @@ impl Drop for Authority {
     }
 }
 
-/// What the server at `address` says, or why it cannot be heard.
+/// Connects to the server at `address`, and returns its answer or the error.
 async fn ask(connector: &Connector, address: &str, tls: Option<&Tls>) -> Result<String, String> {
     let stream = connector.connect(address, tls).await;
     let (mut stream, _) = stream.map_err(|error| error.to_string())?;
-    let mut said = String::new();
-    stream.read_to_string(&mut said).await.map_err(|error| error.to_string())?;
-    Ok(said)
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.map_err(|error| error.to_string())?;
+    Ok(answer)
 }
 
+/// Verifies the server, and expects a certificate for `name`.
 fn named(name: &str) -> Tls {
     Tls { server_name: name.to_owned(), skip_verify: false }
 }
 
 #[tokio::test]
-async fn a_server_has_to_prove_its_name_with_a_certificate_of_a_trusted_authority() {
+async fn a_server_is_refused_without_a_certificate_for_its_name_from_a_trusted_authority() {
     let authority = Authority::new("verify");
     let address = authority.serve("web.local", "hi", false).await;
     let trusting = Connector::new(&authority.files(None)).unwrap();
@@ -134,7 +135,7 @@ async fn a_server_has_to_prove_its_name_with_a_certificate_of_a_trusted_authorit
 }
 
 #[tokio::test]
-async fn a_self_signed_certificate_can_be_trusted_itself() {
+async fn a_self_signed_certificate_is_accepted_if_it_is_trusted() {
     let authority = Authority::new("self-signed");
     let mut params = CertificateParams::new(vec!["web.local".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -154,7 +155,7 @@ async fn a_self_signed_certificate_can_be_trusted_itself() {
 }
 
 #[tokio::test]
-async fn a_connector_presents_its_certificate_to_servers_that_ask_for_one() {
+async fn a_connector_sends_its_certificate_to_servers_that_request_one() {
     let authority = Authority::new("mutual");
     let address = authority.serve("127.0.0.1", "hi", true).await;
     let own = Connector::new(&authority.files(Some("agent"))).unwrap();
@@ -164,7 +165,7 @@ async fn a_connector_presents_its_certificate_to_servers_that_ask_for_one() {
 }
 
 #[tokio::test]
-async fn a_server_without_tls_is_told_from_one_with_a_bad_certificate() {
+async fn the_error_for_a_server_without_tls_does_not_blame_its_certificate() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let server = tokio::spawn(async move {
@@ -172,13 +173,13 @@ async fn a_server_without_tls_is_told_from_one_with_a_bad_certificate() {
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
         stream.read_to_end(&mut Vec::new()).await
     });
-    let said = ask(&Connector::default(), &address, Some(&Tls::default())).await;
-    assert_eq!(said, Err("tls: first record does not look like a TLS handshake".into()));
+    let answer = ask(&Connector::default(), &address, Some(&Tls::default())).await;
+    assert_eq!(answer, Err("tls: first record does not look like a TLS handshake".into()));
     _ = server.await;
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
+fn the_error_for_an_invalid_file_names_the_file_or_the_setting() {
     let authority = Authority::new("files");
     let files = authority.files(Some("agent"));
     let refusal = |files: Files| Connector::new(&files).unwrap_err().to_string();

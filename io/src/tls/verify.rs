@@ -1,4 +1,4 @@
-//! Which certificates are accepted of servers.
+//! Verifies the certificates of servers.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// Accepts certificates of trusted authorities, and certificates that are trusted themselves.
+/// Accepts certificates that a trusted authority has signed, and trusted self-signed certificates.
 #[derive(Debug)]
 pub(super) struct TrustedCertificates {
     trusted: Vec<CertificateDer<'static>>,
-    /// `None` if no authority is trusted.
+    /// `None` if there is no trusted certificate.
     authorities: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
 }
@@ -47,8 +47,9 @@ impl ServerCertVerifier for TrustedCertificates {
         if !verified.as_ref().is_err_and(is_authority) {
             return verified;
         }
-        // `openssl req -x509` makes certificates that are their own authority, and operators trust them
-        // one by one. The library accepts them only as authorities; it has checked their dates.
+        // `openssl req -x509` creates self-signed certificates that are also authorities. Operators configure
+        // them as trusted, but the library refuses them as certificates of servers. It has already checked
+        // their dates.
         if !self.trusted.iter().any(|it| it == certificate) {
             return Err(CertificateError::UnknownIssuer.into());
         }
@@ -81,13 +82,13 @@ impl ServerCertVerifier for TrustedCertificates {
     }
 }
 
-/// Whether a certificate was refused only because it is an authority's.
+/// Whether a certificate was refused only because it belongs to an authority.
 fn is_authority(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
     other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity)
 }
 
-/// Accepts any certificate, as `tls_skip_verify` asks for.
+/// Accepts any certificate, for `tls_skip_verify`.
 #[derive(Debug)]
 pub(super) struct AnyCertificate(pub(super) Arc<CryptoProvider>);
 
@@ -103,8 +104,8 @@ impl ServerCertVerifier for AnyCertificate {
         Ok(ServerCertVerified::assertion())
     }
 
-    // If any certificate will do, a signature by its key proves nothing. Old certificates, whose keys the
-    // library cannot read, are accepted like all others.
+    // Any server can create a certificate with a matching key, so its signature proves nothing. Without this
+    // check, certificates whose keys the library cannot read are accepted too.
     fn verify_tls12_signature(
         &self,
         _: &[u8],

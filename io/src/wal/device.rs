@@ -1,4 +1,4 @@
-//! The operations that the log needs from a disk. Tests implement them too.
+//! The disk operations of the log. Tests replace them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -11,23 +11,23 @@ use crate::private;
 
 /// A directory of segments.
 pub(super) trait Device: Send + Sync + 'static {
-    /// Creates segment `id` with `len` zero bytes. Its length, content and name are durable.
-    /// Replaces an existing file.
+    /// Creates segment `id` with `len` zero bytes, and replaces an existing file. The segment is durable when
+    /// this returns.
     fn create(&self, id: SegmentId, len: u64) -> io::Result<Box<dyn Segment>>;
 
     /// Opens segment `id` for writing.
     fn open(&self, id: SegmentId) -> io::Result<Box<dyn Segment>>;
 
-    /// Removes segment `id`. The removal is durable.
+    /// Removes segment `id`. The removal is durable when this returns.
     fn remove(&self, id: SegmentId) -> io::Result<()>;
 }
 
 /// An open segment.
 pub(super) trait Segment: Send {
-    /// Writes `bytes` at `offset`, which is inside the segment.
+    /// Writes `bytes` at `offset`. All of them must fit into the segment.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Returns when all writes are durable.
+    /// Makes all writes durable.
     fn sync(&self) -> io::Result<()>;
 
     /// The length of the segment in bytes.
@@ -48,12 +48,12 @@ struct SegmentFile {
 }
 
 impl Device for Directory {
-    /// The file gets its name last, so that a segment either exists completely or not at all.
+    /// Renames the file when it is complete, so that no incomplete segment exists.
     fn create(&self, id: SegmentId, len: u64) -> io::Result<Box<dyn Segment>> {
         let path = self.path.join(id.to_string());
         let unfinished = path.with_extension(UNFINISHED);
         let file = zeros(&unfinished, len).inspect_err(|_| {
-            // Free the space on the full disk.
+            // The disk may be full, so free the space.
             _ = fs::remove_file(&unfinished);
         })?;
         self.sync()?;
@@ -69,7 +69,7 @@ impl Device for Directory {
     }
 
     fn remove(&self, id: SegmentId) -> io::Result<()> {
-        // Opened first: if that fails, nothing was removed, and the caller can try again.
+        // Open the directory first. If that fails, nothing was removed, and the caller can try again.
         let dir = File::open(&self.path)?;
         fs::remove_file(self.path.join(id.to_string()))?;
         dir.sync_all()
@@ -82,7 +82,7 @@ impl Directory {
         File::open(&self.path)?.sync_all()
     }
 
-    /// The segments in the directory, in order. Removes unfinished files.
+    /// Returns the segments in the directory, in order. Removes unfinished files.
     pub(super) fn list(&self) -> io::Result<Vec<SegmentId>> {
         let mut ids = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -102,22 +102,22 @@ impl Directory {
         OpenOptions::new().read(true).write(true).open(self.path.join(id.to_string()))
     }
 
-    /// Fills the segment with zeros after `end`, durably. Otherwise an old batch could follow a new
-    /// one.
+    /// Fills the segment with zeros after `end`, durably. Otherwise recovery could find an old batch after a
+    /// new one.
     pub(super) fn clear(&self, end: Position) -> io::Result<()> {
         let file = self.file(end.segment)?;
         let len = file.metadata()?.len();
-        let mut at = end.offset;
+        let mut offset = end.offset;
         let mut page = [0; ZEROS.len()];
-        while at < len {
-            // Up to the next page, so that the following parts are whole pages.
-            let n = (ZEROS.len() as u64 - at % ZEROS.len() as u64).min(len - at);
-            let page = &mut page[..usize::try_from(n).unwrap_or(ZEROS.len())];
-            file.read_exact_at(page, at)?;
+        while offset < len {
+            // The first part ends at a page boundary, so that the others are whole pages.
+            let part_len = (ZEROS.len() as u64 - offset % ZEROS.len() as u64).min(len - offset);
+            let page = &mut page[..usize::try_from(part_len).unwrap_or(ZEROS.len())];
+            file.read_exact_at(page, offset)?;
             if page.iter().any(|it| *it != 0) {
-                file.write_all_at(&ZEROS[..page.len()], at)?;
+                file.write_all_at(&ZEROS[..page.len()], offset)?;
             }
-            at += n;
+            offset += part_len;
         }
         file.sync_data()
     }
@@ -137,17 +137,17 @@ impl Segment for SegmentFile {
     }
 }
 
-/// A durable file of `len` zeros with all blocks allocated. Therefore a full disk shows here, and
-/// not when the log is written.
+/// Creates a durable file of `len` zeros. This allocates all its blocks, so that later writes cannot fail
+/// because of a full disk.
 fn zeros(path: &Path, len: u64) -> io::Result<File> {
     let mut file = private::create(path)?;
     let mut left = usize::try_from(len).map_err(io::Error::other)?;
     let mut unsynced = 0;
     while 0 < left {
-        let n = left.min(ZEROS.len());
-        file.write_all(&ZEROS[..n])?;
-        left -= n;
-        unsynced += n;
+        let part_len = left.min(ZEROS.len());
+        file.write_all(&ZEROS[..part_len])?;
+        left -= part_len;
+        unsynced += part_len;
         if SYNC_EVERY <= unsynced {
             file.sync_data()?;
             unsynced = 0;
@@ -157,11 +157,13 @@ fn zeros(path: &Path, len: u64) -> io::Result<File> {
     Ok(file)
 }
 
+/// The extension of segments that are not complete.
 const UNFINISHED: &str = "tmp";
-/// One page per write. Larger writes create larger folios in the page cache, and some kernels flush
-/// a folio as a whole. Measured on Linux 6.18 and ext4 with six runs of
-/// `durable_records_per_second`: the median flush of one page took 48 to 64 us in a file that was
-/// filled page by page, and 56 to 72 us in one that was filled by 1 MiB.
+/// The zeros of one write, which is one page. Larger writes create larger folios in the page cache, and some
+/// kernels flush a folio as a whole. Measured on Linux 6.18 and ext4 with six runs of
+/// `durable_records_per_second`: the median flush of one page took 48 to 64 us in a file that was filled page
+/// by page, and 56 to 72 us in one that was filled by 1 MiB.
 static ZEROS: [u8; 4096] = [0; 4096];
-/// The writer shares the disk, and must not wait until a whole segment of zeros is flushed.
+/// The number of zeros between two flushes of a new file. The writer uses the same disk, so its flushes would
+/// have to wait for a longer one.
 const SYNC_EVERY: usize = 4 << 20;

@@ -17,7 +17,7 @@ use super::writer::Writer;
 use super::{Batch, Event, Wal, segment};
 use crate::lock::{Lock, LockError};
 
-/// A log in files, with threads of its own. See the [module documentation](super).
+/// A log in files, with two threads. See the [module documentation](super).
 pub struct MappedWal {
     pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -38,7 +38,7 @@ impl Default for Options {
     }
 }
 
-/// Why a log cannot be opened. The error leaves the log as it was, so another attempt is safe.
+/// Why a log cannot be opened. The entries in the log are unchanged, so another attempt is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process uses the directory, or it cannot be locked.
@@ -65,8 +65,8 @@ pub enum OpenError {
 }
 
 impl MappedWal {
-    /// Opens the log in `dir`, or creates it, and returns its content. All of it is durable. The
-    /// log sends its reports to `events`.
+    /// Opens or creates the log in `dir`, and returns its content, which is durable. The log sends its
+    /// reports to `events`.
     ///
     /// # Errors
     ///
@@ -80,7 +80,7 @@ impl MappedWal {
         Self::open_with(dir, options, events, Arc::new(device))
     }
 
-    /// Like [`Self::open`], with another device for writing.
+    /// Opens a log like [`Self::open`], and writes through `device`.
     pub(super) fn open_with(
         dir: &Path,
         options: Options,
@@ -101,12 +101,12 @@ impl MappedWal {
         }
 
         let end = recovered.tail.position();
-        let ahead = end.segment.next();
-        // Remove the newest first. After a crash, the rest must not look like a log that starts
-        // later.
+        let next_id = end.segment.next();
+        // Remove the segments after the end of the log, the newest first. Otherwise, after a crash during the
+        // removal, recovery could treat one of them as the first segment of a log.
         for id in ids.into_iter().rev().filter(|it| end.segment < *it) {
-            // The next segment may stay if nothing was written to it.
-            if recovered.torn || ahead < id {
+            // The writer can use the next segment if nothing was written to it.
+            if recovered.torn || next_id < id {
                 files.remove(id).map_err(failed(&dir.join(id.to_string())))?;
             }
         }
@@ -120,9 +120,9 @@ impl MappedWal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(OpenError::Io { path: dir.join(id.to_string()), error }),
         };
-        let prepared = open(ahead)?.filter(|it| options.segment_len <= it.len());
+        let prepared = open(next_id)?.filter(|it| options.segment_len <= it.len());
         let shared = Shared::new(State {
-            wanted: prepared.is_none().then_some((ahead, options.segment_len)),
+            wanted: prepared.is_none().then_some((next_id, options.segment_len)),
             prepared,
             segments: recovered.segments.iter().copied().collect(),
             ..State::default()
@@ -162,12 +162,12 @@ impl Wal for MappedWal {
     }
 }
 
-/// Flushes nothing: see the [module documentation](super).
+/// Stops both threads without a flush. See the [module documentation](super).
 impl Drop for MappedWal {
     fn drop(&mut self) {
         self.shared.close();
         for thread in self.threads.drain(..) {
-            // The panic of a thread was reported already.
+            // The panic hook has already reported a panic of the thread.
             _ = thread.join();
         }
     }
@@ -177,12 +177,12 @@ impl Drop for MappedWal {
 fn make_durable(dir: &Path) -> io::Result<()> {
     let dir = dir.canonicalize()?;
     fs::File::open(&dir)?.sync_all()?;
-    // This process cannot have created a directory that it may not list.
-    let above = dir.ancestors().skip(1).take(2).filter_map(|it| fs::File::open(it).ok());
-    above.into_iter().try_for_each(|it| it.sync_all())
+    // If this process may not open a parent directory, it has not created `dir` there.
+    let parents = dir.ancestors().skip(1).take(2).filter_map(|it| fs::File::open(it).ok());
+    parents.into_iter().try_for_each(|it| it.sync_all())
 }
 
-/// Recovers the log from the segments `ids`, and unmaps them.
+/// Recovers the log from the segments `ids`. None of them is still mapped afterwards.
 fn read(files: &Directory, ids: &[SegmentId]) -> Result<Recovered, OpenError> {
     let mut recovery = Recovery::default();
     for &id in ids {

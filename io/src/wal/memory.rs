@@ -5,14 +5,14 @@ use tribune_base::id::Index;
 
 use super::{Batch, Event, Wal};
 
-/// Confirms every batch at once and discards it.
+/// A log that confirms every batch at once and discards it.
 #[derive(Debug)]
 pub struct MemoryWal {
     events: UnboundedSender<Event>,
 }
 
 impl MemoryWal {
-    /// A log that sends its reports to `events`.
+    /// Returns a log that sends its reports to `events`.
     pub const fn new(events: UnboundedSender<Event>) -> Self {
         Self { events }
     }
@@ -20,7 +20,7 @@ impl MemoryWal {
 
 impl Wal for MemoryWal {
     fn submit(&mut self, batch: Batch) {
-        // The receiver is gone when the agent stops.
+        // This fails only while the agent stops.
         _ = self.events.send(Event::Persisted(batch.seq));
     }
 

@@ -11,24 +11,25 @@
 //!
 //! * The **writer** takes all batches that were queued during the last flush. It writes them with one
 //!   `pwrite` per segment, flushes them with one `fdatasync` and reports once.
-//! * The **segment allocator** creates the next segment before the writer needs it, with all blocks
-//!   allocated, and removes segments that a snapshot has replaced. Only the allocator can meet a full disk.
+//! * The **segment allocator** creates the next segment before the writer needs it, and allocates all its
+//!   blocks. So a full disk affects only the allocator, not the writer. It also removes the segments that a
+//!   snapshot has replaced.
 //!
 //! # Decisions
 //!
 //! * **Errors are final.** After a failed write or flush, the content of the disk is unknown, and a later
 //!   successful flush proves nothing. The writer reports [`Event::Failed`] and never writes again. The
-//!   process must stop, and the next one reads the disk.
-//! * **A full disk and a lack of file descriptors are temporary.** Both show when the next segment is
-//!   created, before anything is written to it, so nothing is lost and the log tries again.
+//!   process must stop. After a restart, it reads what the disk contains.
+//! * **A full disk and too many open files are temporary.** These errors occur when the next segment is
+//!   created. No batch is in it yet, so no data is lost, and the log tries again.
 //! * **Dropping the log flushes nothing.** When [`MappedWal`] is dropped, the current flush ends, queued
-//!   batches are lost and both threads stop. A clean shutdown first waits for its `Persisted` events. If
-//!   `drop` flushed, it would hide missing flushes from the simulator, whose crashes run destructors.
-//! * **The log is written with `pwrite` and read through a mapping.** Only recovery maps the segments.
-//!   [`MappedWal::open`] unmaps them before it returns, so that old segments take no memory.
+//!   batches are lost, and both threads stop. A clean shutdown first waits for its `Persisted` events. The
+//!   simulator runs destructors when it simulates a crash, so a flush in `drop` would hide missing flushes.
+//! * **The log is written with `pwrite` and read through a memory mapping.** Only recovery maps the segments.
+//!   [`MappedWal::open`] unmaps them before it returns, so that old segments use no memory.
 //! * **An idle writer confirms the last flush.** One second after the flush, it appends an empty batch
-//!   without flushing it. If the flushed data is corrupted later, this batch proves that it is not a torn
-//!   tail (see `tribune_wal`). Opening a log does the same, with a flush.
+//!   without flushing it. If the flushed data is damaged later, this batch proves that the damage is not a
+//!   torn tail (see `tribune_wal`). Opening a log also appends an empty batch, and flushes it.
 
 mod device;
 mod mapped;
@@ -47,8 +48,8 @@ use tribune_wal::Record;
 pub use mapped::{MappedWal, OpenError, Options};
 pub use memory::MemoryWal;
 
-/// A list of records that become durable together or not at all. Batches become durable in the
-/// order in which they were submitted.
+/// Records that become durable together or not at all. Batches become durable in the order in which they were
+/// submitted.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The number that [`Event::Persisted`] returns. It must increase from batch to batch.
@@ -63,14 +64,14 @@ pub enum Event {
     /// All batches up to and including this `seq` are durable.
     Persisted(u64),
 
-    /// The disk is full. Batches that do not fit have to wait. The leader should refuse writes
-    /// until [`Event::Space`]. The text tells the operator what to do.
+    /// The log cannot create a segment, because the disk is full or too many files are open. Batches wait,
+    /// and the leader should refuse writes until [`Event::Space`]. The text tells the operator what to do.
     NoSpace(String),
 
-    /// The disk has space again.
+    /// The log can create segments again.
     Space,
 
-    /// The disk failed. The log confirms nothing after this, so the process must stop.
+    /// The disk failed. This is the last report, and the process must stop.
     Failed(io::Error),
 }
 
@@ -78,12 +79,12 @@ pub enum Event {
 pub trait Wal: Send {
     /// Queues `batch` and reports [`Event::Persisted`] when it is durable.
     ///
-    /// An entry whose index is after the next one follows a snapshot, and replaces the log.
+    /// An entry that leaves a gap after the last index follows a snapshot. It replaces all earlier entries.
     ///
-    /// The caller limits the queue: Raft limits the entries that are not committed.
+    /// The queue has no limit of its own, because Raft limits the number of uncommitted entries.
     fn submit(&mut self, batch: Batch);
 
-    /// A durable snapshot has all entries up to and including `through`. The log may remove the
-    /// segments before it.
+    /// Allows the log to remove segments whose entries are all in a durable snapshot. `through` is the last
+    /// entry in the snapshot.
     fn forget(&mut self, through: Index);
 }

@@ -1,5 +1,5 @@
-//! Creates segments before the writer needs them, removes old ones, and retries when the disk is
-//! full.
+//! The segment allocator thread. It creates segments before the writer needs them, and removes old ones.
+//! While the disk is full, it retries.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,26 +17,26 @@ use super::{Batch, Event};
 /// The state that the two threads and the owner of the log share.
 pub(super) struct Shared {
     state: Mutex<State>,
-    /// Wakes the writer.
+    /// Notified when the writer may have a task.
     pub(super) writer: Condvar,
-    /// Wakes the allocator.
+    /// Notified when the allocator may have a task.
     pub(super) allocator: Condvar,
 }
 
-/// The queues of both threads.
+/// The tasks of both threads.
 #[derive(Default)]
 pub(super) struct State {
-    /// For the writer: batches, in order.
+    /// For the writer: the submitted batches, in order.
     pub(super) queue: VecDeque<Batch>,
-    /// For the writer: the next segment.
+    /// For the writer: the next segment, if it exists.
     pub(super) prepared: Option<Box<dyn Segment>>,
     /// For the allocator: the segment to create, and its length.
     pub(super) wanted: Option<(SegmentId, u64)>,
     /// For the allocator: the segments in use, with the index of the first entry in each.
     pub(super) segments: VecDeque<(SegmentId, Index)>,
-    /// For the allocator: a snapshot has the entries up to here.
+    /// For the allocator: the last entry in a durable snapshot.
     pub(super) forget: Index,
-    /// For both: stop.
+    /// For both: whether to stop.
     pub(super) closed: bool,
 }
 
@@ -46,8 +46,8 @@ impl Shared {
         Arc::new(Self { state, writer: Condvar::new(), allocator: Condvar::new() })
     }
 
-    /// Ignores a panic of the other thread. The state is still valid, because no code under the
-    /// lock can leave it half changed.
+    /// Locks the state, even if the other thread has panicked. The state is still valid then, because each
+    /// change is complete before any code that can panic.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -67,7 +67,7 @@ pub(super) struct SegmentAllocator {
     pub(super) events: UnboundedSender<Event>,
     /// The directory of the segments, for messages.
     pub(super) path: PathBuf,
-    /// Whether [`Event::NoSpace`] was the last report.
+    /// Whether the last segment could not be created, and [`Event::NoSpace`] was reported.
     pub(super) full: bool,
 }
 
@@ -82,20 +82,21 @@ impl SegmentAllocator {
     /// Runs until the log is closed.
     pub(super) fn run(mut self) {
         loop {
-            let done = match self.next() {
+            let result = match self.next() {
                 Task::Create(id, len) => self.create(id, len),
-                Task::Remove(id, begins) => self.remove(id, begins),
+                Task::Remove(id, first) => self.remove(id, first),
                 Task::Stop => return,
             };
-            if let Err(error) = done {
-                // Without new segments, or with old ones that stay, the log fills up. Worse, the
-                // disk may fail the current segment too.
+            if let Err(error) = result {
+                // The log cannot continue without new segments, and the disk may also lose data of the
+                // current one.
                 _ = self.events.send(Event::Failed(error));
                 return self.shared.close();
             }
         }
     }
 
+    /// Waits for a task.
     fn next(&mut self) -> Task {
         let mut state = self.shared.lock();
         let mut may_create = !self.full;
@@ -103,39 +104,39 @@ impl SegmentAllocator {
             if state.closed {
                 return Task::Stop;
             }
-            // Remove first, because that makes room.
-            if let Some(&(_, begins)) = state.segments.get(1)
-                && begins <= state.forget.next()
-                && let Some((id, begins)) = state.segments.pop_front()
+            // Remove segments before creating one, because that frees space.
+            if let Some(&(_, first)) = state.segments.get(1)
+                && first <= state.forget.next()
+                && let Some((id, first)) = state.segments.pop_front()
             {
-                return Task::Remove(id, begins);
+                return Task::Remove(id, first);
             }
             match state.wanted {
                 Some((id, len)) if may_create => return Task::Create(id, len),
                 Some(_) => {
-                    let wait = self.shared.allocator.wait_timeout(state, RETRY);
-                    let (guard, timeout) = wait.unwrap_or_else(PoisonError::into_inner);
+                    let woken = self.shared.allocator.wait_timeout(state, RETRY);
+                    let (guard, timeout) = woken.unwrap_or_else(PoisonError::into_inner);
                     state = guard;
                     may_create = timeout.timed_out();
                 }
                 None => {
-                    let wait = self.shared.allocator.wait(state);
-                    state = wait.unwrap_or_else(PoisonError::into_inner);
+                    let woken = self.shared.allocator.wait(state);
+                    state = woken.unwrap_or_else(PoisonError::into_inner);
                 }
             }
         }
     }
 
-    fn remove(&self, id: SegmentId, begins: Index) -> io::Result<()> {
+    fn remove(&self, id: SegmentId, first: Index) -> io::Result<()> {
         match self.device.remove(id) {
             Err(error) if is_out_of_files(&error) => {
                 let mut state = self.shared.lock();
-                state.segments.push_front((id, begins));
-                // Being woken early does no harm.
+                state.segments.push_front((id, first));
+                // A notification may end this pause early, which does no harm.
                 _ = self.shared.allocator.wait_timeout(state, RETRY);
                 Ok(())
             }
-            done => done,
+            result => result,
         }
     }
 
@@ -146,7 +147,7 @@ impl SegmentAllocator {
                     _ = self.events.send(Event::Space);
                 }
                 let mut state = self.shared.lock();
-                // The writer may need a longer segment by now.
+                // Discard the segment if the writer now needs a longer one.
                 if state.wanted == Some((id, len)) {
                     state.wanted = None;
                     state.prepared = Some(segment);
@@ -166,9 +167,9 @@ impl SegmentAllocator {
                         )
                     } else {
                         format!(
-                            "the agent has too many files open: {path} cannot be created \
-                             ({error}). Writes wait until others are closed: raise the limit of \
-                             open files"
+                            "the agent has too many open files: {path} cannot be created \
+                             ({error}). Writes wait until other files are closed: raise the limit \
+                             of open files"
                         )
                     }));
                 }
@@ -179,15 +180,16 @@ impl SegmentAllocator {
     }
 }
 
-/// Whether `error` means that the disk is full.
+/// Returns whether `error` means that the disk is full.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether `error` means that the process or the system has too many files open: `EMFILE` or `ENFILE`.
+/// Returns whether `error` means that the process or the system has too many open files: `EMFILE` or
+/// `ENFILE`.
 fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(23 | 24))
 }
 
-/// The time between two attempts on a full disk, or with too many open files.
+/// The pause after an error because of a full disk or too many open files.
 const RETRY: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Tests of the log on real files, and on a device that a test controls.
+//! Tests of the log on real files, and on a device that fails or waits.
 
 mod device;
 mod disk;
@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_wal::{Entry, HardState, Record, Recovered};
 
-use self::device::{Hook, Hooked};
+use self::device::{Hook, HookedDevice};
 use super::device::Directory;
 use super::{Batch, Event, MappedWal, OpenError, Options, Wal as _};
 
@@ -37,14 +37,15 @@ impl Dir {
         Ok(Log { wal, events: receiver, recovered, seq: 0 })
     }
 
+    /// Opens the log on a device that calls `hook` before each operation.
     fn open_hooked(&self, hook: Hook) -> Log {
         let (events, receiver) = unbounded_channel();
-        let device = Arc::new(Hooked { directory: Directory { path: self.0.clone() }, hook });
+        let device = Arc::new(HookedDevice { directory: Directory { path: self.0.clone() }, hook });
         let (wal, recovered) = MappedWal::open_with(&self.0, OPTIONS, events, device).unwrap();
         Log { wal, events: receiver, recovered, seq: 0 }
     }
 
-    /// The names of the segments in the directory.
+    /// Returns the names of the segments in the directory.
     fn names(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.0).unwrap();
         let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
@@ -53,7 +54,7 @@ impl Dir {
         names
     }
 
-    /// Changes the file of segment `id`.
+    /// Changes the content of segment `id`.
     fn change(&self, id: u64, change: impl FnOnce(&mut [u8])) {
         let path = self.0.join(format!("{id:016x}.wal"));
         let mut bytes = fs::read(&path).unwrap();
@@ -68,7 +69,7 @@ impl Drop for Dir {
     }
 }
 
-/// An open log with its reports.
+/// An open log, its reports and its recovered content.
 struct Log {
     wal: MappedWal,
     events: UnboundedReceiver<Event>,
@@ -103,7 +104,7 @@ impl Log {
     }
 
     fn event(&mut self) -> Event {
-        self.events.blocking_recv().expect("the log is open")
+        self.events.blocking_recv().expect("the log does not close the channel while it is open")
     }
 }
 
@@ -127,8 +128,8 @@ fn hard_state(term: u64) -> HardState {
 fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     let mut paths: Vec<_> = fs::read_dir(from).unwrap().map(|it| it.unwrap().path()).collect();
-    // Copy the newest file first. The log continues to write, and a later write must not be in the
-    // copy without the earlier ones.
+    // Copy the newest file first, because the log continues to write. So a later write cannot be in the copy
+    // without the earlier ones.
     paths.sort();
     for path in paths.into_iter().rev() {
         // The allocator may rename or remove the file at the same time.

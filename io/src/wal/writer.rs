@@ -1,4 +1,4 @@
-//! The writer thread. Each flush contains all batches that were queued during the last one.
+//! The writer thread. Each flush covers all batches that were queued during the previous one.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,15 +29,15 @@ pub(super) struct Writer {
     buffer: Vec<u8>,
     /// The position of the buffer in `segment`.
     buffer_at: u64,
-    /// The last batch in `buffer`.
-    buffered: Option<u64>,
-    /// The segment in `buffer`, if nothing of it is durable yet.
-    begun: Option<(SegmentId, Index)>,
+    /// The number of the last batch in `buffer`.
+    buffered_seq: Option<u64>,
+    /// The current segment and the index of its first entry, if no batch in it is durable yet.
+    new_segment: Option<(SegmentId, Index)>,
 
-    /// Batches from the queue that are not encoded yet.
+    /// Batches that were taken from the queue, but are not encoded yet.
     pending: VecDeque<Batch>,
-    /// Whether the first of `pending` waits for a new segment.
-    stuck: bool,
+    /// Whether the first batch in `pending` waits for a new segment.
+    needs_segment: bool,
     /// Whether the log ends with an empty batch, which proves that the batches before it were
     /// confirmed.
     is_confirmed: bool,
@@ -51,7 +51,7 @@ enum Task {
 }
 
 impl Writer {
-    /// A writer that continues at `tail` in `segment`.
+    /// Returns a writer that continues at `tail` in `segment`.
     pub(super) fn new(
         shared: Arc<Shared>,
         events: UnboundedSender<Event>,
@@ -68,16 +68,16 @@ impl Writer {
             is_confirmed: segment.is_none(),
             segment,
             buffer: Vec::new(),
-            buffered: None,
-            begun: None,
+            buffered_seq: None,
+            new_segment: None,
             pending: VecDeque::new(),
-            stuck: false,
+            needs_segment: false,
         }
     }
 
-    /// Appends an empty batch and flushes it, before the caller relies on recovered data. An
-    /// earlier flush may have failed, so that only the page cache has this data. If a power failure
-    /// then loses it, recovery reports damage instead of a torn tail.
+    /// Appends an empty batch and flushes it. Call this before using recovered data. If an earlier flush has
+    /// failed, this data may be only in the page cache. If a power failure then loses it, the empty batch
+    /// makes recovery report damage instead of a torn tail.
     pub(super) fn confirm_recovered(&mut self) -> io::Result<()> {
         if bug!(W16) {
             return Ok(());
@@ -91,12 +91,12 @@ impl Writer {
     /// Runs until the log is closed or the disk fails.
     pub(super) fn run(mut self) {
         loop {
-            let done = match self.wait() {
+            let result = match self.wait() {
                 Task::Flush => self.flush(),
                 Task::Confirm => self.append_empty_batch(),
                 Task::Stop => return self.stop(),
             };
-            if let Err(error) = done {
+            if let Err(error) = result {
                 // The content of the disk is unknown now, so this is the last report.
                 _ = self.events.send(Event::Failed(error));
                 return self.shared.close();
@@ -104,14 +104,14 @@ impl Writer {
         }
     }
 
-    /// Stops without a flush, like a crash.
+    /// Stops without a flush. See [`super`].
     fn stop(self) {
         if bug!(D06) {
             _ = self.segment.map(|it| it.sync());
         }
     }
 
-    /// Waits for a task, and takes all queued batches.
+    /// Takes all queued batches, and waits for a task.
     fn wait(&mut self) -> Task {
         let mut state = self.shared.lock();
         loop {
@@ -119,8 +119,8 @@ impl Writer {
                 return Task::Stop;
             }
             self.pending.append(&mut state.queue);
-            let is_stuck = self.stuck && state.prepared.is_none();
-            if !self.pending.is_empty() && !is_stuck {
+            let is_waiting = self.needs_segment && state.prepared.is_none();
+            if !self.pending.is_empty() && !is_waiting {
                 return Task::Flush;
             }
             if self.is_confirmed {
@@ -137,22 +137,22 @@ impl Writer {
         }
     }
 
-    /// Makes the pending batches durable, as far as they fit into the available segments.
+    /// Makes pending batches durable, until one of them needs a segment that does not exist yet.
     fn flush(&mut self) -> io::Result<()> {
-        self.stuck = false;
+        self.needs_segment = false;
         while let Some(batch) = self.pending.front_mut() {
             self.tail.bridge(&mut batch.records);
             let batch_len = Tail::batch_len(&batch.records);
             if self.room() < batch_len as u64 {
                 self.write_and_sync()?;
                 if !self.rotate(batch_len) {
-                    self.stuck = true;
+                    self.needs_segment = true;
                     return Ok(());
                 }
             }
             if let Some(batch) = self.pending.pop_front() {
                 self.tail.append(&batch.records, &mut self.buffer);
-                self.buffered = Some(batch.seq);
+                self.buffered_seq = Some(batch.seq);
             }
             if FLUSH_LEN_MAX <= self.buffer.len() {
                 break;
@@ -161,13 +161,13 @@ impl Writer {
         self.write_and_sync()
     }
 
-    /// How many bytes fit into the current segment.
+    /// Returns how many bytes still fit into the current segment.
     fn room(&self) -> u64 {
         let len = self.segment.as_ref().map_or(0, |it| it.len());
         len.saturating_sub(self.tail.position().offset)
     }
 
-    /// Writes the buffer, flushes it and reports the batches in it.
+    /// Writes the buffer, flushes the segment and reports the batches as durable.
     fn write_and_sync(&mut self) -> io::Result<()> {
         let Some(segment) = self.segment.as_ref().filter(|_| !self.buffer.is_empty()) else {
             return Ok(());
@@ -177,21 +177,21 @@ impl Writer {
         self.tail.synced();
         self.is_confirmed = false;
         self.empty_buffer();
-        if let Some(seq) = self.buffered.take() {
-            // The receiver is gone when the agent stops.
+        if let Some(seq) = self.buffered_seq.take() {
+            // This fails only while the agent stops.
             _ = self.events.send(Event::Persisted(seq));
         }
-        if let Some(begun) = self.begun.take() {
-            self.shared.lock().segments.push_back(begun);
+        if let Some(new_segment) = self.new_segment.take() {
+            self.shared.lock().segments.push_back(new_segment);
             self.shared.allocator.notify_one();
         }
         Ok(())
     }
 
-    /// Flushes `segment`. Three planted bugs are here. W04: a failed flush is repeated. W05: the batches are
+    /// Flushes `segment`. Contains three planted bugs. W04: a failed flush is repeated. W05: the batches are
     /// reported before the flush. D06: nothing is flushed.
     fn sync(&self, segment: &dyn Segment) -> io::Result<()> {
-        if let Some(seq) = self.buffered.filter(|_| bug!(W05)) {
+        if let Some(seq) = self.buffered_seq.filter(|_| bug!(W05)) {
             _ = self.events.send(Event::Persisted(seq));
         }
         if bug!(D06) {
@@ -216,15 +216,14 @@ impl Writer {
         self.shared.allocator.notify_one();
         let Some(segment) = prepared else { return false };
 
-        self.begun = Some((id, self.tail.next()));
+        self.new_segment = Some((id, self.tail.next()));
         self.segment = Some(segment);
         self.tail.begin(id, &mut self.buffer);
         self.buffer_at = 0;
         true
     }
 
-    /// Appends an empty batch without a flush, because the log is idle. The next flush or the
-    /// kernel makes it durable.
+    /// Appends an empty batch without a flush. The kernel or the next flush makes it durable.
     fn append_empty_batch(&mut self) -> io::Result<()> {
         self.is_confirmed = true;
         let fits = Tail::batch_len(&[]) as u64 <= self.room();
@@ -245,8 +244,8 @@ impl Writer {
 
 /// The time without a flush after which the writer appends an empty batch.
 const IDLE: Duration = Duration::from_secs(1);
-/// A flush ends with the batch that reaches this length. This limits the memory and the time until
-/// the first confirmation.
+/// The number of bytes after which no more batches are added to a flush. This limits the memory and the time
+/// until the first confirmation.
 const FLUSH_LEN_MAX: usize = 4 << 20;
 /// The capacity that the buffer keeps between flushes.
 const BUFFER_LEN_KEPT: usize = 1 << 20;

@@ -148,7 +148,7 @@ pub(super) fn cannot_listen(what: &str, addr: &SocketAddr, key: &str, why: &io::
             "Ports below 1024 need the capability CAP_NET_BIND_SERVICE: grant it, or choose another \
              port with {key}"
         ),
-        _ => format!("Look at the address, and at {key}"),
+        _ => format!("Check the address and {key}"),
     };
     Failed::new(format!("cannot listen for {what} at {addr}"), format!("{why}. {advice}"))
 }

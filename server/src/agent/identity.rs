@@ -14,8 +14,8 @@ pub(super) fn node_id(dir: Option<&Path>, config: &Config) -> Result<NodeId, Fai
         return config.node_id.map_or_else(draw, Ok);
     };
     let failed = |why: &dyn std::fmt::Display| Failed::new(path.display(), why);
-    let kept = read_optional(&path).map_err(|it| failed(&it))?;
-    let kept = match kept {
+    let stored = read_optional(&path).map_err(|it| failed(&it))?;
+    let stored = match stored {
         Some(text) => {
             let id = text.trim().parse::<Uuid>();
             Some(NodeId(id.map_err(|it| {
@@ -24,15 +24,15 @@ pub(super) fn node_id(dir: Option<&Path>, config: &Config) -> Result<NodeId, Fai
         }
         None => None,
     };
-    let id = match (config.node_id, kept) {
+    let id = match (config.node_id, stored) {
         // A server with another id would be a new server, which the cluster does not know.
-        (Some(id), Some(kept)) if id != kept => {
+        (Some(id), Some(stored)) if id != stored => {
             let advice = "remove node_id from the configuration, or use another data_dir";
             return Err(failed(&format!(
-                "this directory belongs to node {kept}, not {id}: {advice}"
+                "this directory belongs to node {stored}, not {id}: {advice}"
             )));
         }
-        (_, Some(kept)) => return Ok(kept),
+        (_, Some(stored)) => return Ok(stored),
         (Some(id), None) => id,
         (None, None) => draw()?,
     };

@@ -11,7 +11,7 @@ use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::handle::NodeHandle;
 use tribune_io::join::resolve;
 
-use super::rejoin::Known;
+use super::rejoin::StoredMembers;
 use super::{Failed, settings, systemd};
 use crate::config::{Config, JoinSource};
 
@@ -20,19 +20,19 @@ use crate::config::{Config, JoinSource};
 pub(super) struct Pool {
     pool: PoolKind,
     /// The members from before this agent was restarted, if the data directory stores them.
-    pub(super) known: Option<Known>,
+    pub(super) stored: Option<StoredMembers>,
     /// The default port for addresses without one.
     port: u16,
     /// `start_join`: one of these members has to answer, or the agent does not start.
     start: Vec<JoinSource>,
     /// `retry_join`: the agent tries these again until one answers.
     retry: Vec<JoinSource>,
-    patience: Patience,
+    retry_policy: RetryPolicy,
 }
 
-/// The pauses between attempts to join, and when to give up.
+/// How long to pause between attempts to join, and when to give up.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
+struct RetryPolicy {
     interval: Duration,
     /// The agent gives up after this many intervals. Zero means never.
     intervals_max: u32,
@@ -44,19 +44,22 @@ impl Pool {
         let join = &config.join;
         let lan = Self {
             pool: PoolKind::Lan,
-            known: Known::new(config, PoolKind::Lan),
+            stored: StoredMembers::new(config, PoolKind::Lan),
             port: config.ports.serf_lan,
             start: join.start_join.clone(),
             retry: join.retry_join.clone(),
-            patience: Patience { interval: join.retry_interval, intervals_max: join.retry_max },
+            retry_policy: RetryPolicy {
+                interval: join.retry_interval,
+                intervals_max: join.retry_max,
+            },
         };
         let wan = settings::gossip_listen_wan(config).map(|listen| Self {
             pool: PoolKind::Wan,
-            known: Known::new(config, PoolKind::Wan),
+            stored: StoredMembers::new(config, PoolKind::Wan),
             port: listen.port(),
             start: join.start_join_wan.clone(),
             retry: join.retry_join_wan.clone(),
-            patience: Patience {
+            retry_policy: RetryPolicy {
                 interval: join.retry_interval_wan,
                 intervals_max: join.retry_max_wan,
             },
@@ -84,7 +87,7 @@ impl Pool {
                 return Ok(());
             };
             tries += 1;
-            let Some(pause) = self.patience.pause(tries, started.elapsed()) else {
+            let Some(pause) = self.retry_policy.pause(tries, started.elapsed()) else {
                 let what = format!("{}: max join retry exhausted", self.key("retry_join"));
                 return Err(Failed::new(what, why));
             };
@@ -98,18 +101,18 @@ impl Pool {
     async fn stay_joined(&self, node: &NodeHandle) -> Result<(), Failed> {
         let (pool, mut pause) = (self.pool.name(), Duration::from_secs(1));
         loop {
-            sleep(pause.min(self.patience.interval)).await;
+            sleep(pause.min(self.retry_policy.interval)).await;
             if !self.misses_members(node).await {
-                pause = self.patience.interval;
+                pause = self.retry_policy.interval;
                 continue;
             }
-            pause = pause.saturating_mul(2).min(self.patience.interval);
+            pause = pause.saturating_mul(2).min(self.retry_policy.interval);
             let Err(why) = self.join(&self.retry, node).await else {
                 debug!(pool, "joined again, because members are missing");
                 continue;
             };
-            if let Some(known) = &self.known {
-                known.rejoin(node).await;
+            if let Some(stored) = &self.stored {
+                stored.rejoin(node).await;
             }
             if self.misses_members(node).await {
                 warn!(pool, retry_in = ?pause, "servers are missing in the gossip pool, and no address could be joined: {why}");
@@ -117,6 +120,7 @@ impl Pool {
         }
     }
 
+    /// Returns whether this agent should join the pool again, because members are missing.
     async fn misses_members(&self, node: &NodeHandle) -> bool {
         let alone = node.submit(Call::Alone { pool: self.pool }).await;
         matches!(alone, Ok(Reply::Alone(true)))
@@ -146,7 +150,7 @@ impl Pool {
     }
 }
 
-impl Patience {
+impl RetryPolicy {
     /// Returns the pause after failure number `tries`, at `elapsed` since the first attempt. `None` means
     /// to give up.
     ///
@@ -175,11 +179,11 @@ async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, St
     let mut command = Command::new("/bin/sh");
     command.arg("-c").arg(line).stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(COMMAND_MAX, command.output()).await;
-    let output = output.map_err(|_| failed(&format!("no end after {COMMAND_MAX:?}")))?;
+    let output = output.map_err(|_| failed(&format!("still running after {COMMAND_MAX:?}")))?;
     let output = output.map_err(|error| failed(&error.to_string()))?;
     if !output.status.success() {
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        return Err(failed(&format!("{}: {}", output.status, complaint.trim())));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(failed(&format!("{}: {}", output.status, stderr.trim())));
     }
     let (mut found, mut errors) = (Vec::new(), Vec::new());
     for address in String::from_utf8_lossy(&output.stdout).split_whitespace() {
@@ -202,8 +206,8 @@ pub(super) async fn all_joined(pools: &[Pool], node: &NodeHandle) -> Result<(), 
         let pool = pool.cloned();
         async move {
             let Some(pool) = pool else { return Ok(()) };
-            if let Some(known) = &pool.known {
-                known.rejoin(node).await;
+            if let Some(stored) = &pool.stored {
+                stored.rejoin(node).await;
             }
             let joins = !pool.retry.is_empty();
             if joins {
@@ -233,23 +237,23 @@ mod tests {
     #[test]
     fn retry_max_counts_intervals_and_not_quick_tries() {
         let gives_up_after = |interval, intervals_max| {
-            let patience = Patience { interval: Duration::from_secs(interval), intervals_max };
+            let policy = RetryPolicy { interval: Duration::from_secs(interval), intervals_max };
             let (mut elapsed, mut tries) = (Duration::ZERO, 1);
-            while let Some(pause) = patience.pause(tries, elapsed) {
+            while let Some(pause) = policy.pause(tries, elapsed) {
                 (elapsed, tries) = (elapsed + pause, tries + 1);
-                assert!(tries < 1_000, "it never gives up");
+                assert!(tries < 1_000, "the attempts do not end");
             }
             elapsed.as_secs()
         };
         assert_eq!(gives_up_after(30, 3), 90);
         assert_eq!(gives_up_after(30, 1), 30);
         assert_eq!(gives_up_after(1, 2), 2);
-        let patience = Patience { interval: Duration::from_secs(30), intervals_max: 0 };
-        assert_eq!(patience.pause(1_000, Duration::from_secs(1 << 20)), Some(patience.interval));
+        let policy = RetryPolicy { interval: Duration::from_secs(30), intervals_max: 0 };
+        assert_eq!(policy.pause(1_000, Duration::from_secs(1 << 20)), Some(policy.interval));
     }
 
     #[tokio::test]
-    async fn a_command_prints_addresses_to_join() {
+    async fn the_addresses_to_join_are_read_from_the_output_of_a_command() {
         let run = async |line: &str| addresses(&JoinSource::Command(line.to_owned()), 8_301).await;
         let found = run("printf '10.0.0.1\\n10.0.0.2:9 ::1'").await.unwrap();
         let want = ["10.0.0.1:8301", "10.0.0.2:9", "[::1]:8301"].map(|it| it.parse().unwrap());

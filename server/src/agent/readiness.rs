@@ -11,7 +11,7 @@ use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::handle::NodeHandle;
 
 use super::watches;
-use crate::client::Asker;
+use crate::client::ApiClient;
 use crate::config::Config;
 
 /// Checks periodically whether the agent can answer requests about its datacenter.
@@ -21,7 +21,7 @@ pub(super) struct Readiness {
     server: bool,
     bootstrap_expect: u32,
     /// Sends requests to this agent over HTTP, as its clients do. `None` if it has no HTTP listener.
-    asker: Option<Asker>,
+    api: Option<ApiClient>,
 }
 
 /// A server that is alive according to the gossip pool.
@@ -37,17 +37,17 @@ struct Server {
 impl Readiness {
     pub(super) fn new(config: &Config, node: NodeHandle) -> Self {
         let (server, bootstrap_expect) = (config.server, config.bootstrap_expect);
-        Self { node, server, bootstrap_expect, asker: watches::asker(config) }
+        Self { node, server, bootstrap_expect, api: watches::api_client(config) }
     }
 
     /// Checks for a leader and reports what is missing, as long as the future is polled.
     pub(super) async fn report(self) {
         let mut outage: Option<Outage> = None;
-        let mut look = 0_u32;
+        let mut checks = 0_u32;
         loop {
-            sleep(LOOK_INTERVAL).await;
-            look = look.wrapping_add(1);
-            if self.is_ready(outage.is_some() || look.is_multiple_of(LEADER_LOOKS)).await {
+            sleep(CHECK_INTERVAL).await;
+            checks = checks.wrapping_add(1);
+            if self.is_ready(outage.is_some() || checks.is_multiple_of(LEADER_CHECKS)).await {
                 if outage.take().is_some() {
                     info!("the servers have a leader: this agent answers");
                 }
@@ -60,9 +60,9 @@ impl Readiness {
         }
     }
 
-    /// Returns whether there is a leader. A client agent sends a request to a server to find out, but only
-    /// if `thoroughly` is set.
-    async fn is_ready(&self, thoroughly: bool) -> bool {
+    /// Returns whether the datacenter has a leader. If `ask_server` is not set, a client agent sends no
+    /// request and only checks whether it can reach a server.
+    async fn is_ready(&self, ask_server: bool) -> bool {
         if self.server {
             let view = self.node.view();
             return view.freshness.leads || view.leader_addr.is_some();
@@ -71,12 +71,13 @@ impl Readiness {
         if matches!(alone, Ok(Reply::Alone(true))) {
             return false;
         }
-        let Some(asker) = self.asker.as_ref().filter(|_| thoroughly) else { return true };
+        let Some(api) = self.api.as_ref().filter(|_| ask_server) else { return true };
         let path = "/v1/status/leader";
-        let leader = asker.request(&hyper::Method::GET, path, &[], bytes::Bytes::new()).await;
+        let leader = api.request(&hyper::Method::GET, path, &[], bytes::Bytes::new()).await;
         leader.is_ok_and(|it| it.status == 200 && it.body.trim_ascii() != b"\"\"")
     }
 
+    /// Describes what this agent waits for.
     async fn missing(&self) -> String {
         let members = self.node.submit(Call::Members { pool: PoolKind::Lan }).await;
         let alive = if let Ok(Reply::Members(it)) = members { servers(it) } else { Vec::new() };
@@ -109,8 +110,8 @@ fn missing_at_server(bootstrap_expect: u32, voters: &[String], alive: &[Server])
         } else {
             let others = names(others);
             format!(
-                "These do not count, because their bootstrap_expect is another, or missing: {others}. \
-                 Give all servers the same, and start them again"
+                "These do not count, because their bootstrap_expect is different or missing: {others}. \
+                 Set the same value on all servers, and restart them"
             )
         };
         return format!(
@@ -133,7 +134,7 @@ fn missing_at_server(bootstrap_expect: u32, voters: &[String], alive: &[Server])
         let dead = dead.join(", ");
         return format!(
             "no leader: {left} of {total} servers can be reached, and {needed} are needed to elect one. \
-             Reads and writes fail until then. Start the servers at {dead}, or look at the network"
+             Reads and writes fail until then. Start the servers at {dead}, or check the network"
         );
     }
     format!("no leader yet: {left} of {total} servers can be reached and elect one. Requests wait")
@@ -151,12 +152,11 @@ fn missing_at_client(alive: &[Server]) -> String {
                 Start a server, or name the address of one with retry_join"
             .to_owned();
     }
-    let coordinates: Vec<_> =
-        alive.iter().map(|it| format!("{} at {}", it.name, it.address)).collect();
-    let coordinates = coordinates.join(", ");
+    let known: Vec<_> = alive.iter().map(|it| format!("{} at {}", it.name, it.address)).collect();
+    let known = known.join(", ");
     format!(
-        "no server names a leader, so requests fail. Known servers: {coordinates}. Their logs say what is \
-         missing; if one has a leader, this machine cannot reach it at that address"
+        "no server reports a leader, so requests fail. Known servers: {known}. Their logs say what is \
+         missing. If one of them has a leader, this machine cannot reach that server at its address"
     )
 }
 
@@ -197,11 +197,11 @@ impl Outage {
 }
 
 /// The interval between checks. It is longer than an election between healthy servers takes.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client agent that can reach servers asks them for their leader only once in this many checks, because
 /// thousands of client agents send such requests to the same few servers.
-const LEADER_LOOKS: u32 = 30;
+const LEADER_CHECKS: u32 = 30;
 
 /// The pause after the first report, and the longest pause between two reports.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
@@ -238,7 +238,7 @@ mod tests {
         let voters = ["10.0.0.1:8300", "10.0.0.2:8300", "10.0.0.3:8300"].map(str::to_owned);
         let cases = [
             (missing_at_server(3, &[], &alive), "1 can be reached: n1."),
-            (missing_at_server(5, &[], &alive), "is another, or missing: n1."),
+            (missing_at_server(5, &[], &alive), "is different or missing: n1."),
             (missing_at_server(0, &[], &alive), "Name a server of the cluster with retry_join"),
             (
                 missing_at_server(3, &voters, &alive),

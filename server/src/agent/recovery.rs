@@ -33,7 +33,7 @@ pub(super) fn read(
         ));
     }
     if !configuration.is_member(ServerId::from(own)) {
-        return Err(failed(&format!("this server is {own}, and the file does not name it")));
+        return Err(failed(&format!("the file does not contain this server, whose id is {own}")));
     }
     warn!(
         servers = configuration.members().count(),
@@ -49,16 +49,16 @@ fn parse(text: &str) -> Result<Configuration, String> {
     for row in rows {
         let field = |name: &str| row.get(name).and_then(Value::as_str);
         let id = field("id").ok_or("a server without \"id\"")?;
-        let id: NodeId = NodeId(
-            id.parse().map_err(|_| format!("\"{id}\" is no id: see node-id of that server"))?,
-        );
+        let id: NodeId = NodeId(id.parse().map_err(|_| {
+            format!("\"{id}\" is not a node id: see the file node-id of that server")
+        })?);
         let address = field("address").ok_or("a server without \"address\"")?.to_owned();
         let non_voter = row.get("non_voter").and_then(Value::as_bool).unwrap_or(false);
         let group = if non_voter { &mut non_voters } else { &mut voters };
         group.insert(ServerId::from(id), address);
     }
     if voters.is_empty() {
-        return Err("nobody could vote".to_owned());
+        return Err("no server is a voter".to_owned());
     }
     Ok(Configuration { voters, non_voters, ..Configuration::default() })
 }
@@ -70,9 +70,12 @@ fn peers_json_is_parsed_and_invalid_files_are_rejected() {
     assert_eq!(parse(&good).map(|it| it.voters.len()), Ok(1));
     let cases = [
         ("{}", "a list of servers is expected"),
-        ("[]", "nobody could vote"),
+        ("[]", "no server is a voter"),
         (r#"[{"address": "10.0.0.1:8300"}]"#, "a server without \"id\""),
-        (r#"[{"id": "x", "address": "a"}]"#, "\"x\" is no id: see node-id of that server"),
+        (
+            r#"[{"id": "x", "address": "a"}]"#,
+            "\"x\" is not a node id: see the file node-id of that server",
+        ),
     ];
     for (text, why) in cases {
         assert_eq!(parse(text).err().as_deref(), Some(why), "{text}");

@@ -20,14 +20,14 @@ use crate::config::Config;
 
 /// The stored members of a pool.
 #[derive(Clone, Debug)]
-pub(super) struct Known {
+pub(super) struct StoredMembers {
     pool: PoolKind,
     file: PathBuf,
     /// The name of this agent in the pool.
     own: String,
 }
 
-impl Known {
+impl StoredMembers {
     /// Returns the stored members of a pool. `None` in development mode, which stores nothing.
     pub(super) fn new(config: &Config, pool: PoolKind) -> Option<Self> {
         let dir = config.data_dir.as_ref().filter(|_| !config.dev)?;
@@ -41,8 +41,8 @@ impl Known {
 
     /// Joins the stored members. If none of them answers, this is logged and not an error.
     pub(super) async fn rejoin(&self, node: &NodeHandle) {
-        let known = read_optional(&self.file).ok().flatten().unwrap_or_default();
-        let addrs: Vec<SocketAddr> = known.lines().filter_map(|it| it.parse().ok()).collect();
+        let stored = read_optional(&self.file).ok().flatten().unwrap_or_default();
+        let addrs: Vec<SocketAddr> = stored.lines().filter_map(|it| it.parse().ok()).collect();
         if addrs.is_empty() {
             return;
         }
@@ -62,7 +62,7 @@ impl Known {
     }
 
     /// Stores the addresses of the members periodically, as long as the future is polled.
-    pub(super) async fn remember(self, node: NodeHandle) {
+    pub(super) async fn keep_updated(self, node: NodeHandle) {
         let Self { pool, file, own } = self;
         let mut written = String::new();
         loop {
@@ -88,7 +88,7 @@ impl Known {
     }
 
     /// Deletes the list, because this agent has left.
-    pub(super) fn forget(&self) {
+    pub(super) fn delete(&self) {
         if let Err(error) = storage::remove(&self.file) {
             warn!(%error, "cannot delete the list of members: this agent will join them again after its next start");
         }

@@ -54,12 +54,12 @@ impl LiveSettings {
     }
 }
 
-/// Receives the result of a reload that a client has requested.
-pub(super) type Waiting = oneshot::Sender<Result<(), String>>;
+/// A client's request for a reload. The channel takes the result.
+pub(super) type ReloadRequest = oneshot::Sender<Result<(), String>>;
 
 /// Applies changes of the configuration to a running agent.
 pub(super) struct Reloader {
-    again: ConfigLoader,
+    loader: ConfigLoader,
     /// The configuration at the start. Settings that need a restart keep these values.
     started: Config,
     /// The configuration that was applied last.
@@ -67,26 +67,26 @@ pub(super) struct Reloader {
     node: NodeHandle,
     live: LiveSettings,
     watches: Watches,
-    requests: mpsc::Receiver<Waiting>,
+    requests: mpsc::Receiver<ReloadRequest>,
 }
 
 impl Reloader {
     pub(super) fn new(
-        again: ConfigLoader,
+        loader: ConfigLoader,
         config: &Config,
         node: NodeHandle,
         live: LiveSettings,
-        requests: mpsc::Receiver<Waiting>,
+        requests: mpsc::Receiver<ReloadRequest>,
     ) -> Self {
         let watches = Watches::start(config);
         let (started, newest) = (config.clone(), config.clone());
-        Self { again, started, newest, node, live, watches, requests }
+        Self { loader, started, newest, node, live, watches, requests }
     }
 
     /// Returns the next request for a reload from a client. Cancel safe.
-    pub(super) async fn asked(&mut self) -> Waiting {
+    pub(super) async fn next_request(&mut self) -> ReloadRequest {
         match self.requests.recv().await {
-            Some(waiting) => waiting,
+            Some(request) => request,
             // No listener is left that could send a request.
             None => std::future::pending().await,
         }
@@ -114,7 +114,7 @@ impl Reloader {
     }
 
     async fn read_and_apply(&mut self) -> Result<(), String> {
-        let config = (self.again)().map_err(|it| it.to_string())?;
+        let config = (self.loader)().map_err(|it| it.to_string())?;
         let (services, checks) = restore::definitions(&config).map_err(|it| it.to_string())?;
         let reload = Reload {
             services,

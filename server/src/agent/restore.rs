@@ -30,7 +30,7 @@ pub(super) struct Restored<W> {
 
 impl Restored<MemoryWal> {
     /// Returns the empty state of an agent in development mode, which stores nothing.
-    pub(super) fn nothing(
+    pub(super) fn empty(
         config: &Config,
         wal: MemoryWal,
         wal_events: mpsc::UnboundedReceiver<Event>,
@@ -77,16 +77,16 @@ pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, F
     let covered = meta.as_ref().map_or(0, |it| it.last.index.0);
     if covered + 1 < recovered.first.0 {
         return Err(in_dir(&format!(
-            "the log begins at entry {}, and the newest snapshot ends at {covered}: what is between \
-             is lost. Restore the data directory from a copy",
+            "the log begins at entry {}, and the newest snapshot ends at {covered}: the entries \
+             between them are lost. Restore the data directory from a copy",
             recovered.first
         )));
     }
-    let promised = meta.as_ref().map_or_else(Default::default, |it| it.last.term);
-    if recovered.hard_state.term < promised {
+    let snapshot_term = meta.as_ref().map_or_else(Default::default, |it| it.last.term);
+    if recovered.hard_state.term < snapshot_term {
         return Err(in_dir(&format!(
-            "the newest snapshot is of term {promised}, and the log has only heard of term {}: the \
-             log was removed or is older. Restore the data directory from a copy, as a whole",
+            "the newest snapshot has term {snapshot_term}, but the newest term in the log \
+             is {}: the log was removed or is older. Restore the whole data directory from a copy",
             recovered.hard_state.term
         )));
     }
@@ -121,8 +121,8 @@ fn refuse_foreign_state(dir: &Path) -> Result<(), Failed> {
         return Ok(());
     }
     let why = format!(
-        "{} is a Consul server's state, which cannot be taken over. Choose an empty directory, and \
-         take the keys along with `kv export` and `kv import`",
+        "{} is the state of a Consul server, which Tribune cannot read. Choose an empty directory, \
+         and copy the keys with `kv export` and `kv import`",
         foreign.display()
     );
     Err(Failed::new("data_dir", why))
@@ -135,11 +135,12 @@ fn check_membership(raft: &tribune_raft::Restored, id: NodeId) -> Result<(), Fai
         Payload::Configuration(configuration) => Some(configuration),
         Payload::Empty | Payload::Command(_) => None,
     });
-    let in_force = appended.or_else(|| raft.snapshot.as_ref().map(|it| &it.configuration));
-    let Some(configuration) = in_force.filter(|it| !it.is_member(id.into())) else { return Ok(()) };
+    let newest = appended.or_else(|| raft.snapshot.as_ref().map(|it| &it.configuration));
+    let Some(configuration) = newest.filter(|it| !it.is_member(id.into())) else { return Ok(()) };
     let members: Vec<_> = configuration.members().map(|it| NodeId::from(it).to_string()).collect();
     let why = format!(
-        "the servers of this cluster are {}, and this is {id}: write the right id into node-id",
+        "this server has the id {id}, but the servers of its cluster are {}: write the right id to the \
+         file node-id",
         members.join(", ")
     );
     Err(Failed::new("data_dir", why))

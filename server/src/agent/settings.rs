@@ -30,6 +30,7 @@ pub(super) fn node(
 ) -> tribune_core::Config {
     tribune_core::Config {
         id,
+        server: config.server,
         name: config.node_name.clone(),
         address: config.advertise_addr.to_string(),
         server_port: config.ports.server,
@@ -89,19 +90,19 @@ fn gossip(config: &Config) -> tribune_gossip::Config {
     } else {
         tribune_gossip::Config::lan(config.datacenter.as_str())
     };
-    paced(defaults, &config.gossip_lan, config.join.reconnect_timeout)
+    with_overrides(defaults, &config.gossip_lan, config.join.reconnect_timeout)
 }
 
 /// Returns the settings of this server in the WAN pool.
 fn wan(config: &Config, encryption: Encryption) -> Option<Wan> {
     let port = config.ports.serf_wan.filter(|_| config.server)?;
     let defaults = tribune_gossip::Config::wan();
-    let gossip = paced(defaults, &config.gossip_wan, config.join.reconnect_timeout_wan);
+    let gossip = with_overrides(defaults, &config.gossip_wan, config.join.reconnect_timeout_wan);
     Some(Wan { address: config.advertise_addr_wan, port, gossip, encryption })
 }
 
 /// Returns `defaults` with the gossip settings that the configuration overrides.
-fn paced(
+fn with_overrides(
     defaults: tribune_gossip::Config,
     wanted: &Gossip,
     reconnect_timeout: Option<Duration>,

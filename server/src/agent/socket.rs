@@ -40,8 +40,8 @@ fn number(list: &str, name: &str) -> io::Result<u32> {
     let text = fs::read_to_string(list)?;
     let found = text.lines().find_map(|line| {
         let mut fields = line.split(':');
-        let is_it = fields.next() == Some(name);
-        fields.nth(1).filter(|_| is_it)?.parse().ok()
+        let matches = fields.next() == Some(name);
+        fields.nth(1).filter(|_| matches)?.parse().ok()
     });
     found.ok_or_else(|| {
         io::Error::new(
@@ -55,6 +55,6 @@ fn number(list: &str, name: &str) -> io::Result<u32> {
 fn an_owner_is_given_by_name_or_by_number() {
     assert_eq!(number("/etc/passwd", "root").unwrap(), 0);
     assert_eq!(number("/etc/group", "17").unwrap(), 17);
-    let unknown = number("/etc/passwd", "nobody of that name").unwrap_err().to_string();
-    assert_eq!(unknown, "\"nobody of that name\" is neither a number nor in /etc/passwd");
+    let unknown = number("/etc/passwd", "no such user").unwrap_err().to_string();
+    assert_eq!(unknown, "\"no such user\" is neither a number nor in /etc/passwd");
 }

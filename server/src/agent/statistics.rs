@@ -13,14 +13,14 @@ use crate::log;
 
 /// Writes the statistics of `/v1/agent/self` to standard error, regardless of the log level.
 pub(super) async fn write(node: &NodeHandle) {
-    let asked = Call::Agent(AgentCall::Itself { pretty: false });
-    let Ok(reply) = node.submit(asked).await else { return };
+    let call = Call::Agent(AgentCall::Itself { pretty: false });
+    let Ok(reply) = node.submit(call).await else { return };
     let response = Answer::from(reply).response;
     // Ignore a closed standard error: it is no reason to stop the agent.
     _ = std::io::stderr().write_all(lines(&response.body, &log::now()).as_bytes());
 }
 
-/// Ends an interval of the metrics every ten seconds, without end.
+/// Ends an interval of the metrics every ten seconds, as long as the future is polled.
 pub(super) async fn measure(node: NodeHandle) {
     let mut interval = tokio::time::interval(Duration::from_secs_f64(INTERVAL_SECS));
     loop {
@@ -29,10 +29,10 @@ pub(super) async fn measure(node: NodeHandle) {
     }
 }
 
-/// Formats one line per value: time, group, name and value.
-fn lines(itself: &[u8], now: &str) -> String {
-    let itself: Value = serde_json::from_slice(itself).unwrap_or_default();
-    let groups = itself["Stats"].as_object().into_iter().flatten();
+/// Formats the statistics in a response of `/v1/agent/self`, one value per line: time, group, name and value.
+fn lines(body: &[u8], now: &str) -> String {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let groups = body["Stats"].as_object().into_iter().flatten();
     let values = groups.flat_map(|(group, values)| {
         let values = values.as_object().into_iter().flatten();
         values.map(move |(name, value)| (group, name, value.as_str().unwrap_or_default()))
@@ -42,7 +42,7 @@ fn lines(itself: &[u8], now: &str) -> String {
 
 #[test]
 fn each_statistic_is_a_line_with_its_group_and_name() {
-    let itself =
+    let body =
         br#"{"Config": {"Server": true}, "Stats": {"raft": {"term": "2", "num_peers": "0"}}}"#;
-    assert_eq!(lines(itself, "now"), "[now] raft.term: 2\n[now] raft.num_peers: 0\n");
+    assert_eq!(lines(body, "now"), "[now] raft.term: 2\n[now] raft.num_peers: 0\n");
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::{debug, error};
 
-use crate::client::{Asker, Endpoint};
+use crate::client::{ApiClient, Endpoint};
 use crate::config::{Config, Definition, Listen};
 use crate::watch::{Configured, Handler, Step, Watcher};
 
@@ -15,7 +15,7 @@ use crate::watch::{Configured, Handler, Step, Watcher};
 #[derive(Debug)]
 pub(super) struct Watches {
     /// Sends requests to this agent. `None` if it has no HTTP listener.
-    asker: Option<Asker>,
+    api: Option<ApiClient>,
     running: Vec<(Value, AbortHandle)>,
     tasks: JoinSet<()>,
 }
@@ -23,7 +23,8 @@ pub(super) struct Watches {
 impl Watches {
     /// Starts all watches in the configuration.
     pub(super) fn start(config: &Config) -> Self {
-        let mut watches = Self { asker: asker(config), running: Vec::new(), tasks: JoinSet::new() };
+        let mut watches =
+            Self { api: api_client(config), running: Vec::new(), tasks: JoinSet::new() };
         watches.set(&config.watches);
         watches
     }
@@ -38,10 +39,10 @@ impl Watches {
                 continue;
             }
             // A configuration with watches is valid only if it has an HTTP listener.
-            let Some(asker) = self.asker.clone() else { continue };
+            let Some(api) = self.api.clone() else { continue };
             let Configured { plan, handler } =
                 Configured::parse(value).expect("the configuration was validated");
-            let task = self.tasks.spawn(run(Watcher::new(asker, plan), handler));
+            let task = self.tasks.spawn(run(Watcher::new(api, plan), handler));
             self.running.push((value.clone(), task));
         }
         before.iter().for_each(|(_, task)| task.abort());
@@ -52,9 +53,9 @@ impl Watches {
 async fn run(mut watcher: Watcher, handler: Handler) {
     loop {
         match watcher.step().await {
-            Step::Failed { error, retry } => error!("{}", watcher.complaint(&error, retry)),
+            Step::Failed { error, retry } => error!("{}", watcher.describe_failure(&error, retry)),
             Step::Changed(change) => {
-                let (output, result) = handler.tell(&change).await;
+                let (output, result) = handler.notify(&change).await;
                 let name = handler.name();
                 if let Err(error) = result {
                     error!(watch_handler = name, %error, "Failed to run watch handler");
@@ -66,8 +67,8 @@ async fn run(mut watcher: Watcher, handler: Handler) {
 }
 
 /// Returns a client for this agent's HTTP API, if it has an HTTP listener.
-pub(super) fn asker(config: &Config) -> Option<Asker> {
-    config.http_listen.first().map(|it| Asker::new(endpoint(it)))
+pub(super) fn api_client(config: &Config) -> Option<ApiClient> {
+    config.http_listen.first().map(|it| ApiClient::new(endpoint(it)))
 }
 
 /// Returns the endpoint at which this machine reaches the listener.

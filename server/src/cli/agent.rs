@@ -1,6 +1,7 @@
-//! `tribune agent`: the flags that are configuration.
+//! `tribune agent`: derives most command-line flags from configuration keys.
 //!
-//! A flag is a row of a table: its name and the key it sets. What it holds follows from the key.
+//! A row of the table at the end of this file has the name of a flag and the key that it sets. The type of
+//! the key determines the values that the flag accepts.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,10 +19,10 @@ use crate::config::{BuildError, Config, Host, Kind, Sources, has_effect, kind_of
 pub(crate) struct Agent {
     dev: bool,
     format: Option<Language>,
-    /// Files and directories, in the order they were named.
+    /// Files and directories, in the order of the command line.
     paths: Vec<PathBuf>,
     fragments: Vec<String>,
-    /// What the other flags set, as a configuration file would.
+    /// The settings of all other flags, in the form of a configuration file.
     flags: Value,
     args: Vec<String>,
 }
@@ -53,7 +54,7 @@ impl Agent {
         Ok(crate::agent::run(config, Box::new(move || command.read())))
     }
 
-    /// Everything that this command line names, as it is now.
+    /// Reads the configuration from all sources that the command line names.
     fn read(&self) -> Result<Config, BuildError> {
         let mut sources = Sources::new(self.format.map(Into::into));
         if self.dev {
@@ -142,7 +143,7 @@ impl FromArgMatches for Agent {
     }
 }
 
-/// What the flags of the table set, nested as their paths are.
+/// Returns the settings of the flags in the table, nested like the paths of their keys.
 fn flags(matches: &ArgMatches) -> Value {
     let mut all = Map::new();
     for (name, path, _) in FLAGS {
@@ -179,7 +180,7 @@ fn flags(matches: &ArgMatches) -> Value {
     Value::Object(all)
 }
 
-/// The help text of the flag that sets the key at `path`.
+/// Returns the help text of the flag that sets the key at `path`.
 fn describe(path: &str, help: &str) -> String {
     if has_effect(path) {
         help.to_owned()
@@ -235,7 +236,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
     (
         "default-query-time",
         "default_query_time",
-        "How long a blocking query waits if the request does not say.",
+        "How long a blocking query waits if it does not specify a time.",
     ),
     (
         "disable-host-node-id",
@@ -263,7 +264,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
     (
         "join",
         "start_join",
-        "An agent to join at the start. The agent stops if it cannot be reached. Can be repeated.",
+        "An agent to join at the start. This agent stops if it can join none. Can be repeated.",
     ),
     (
         "join-wan",
@@ -316,11 +317,11 @@ const FLAGS: &[(&str, &str, &str)] = &[
         "retry_join_wan",
         "A server of another datacenter to join, with retries until it succeeds. Can be repeated.",
     ),
-    ("retry-max", "retry_max", "The number of attempts of -retry-join. 0 means no limit."),
+    ("retry-max", "retry_max", "Give up -retry-join after this many intervals. 0 means never."),
     (
         "retry-max-wan",
         "retry_max_wan",
-        "The number of attempts of -retry-join-wan. 0 means no limit.",
+        "Give up -retry-join-wan after this many intervals. 0 means never.",
     ),
     ("segment", "segment", "The network segment to join."),
     (
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_configuration() {
+    fn each_flag_sets_its_configuration_key() {
         let agent = parsed(
             "agent -dev -server=false -bootstrap -http-port 8501 -dns-port=-1 -retry-join a \
              -retry-join b -node-meta rack:1 -node-meta row:2 -retry-interval 5s -hcl a=1 -hcl b=2",
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_directories_stay_in_order() {
+    fn files_and_directories_keep_the_order_of_the_command_line() {
         let agent = parsed("agent -config-file 1 -config-dir=2 -config-file 3 -config-format hcl");
         assert_eq!(agent.paths, ["1", "2", "3"].map(PathBuf::from));
         assert!(matches!(agent.format, Some(Language::Hcl)));

@@ -13,16 +13,16 @@ use tribune_local::definition::Tls;
 
 use super::target::Target;
 use super::terminal::{Terminal, describe};
-use crate::client::{Asker, Endpoint, UnknownScheme};
+use crate::client::{ApiClient, Endpoint, UnknownScheme};
 pub(crate) use crate::client::{Reply, RequestError};
 
 /// Sends requests to one agent.
 pub(crate) struct Client {
-    pub(crate) asker: Asker,
+    pub(crate) api: ApiClient,
     pub(crate) runtime: Runtime,
 }
 
-/// Why no client can be made. The user has to correct the agent's address or the token.
+/// The reason why a client cannot be created. The user has to correct the named setting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TargetError {
     /// The address is invalid.
@@ -48,7 +48,7 @@ pub(crate) enum TargetError {
 }
 
 impl Client {
-    /// A client with the settings of the flags and of the environment. It does not connect yet.
+    /// Creates a client with the settings of the flags and of the environment. Does not connect yet.
     pub(crate) fn new(target: &Target, terminal: &Terminal<'_>) -> Result<Self, TargetError> {
         let address = target.http_addr.as_deref().or_else(|| terminal.env("CONSUL_HTTP_ADDR"));
         let mut endpoint = Endpoint::parse(address.unwrap_or("127.0.0.1:8500"))?;
@@ -74,7 +74,7 @@ impl Client {
         let runtime = runtime.map_err(TargetError::Runtime)?;
         let connector = Connector::new(&files(target, terminal))?;
         let tls = tls(target, terminal);
-        Ok(Self { asker: Asker { endpoint, headers, shared, connector, tls }, runtime })
+        Ok(Self { api: ApiClient { endpoint, headers, shared, connector, tls }, runtime })
     }
 
     /// Sends a GET request.
@@ -97,7 +97,6 @@ impl Client {
         self.request(&Method::DELETE, path, query, Bytes::new())
     }
 
-    /// Sends a request with any method.
     pub(crate) fn request(
         &self,
         method: &Method,
@@ -105,11 +104,11 @@ impl Client {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Reply, RequestError> {
-        self.runtime.block_on(self.asker.request(method, path, query, body))
+        self.runtime.block_on(self.api.request(method, path, query, body))
     }
 }
 
-/// The trusted authorities, and the certificate that this side presents.
+/// Returns the files with the trusted authorities and the client's own certificate.
 fn files(target: &Target, terminal: &Terminal<'_>) -> Files {
     let path = |flag: &Option<String>, name| {
         let named = flag.as_deref().or_else(|| terminal.env(name));
@@ -123,7 +122,7 @@ fn files(target: &Target, terminal: &Terminal<'_>) -> Files {
     }
 }
 
-/// What the agent has to prove.
+/// Returns how to verify the agent's certificate.
 fn tls(target: &Target, terminal: &Terminal<'_>) -> Tls {
     let name = target.tls_server_name.as_deref();
     let name = name.or_else(|| terminal.env("CONSUL_TLS_SERVER_NAME")).unwrap_or_default();
@@ -133,7 +132,7 @@ fn tls(target: &Target, terminal: &Terminal<'_>) -> Tls {
     }
 }
 
-/// What a variable of the environment says, if it is yes or no.
+/// Returns the value of a boolean environment variable. `None` if it is unset or has another value.
 fn flag(terminal: &Terminal<'_>, name: &str) -> Option<bool> {
     match terminal.env(name)?.to_lowercase().as_str() {
         "1" | "t" | "true" => Some(true),

@@ -31,7 +31,7 @@ pub(crate) struct Event {
 }
 
 #[derive(Debug, Deserialize)]
-struct Fired {
+struct FiredEvent {
     #[serde(rename = "ID")]
     id: String,
 }
@@ -60,7 +60,7 @@ impl Event {
         let query: Vec<_> = filters.iter().map(|(name, text)| (*name, text.as_str())).collect();
         let payload = self.args.first().cloned().unwrap_or_default();
         let fired = client.put(&format!("/v1/event/fire/{}", self.name), &query, payload);
-        let fired: Fired = fired
+        let fired: FiredEvent = fired
             .and_then(|it| it.json())
             .map_err(|error| format!("Error firing event: {error}"))?;
         terminal.line(format!("Event ID: {}", fired.id));

@@ -30,8 +30,8 @@ impl ForceLeave {
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let wanted = [(self.prune, ("prune", "1")), (self.wan, ("wan", "1"))];
-        let query: Vec<_> = wanted.iter().filter(|it| it.0).map(|it| it.1).collect();
+        let flags = [(self.prune, ("prune", "1")), (self.wan, ("wan", "1"))];
+        let query: Vec<_> = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
         let left = client.put(&format!("/v1/agent/force-leave/{name}"), &query, "");
         left.and_then(|it| it.ok()).map_err(|error| format!("Error force leaving: {error}"))?;
         Ok(())

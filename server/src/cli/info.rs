@@ -20,7 +20,7 @@ pub(crate) struct Info {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Myself {
+struct AgentInfo {
     #[serde(default)]
     stats: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -29,9 +29,9 @@ impl Info {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let myself = client.get("/v1/agent/self", &[]).and_then(|it| it.json());
-        let myself: Myself = myself.map_err(|error| format!("Error querying agent: {error}"))?;
-        for (group, numbers) in myself.stats {
+        let info = client.get("/v1/agent/self", &[]).and_then(|it| it.json());
+        let info: AgentInfo = info.map_err(|error| format!("Error querying agent: {error}"))?;
+        for (group, numbers) in info.stats {
             terminal.line(format!("{group}:"));
             for (name, value) in numbers {
                 terminal.line(format!("\t{name} = {value}"));

@@ -2,18 +2,18 @@
 
 use clap::Args;
 
-use super::order::Order;
+use super::action::Action;
 use super::terminal::{Failure, Terminal};
 
 /// Make the agent leave the cluster and stop
 #[derive(Args, Debug)]
 pub(crate) struct Leave {
     #[command(flatten)]
-    order: Order,
+    action: Action,
 }
 
 impl Leave {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        self.order.give(terminal, "/v1/agent/leave", ("leaving", "Graceful leave complete"))
+        self.action.run(terminal, "/v1/agent/leave", ("leaving", "Graceful leave complete"))
     }
 }

@@ -43,13 +43,13 @@ struct Check {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Myself {
-    config: MyConfig,
+struct AgentInfo {
+    config: AgentConfig,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct MyConfig {
+struct AgentConfig {
     node_name: String,
 }
 
@@ -98,13 +98,13 @@ impl Maint {
 
 fn list(client: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
     let failed = |error| format!("Error querying Consul agent: {error}");
-    let myself: Myself =
+    let info: AgentInfo =
         client.get("/v1/agent/self", &[]).and_then(|it| it.json()).map_err(failed)?;
     let checks: BTreeMap<String, Check> =
         client.get("/v1/agent/checks", &[]).and_then(|it| it.json()).map_err(failed)?;
     for check in checks.values() {
         if check.id == "_node_maintenance" {
-            let name = &myself.config.node_name;
+            let name = &info.config.node_name;
             terminal.line(format!("Node:\n  Name:   {name}\n  Reason: {}\n", check.notes));
         } else if check.id.starts_with("_service_maintenance:") {
             let id = &check.service_id;

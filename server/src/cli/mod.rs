@@ -1,5 +1,6 @@
 //! The command line. Each command has a file; this one dispatches to them.
 
+mod action;
 mod agent;
 mod catalog;
 mod client;
@@ -15,7 +16,6 @@ mod maint;
 mod members;
 mod monitor;
 mod operator;
-mod order;
 mod pattern;
 mod reload;
 mod rtt;
@@ -82,12 +82,12 @@ enum Command {
 /// Runs the command that the process was started with.
 pub fn run() -> ExitCode {
     let args: Vec<_> = env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
-    let ours = |(name, _): &(String, String)| name.starts_with("CONSUL_");
+    let is_relevant = |(name, _): &(String, String)| name.starts_with("CONSUL_");
     let all = env::vars_os();
     let texts =
         all.filter_map(|(name, it)| Some((name.into_string().ok()?, it.into_string().ok()?)));
     let mut terminal = Terminal {
-        env: texts.filter(ours).collect(),
+        env: texts.filter(is_relevant).collect(),
         input: &mut io::stdin(),
         out: &mut io::stdout(),
         err: &mut io::stderr(),
@@ -172,7 +172,7 @@ fn bad_flag(
     ExitCode::FAILURE
 }
 
-/// The help text of the command with this path.
+/// Returns the help text of the command with this path.
 fn usage(root: &clap::Command, path: &[String]) -> String {
     let (command, name) = (command_at(root, path), full_name(path));
     let line = match (path.is_empty(), command.has_subcommands()) {
@@ -196,7 +196,7 @@ fn command_at<'a>(root: &'a clap::Command, path: &[String]) -> &'a clap::Command
     path.iter().fold(root, |command, name| command.find_subcommand(name).unwrap_or(command))
 }
 
-/// `tribune kv get` for the path `kv`, `get`.
+/// Returns the name of a command as users type it: `tribune kv get` for the path `kv`, `get`.
 fn full_name(path: &[String]) -> String {
     path.iter().fold("tribune".to_owned(), |full, name| full + " " + name)
 }

@@ -6,10 +6,10 @@ use super::client::Client;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 
-/// Print the agent's log as it grows
+/// Print new lines of the agent's log until interrupted
 #[derive(Args, Debug)]
 pub(crate) struct Monitor {
-    /// The least important lines to print: trace, debug, info, warn or error.
+    /// The lowest level that is printed: trace, debug, info, warn or error.
     #[arg(long, value_name = "string", default_value = "INFO")]
     log_level: String,
     /// Print the lines as JSON.
@@ -29,8 +29,7 @@ impl Monitor {
         if self.log_json {
             query.push(("logjson", "true"));
         }
-        let lines =
-            client.asker.follow("/v1/agent/monitor", &query, |it| terminal.out.write_all(it));
+        let lines = client.api.follow("/v1/agent/monitor", &query, |it| terminal.out.write_all(it));
         let ended = client.runtime.block_on(lines);
         ended.map_err(|error| format!("Error starting monitor: {error}"))?;
         terminal.note("The agent has closed the connection. It has probably stopped.");

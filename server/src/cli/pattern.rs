@@ -1,13 +1,12 @@
-//! Regular expressions in flags, with the error messages of the original, which people search for.
+//! Regular expressions in flags, with the error messages of the original, because people search for these.
 
 use regex::Regex;
 
-/// Compiles a regular expression.
 pub(crate) fn compile(text: &str) -> Result<Regex, String> {
     Regex::new(text).map_err(|error| {
         // The library's message quotes the expression. Only its last line names the mistake.
-        let drawn = error.to_string();
-        let reason = drawn.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        let message = error.to_string();
+        let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
         let reason = match reason {
             "unclosed character class" => {
                 format!("missing closing ]: `{}`", &text[text.find('[').unwrap_or(0)..])
@@ -20,7 +19,7 @@ pub(crate) fn compile(text: &str) -> Result<Regex, String> {
 }
 
 #[test]
-fn mistakes_read_like_the_originals() {
+fn errors_in_regular_expressions_are_described_like_in_the_original() {
     let wrong = |text| compile(text).unwrap_err();
     assert_eq!(wrong("a["), "error parsing regexp: missing closing ]: `[`");
     assert_eq!(wrong("(a"), "error parsing regexp: missing closing ): `(a`");

@@ -25,17 +25,16 @@ pub(crate) struct Rtt {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct PoolKind {
+struct DatacenterCoordinates {
     datacenter: String,
     #[serde(rename = "AreaID")]
-    id: String,
-    coordinates: Vec<Place>,
+    pool: String,
+    coordinates: Vec<NodeCoordinate>,
 }
 
-/// The coordinate of a node.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Place {
+struct NodeCoordinate {
     node: String,
     #[serde(default)]
     segment: String,
@@ -54,13 +53,13 @@ struct Point {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Myself {
-    config: MyConfig,
+struct AgentInfo {
+    config: AgentConfig,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct MyConfig {
+struct AgentConfig {
     node_name: String,
     datacenter: String,
 }
@@ -99,14 +98,14 @@ impl Rtt {
     }
 
     fn own_name(&self, client: &Client) -> Result<String, Failure> {
-        let myself = client.get("/v1/agent/self", &[]).and_then(|it| it.json());
-        let Myself { config } =
-            myself.map_err(|error| format!("Unable to look up agent info: {error}"))?;
-        let MyConfig { node_name, datacenter } = config;
+        let info = client.get("/v1/agent/self", &[]).and_then(|it| it.json());
+        let AgentInfo { config } =
+            info.map_err(|error| format!("Unable to look up agent info: {error}"))?;
+        let AgentConfig { node_name, datacenter } = config;
         Ok(if self.wan { format!("{node_name}.{datacenter}") } else { node_name })
     }
 
-    /// Two coordinates of one datacenter, or the name of a node without one.
+    /// Returns the coordinates of two servers in the same pool, or the first name if there are none.
     fn between_servers(
         &self,
         client: &Client,
@@ -122,17 +121,16 @@ impl Rtt {
             let message = "Node names must be specified as <node name>.<datacenter> with -wan";
             return Err(Failure::new(message));
         };
-        let areas = client.get("/v1/coordinate/datacenters", &[]).and_then(|it| it.json());
-        let areas: Vec<PoolKind> =
-            areas.map_err(|error| format!("Error getting coordinates: {error}"))?;
+        let all = client.get("/v1/coordinate/datacenters", &[]).and_then(|it| it.json());
+        let all: Vec<DatacenterCoordinates> =
+            all.map_err(|error| format!("Error getting coordinates: {error}"))?;
         let mut found: BTreeMap<&str, [Option<&Point>; 2]> = BTreeMap::new();
-        for area in &areas {
-            for place in &area.coordinates {
-                let is = |it: &(String, String)| it.0 == place.node && it.1 == area.datacenter;
-                let both = found.entry(&area.id).or_default();
+        for DatacenterCoordinates { datacenter, pool, coordinates } in &all {
+            for NodeCoordinate { node, coord, .. } in coordinates {
+                let both = found.entry(pool).or_default();
                 for (name, coordinate) in [&one, &other].into_iter().zip(both) {
-                    if is(name) {
-                        *coordinate = Some(&place.coord);
+                    if name.0 == *node && name.1 == *datacenter {
+                        *coordinate = Some(coord);
                     }
                 }
             }
@@ -141,7 +139,7 @@ impl Rtt {
         Ok(both.ok_or_else(|| first.to_owned()))
     }
 
-    /// Two coordinates of one segment, or the name of a node without one there.
+    /// Returns the coordinates of two nodes in the same segment, or the name of a node without one there.
     fn between_nodes(
         &self,
         client: &Client,
@@ -149,7 +147,7 @@ impl Rtt {
         second: &str,
     ) -> Result<Result<(Point, Point), String>, Failure> {
         let coordinates = client.get("/v1/coordinate/nodes", &[]).and_then(|it| it.json());
-        let coordinates: Vec<Place> =
+        let coordinates: Vec<NodeCoordinate> =
             coordinates.map_err(|error| format!("Error getting coordinates: {error}"))?;
         let of = |name: &str| -> BTreeMap<&str, &Point> {
             let of = coordinates.iter().filter(|it| it.node == name);

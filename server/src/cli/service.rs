@@ -72,7 +72,7 @@ impl Register {
                 let message = "Service registration requires arguments or -id, not both.";
                 return Err(Failure::new(message));
             }
-            (true, true) => vec![self.described()?],
+            (true, true) => vec![self.definition()?],
             (false, false) => read(&self.args)?,
         };
         let client = Client::new(&self.target, terminal)
@@ -88,7 +88,8 @@ impl Register {
         Ok(())
     }
 
-    fn described(&self) -> Result<Value, Failure> {
+    /// Returns the service that the flags define.
+    fn definition(&self) -> Result<Value, Failure> {
         let mut service = Map::new();
         let mut set = |name: &str, value: Value| _ = service.insert(name.to_owned(), value);
         for (name, value) in [
@@ -112,7 +113,7 @@ impl Register {
         }
         let mut addresses = Map::new();
         for (name, text) in &self.tagged_address {
-            addresses.insert(name.clone(), tagged(text)?);
+            addresses.insert(name.clone(), tagged_address(text)?);
         }
         if !addresses.is_empty() {
             set("TaggedAddresses", Value::Object(addresses));
@@ -162,7 +163,7 @@ impl Deregister {
     }
 }
 
-/// The services that the files define, in the order of the files.
+/// Reads the services that the files define, in the order of the files.
 fn read(paths: &[String]) -> Result<Vec<Value>, Failure> {
     let mut services = Vec::new();
     for path in paths {
@@ -185,8 +186,8 @@ fn read(paths: &[String]) -> Result<Vec<Value>, Failure> {
     Ok(services)
 }
 
-/// `address` or `address:port`.
-fn tagged(text: &str) -> Result<Value, Failure> {
+/// Parses `address` or `address:port`.
+fn tagged_address(text: &str) -> Result<Value, Failure> {
     let Some((address, port)) = text.rsplit_once(':').filter(|_| !text.ends_with(']')) else {
         return Ok(json!({ "Address": text }));
     };
@@ -196,7 +197,7 @@ fn tagged(text: &str) -> Result<Value, Failure> {
     Ok(json!({ "Address": address, "Port": port }))
 }
 
-/// The string value of a field. The case of its name does not matter.
+/// Returns the string value of the field `name`, ignoring case. Empty if the field is missing.
 fn text<'a>(service: &'a Value, name: &str) -> &'a str {
     let fields = service.as_object().into_iter().flatten();
     let mut found = fields.filter(|it| it.0.eq_ignore_ascii_case(name));

@@ -2,8 +2,8 @@
 //!
 //! In the original's syntax a flag has one dash or two, its value follows as `-x=v` or `-x v`, and all
 //! flags stand before the first positional argument. The result is unambiguous for clap: `--x=v` for
-//! each flag, `--`, and the positional arguments. The declarations of the commands say which flags
-//! exist and which of them take a value.
+//! each flag, `--`, and the positional arguments. The declarations of the commands determine which
+//! flags exist and which of them take a value.
 
 use clap::builder::ValueRange;
 use clap::{Arg, ArgAction, Command};
@@ -26,7 +26,7 @@ pub(crate) enum Line {
         /// The name that was given.
         name: String,
     },
-    /// A flag is wrong.
+    /// A flag is unknown or has an invalid value.
     BadFlag {
         /// The path of the command.
         path: Vec<String>,
@@ -62,7 +62,7 @@ pub(crate) fn translate(root: &Command, args: &[String]) -> Line {
     }
 }
 
-/// Translates the arguments of one command. `None`: one of them asks for help.
+/// Translates the arguments of one command. Returns `None` if one of them requests help.
 fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, String> {
     let mut words: Vec<(String, String)> = Vec::new();
     let mut rest = args;
@@ -101,13 +101,13 @@ fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, Stri
         }
         words.push((name.to_owned(), value));
     }
-    let bare = |name: &str| {
+    let takes_no_value = |name: &str| {
         let arg = command.get_arguments().find(|it| it.get_long() == Some(name));
         arg.is_some_and(|it| matches!(it.get_action(), ArgAction::SetTrue))
     };
     let mut out: Vec<_> = words
         .into_iter()
-        .filter_map(|(name, value)| match (bare(&name), value.as_str()) {
+        .filter_map(|(name, value)| match (takes_no_value(&name), value.as_str()) {
             (true, "true") => Some(format!("--{name}")),
             (true, _) => None,
             (false, value) => Some(format!("--{name}={value}")),
@@ -120,7 +120,7 @@ fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, Stri
     Ok(Some(out))
 }
 
-/// Whether a flag needs no value.
+/// Returns whether a flag needs no value.
 fn is_switch(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::SetTrue)
         || arg.get_num_args().is_some_and(|it: ValueRange| it.min_values() == 0)
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_every_shape() {
+    fn each_form_of_a_flag_is_translated() {
         let cases = [
             ("a", "-- a"),
             ("-recurse a", "--recurse -- a"),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_are_wrong() {
+    fn an_invalid_flag_is_described_like_in_the_original() {
         let cases = [
             ("-bogus", "flag provided but not defined: -bogus"),
             ("--bogus=1", "flag provided but not defined: -bogus"),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_a_runnable_command_asks_for_help_or_is_a_mistake() {
+    fn a_line_without_a_complete_command_prints_help_or_is_an_error() {
         let kv = || vec!["kv".to_owned()];
         let unknown = |path: &[&str], name: &str| Line::UnknownCommand {
             path: path.iter().map(|it| (*it).to_owned()).collect(),

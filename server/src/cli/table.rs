@@ -25,7 +25,7 @@ pub(crate) fn pairs(rows: &[(&str, String)], gap: usize) -> String {
 }
 
 #[test]
-fn columns_are_as_wide_as_they_must_be() {
+fn each_column_is_as_wide_as_its_longest_cell() {
     let row = |it: [&str; 3]| it.map(str::to_owned).to_vec();
     let text =
         columns([row(["Node", "ID", "Meta"]), row(["a", "12345678", ""]), row(["bä", "", "x"])]);
@@ -33,7 +33,7 @@ fn columns_are_as_wide_as_they_must_be() {
 }
 
 #[test]
-fn pairs_line_up() {
+fn the_values_of_pairs_are_aligned() {
     let text = pairs(&[("Key", "a".to_owned()), ("CreateIndex", "1".to_owned())], 6);
     assert_eq!(text, "Key              a\nCreateIndex      1");
 }

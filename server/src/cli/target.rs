@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-/// The agent that a command talks to, and the token that it sends.
+/// The agent that receives the requests of a command, and the settings for all of them.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "HTTP API Options")]
 pub(crate) struct Target {

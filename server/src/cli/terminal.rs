@@ -27,13 +27,13 @@ impl Terminal<'_> {
         _ = writeln!(self.err, "{}", text.as_ref());
     }
 
-    /// The value of an environment variable, unless it is unset or empty.
+    /// Returns the value of an environment variable, unless it is unset or empty.
     pub(crate) fn env(&self, name: &str) -> Option<&str> {
         self.env.get(name).map(String::as_str).filter(|it| !it.is_empty())
     }
 
-    /// The data of an argument: the content of the file for `@file`, the standard input for `-`, else the
-    /// argument itself.
+    /// Returns the data of an argument: the content of the file for `@file`, the standard input for `-`,
+    /// otherwise the argument itself.
     pub(crate) fn data(&mut self, argument: &str) -> Result<Vec<u8>, String> {
         if let Some(path) = argument.strip_prefix('@') {
             return fs::read(path).map_err(|error| {
@@ -51,10 +51,9 @@ impl Terminal<'_> {
     }
 }
 
-/// Why a command failed, and how it reports that.
+/// The error message and the exit code of a failed command.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Failure {
-    /// The error message.
     pub(crate) message: Option<String>,
     pub(crate) code: u8,
     /// Where to print the usage of the command.
@@ -92,14 +91,14 @@ impl Failure {
     }
 
     pub(crate) fn report(self, terminal: &mut Terminal<'_>, usage: &str) -> ExitCode {
-        let told = self.message.is_some();
+        let has_message = self.message.is_some();
         if let Some(message) = self.message {
             terminal.note(message);
         }
         match self.usage {
             None => {}
             Some(Usage::Out) => terminal.line(usage),
-            Some(Usage::Err) if told => terminal.note(format!("\n{usage}")),
+            Some(Usage::Err) if has_message => terminal.note(format!("\n{usage}")),
             Some(Usage::Err) => terminal.note(usage),
         }
         self.code.into()

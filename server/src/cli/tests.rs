@@ -15,7 +15,7 @@ use super::terminal::Terminal;
 
 /// The result of a command: exit code, standard output and standard error.
 #[derive(Debug, PartialEq)]
-struct Ran {
+struct Outcome {
     code: ExitCode,
     out: String,
     err: String,
@@ -63,21 +63,21 @@ impl Agent {
     }
 
     /// Runs a command against this agent. Panics if an expected request was missing.
-    fn run(self, args: &[&str]) -> Ran {
+    fn run(self, args: &[&str]) -> Outcome {
         self.run_with(args, "")
     }
 
     /// Runs a command with `input` as its standard input.
-    fn run_with(self, args: &[&str], input: &str) -> Ran {
-        let ran = run_at(&self.address, args, input);
+    fn run_with(self, args: &[&str], input: &str) -> Outcome {
+        let outcome = run_at(&self.address, args, input);
         // Unblock the agent's thread if it still waits for a request.
         drop(TcpStream::connect(&self.address));
         self.thread.join().expect("the command sent exactly the expected requests");
-        ran
+        outcome
     }
 }
 
-fn run_at(address: &str, args: &[&str], input: &str) -> Ran {
+fn run_at(address: &str, args: &[&str], input: &str) -> Outcome {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let mut terminal = Terminal {
         env: BTreeMap::from([("CONSUL_HTTP_ADDR".to_owned(), address.to_owned())]),
@@ -88,23 +88,23 @@ fn run_at(address: &str, args: &[&str], input: &str) -> Ran {
     let args: Vec<_> = args.iter().map(|it| (*it).to_owned()).collect();
     let code = dispatch(&args, &mut terminal);
     let text = |it| String::from_utf8(it).unwrap();
-    Ran { code, out: text(out), err: text(err) }
+    Outcome { code, out: text(out), err: text(err) }
 }
 
 /// Runs a command that sends no request.
-fn run(line: &str) -> Ran {
+fn run(line: &str) -> Outcome {
     run_at("127.0.0.1:1", &line.split_whitespace().collect::<Vec<_>>(), "")
 }
 
-fn printed(out: &str) -> Ran {
-    Ran { code: ExitCode::SUCCESS, out: format!("{out}\n"), err: String::new() }
+fn printed(out: &str) -> Outcome {
+    Outcome { code: ExitCode::SUCCESS, out: format!("{out}\n"), err: String::new() }
 }
 
-fn noted(code: u8, err: &str) -> Ran {
-    Ran { code: code.into(), out: String::new(), err: format!("{err}\n") }
+fn noted(code: u8, err: &str) -> Outcome {
+    Outcome { code: code.into(), out: String::new(), err: format!("{err}\n") }
 }
 
-fn failed(err: &str) -> Ran {
+fn failed(err: &str) -> Outcome {
     noted(1, err)
 }
 
@@ -190,15 +190,21 @@ fn usage_is_printed_to_the_same_stream_as_in_the_original() {
         ("agent -http-port=x", 1, "invalid value \"x\" for flag -http-port: parse error\nUsage:\n"),
     ];
     for (line, code, want) in cases {
-        let ran = run(line);
-        assert_eq!((ran.code, ran.out.as_str()), (code.into(), ""), "{line}");
-        assert!(ran.err.starts_with(want), "{line}: {}", ran.err);
+        let outcome = run(line);
+        assert_eq!((outcome.code, outcome.out.as_str()), (code.into(), ""), "{line}");
+        assert!(outcome.err.starts_with(want), "{line}: {}", outcome.err);
     }
-    let ran = run("watch");
-    assert!(ran.err.starts_with("Watch type must be specified\n\nUsage: tribune watch"), "{ran:?}");
-    let ran = run("leave x");
-    assert_eq!((ran.code, ran.err.as_str()), (1.into(), "Error found unexpected args: [x]\n"));
-    assert!(ran.out.starts_with("Usage: tribune leave [options]\n\n  "), "{ran:?}");
+    let outcome = run("watch");
+    assert!(
+        outcome.err.starts_with("Watch type must be specified\n\nUsage: tribune watch"),
+        "{outcome:?}"
+    );
+    let outcome = run("leave x");
+    assert_eq!(
+        (outcome.code, outcome.err.as_str()),
+        (1.into(), "Error found unexpected args: [x]\n")
+    );
+    assert!(outcome.out.starts_with("Usage: tribune leave [options]\n\n  "), "{outcome:?}");
     let help = run("kv get -h");
     assert_eq!((help.code, help.err.as_str()), (ExitCode::SUCCESS, ""));
     assert!(help.out.starts_with("Usage: tribune kv get [options] [KEY_OR_PREFIX]\n"), "{help:?}");
@@ -219,10 +225,10 @@ fn an_unknown_command_is_reported_with_the_most_similar_one() {
         ),
     ];
     for (line, code, want) in cases {
-        let ran = run(line);
-        assert_eq!((ran.code, ran.out.as_str()), (code.into(), ""), "{line}");
-        assert_eq!(ran.err.lines().next(), Some(want), "{line}");
-        assert_eq!(ran.err.lines().count(), 2, "{line}: {}", ran.err);
+        let outcome = run(line);
+        assert_eq!((outcome.code, outcome.out.as_str()), (code.into(), ""), "{line}");
+        assert_eq!(outcome.err.lines().next(), Some(want), "{line}");
+        assert_eq!(outcome.err.lines().count(), 2, "{line}: {}", outcome.err);
     }
 }
 
@@ -268,7 +274,7 @@ fn kv_get_prints_values_details_and_lists_of_keys() {
     let both = get(recurse, &["-recurse", "-detailed", "a/"]);
     assert!(both.out.ends_with("\n\nCreateIndex      16\nFlags            0\nKey              a/c\n\
                                 LockIndex        0\nModifyIndex      16\nSession          -\nValue\n"));
-    let nothing = Ran { code: ExitCode::SUCCESS, out: String::new(), err: String::new() };
+    let nothing = Outcome { code: ExitCode::SUCCESS, out: String::new(), err: String::new() };
     assert_eq!(get(&[("GET /v1/kv/n/?recurse=", 404, "")], &["-recurse", "n/"]), nothing);
     let keys = &[("GET /v1/kv/a/?keys=&separator=%2F", 200, r#"["a/b","a/c"]"#)];
     assert_eq!(get(keys, &["-keys", "a/"]), printed("a/b\na/c"));
@@ -277,7 +283,7 @@ fn kv_get_prints_values_details_and_lists_of_keys() {
 }
 
 #[test]
-fn kv_put_writes_values_and_reports_lost_conditions() {
+fn kv_put_writes_values_and_reports_unmet_conditions() {
     let put = |answers, args: &[&str]| Agent::new(answers).run(&[&["kv", "put"], args].concat());
 
     let written = printed("Success! Data written to: a/b");
@@ -331,7 +337,7 @@ fn keys_are_exported_and_imported() {
 }
 
 #[test]
-fn members_are_listed() {
+fn members_prints_a_table_or_exits_with_2_if_no_member_matches() {
     const MEMBERS: &str = r#"[{"Name":"n11","Addr":"127.0.0.1","Port":8301,"Tags":{"acls":"1",
         "build":"1.8.7:","dc":"dc1","role":"consul","segment":"","vsn":"2"},"Status":1,
         "ProtocolMin":1,"DelegateCur":4},{"Name":"c","Addr":"::1","Port":8301,"Tags":{"build":
@@ -346,12 +352,12 @@ fn members_are_listed() {
                 n11   127.0.0.1:8301  alive   acls=1,build=1.8.7:,dc=dc1,role=consul,segment=<all>,\
                 vsn=2";
     assert_eq!(members(&["-detailed", "-status=alive"]), printed(want));
-    let none = Ran { code: ExitCode::from(2), out: String::new(), err: String::new() };
+    let none = Outcome { code: ExitCode::from(2), out: String::new(), err: String::new() };
     assert_eq!(members(&["-status=zz"]), none);
 }
 
 #[test]
-fn the_catalog_is_listed() {
+fn catalog_prints_datacenters_nodes_and_services() {
     const NODES: &str = r#"[{"ID":"5284ebd5-0000-0000-0000-000000000000","Node":"n11",
         "Address":"127.0.0.1","Datacenter":"dc1","TaggedAddresses":null,"Meta":null}]"#;
     let agent = Agent::new(&[("GET /v1/catalog/datacenters", 200, r#"["dc1"]"#)]);
@@ -418,7 +424,7 @@ fn services_are_registered_and_deregistered() {
 }
 
 #[test]
-fn maintenance_is_switched_and_listed() {
+fn maint_changes_and_lists_maintenance_mode() {
     let maint = |answers, args: &[&str]| Agent::new(answers).run(&[&["maint"], args].concat());
     let request = &[("PUT /v1/agent/maintenance?enable=true&reason=r", 200, "")];
     assert_eq!(
@@ -461,8 +467,11 @@ fn leave_and_info_print_the_response_of_the_agent() {
 #[test]
 fn the_version_is_printed_as_text_or_json() {
     for line in ["version", "--version", "-v"] {
-        let ran = run(line);
-        assert!(ran.out.starts_with("Tribune v0.1.0\nProtocol 2 spoken by default"), "{ran:?}");
+        let outcome = run(line);
+        assert!(
+            outcome.out.starts_with("Tribune v0.1.0\nProtocol 2 spoken by default"),
+            "{outcome:?}"
+        );
     }
     assert!(run("version -format=json").out.starts_with("{\n   \"Version\": "));
 }

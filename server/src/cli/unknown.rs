@@ -1,4 +1,4 @@
-//! The answer to a command that does not exist: what the user may have meant.
+//! Error messages for unknown commands. They suggest the command with the most similar name.
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
@@ -16,7 +16,7 @@ pub(crate) fn explain(parent: &Command, path: &str, name: &str) -> String {
     format!("{reason}\nRun \"{path} -help\" for a list of commands.")
 }
 
-/// The subcommand whose name is most similar to `name`, if one is similar at all.
+/// Returns the subcommand whose name is most similar to `name`, if one is similar at all.
 fn nearest(parent: &Command, name: &str) -> Option<String> {
     let error = parent.clone().try_get_matches_from([parent.get_name(), name]).err()?;
     let Some(ContextValue::Strings(names)) = error.get(ContextKind::SuggestedSubcommand) else {

@@ -10,14 +10,14 @@ use super::terminal::{Failure, Terminal};
 #[derive(Args, Debug)]
 pub(crate) struct Version {
     /// The output format: `pretty` or `json`.
-    #[arg(long, default_value = "pretty", value_name = "form")]
-    format: Form,
+    #[arg(long, default_value = "pretty", value_name = "format")]
+    format: Format,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Form {
+enum Format {
     Pretty,
     Json,
 }
@@ -25,8 +25,8 @@ enum Form {
 impl Version {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self.format {
-            Form::Pretty => pretty(terminal),
-            Form::Json => {
+            Format::Pretty => pretty(terminal),
+            Format::Json => {
                 let value = json!({
                     "Version": VERSION, "Revision": "", "Prerelease": "",
                     "RPC": { "Default": 2, "Min": 2, "Max": 3 },

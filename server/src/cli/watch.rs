@@ -66,14 +66,14 @@ impl Watch {
             return self.print_changes(&client, terminal);
         }
         let program = self.program();
-        let mut watcher = Watcher::new(client.asker.clone(), plan);
+        let mut watcher = Watcher::new(client.api.clone(), plan);
         client.runtime.block_on(async {
             loop {
                 let change = match watcher.step().await {
                     Step::Changed(change) => change,
                     Step::Failed { error, retry } => {
-                        let complaint = watcher.complaint(&error, retry);
-                        terminal.note(format!("{} [ERROR] watch.watch: {complaint}", log::now()));
+                        let message = watcher.describe_failure(&error, retry);
+                        terminal.note(format!("{} [ERROR] watch.watch: {message}", log::now()));
                         continue;
                     }
                 };

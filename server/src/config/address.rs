@@ -17,7 +17,6 @@ pub(crate) struct Addresses {
     pub(crate) advertise_wan: IpAddr,
     pub(crate) serf_lan: IpAddr,
     pub(crate) serf_wan: IpAddr,
-    pub(crate) clients: Vec<IpAddr>,
     pub(crate) ports: Ports,
     pub(crate) dns: Vec<SocketAddr>,
     pub(crate) http: Vec<Listen>,
@@ -26,31 +25,31 @@ pub(crate) struct Addresses {
 impl Addresses {
     pub(crate) fn read(checker: &mut Checker<'_>) -> Self {
         let ports = ports(checker);
-        let bind = one(checker, "bind_addr").unwrap_or(ANY);
-        let serf_lan = one(checker, "serf_lan").unwrap_or(bind);
-        let serf_wan = one(checker, "serf_wan").unwrap_or(bind);
-        let advertise = match one(checker, "advertise_addr") {
+        let bind = single_ip(checker, "bind_addr").unwrap_or(ANY);
+        let serf_lan = single_ip(checker, "serf_lan").unwrap_or(bind);
+        let serf_wan = single_ip(checker, "serf_wan").unwrap_or(bind);
+        let advertise = match single_ip(checker, "advertise_addr") {
             None if bind.is_unspecified() => detect(checker, bind),
             address => address.unwrap_or(bind),
         };
         if checker.settings.some_text("advertise_addr").is_some() && advertise.is_unspecified() {
-            checker.complain("advertise_addr", NOT_ADVERTISED);
+            checker.report("advertise_addr", NOT_ADVERTISED);
         }
-        let advertise_wan = one(checker, "advertise_addr_wan").unwrap_or(advertise);
+        let advertise_wan = single_ip(checker, "advertise_addr_wan").unwrap_or(advertise);
         if checker.settings.some_text("advertise_addr_wan").is_some()
             && advertise_wan.is_unspecified()
         {
             let message = NOT_ADVERTISED.replace("address", "WAN address");
-            checker.complain("advertise_addr_wan", message);
+            checker.report("advertise_addr_wan", message);
         }
-        let clients = match many(checker, "client_addr") {
+        let clients = match ips(checker, "client_addr") {
             clients if clients.is_empty() => vec![Ipv4Addr::LOCALHOST.into()],
             clients => clients,
         };
         let dns = dns(checker, &clients, ports.dns);
         let http = http(checker, &clients, ports.http);
         let addresses =
-            Self { bind, advertise, advertise_wan, serf_lan, serf_wan, clients, ports, dns, http };
+            Self { bind, advertise, advertise_wan, serf_lan, serf_wan, ports, dns, http };
         addresses.check_distinct(checker);
         addresses
     }
@@ -67,12 +66,12 @@ impl Addresses {
             self.ports.serf_wan.map(|it| ("Serf WAN", "ports.serf_wan", tcp(self.serf_wan, it)));
         for (name, path, listen) in dns.chain(http).chain(rpc).chain(lan).chain(wan) {
             if let Some((other, ..)) = taken.iter().find(|it| it.2 == listen) {
-                let place = match &listen {
+                let address = match &listen {
                     Listen::Tcp(address) => address.to_string(),
                     Listen::Unix(path) => path.display().to_string(),
                 };
-                let message = format!("{name} address {place} already configured for {other}");
-                checker.complain(path, message);
+                let message = format!("{name} address {address} already configured for {other}");
+                checker.report(path, message);
             }
             taken.push((name, path, listen));
         }
@@ -82,15 +81,15 @@ impl Addresses {
 fn ports(checker: &mut Checker<'_>) -> Ports {
     // A required port gets its default if the configuration is wrong, so that the other checks can
     // continue.
-    let mut needed = |path, default| {
+    let mut required = |path, default| {
         let port = port(checker, path, default);
         port.unwrap_or_else(|| {
-            checker.complain(path, format!("{path} must be a port between 1 and 65535"));
+            checker.report(path, format!("{path} must be a port between 1 and 65535"));
             default
         })
     };
-    let server = needed("ports.server", 8300);
-    let serf_lan = needed("ports.serf_lan", 8301);
+    let server = required("ports.server", 8300);
+    let serf_lan = required("ports.serf_lan", 8301);
     Ports {
         dns: port(checker, "ports.dns", 8600),
         http: port(checker, "ports.http", 8500),
@@ -106,7 +105,7 @@ fn port(checker: &mut Checker<'_>, path: &str, default: u16) -> Option<u16> {
     match u16::try_from(number) {
         Ok(port) => (port != 0).then_some(port),
         Err(_) => {
-            checker.complain(path, format!("{path}: invalid port: {number}"));
+            checker.report(path, format!("{path}: invalid port: {number}"));
             Some(default)
         }
     }
@@ -116,7 +115,7 @@ fn dns(checker: &mut Checker<'_>, clients: &[IpAddr], port: Option<u16>) -> Vec<
     let mut addresses = clients.to_vec();
     if let Some(words) = words(checker, "addresses.dns") {
         if words.iter().any(|it| it.starts_with(UNIX)) {
-            checker.complain("addresses.dns", "DNS address cannot be a unix socket");
+            checker.report("addresses.dns", "DNS address cannot be a unix socket");
         }
         let ips = words.into_iter().filter(|it| !it.starts_with(UNIX)).collect();
         addresses = parse(checker, "addresses.dns", ips);
@@ -139,7 +138,7 @@ fn http(checker: &mut Checker<'_>, clients: &[IpAddr], port: Option<u16>) -> Vec
     sockets.into_iter().chain(tcp.map(|it| Listen::Tcp(it.into()))).collect()
 }
 
-/// Returns the address of this machine at which other agents reach it, in the address family of `bind`.
+/// Returns the address at which other agents reach this machine, in the address family of `bind`.
 fn detect(checker: &mut Checker<'_>, bind: IpAddr) -> IpAddr {
     let host = checker.host;
     let (what, found): (_, Vec<IpAddr>) = match bind {
@@ -150,14 +149,14 @@ fn detect(checker: &mut Checker<'_>, bind: IpAddr) -> IpAddr {
     };
     match found.as_slice() {
         [address] => return *address,
-        [] => checker.complain(
+        [] => checker.report(
             "advertise_addr",
             format!(
                 "No {what} address found. Set bind_addr or advertise_addr to the address at which \
                  other agents reach this one"
             ),
         ),
-        _ => checker.complain(
+        _ => checker.report(
             "advertise_addr",
             format!(
                 "Multiple {what} addresses found. \
@@ -168,18 +167,18 @@ fn detect(checker: &mut Checker<'_>, bind: IpAddr) -> IpAddr {
     bind
 }
 
-fn one(checker: &mut Checker<'_>, path: &str) -> Option<IpAddr> {
-    let addresses = many(checker, path);
+fn single_ip(checker: &mut Checker<'_>, path: &str) -> Option<IpAddr> {
+    let addresses = ips(checker, path);
     if 1 < addresses.len() {
         let message = format!(
             "{path} cannot contain multiple addresses. Use 'addresses.{{dns,http,https}}' instead."
         );
-        checker.complain(path, message);
+        checker.report(path, message);
     }
     addresses.first().copied()
 }
 
-fn many(checker: &mut Checker<'_>, path: &str) -> Vec<IpAddr> {
+fn ips(checker: &mut Checker<'_>, path: &str) -> Vec<IpAddr> {
     let words = words(checker, path).unwrap_or_default();
     parse(checker, path, words)
 }
@@ -190,7 +189,7 @@ fn parse(checker: &mut Checker<'_>, path: &str, words: Vec<String>) -> Vec<IpAdd
         let bare = word.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(&word);
         match bare.parse() {
             Ok(address) => addresses.push(address),
-            Err(_) => checker.complain(path, format!("{path}: invalid ip address: {word}")),
+            Err(_) => checker.report(path, format!("{path}: invalid ip address: {word}")),
         }
     }
     addresses
@@ -202,7 +201,7 @@ fn words(checker: &mut Checker<'_>, path: &str) -> Option<Vec<String>> {
     match expand(text, checker.host) {
         Ok(text) => Some(text.split_whitespace().map(str::to_owned).collect()),
         Err(error) => {
-            checker.complain(path, format!("{path}: error parsing {text:?}: {error}"));
+            checker.report(path, format!("{path}: error parsing {text:?}: {error}"));
             Some(Vec::new())
         }
     }
@@ -222,7 +221,7 @@ pub(crate) enum TemplateError {
     Unsupported(String),
     /// The machine has no such address.
     #[error("template {0:?}: no such address on this machine")]
-    Nothing(String),
+    NoAddress(String),
 }
 
 /// Expands templates like `{{ GetPrivateIP }}`.
@@ -258,7 +257,7 @@ pub(crate) fn expand(text: &str, host: &Host) -> Result<String, TemplateError> {
         _ => return Err(TemplateError::Unsupported(template.trim().to_owned())),
     };
     if found.is_empty() {
-        return Err(TemplateError::Nothing(template.trim().to_owned()));
+        return Err(TemplateError::NoAddress(template.trim().to_owned()));
     }
     let found: Vec<_> = found.iter().map(IpAddr::to_string).collect();
     Ok(format!("{head}{}{}", found.join(" "), expand(tail, host)?))
@@ -294,7 +293,7 @@ fn address_templates_are_expanded_or_rejected() {
         ),
         (
             "{{ GetInterfaceIP \"eth9\" }}",
-            Err(TemplateError::Nothing("GetInterfaceIP \"eth9\"".into())),
+            Err(TemplateError::NoAddress("GetInterfaceIP \"eth9\"".into())),
         ),
         ("{{ nope }}", Err(TemplateError::Unsupported("nope".into()))),
         ("{{ GetPrivateIP", Err(TemplateError::Unclosed)),

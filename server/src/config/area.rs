@@ -48,7 +48,7 @@ impl Checker<'_> {
             let provider = text.split_whitespace().find_map(|it| it.strip_prefix("provider="));
             if let Some(command) = text.strip_prefix("exec=") {
                 if command.trim().is_empty() {
-                    self.complain(
+                    self.report(
                         path,
                         format!("{path}: exec= needs a command that prints addresses"),
                     );
@@ -60,7 +60,7 @@ impl Checker<'_> {
                      addresses of all servers, or exec=COMMAND with a command that prints them, such \
                      as the provider's own command line"
                 );
-                self.complain(path, message);
+                self.report(path, message);
             } else {
                 sources.push(JoinSource::Address(text));
             }
@@ -73,7 +73,7 @@ impl Checker<'_> {
         let multiplier = self.settings.int(path).unwrap_or(5);
         if !(1..=10).contains(&multiplier) {
             let message = format!("{path} cannot be {multiplier}. Must be between 1 and 10");
-            self.complain(path, message);
+            self.report(path, message);
         }
         // Zero means the default.
         let positive = |path, default| {
@@ -110,16 +110,16 @@ impl Checker<'_> {
         let prefixes = self.settings.texts("kv_replication.prefixes");
         let Some(source) = source else {
             if !prefixes.is_empty() {
-                self.complain(path, format!("{path} is missing, but there are prefixes"));
+                self.report(path, format!("{path} is missing, but kv_replication.prefixes is set"));
             }
             return None;
         };
         if source == datacenter {
-            self.complain(path, format!("{path} cannot be {source}: that is this datacenter"));
+            self.report(path, format!("{path} cannot be {source}: that is this datacenter"));
         }
         if prefixes.is_empty() {
             let path = "kv_replication.prefixes";
-            self.complain(path, format!("{path} is missing. For all keys, it has to say \"\""));
+            self.report(path, format!("{path} is missing. To copy all keys, set it to [\"\"]"));
         }
         server.then_some(KvReplication { source, prefixes })
     }
@@ -186,7 +186,7 @@ impl Checker<'_> {
                 Some(network) => writers.push(network),
                 None => {
                     let message = format!("allow_write_http_from: invalid cidr: {text}");
-                    self.complain("http_config.allow_write_http_from", message);
+                    self.report("http_config.allow_write_http_from", message);
                 }
             }
         }
@@ -220,7 +220,7 @@ impl Checker<'_> {
             let message = format!(
                 "ui-content-path can only contain alphanumeric, -, _, or /. received: {content_path}"
             );
-            self.complain(path, message);
+            self.report(path, message);
         }
         let dir = settings.some_text("ui_config.dir").or_else(|| settings.some_text("ui_dir"));
         Ui {
@@ -261,7 +261,7 @@ impl Checker<'_> {
             other => {
                 let message =
                     format!("{path} cannot be {other:?}. Must be \"sequential\" or \"random\"");
-                self.complain(path, message);
+                self.report(path, message);
                 false
             }
         }
@@ -276,7 +276,7 @@ impl Checker<'_> {
             match ip.or_else(|_| expanded.parse::<SocketAddr>()) {
                 Ok(address) if recursors.contains(&address) => {}
                 Ok(address) => recursors.push(address),
-                Err(_) => self.complain("recursors", format!("Invalid recursor address: {text}")),
+                Err(_) => self.report("recursors", format!("Invalid recursor address: {text}")),
             }
         }
         recursors
@@ -288,7 +288,7 @@ impl Checker<'_> {
         let mode = text.map(|it| u32::from_str_radix(it, 8));
         if let Some(Err(_)) = mode {
             let message = format!("invalid mode specified: {}", text.unwrap_or_default());
-            self.complain(path, message);
+            self.report(path, message);
         }
         let owned = |it: &str| Some(it.to_owned());
         UnixSocket {

@@ -36,12 +36,12 @@ pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Confi
 
 impl Checker<'_> {
     /// Reports a problem with the setting at `path`, together with the origin of its value.
-    pub(crate) fn complain(&mut self, path: &str, message: impl Into<String>) {
+    pub(crate) fn report(&mut self, path: &str, message: impl Into<String>) {
         self.problems.push(Problem::new(self.settings.origin(path), message));
     }
 
     /// Reports a problem at `origin`.
-    pub(crate) fn complain_about(&mut self, origin: &str, message: String) {
+    pub(crate) fn report_at(&mut self, origin: &str, message: String) {
         self.problems.push(Problem::new(origin, message));
     }
 
@@ -65,7 +65,7 @@ impl Checker<'_> {
         u64::try_from(number).unwrap_or_else(|_| {
             let message =
                 format!("{path} cannot be {number}. Must be greater than or equal to zero");
-            self.complain(path, message);
+            self.report(path, message);
             default
         })
     }
@@ -107,7 +107,6 @@ impl Checker<'_> {
             translate_wan_addrs: self.flag("translate_wan_addrs", false),
             serf_lan_addr: addresses.serf_lan,
             serf_wan_addr: addresses.serf_wan,
-            client_addrs: addresses.clients,
             ports: addresses.ports,
             dns_listen: addresses.dns,
             http_listen: addresses.http,
@@ -150,10 +149,10 @@ impl Checker<'_> {
         let name = self.settings.text(path)?.to_lowercase();
         let good = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || "-_".contains(it);
         if name.is_empty() && path == "datacenter" {
-            self.complain(path, "datacenter cannot be empty");
+            self.report(path, "datacenter cannot be empty");
         } else if !name.chars().all(good) {
             let message = format!("{path} cannot be {name:?}. Please use only [a-z0-9-_]");
-            self.complain(path, message);
+            self.report(path, message);
         }
         Some(name).filter(|it| !it.is_empty())
     }
@@ -161,7 +160,7 @@ impl Checker<'_> {
     fn node_name(&mut self) -> String {
         let name = self.settings.some_text("node_name").unwrap_or(&self.host.name).trim();
         if name.is_empty() {
-            self.complain("node_name", "node_name cannot be empty");
+            self.report("node_name", "node_name cannot be empty");
         } else if !name.chars().all(|it| it.is_ascii_alphanumeric() || it == '-') {
             self.warn(format!(
                 "Node name {name:?} will not be discoverable via DNS due to invalid characters. \
@@ -177,7 +176,7 @@ impl Checker<'_> {
             Ok(id) => Some(NodeId(id)),
             Err(error) => {
                 let message = format!("specified NodeID is invalid: {error}");
-                self.complain("node_id", message);
+                self.report("node_id", message);
                 None
             }
         }
@@ -190,14 +189,14 @@ impl Checker<'_> {
                 "node_meta invalid: Node metadata cannot contain more than {META_COUNT_MAX} \
                  key/value pairs"
             );
-            self.complain("node_meta", message);
+            self.report("node_meta", message);
         }
         for (key, value) in &meta {
-            if let Some(reason) = wrong_with_meta(key, value) {
+            if let Some(reason) = meta_problem(key, value) {
                 let message = format!(
                     "node_meta invalid: Couldn't load metadata pair ('{key}', '{value}'): {reason}"
                 );
-                self.complain("node_meta", message);
+                self.report("node_meta", message);
             }
         }
         meta
@@ -221,12 +220,12 @@ impl Checker<'_> {
     fn data_dir(&mut self, dev: bool) -> Option<PathBuf> {
         let Some(text) = self.settings.some_text("data_dir") else {
             if !dev {
-                self.complain("data_dir", "data_dir cannot be empty");
+                self.report("data_dir", "data_dir cannot be empty");
             }
             return None;
         };
         if Path::new(text).exists() && !Path::new(text).is_dir() {
-            self.complain("data_dir", format!("data_dir {text:?} is not a directory"));
+            self.report("data_dir", format!("data_dir {text:?} is not a directory"));
         }
         (!dev).then(|| PathBuf::from(text))
     }
@@ -235,17 +234,17 @@ impl Checker<'_> {
         let expect = self.count("bootstrap_expect", 0);
         let bootstrap = self.flag("bootstrap", false);
         if bootstrap && !server {
-            self.complain("bootstrap", "'bootstrap = true' requires 'server = true'");
+            self.report("bootstrap", "'bootstrap = true' requires 'server = true'");
         }
         if 0 < expect && !server {
-            self.complain("bootstrap_expect", "'bootstrap_expect > 0' requires 'server = true'");
+            self.report("bootstrap_expect", "'bootstrap_expect > 0' requires 'server = true'");
         }
         if 1 < expect && bootstrap {
             let message = "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive";
-            self.complain("bootstrap_expect", message);
+            self.report("bootstrap_expect", message);
         }
         if 0 < expect && dev {
-            self.complain("bootstrap_expect", "'bootstrap_expect > 0' not allowed in dev mode");
+            self.report("bootstrap_expect", "'bootstrap_expect > 0' not allowed in dev mode");
         }
         if expect == 2 {
             self.warn(
@@ -275,7 +274,7 @@ impl Checker<'_> {
                 "Invalid log level: {text}. Valid log levels are: \
                  [TRACE DEBUG INFO WARN ERR ERROR]"
             );
-            self.complain("log_level", message);
+            self.report("log_level", message);
             LogLevel::Info
         });
         Log { level, json: self.flag("log_json", false) }
@@ -288,7 +287,7 @@ impl Checker<'_> {
         if output_max_size < 1 {
             let message = "check_output_max_size must be positive, to discard check output use the \
                            discard_check_output flag";
-            self.complain("check_output_max_size", message);
+            self.report("check_output_max_size", message);
         }
         Check {
             scripts: ScriptChecks { remote, local },
@@ -316,7 +315,7 @@ impl Checker<'_> {
             key_file: file("key_file"),
         };
         Connector::new(&files).unwrap_or_else(|error| {
-            self.complain("enable_agent_tls_for_checks", error.to_string());
+            self.report("enable_agent_tls_for_checks", error.to_string());
             Connector::default()
         })
     }
@@ -324,7 +323,7 @@ impl Checker<'_> {
     fn encrypt(&mut self) -> Encrypt {
         let key = self.settings.some_text("encrypt").map(Key::parse).transpose();
         let key = key.unwrap_or_else(|error| {
-            self.complain("encrypt", format!("encrypt has invalid key: {error}"));
+            self.report("encrypt", format!("encrypt has invalid key: {error}"));
             None
         });
         Encrypt {
@@ -335,7 +334,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Refuses keys that ask for a protection which this release does not have, unless `allow_unguarded` is
+    /// Refuses keys that request a protection which this release does not have, unless `allow_unguarded` is
     /// set.
     fn check_unguarded(&mut self) {
         if self.flag("allow_unguarded", false) {
@@ -347,7 +346,7 @@ impl Checker<'_> {
                 "{key} is not supported yet, and the agent would run without this protection. \
                  Remove the key, or accept that with allow_unguarded = true"
             );
-            self.complain_about(&origin, message);
+            self.report_at(&origin, message);
         }
     }
 
@@ -355,7 +354,7 @@ impl Checker<'_> {
         for path in ["acl.default_policy", "acl_default_policy"] {
             let policy = self.settings.some_text(path).unwrap_or("allow").to_lowercase();
             if !["allow", "deny"].contains(&policy.as_str()) {
-                self.complain(path, format!("Unsupported default ACL policy: {policy}"));
+                self.report(path, format!("Unsupported default ACL policy: {policy}"));
             }
         }
     }
@@ -373,7 +372,7 @@ fn log_level(text: &str) -> Option<LogLevel> {
     })
 }
 
-fn wrong_with_meta(key: &str, value: &str) -> Option<String> {
+fn meta_problem(key: &str, value: &str) -> Option<String> {
     let good = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
     if key.is_empty() {
         Some("Key cannot be blank".to_owned())

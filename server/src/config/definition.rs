@@ -24,9 +24,9 @@ impl Checker<'_> {
         let mut seen = BTreeSet::new();
         self.try_each(["service", "services"], |value| {
             let service = ServiceDefinition::from_value(value, UnknownFields::Refused)?;
-            let (id, meshed) = (service.id().to_owned(), service.connect);
+            let (id, connects) = (service.id().to_owned(), service.connect);
             let done = local.register_service(Instant::START, service, Origin::Config, false);
-            done.map_err(|error| Wrong::Senseless(format!("{id:?}: {error}")))?;
+            done.map_err(|error| InvalidDefinition::Refused(format!("{id:?}: {error}")))?;
             let is_second = !seen.insert(id.clone());
             let warning = if is_second {
                 "defined more than once, and only the last definition counts. Give each instance an \
@@ -34,7 +34,7 @@ impl Checker<'_> {
             } else {
                 "connect is not supported yet, the service runs without it"
             };
-            Ok((is_second || meshed).then(|| format!("service {id:?}: {warning}")))
+            Ok((is_second || connects).then(|| format!("service {id:?}: {warning}")))
         });
         self.try_each(["check", "checks"], |value| {
             let check = CheckDefinition::from_value(value, UnknownFields::Refused)?;
@@ -46,7 +46,7 @@ impl Checker<'_> {
                     "check {id:?} is of service {service:?}, which no configuration file defines: it \
                      is ignored unless a client has registered that service"
                 ))),
-                Err(error) => Err(Wrong::Senseless(format!("{id:?}: {error}"))),
+                Err(error) => Err(InvalidDefinition::Refused(format!("{id:?}: {error}"))),
             }
         });
     }
@@ -54,14 +54,14 @@ impl Checker<'_> {
     fn try_each(
         &mut self,
         paths: [&str; 2],
-        mut register: impl FnMut(&Value) -> Result<Option<String>, Wrong>,
+        mut register: impl FnMut(&Value) -> Result<Option<String>, InvalidDefinition>,
     ) {
         let settings = self.settings;
         for path in paths {
             for definition in settings.definitions(path) {
                 match register(&definition.value) {
                     Ok(warning) => warning.into_iter().for_each(|it| self.warn(it)),
-                    Err(wrong) => self.complain_about(&definition.origin, wrong.explain(path)),
+                    Err(error) => self.report_at(&definition.origin, error.explain(path)),
                 }
             }
         }
@@ -77,14 +77,14 @@ impl Checker<'_> {
         let watches = self.settings.definitions("watches").to_vec();
         for Definition { origin, value } in &watches {
             if let Err(error) = Configured::parse(value) {
-                self.complain_about(origin, error.to_string());
+                self.report_at(origin, error.to_string());
             }
             if !http {
                 let message = "watch plans require an HTTP or HTTPS endpoint".to_owned();
-                self.complain_about(origin, message);
+                self.report_at(origin, message);
             }
         }
-        if watches.iter().any(|it| Configured::is_dated(&it.value)) {
+        if watches.iter().any(|it| Configured::has_deprecated_handler(&it.value)) {
             self.warn(
                 "The 'handler' field in watches has been deprecated and replaced with the 'args' \
                  field.",
@@ -95,35 +95,35 @@ impl Checker<'_> {
 }
 
 /// The reason why a definition is invalid.
-enum Wrong {
+enum InvalidDefinition {
     /// The definition cannot be decoded.
-    Unreadable(DecodeError),
+    Malformed(DecodeError),
     /// The definition was decoded, but the agent refuses it.
-    Senseless(String),
+    Refused(String),
 }
 
-impl From<DecodeError> for Wrong {
+impl From<DecodeError> for InvalidDefinition {
     fn from(error: DecodeError) -> Self {
-        Self::Unreadable(error)
+        Self::Malformed(error)
     }
 }
 
-impl Wrong {
+impl InvalidDefinition {
     /// Formats the error like other problems in a configuration.
     fn explain(self, path: &str) -> String {
         match self {
-            Self::Senseless(text) => format!("{path} {text}"),
-            Self::Unreadable(DecodeError::UnknownField(name)) => {
+            Self::Refused(text) => format!("{path} {text}"),
+            Self::Malformed(DecodeError::UnknownField(name)) => {
                 format!("invalid config key {path}.{name}")
             }
-            Self::Unreadable(DecodeError::Type { found, at, expected }) => {
+            Self::Malformed(DecodeError::Type { found, at, expected }) => {
                 let field = at.split_once('.').map_or("", |it| it.1);
                 let found = found.split(' ').next().unwrap_or_default();
                 format!(
                     "'{path}.{field}' expected type '{expected}', got unconvertible type '{found}'"
                 )
             }
-            Self::Unreadable(
+            Self::Malformed(
                 error @ (DecodeError::Empty
                 | DecodeError::Truncated
                 | DecodeError::Syntax(_)

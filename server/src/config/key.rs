@@ -43,11 +43,11 @@ pub(crate) enum Support {
     Honoured,
     /// The key has its documented effect, and a reload applies changes.
     Reloaded,
-    /// The key needs no support: this release always behaves as requested, or has no such feature.
-    Moot,
+    /// The key needs no support, because this release always behaves as requested or lacks the feature.
+    Unneeded,
     /// The key has no effect. The agent logs a warning.
     Ignored,
-    /// The key asks for a protection that this release does not have. The agent refuses to start, unless
+    /// The key requests a protection that this release does not have. The agent refuses to start, unless
     /// `allow_unguarded` is set.
     Unguarded,
 }
@@ -85,8 +85,8 @@ const fn reloaded(path: &'static str, kind: Kind) -> Key {
     Key { path, kind, support: Support::Reloaded }
 }
 
-const fn moot(path: &'static str, kind: Kind) -> Key {
-    Key { path, kind, support: Support::Moot }
+const fn unneeded(path: &'static str, kind: Kind) -> Key {
+    Key { path, kind, support: Support::Unneeded }
 }
 
 const fn ignored(path: &'static str, kind: Kind) -> Key {
@@ -105,14 +105,14 @@ pub(crate) const KEYS: &[Key] = &[
     reloaded("node_meta", TextMap),
     honoured("disable_host_node_id", Bool),
     honoured("datacenter", Text),
-    moot("primary_datacenter", Text),
+    unneeded("primary_datacenter", Text),
     honoured("data_dir", Text),
     honoured("pid_file", Text),
     honoured("server", Bool),
     honoured("bootstrap", Bool),
     honoured("bootstrap_expect", Int),
-    moot("protocol", Int),
-    moot("raft_protocol", Int),
+    unneeded("protocol", Int),
+    unneeded("raft_protocol", Int),
     ignored("server_name", Text),
     ignored("non_voting_server", Bool),
     ignored("read_replica", Bool),
@@ -173,7 +173,7 @@ pub(crate) const KEYS: &[Key] = &[
     ignored("server_rejoin_age_max", Duration),
     honoured("leave_on_terminate", Bool),
     honoured("skip_leave_on_interrupt", Bool),
-    moot("performance.leave_drain_time", Duration),
+    unneeded("performance.leave_drain_time", Duration),
     honoured("performance.raft_multiplier", Int),
     honoured("performance.rpc_hold_timeout", Duration),
     ignored("performance.grpc_keepalive_interval", Duration),
@@ -184,8 +184,8 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("raft_snapshot_threshold", Int),
     honoured("raft_snapshot_interval", Duration),
     honoured("raft_trailing_logs", Int),
-    moot("raft_boltdb", Raw),
-    moot("raft_logstore", Raw),
+    unneeded("raft_boltdb", Raw),
+    unneeded("raft_logstore", Raw),
     honoured("kv_replication.source_datacenter", Text),
     honoured("kv_replication.prefixes", Texts),
     honoured("autopilot.cleanup_dead_servers", Bool),
@@ -322,8 +322,8 @@ pub(crate) const KEYS: &[Key] = &[
     reloaded("dns_config.service_ttl", DurationMap),
     reloaded("dns_config.udp_answer_limit", Int),
     reloaded("dns_config.enable_additional_node_meta_txt", Bool),
-    moot("dns_config.use_cache", Bool),
-    moot("dns_config.cache_max_age", Duration),
+    unneeded("dns_config.use_cache", Bool),
+    unneeded("dns_config.cache_max_age", Duration),
     reloaded("dns_config.soa.refresh", Uint),
     reloaded("dns_config.soa.retry", Uint),
     reloaded("dns_config.soa.expire", Uint),
@@ -373,8 +373,8 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("discovery_max_stale", Duration),
     ignored("cache.entry_fetch_rate", Float),
     ignored("cache.entry_fetch_max_burst", Int),
-    moot("rpc.enable_streaming", Bool),
-    moot("use_streaming_backend", Bool),
+    unneeded("rpc.enable_streaming", Bool),
+    unneeded("use_streaming_backend", Bool),
     ignored("session_ttl_min", Duration),
 
     // Services and checks.
@@ -405,8 +405,8 @@ pub(crate) const KEYS: &[Key] = &[
     ignored("telemetry.statsite_address", Text),
     ignored("telemetry.dogstatsd_addr", Text),
     ignored("telemetry.dogstatsd_tags", Texts),
-    moot("telemetry.prometheus_retention_time", Duration),
-    moot("telemetry.disable_hostname", Bool),
+    unneeded("telemetry.prometheus_retention_time", Duration),
+    unneeded("telemetry.disable_hostname", Bool),
     ignored("telemetry.retry_failed_connection", Bool),
     ignored("telemetry.disable_compat_1.9", Bool),
     ignored("telemetry.enable_host_metrics", Bool),
@@ -431,9 +431,9 @@ pub(crate) const KEYS: &[Key] = &[
     // Other keys.
     honoured("disable_coordinates", Bool),
     ignored("enable_debug", Bool),
-    moot("disable_remote_exec", Bool),
-    moot("disable_update_check", Bool),
-    moot("disable_anonymous_signature", Bool),
+    unneeded("disable_remote_exec", Bool),
+    unneeded("disable_update_check", Bool),
+    unneeded("disable_anonymous_signature", Bool),
     ignored("auto_reload_config", Bool),
     ignored("config_entries", Raw),
     ignored("connect", Raw),
@@ -443,7 +443,7 @@ pub(crate) const KEYS: &[Key] = &[
     ignored("feature_gates", Raw),
     ignored("experiments", Texts),
     ignored("license_path", Text),
-    moot("reporting", Raw),
+    unneeded("reporting", Raw),
     ignored("snapshot_agent", Raw),
     ignored("cloud", Raw),
     ignored("xds", Raw),

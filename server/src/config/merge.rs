@@ -35,7 +35,7 @@ impl Settings {
                 continue;
             }
             let setting = match self.by_path.remove(key.path) {
-                Some(before) => over(before.setting, setting),
+                Some(before) => merge_settings(before.setting, setting),
                 None => setting,
             };
             self.by_path.insert(key.path, Merged { origin: origin.to_owned(), setting });
@@ -48,17 +48,17 @@ impl Settings {
     }
 
     pub(crate) fn flag(&self, path: &str) -> Option<bool> {
-        let Setting::Bool(flag) = self.setting(path)? else { panic!("{path} is no flag") };
+        let Setting::Bool(flag) = self.setting(path)? else { panic!("{path} is not a flag") };
         Some(*flag)
     }
 
     pub(crate) fn int(&self, path: &str) -> Option<i64> {
-        let Setting::Int(int) = self.setting(path)? else { panic!("{path} is no number") };
+        let Setting::Int(int) = self.setting(path)? else { panic!("{path} is not a number") };
         Some(*int)
     }
 
     pub(crate) fn text(&self, path: &str) -> Option<&str> {
-        let Setting::Text(text) = self.setting(path)? else { panic!("{path} is no text") };
+        let Setting::Text(text) = self.setting(path)? else { panic!("{path} is not a text") };
         Some(text)
     }
 
@@ -68,25 +68,27 @@ impl Settings {
     }
 
     pub(crate) fn span(&self, path: &str) -> Option<Duration> {
-        let Setting::Duration(span) = self.setting(path)? else { panic!("{path} is no duration") };
+        let Setting::Duration(span) = self.setting(path)? else {
+            panic!("{path} is not a duration")
+        };
         Some(*span)
     }
 
     pub(crate) fn texts(&self, path: &str) -> Vec<String> {
         let Some(setting) = self.setting(path) else { return Vec::new() };
-        let Setting::Texts(texts) = setting else { panic!("{path} is no list") };
+        let Setting::Texts(texts) = setting else { panic!("{path} is not a list") };
         texts.clone()
     }
 
     pub(crate) fn text_map(&self, path: &str) -> BTreeMap<String, String> {
         let Some(setting) = self.setting(path) else { return BTreeMap::new() };
-        let Setting::TextMap(map) = setting else { panic!("{path} is no map of texts") };
+        let Setting::TextMap(map) = setting else { panic!("{path} is not a map of texts") };
         map.clone()
     }
 
     pub(crate) fn span_map(&self, path: &str) -> BTreeMap<String, Duration> {
         let Some(setting) = self.setting(path) else { return BTreeMap::new() };
-        let Setting::DurationMap(map) = setting else { panic!("{path} is no map of durations") };
+        let Setting::DurationMap(map) = setting else { panic!("{path} is not a map of durations") };
         map.clone()
     }
 
@@ -100,13 +102,13 @@ impl Settings {
         let checks = self.flag("enable_agent_tls_for_checks") == Some(true);
         let used = |path: &str| checks && CERTIFICATES.iter().any(|it| path.ends_with(it));
         let single = self.by_path.iter();
-        let single = single.filter(|(path, it)| !asks_for_nothing(&it.setting) && !used(path));
+        let single = single.filter(|(path, it)| !is_off(&it.setting) && !used(path));
         let single = single.map(|(path, it)| (*path, &it.origin));
         let blocks = self.definitions.iter();
         let blocks = blocks.flat_map(|(path, all)| all.iter().map(|it| (*path, &it.origin)));
         let unsupported = |(path, origin): (&str, &String)| {
             let security = match key::find(path)?.support {
-                Support::Honoured | Support::Reloaded | Support::Moot => return None,
+                Support::Honoured | Support::Reloaded | Support::Unneeded => return None,
                 Support::Ignored => false,
                 Support::Unguarded => true,
             };
@@ -132,7 +134,8 @@ impl Settings {
 /// The endings of keys that name certificates.
 const CERTIFICATES: [&str; 4] = ["ca_file", "ca_path", "cert_file", "key_file"];
 
-fn over(before: Setting, after: Setting) -> Setting {
+/// Returns the setting that results if a source sets `after` and an earlier one `before`.
+fn merge_settings(before: Setting, after: Setting) -> Setting {
     match (before, after) {
         (Setting::Texts(mut all), Setting::Texts(more)) => {
             all.extend(more);
@@ -167,7 +170,8 @@ fn merge(all: &mut Value, more: Value) {
     }
 }
 
-fn asks_for_nothing(setting: &Setting) -> bool {
+/// Returns whether the setting requests nothing, so that ignoring it has no consequence.
+fn is_off(setting: &Setting) -> bool {
     match setting {
         Setting::Bool(it) => !it,
         Setting::Int(it) => *it <= 0,
@@ -178,18 +182,18 @@ fn asks_for_nothing(setting: &Setting) -> bool {
         Setting::TextMap(it) => it.is_empty(),
         Setting::DurationMap(it) => it.is_empty(),
         Setting::Blocks(it) => it.is_empty(),
-        Setting::Raw(it) => is_hollow(it),
+        Setting::Raw(it) => is_value_off(it),
     }
 }
 
-fn is_hollow(value: &Value) -> bool {
+fn is_value_off(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(it) => !it,
         Value::Number(it) => it.as_f64().is_some_and(|it| it <= 0.0),
         Value::String(it) => it.is_empty(),
-        Value::Array(it) => it.iter().all(is_hollow),
-        Value::Object(it) => it.values().all(is_hollow),
+        Value::Array(it) => it.iter().all(is_value_off),
+        Value::Object(it) => it.values().all(is_value_off),
     }
 }
 

@@ -1,9 +1,11 @@
-//! Configuration: files, fragments and flags in, one [`Config`] out.
+//! Builds a [`Config`] from files, fragments and flags.
 //!
 //! ```text
 //!   files, -hcl, flags ──> source ──> schema ──> merge ──> check ──> Config
-//!                          (texts)   (known?)   (one tree) (sense?)
 //! ```
+//!
+//! `source` reads the texts, `schema` checks the names and types of the keys in each, `merge` combines the
+//! sources, and `check` validates the result.
 //!
 //! Later sources have priority: scalars are replaced, lists are appended, and maps are merged. All problems
 //! are reported at once, each with its origin, so that an operator can fix them before the next restart.

@@ -60,8 +60,6 @@ pub struct Config {
     pub serf_lan_addr: IpAddr,
     /// The listen address for gossip in the WAN pool. The default is [`bind_addr`](Self::bind_addr).
     pub serf_wan_addr: IpAddr,
-    /// The listen addresses for clients. `addresses` can override them for each protocol.
-    pub client_addrs: Vec<IpAddr>,
     /// The port of each listener.
     pub ports: Ports,
     /// The listen addresses for DNS. Empty if it is off.
@@ -135,24 +133,6 @@ impl Config {
         let paths: BTreeSet<_> = self.fixed.keys().chain(newer.fixed.keys()).copied().collect();
         let changed = |it: &&str| self.fixed.get(it) != newer.fixed.get(it);
         paths.into_iter().filter(changed).collect()
-    }
-
-    /// Returns the summary that the agent prints at its start, in the format of the original.
-    pub fn summary(&self) -> String {
-        let port = |it: Option<u16>| it.map_or(-1, i32::from);
-        let segment = if self.server { "<all>" } else { "" };
-        let clients: Vec<_> = self.client_addrs.iter().map(IpAddr::to_string).collect();
-        let ports = format!("HTTP: {}, DNS: {}", port(self.ports.http), port(self.ports.dns));
-        let (lan, wan) = (self.ports.serf_lan, port(self.ports.serf_wan));
-        let rows = [
-            ("Version", format!("'{}'", env!("CARGO_PKG_VERSION"))),
-            ("Node name", format!("'{}'", self.node_name)),
-            ("Datacenter", format!("'{}' (Segment: '{segment}')", self.datacenter)),
-            ("Server", format!("{} (Bootstrap: {})", self.server, self.bootstrap_expect == 1)),
-            ("Client Addr", format!("[{}] ({ports})", clients.join(" "))),
-            ("Cluster Addr", format!("{} (LAN: {lan}, WAN: {wan})", self.advertise_addr)),
-        ];
-        rows.map(|(name, value)| format!("{name:>18}: {value}")).join("\n")
     }
 }
 
@@ -403,7 +383,7 @@ pub struct Limits {
 /// Settings for all health checks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Check {
-    /// Who may define checks that run programs.
+    /// From which sources the agent accepts checks that run programs.
     pub scripts: ScriptChecks,
     /// How long a change that affects only the output of a check may stay unpublished.
     pub update_interval: Duration,
@@ -429,7 +409,7 @@ pub struct Unsupported {
     pub origin: String,
     /// The path of the key, with dots.
     pub key: String,
-    /// Whether the key asks for a protection that is missing.
+    /// Whether the key requests a protection that is missing.
     pub security: bool,
 }
 

@@ -14,6 +14,7 @@ use super::host::Host;
 use super::merge::Settings;
 use super::runtime::Config;
 use super::schema;
+use crate::client::describe;
 
 /// All sources of a configuration. Later ones have priority.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +48,7 @@ pub enum BuildError {
     /// Some sources cannot be read or parsed, or contain unknown keys.
     Unreadable(Vec<Problem>),
     /// Each source is well-formed, but the merged settings are invalid.
-    Senseless(Vec<Problem>),
+    Invalid(Vec<Problem>),
 }
 
 impl std::error::Error for BuildError {}
@@ -103,7 +104,7 @@ impl Sources {
         if !problems.is_empty() {
             return Err(BuildError::Unreadable(problems));
         }
-        check::build(&settings, dev, host).map_err(BuildError::Senseless)
+        check::build(&settings, dev, host).map_err(BuildError::Invalid)
     }
 
     fn dir(&mut self, path: &Path) {
@@ -136,10 +137,7 @@ impl Sources {
     }
 
     fn unreadable(&mut self, path: &Path, error: &io::Error) {
-        // Omit the error number at the end of the system's text.
-        let text = error.to_string().to_lowercase();
-        let message = text.split(" (os error").next().unwrap_or_default();
-        self.problems.push(Problem::new(&path.to_string_lossy(), message));
+        self.problems.push(Problem::new(&path.to_string_lossy(), describe(error)));
     }
 }
 
@@ -183,7 +181,7 @@ impl fmt::Display for BuildError {
                     lines.extend(group.iter().map(|it| format!("\t* {}", it.message)));
                 }
             }
-            Self::Senseless(problems) => {
+            Self::Invalid(problems) => {
                 lines.extend(problems.iter().map(|it| format!("{} ({})", it.message, it.origin)));
             }
         }

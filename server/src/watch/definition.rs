@@ -60,7 +60,7 @@ impl Configured {
         let program = program(&mut params)?;
         let handler = match (kind.as_str(), program) {
             ("script", Some(program)) => Handler::Program(program),
-            ("script", None) => return Err(unhandled(params)),
+            ("script", None) => return Err(without_handler(params)),
             ("http", Some(_)) => return Err(DefinitionError::TwoHandlers),
             ("http", None) => {
                 let config = params.shift_remove("http_handler_config");
@@ -72,15 +72,15 @@ impl Configured {
         Ok(Self { plan, handler })
     }
 
-    /// Whether `value` names its program with the deprecated field `handler`.
-    pub(crate) fn is_dated(value: &Value) -> bool {
+    /// Returns whether `value` names its program with the deprecated field `handler`.
+    pub(crate) fn has_deprecated_handler(value: &Value) -> bool {
         value.get("handler").is_some()
     }
 }
 
-/// Returns the error for a definition without a handler. Invalid parameters have priority, because they
-/// tell the operator more.
-fn unhandled(params: Map<String, Value>) -> DefinitionError {
+/// Returns the error for a definition without a handler. Errors in the parameters have priority, because they
+/// are more specific.
+fn without_handler(params: Map<String, Value>) -> DefinitionError {
     match Plan::parse(params) {
         Ok(_) => DefinitionError::NoHandler,
         Err(error) => explain(error),

@@ -213,26 +213,27 @@ mod tests {
 
     use super::*;
 
-    fn told(kind: &Kind, answer: &str) -> String {
-        write(&shape(kind, serde_json::from_str(answer).unwrap()), None)
+    fn formatted(kind: &Kind, response: &str) -> String {
+        write(&shape(kind, serde_json::from_str(response).unwrap()), None)
     }
 
     #[test]
     fn a_single_key_is_an_object_with_all_fields() {
         let key = Kind::Key("a".into());
         let want = r#"{"Key":"a","CreateIndex":1,"ModifyIndex":2,"LockIndex":0,"Flags":3,"Value":"dg==","Session":""}"#;
-        let answer = r#"[{"LockIndex":0,"Key":"a","Flags":3,"Value":"dg==","CreateIndex":1,"ModifyIndex":2}]"#;
-        assert_eq!(told(&key, answer), want);
+        let response = r#"[{"LockIndex":0,"Key":"a","Flags":3,"Value":"dg==","CreateIndex":1,"ModifyIndex":2}]"#;
+        assert_eq!(formatted(&key, response), want);
         let prefix = Kind::KeyPrefix("a".into());
-        assert_eq!(told(&prefix, answer), format!("[{want}]"));
+        assert_eq!(formatted(&prefix, response), format!("[{want}]"));
         // There is no such key.
-        assert_eq!((told(&key, "null"), told(&prefix, "null")), ("null".into(), "null".into()));
+        assert_eq!(formatted(&key, "null"), "null");
+        assert_eq!(formatted(&prefix, "null"), "null");
     }
 
     #[test]
     fn a_service_has_the_field_order_of_the_library_and_complete_checks() {
         let kind = Kind::Service { service: "web".into(), tags: vec![], passing_only: false };
-        let answer = r#"[{"Node":{"Node":"n"},"Service":{"ID":"w","Service":"web","Tags":[],
+        let response = r#"[{"Node":{"Node":"n"},"Service":{"ID":"w","Service":"web","Tags":[],
             "Address":"","Meta":null,"Port":80,"Weights":{},"EnableTagOverride":false,
             "Proxy":{},"Connect":{},"CreateIndex":1,"ModifyIndex":2,"New":1},
             "Checks":[{"CheckID":"c","Definition":{"TCP":"x","Interval":"7s"},"CreateIndex":1}]}]"#;
@@ -244,13 +245,13 @@ mod tests {
             r#""DeregisterCriticalServiceAfter":"0s","HTTP":"","Header":null,"Method":"","#,
             r#""Body":"","TLSSkipVerify":false,"TCP":"x"},"CreateIndex":1}]}]"#,
         );
-        assert_eq!(told(&kind, answer), want);
+        assert_eq!(formatted(&kind, response), want);
     }
 
     #[test]
     fn services_are_sorted_by_name() {
-        let answer = r#"{"web":["b","a"],"db":[]}"#;
-        assert_eq!(told(&Kind::Services, answer), r#"{"db":[],"web":["b","a"]}"#);
+        let response = r#"{"web":["b","a"],"db":[]}"#;
+        assert_eq!(formatted(&Kind::Services, response), r#"{"db":[],"web":["b","a"]}"#);
     }
 
     #[test]

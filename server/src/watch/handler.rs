@@ -67,10 +67,10 @@ pub(crate) enum HandlerError {
 impl Handler {
     /// Runs the handler for `change` and waits for its end. Returns its output and the result. Dropping the
     /// future ends the program.
-    pub(crate) async fn tell(&self, change: &Change) -> (String, Result<(), HandlerError>) {
+    pub(crate) async fn notify(&self, change: &Change) -> (String, Result<(), HandlerError>) {
         match self {
-            Self::Program(program) => program.tell(change).await,
-            Self::Http(http) => http.tell(change).await,
+            Self::Program(program) => program.notify(change).await,
+            Self::Http(http) => http.notify(change).await,
         }
     }
 
@@ -85,7 +85,7 @@ impl Handler {
 }
 
 impl Program {
-    async fn tell(&self, change: &Change) -> (String, Result<(), HandlerError>) {
+    async fn notify(&self, change: &Change) -> (String, Result<(), HandlerError>) {
         let mut tail = tail::Tail::new(OUTPUT_MAX);
         let started = tail::pipe().and_then(|(reader, writer)| {
             let mut command = self.command(change.index);
@@ -98,7 +98,7 @@ impl Program {
             Ok(started) => started,
             Err(error) => return (String::new(), Err(HandlerError::Start(self.explain(&error)))),
         };
-        let input = feed(&mut child, change);
+        let input = write_input(&mut child, change);
         let (status, ()) = tokio::join!(tail.follow(&mut child, reader), input);
         let result = match status {
             Ok(status) if status.success() => Ok(()),
@@ -146,7 +146,7 @@ impl Program {
 pub(crate) async fn run(program: &Program, change: &Change) -> Result<(), HandlerError> {
     let failed = |error: io::Error| HandlerError::Start(program.explain(&error));
     let mut child = program.command(change.index).spawn().map_err(failed)?;
-    let input = feed(&mut child, change);
+    let input = write_input(&mut child, change);
     let (status, ()) = tokio::join!(child.wait(), input);
     let status = status.map_err(failed)?;
     if status.success() { Ok(()) } else { Err(HandlerError::Ended(status)) }
@@ -154,7 +154,7 @@ pub(crate) async fn run(program: &Program, change: &Change) -> Result<(), Handle
 
 /// Writes the change to the program's standard input and closes it. Ignores errors, because a program does
 /// not have to read its input.
-fn feed(child: &mut Child, change: &Change) -> impl Future<Output = ()> + Send + use<> {
+fn write_input(child: &mut Child, change: &Change) -> impl Future<Output = ()> + Send + use<> {
     let input = child.stdin.take();
     let text = write(&change.value, None) + "\n";
     async move {
@@ -165,7 +165,7 @@ fn feed(child: &mut Child, change: &Change) -> impl Future<Output = ()> + Send +
 }
 
 impl Http {
-    async fn tell(&self, change: &Change) -> (String, Result<(), HandlerError>) {
+    async fn notify(&self, change: &Change) -> (String, Result<(), HandlerError>) {
         let own = [
             ("Content-Type".to_owned(), "application/json".to_owned()),
             ("X-Consul-Index".to_owned(), change.index.to_string()),
@@ -230,8 +230,8 @@ mod tests {
         Change { index: 7, value: json!({ "a": "<" }) }
     }
 
-    async fn tell(program: Program) -> (String, Option<String>) {
-        let (output, result) = Handler::Program(program).tell(&change()).await;
+    async fn notify(program: Program) -> (String, Option<String>) {
+        let (output, result) = Handler::Program(program).notify(&change()).await;
         (output, result.err().map(|it| it.to_string()))
     }
 
@@ -242,8 +242,8 @@ mod tests {
     #[tokio::test]
     async fn a_program_reads_the_change_and_its_output_is_returned() {
         let line = "echo $CONSUL_INDEX; echo out >&2; cat";
-        assert_eq!(tell(shell(line)).await, ("7\nout\n{\"a\":\"\\u003c\"}\n".into(), None));
-        let (output, error) = tell(Program::Shell("cat; exit 3".into())).await;
+        assert_eq!(notify(shell(line)).await, ("7\nout\n{\"a\":\"\\u003c\"}\n".into(), None));
+        let (output, error) = notify(Program::Shell("cat; exit 3".into())).await;
         assert_eq!(output, "{\"a\":\"\\u003c\"}\n");
         assert_eq!(error.as_deref(), Some("exit status 3"));
     }
@@ -252,11 +252,11 @@ mod tests {
     async fn failures_of_programs_are_described_like_in_the_original() {
         let nowhere = Program::Words(vec!["/nope".into()]);
         let want = "fork/exec /nope: no such file or directory";
-        assert_eq!(tell(nowhere).await, (String::new(), Some(want.into())));
+        assert_eq!(notify(nowhere).await, (String::new(), Some(want.into())));
         let unknown = Program::Words(vec!["nope-nope".into()]);
         let want = "exec: \"nope-nope\": executable file not found in $PATH";
-        assert_eq!(tell(unknown).await, (String::new(), Some(want.into())));
-        let killed = tell(shell("kill -9 $$")).await;
+        assert_eq!(notify(unknown).await, (String::new(), Some(want.into())));
+        let killed = notify(shell("kill -9 $$")).await;
         assert_eq!(killed, (String::new(), Some("signal: killed".into())));
     }
 
@@ -264,7 +264,7 @@ mod tests {
     async fn a_program_may_ignore_its_input_and_long_output_is_truncated() {
         let change = Change { index: 7, value: "x".repeat(1 << 20).into() };
         let handler = Handler::Program(shell("yes | head -c 9000"));
-        let (output, result) = handler.tell(&change).await;
+        let (output, result) = handler.notify(&change).await;
         assert!(output.starts_with("Captured 4096 of 9000 bytes\n...\n"), "{output:.40}");
         assert!(result.is_ok(), "{result:?}");
     }

@@ -1,4 +1,4 @@
-//! Watches: a handler runs whenever a part of the catalog or of the key-value store changes.
+//! Watches: run a handler after each change of a part of the catalog or of the key-value store.
 //!
 //! `tribune watch` and the agent's `watches` share this code. A [`Plan`] describes the request, and a
 //! [`Watcher`] repeats it as a blocking query. [`Progress`](progress::Progress) decides which responses are
@@ -8,8 +8,6 @@
 //!   parameters ──> [ plan ] ──> [ run ] <── blocking queries ──> agent
 //!                                 │  progress: is the response a change? which index comes next?
 //!                                 │  form: formats the value like the original
-//!                                 │  progress: is it a change? where to wait next?
-//!                                 │  form: how the original writes it
 //!                                 └──> standard output, or [ handler ]
 //! ```
 

@@ -73,16 +73,17 @@ mod tests {
     #[track_caller]
     fn check(rows: &[Row]) {
         let mut progress = Progress::default();
-        for (n, (answer, told, next)) in rows.iter().enumerate() {
-            let change = match answer {
+        for (n, (response, is_change, next)) in rows.iter().enumerate() {
+            let change = match response {
                 Some((index, value)) => progress.answered(*index, (*value).into()),
                 None => {
                     progress.failed();
                     None
                 }
             };
-            let want =
-                answer.filter(|_| *told).map(|(index, it)| Change { index, value: it.into() });
+            let want = response
+                .filter(|_| *is_change)
+                .map(|(index, it)| Change { index, value: it.into() });
             assert_eq!((change, progress.index()), (want, *next), "row {n}");
         }
     }

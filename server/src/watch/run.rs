@@ -10,12 +10,12 @@ use tokio::time::sleep;
 use super::form;
 use super::plan::{Kind, Plan};
 use super::progress::{Change, Progress};
-use crate::client::{Asker, Reply};
+use crate::client::{ApiClient, Reply};
 
 /// Watches the data of one plan at one agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Watcher {
-    asker: Asker,
+    api: ApiClient,
     plan: Plan,
     progress: Progress,
     /// The pause before the next request.
@@ -29,7 +29,7 @@ pub(crate) enum Step {
     Changed(Change),
     /// The request failed. The next step starts with a pause.
     Failed {
-        /// What went wrong.
+        /// The cause of the failure.
         error: String,
         /// The length of the pause.
         retry: Duration,
@@ -37,21 +37,21 @@ pub(crate) enum Step {
 }
 
 impl Watcher {
-    /// Creates a watch that sends its requests with `asker`. The plan's token replaces the one of `asker`,
-    /// if it has one.
-    pub(crate) fn new(mut asker: Asker, plan: Plan) -> Self {
+    /// Creates a watch that sends its requests with `api`. If the plan has a token, it replaces the one of
+    /// `api`.
+    pub(crate) fn new(mut api: ApiClient, plan: Plan) -> Self {
         if !plan.token.is_empty() {
-            asker.headers.retain(|it| it.0 != TOKEN);
-            asker.headers.push((TOKEN, plan.token.clone()));
+            api.headers.retain(|it| it.0 != TOKEN);
+            api.headers.push((TOKEN, plan.token.clone()));
         }
-        Self { asker, plan, progress: Progress::default(), pause: Duration::ZERO }
+        Self { api, plan, progress: Progress::default(), pause: Duration::ZERO }
     }
 
     /// Waits for the next change or failure.
     pub(crate) async fn step(&mut self) -> Step {
         sleep(std::mem::take(&mut self.pause)).await;
         loop {
-            match self.ask().await {
+            match self.request().await {
                 Ok((index, value)) => {
                     if let Some(change) = self.progress.answered(index, value) {
                         return Step::Changed(change);
@@ -66,20 +66,20 @@ impl Watcher {
     }
 
     /// Formats a failure of [`step`](Self::step) as one line.
-    pub(crate) fn complaint(&self, error: &str, retry: Duration) -> String {
+    pub(crate) fn describe_failure(&self, error: &str, retry: Duration) -> String {
         let kind = self.plan.type_name();
         let retry = tribune_base::duration::format(retry);
         format!("Watch errored: type={kind} error={error:?} retry={retry}")
     }
 
     /// Requests the value after the last known index, or the current value if none is known.
-    async fn ask(&self) -> Result<(u64, Value), String> {
+    async fn request(&self) -> Result<(u64, Value), String> {
         let (path, query) = self.plan.request()?;
         let known = self.progress.index();
         let index = known.map(|it| it.to_string());
         let mut query: Vec<_> = query.iter().map(|(name, it)| (*name, it.as_str())).collect();
         query.extend(index.iter().map(|it| ("index", it.as_str())));
-        let reply = self.asker.request(&Method::GET, &path, &query, Bytes::new()).await;
+        let reply = self.api.request(&Method::GET, &path, &query, Bytes::new()).await;
         let reply = reply.map_err(|error| error.to_string())?;
         let index = reply.index.unwrap_or(0);
         let value = form::shape(&self.plan.kind, self.value(reply)?);
@@ -90,7 +90,7 @@ impl Watcher {
     }
 
     fn value(&self, reply: Reply) -> Result<Value, String> {
-        // Only requests for keys return 404. It means that there are none.
+        // Only requests for keys return 404. It means that no key matches.
         if reply.status == 404 && matches!(self.plan.kind, Kind::Key(_) | Kind::KeyPrefix(_)) {
             return Ok(Value::Null);
         }

@@ -23,7 +23,7 @@ use tribune_sim::chart;
 use tribune_sim::plan::Plan;
 use tribune_sim::pool;
 use tribune_sim::pool::measure::{self, Setting};
-use tribune_sim::shrink::{self, Cutting};
+use tribune_sim::shrink::{self, ReducedPlan};
 use tribune_sim::swarm::{Summary, Swarm, cpu_time, thread_time};
 use tribune_sim::turmoil::stories;
 use tribune_sim::turmoil::tap::Tap;
@@ -34,11 +34,11 @@ use tribune_sim::world::{self, Outcome};
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
-    what: What,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Task {
     /// Print the scenarios of level B.
     List,
     /// Run one seed and print its events.
@@ -122,8 +122,8 @@ enum What {
         #[arg(long)]
         write: Option<PathBuf>,
     },
-    /// Measure gossip pools: how soon members detect failures, how often they are wrong, and how
-    /// much traffic they cause.
+    /// Measure gossip pools: the time to detect a failure, the number of false detections, and the
+    /// network traffic.
     Gossip(GossipArguments),
     /// Run seeds in two processes each, and compare the hashes.
     Meta {
@@ -169,8 +169,8 @@ struct GossipArguments {
     /// The number of seconds before the first crash.
     #[arg(long, default_value_t = 60)]
     quiet: u64,
-    /// Measure all settings of the project's page, and write the page to this file and a plot
-    /// beside it.
+    /// Measure all settings of the project's gossip page. Write the page to this file, and a plot to
+    /// an SVG file with the same name.
     #[arg(long)]
     write: Option<PathBuf>,
     /// Run this number of seeds with random faults in small pools instead, and report violations.
@@ -184,13 +184,13 @@ struct LevelArgument {
     #[arg(long, value_enum)]
     level: Option<Level>,
     /// The scenario of level B. `sim list` prints all of them.
-    #[arg(long, value_parser = names())]
+    #[arg(long, value_parser = scenario_names())]
     scenario: Option<String>,
 }
 
 impl LevelArgument {
     /// Returns the scenario to run, or `None` for level A.
-    fn story(&self) -> Option<&str> {
+    fn scenario(&self) -> Option<&str> {
         let default = || matches!(self.level, Some(Level::B)).then_some("crash");
         self.scenario.as_deref().or_else(default)
     }
@@ -207,7 +207,7 @@ impl Size {
     }
 }
 
-fn names() -> clap::builder::PossibleValuesParser {
+fn scenario_names() -> clap::builder::PossibleValuesParser {
     stories::all().into_iter().map(|it| it.0).collect::<Vec<_>>().into()
 }
 
@@ -220,34 +220,34 @@ enum Level {
 }
 
 fn main() -> ExitCode {
-    match Arguments::parse().what {
-        What::List => {
+    match Arguments::parse().task {
+        Task::List => {
             for (name, what) in stories::all() {
                 println!("{name:<15} {what}");
             }
             ExitCode::SUCCESS
         }
-        What::Run { seed, hash, size, html, all, level, .. } if level.story().is_some() => {
-            let story = level.story().unwrap_or_default();
-            tell_story(story, seed, size, (hash, all), html)
+        Task::Run { seed, hash, size, html, all, level, .. } if level.scenario().is_some() => {
+            let scenario = level.scenario().unwrap_or_default();
+            run_scenario(scenario, seed, size, (hash, all), html)
         }
-        What::Run { seed, hash, size, tail, html, .. } => {
+        Task::Run { seed, hash, size, tail, html, .. } => {
             let outcome = world::run(&plan(seed, size), !hash);
             if hash {
                 println!("{:016x}", outcome.hash);
                 return ExitCode::SUCCESS;
             }
-            tell(&outcome, tail, html, &format!("seed {seed}"))
+            print_run(&outcome, tail, html, &format!("seed {seed}"))
         }
-        What::Swarm { seeds, minutes, first, size, threads, level } => {
+        Task::Swarm { seeds, minutes, first, size, threads, level } => {
             let seeds =
                 seeds.unwrap_or_else(|| if minutes.is_some() { u64::MAX - first } else { 1_000 });
             let longest = minutes.map(|it| Duration::from_secs(60 * it));
-            let all = || thread::available_parallelism().map_or(1, Into::into);
-            let threads = threads.unwrap_or_else(all);
-            if let Some(story) = level.story() {
+            let processors = || thread::available_parallelism().map_or(1, Into::into);
+            let threads = threads.unwrap_or_else(processors);
+            if let Some(story) = level.scenario() {
                 let size = size.of_each();
-                return swarm_of_shells(&stories::Swarm {
+                return scenario_swarm(&stories::Swarm {
                     story,
                     first,
                     seeds,
@@ -260,13 +260,13 @@ fn main() -> ExitCode {
             let failures_max = FAILURES_MAX;
             swarm(Swarm { first, seeds, servers, agents, threads, failures_max, longest })
         }
-        What::Shrink { seed, size, runs, out } => shrink(&plan(seed, size), runs, out),
-        What::Replay { file, tail, html } => replay(&file, tail, html),
-        What::Bugs { only, budget, all, write } => {
+        Task::Shrink { seed, size, runs, out } => shrink(&plan(seed, size), runs, out),
+        Task::Replay { file, tail, html } => replay(&file, tail, html),
+        Task::Bugs { only, budget, all, write } => {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
-        What::Meta { seeds, print } => meta(seeds, print),
-        What::Gossip(arguments) => gossip(&arguments),
+        Task::Meta { seeds, print } => meta(seeds, print),
+        Task::Gossip(arguments) => gossip(&arguments),
     }
 }
 
@@ -275,7 +275,12 @@ fn plan(seed: u64, size: Size) -> Plan {
 }
 
 /// Prints a run of level A, and draws it if `html` is given.
-fn tell(outcome: &Outcome, tail: Option<usize>, html: Option<PathBuf>, title: &str) -> ExitCode {
+fn print_run(
+    outcome: &Outcome,
+    tail: Option<usize>,
+    html: Option<PathBuf>,
+    title: &str,
+) -> ExitCode {
     if let Some(html) = html
         && let Err(error) = fs::write(&html, chart::draw(outcome, title))
     {
@@ -336,8 +341,8 @@ fn print_summary(it: &Summary) {
 }
 
 /// Runs a scenario of level B, and prints its events as they happen.
-fn tell_story(
-    story: &str,
+fn run_scenario(
+    scenario: &str,
     seed: u64,
     size: Size,
     (hash, all): (bool, bool),
@@ -347,61 +352,63 @@ fn tell_story(
     let mut progress = |it: Progress<'_>| {
         bar.set_length(it.expected.as_secs().max(it.elapsed.as_secs()));
         bar.set_position(it.elapsed.as_secs());
-        let told = it.events.iter().filter(|it| !hash && (all || it.is_news()));
-        told.for_each(|it| bar.suspend(|| println!("{it}")));
+        let shown = it.events.iter().filter(|it| !hash && (all || it.is_news()));
+        shown.for_each(|it| bar.suspend(|| println!("{it}")));
     };
     let tap = if html.is_some() { Tap::open() } else { Tap::default() };
-    let told = stories::run(story, seed, size.of_each(), &tap, &mut progress);
+    let outcome = stories::run(scenario, seed, size.of_each(), &tap, &mut progress);
     bar.finish_and_clear();
     if hash {
-        println!("{:016x}", told.hash);
+        println!("{:016x}", outcome.hash);
         return ExitCode::SUCCESS;
     }
-    told.lines.iter().for_each(|line| println!("{line}"));
-    if let Some(run) = &told.run {
-        let (simulated, real) = (told.elapsed.as_secs_f64(), start.elapsed().as_secs_f64());
+    outcome.lines.iter().for_each(|line| println!("{line}"));
+    if let Some(run) = &outcome.run {
+        let (simulated, real) = (outcome.elapsed.as_secs_f64(), start.elapsed().as_secs_f64());
         println!("\n{}", run.verdicts.table());
         println!(
-            "{simulated:.0} simulated seconds in {real:.1}, {:.1} a CPU-second; {} writes acknowledged",
+            "{simulated:.0} simulated seconds in {real:.1} s, {:.1} per CPU-second; {} writes \
+             acknowledged",
             simulated / thread_time().saturating_sub(cpu).as_secs_f64().max(1e-9),
             run.acknowledged
         );
         if let Some(html) = html
-            && let Err(error) = fs::write(&html, chart::draw_run(run, &format!("{story} {seed}")))
+            && let Err(error) =
+                fs::write(&html, chart::draw_run(run, &format!("{scenario} {seed}")))
         {
             eprintln!("{}: {error}", html.display());
             return ExitCode::FAILURE;
         }
     }
-    println!("{:016x}", told.hash);
-    for (id, text) in &told.violations {
+    println!("{:016x}", outcome.hash);
+    for (id, text) in &outcome.violations {
         eprintln!("{id} {text}");
     }
-    if told.violations.is_empty() {
+    if outcome.violations.is_empty() {
         return ExitCode::SUCCESS;
     }
-    eprintln!("\n    {}", again(story, seed, size.of_each()));
+    eprintln!("\n    {}", command_of(scenario, seed, size.of_each()));
     ExitCode::FAILURE
 }
 
 /// Returns the command that repeats the run.
-fn again(story: &str, seed: u64, size: wan::Size) -> String {
-    let mut command = format!("sim run --scenario {story} --seed {seed}");
+fn command_of(scenario: &str, seed: u64, size: wan::Size) -> String {
+    let mut command = format!("sim run --scenario {scenario} --seed {seed}");
     if size != wan::Size::default() {
         command += &format!(" --servers {} --agents {}", size.servers, size.agents);
     }
     command
 }
 
-fn swarm_of_shells(swarm: &stories::Swarm<'_>) -> ExitCode {
+fn scenario_swarm(swarm: &stories::Swarm<'_>) -> ExitCode {
     let (bar, cpu) = (bar(swarm.seeds), cpu_time());
     let summary = swarm.run(|done| bar.set_position(done));
     bar.finish_and_clear();
     let cpu = cpu_time().saturating_sub(cpu).as_secs_f64().max(1e-9);
     let (simulated, real) = (summary.simulated.as_secs_f64(), summary.elapsed.as_secs_f64());
     println!(
-        "{}: {} seeds, {} failed: {} checks, {simulated:.0} simulated seconds in {real:.1}, {:.1} a \
-         CPU-second",
+        "{}: {} seeds, {} failed: {} checks, {simulated:.0} simulated seconds in {real:.1} s, \
+         {:.1} per CPU-second",
         swarm.story,
         summary.seeds,
         summary.failures.len(),
@@ -410,7 +417,7 @@ fn swarm_of_shells(swarm: &stories::Swarm<'_>) -> ExitCode {
     );
     for (seed, id, text) in &summary.failures {
         eprintln!("seed {seed}: {id} {text}");
-        eprintln!("    {}", again(swarm.story, *seed, swarm.size));
+        eprintln!("    {}", command_of(swarm.story, *seed, swarm.size));
     }
     if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -476,8 +483,8 @@ fn gossip_swarm(seeds: u64) -> ExitCode {
     bar.finish_and_clear();
     let real = start.elapsed().as_secs_f64();
     println!(
-        "{seeds} seeds, {failed} failed: {simulated:.0} simulated seconds in {real:.1}, {:.0} a \
-         second; healed within {:.0} s, half of them within {:.0}",
+        "{seeds} seeds, {failed} failed: {simulated:.0} simulated seconds in {real:.1} s, {:.0} \
+         per second; healed within {:.0} s, half of them within {:.0} s",
         simulated / real,
         measure::worst(&healed),
         measure::median(&healed),
@@ -487,14 +494,14 @@ fn gossip_swarm(seeds: u64) -> ExitCode {
 
 fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> ExitCode {
     let bar = ProgressBar::new_spinner();
-    let step = |it: &Cutting| {
+    let step = |it: &ReducedPlan| {
         bar.set_message(format!("{} faults, {} requests", it.items.len(), it.ops.len()));
         bar.tick();
     };
     let small = shrink::shrink(plan, runs, step);
     bar.finish_and_clear();
     let Some(small) = small else {
-        eprintln!("seed {} breaks nothing", plan.seed);
+        eprintln!("seed {} breaks no invariant", plan.seed);
         return ExitCode::FAILURE;
     };
     let rest = small.plan();
@@ -525,13 +532,13 @@ fn replay(file: &PathBuf, tail: Option<usize>, html: Option<PathBuf>) -> ExitCod
             return ExitCode::FAILURE;
         }
     };
-    match text.parse::<Cutting>() {
-        Ok(cutting) => {
-            let title = format!("seed {}, cut down", cutting.seed);
-            tell(&world::run(&cutting.plan(), true), tail, html, &title)
+    match text.parse::<ReducedPlan>() {
+        Ok(reduced) => {
+            let title = format!("seed {}, reduced", reduced.seed);
+            print_run(&world::run(&reduced.plan(), true), tail, html, &title)
         }
         Err(error) => {
-            eprintln!("{}: this makes no sense: {}", file.display(), error.0);
+            eprintln!("{}: invalid line: {}", file.display(), error.0);
             ExitCode::FAILURE
         }
     }
@@ -539,12 +546,14 @@ fn replay(file: &PathBuf, tail: Option<usize>, html: Option<PathBuf>) -> ExitCod
 
 fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>) -> ExitCode {
     if !bugs::PLANTABLE {
-        eprintln!("no bug can be planted in this build: it takes `--features planted-bugs`");
+        eprintln!(
+            "this program was built without `--features planted-bugs`, so it has no bugs to plant"
+        );
         return ExitCode::FAILURE;
     }
-    let here = bugs::score(&bugs::wanted(only), budget, |it| eprintln!("{it}"));
-    let elsewhere = if all {
-        match bugs::elsewhere(|it| eprintln!("the tests of {it} ...")) {
+    let simulations = bugs::score(&bugs::select(only), budget, |it| eprintln!("{it}"));
+    let tests = if all {
+        match bugs::run_package_tests(|it| eprintln!("running the tests of {it}")) {
             Ok(scores) => scores,
             Err(error) => {
                 eprintln!("{error}");
@@ -554,11 +563,11 @@ fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>)
     } else {
         Vec::new()
     };
-    let scores = bugs::merge(here, elsewhere);
+    let scores = bugs::merge(simulations, tests);
     let table = bugs::table(&scores);
     print!("{table}");
     if let Some(write) = write
-        && let Err(error) = fill_in(&write, &format!("{table}\n{}", bugs::unplanted()))
+        && let Err(error) = write_tables(&write, &format!("{table}\n{}", bugs::unplanted()))
     {
         eprintln!("{}: {error}", write.display());
         return ExitCode::FAILURE;
@@ -568,10 +577,13 @@ fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>)
 }
 
 /// Writes the tables into a document, between its marks for them.
-fn fill_in(document: &Path, text: &str) -> io::Result<()> {
+fn write_tables(document: &Path, text: &str) -> io::Result<()> {
     let before = fs::read_to_string(document)?;
     let after = bugs::insert(&before, text);
-    fs::write(document, after.ok_or_else(|| io::Error::other("it has no place for tables"))?)
+    fs::write(
+        document,
+        after.ok_or_else(|| io::Error::other("the marks for the tables are missing"))?,
+    )
 }
 
 fn meta(seeds: u64, print: bool) -> ExitCode {
@@ -591,8 +603,8 @@ fn meta(seeds: u64, print: bool) -> ExitCode {
             let (first, second) = (run(), run());
             if first.is_empty() || first != second {
                 eprintln!(
-                    "seed {seed} differs from itself: `sim run {option} {world} --seed {seed}` shows \
-                     what it does"
+                    "two runs of seed {seed} differ: compare the output of two runs of `sim run \
+                     {option} {world} --seed {seed}`"
                 );
                 return ExitCode::FAILURE;
             }
@@ -601,7 +613,9 @@ fn meta(seeds: u64, print: bool) -> ExitCode {
             }
         }
     }
-    println!("{seeds} seeds of each level and one of three datacenters, the same in two processes");
+    println!(
+        "{seeds} seeds of each level and one of three datacenters gave equal runs in two processes"
+    );
     ExitCode::SUCCESS
 }
 

@@ -20,7 +20,7 @@ pub(crate) fn worst(checks: &[&Check]) -> Status {
 /// Checks an agent's response about the health of one of its services.
 pub(crate) fn check_answer(report: &mut Report, response: &Response) {
     let body = String::from_utf8_lossy(&response.body);
-    let Some(told) = strings(&body, "AggregatedStatus").next() else { return };
+    let Some(status) = strings(&body, "AggregatedStatus").next() else { return };
     if response.status == 404 {
         return;
     }
@@ -32,8 +32,8 @@ pub(crate) fn check_answer(report: &mut Report, response: &Response) {
         "warning" => 429,
         _ => 503,
     };
-    report.require(told == worst && response.status == code, "CH-1", || {
-        format!("status {} says {told}, expected {worst}: {body}", response.status)
+    report.require(status == worst && response.status == code, "CH-1", || {
+        format!("got {status} with HTTP status {}, expected {worst}: {body}", response.status)
     });
 }
 

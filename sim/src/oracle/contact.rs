@@ -32,18 +32,18 @@ impl Contact {
             *since = Some((raft.term(), it.local));
         }
         let since = since.map_or(it.local, |(_, at)| at);
-        let patience = raft.config().election_timeout + raft.config().heartbeat_interval + TICK;
-        if it.local.since(since) <= patience {
+        let limit = raft.config().election_timeout + raft.config().heartbeat_interval + TICK;
+        if it.local.since(since) <= limit {
             return;
         }
         let peers = raft.peers();
-        let heard = |id: ServerId| {
+        let last_response = |id: ServerId| {
             let peer = peers.iter().find(|it| it.id == id);
             let own = if id == it.id() { Some(it.local) } else { None };
             peer.and_then(|it| it.contact).or(own).unwrap_or(Instant::START)
         };
-        let quorum = raft.configuration().agreed(heard).max(since);
-        report.require(it.local.since(quorum) <= patience, "RI-12", || {
+        let quorum = raft.configuration().agreed(last_response).max(since);
+        report.require(it.local.since(quorum) <= limit, "RI-12", || {
             format!(
                 "{} still leads, without contact to a quorum for {:?}",
                 it.id(),

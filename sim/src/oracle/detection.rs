@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use tribune_gossip::Status as Standing;
+use tribune_gossip::Status as MemberStatus;
 use tribune_raft::{Payload, Persist};
 use tribune_state::catalog::{self, SERF_HEALTH};
 use tribune_state::{Command, Entry, Registration, Snapshot, Status};
@@ -45,12 +45,12 @@ impl Detection {
             }
             let Ok(entry) = Entry::decode(bytes) else { continue };
             if let [Command::Catalog(catalog::Command::Register(registration))] = &*entry.commands {
-                self.on_verdict(report, truth, it, before, registration);
+                self.on_registration(report, truth, it, before, registration);
             }
         }
     }
 
-    fn on_verdict(
+    fn on_registration(
         &self,
         report: &mut Report,
         truth: &Truth,
@@ -66,26 +66,26 @@ impl Detection {
         if registration.id.is_some_and(|id| tribune_base::id::ServerId::from(id) == it.id()) {
             return;
         }
-        let told = self.changed.get(&(it.server, name.to_owned()));
         // The member may have changed twice at the same instant.
-        if told == Some(&report.now) {
+        if self.changed.get(&(it.server, name.to_owned())) == Some(&report.now) {
             return;
         }
         let member = it.node.members().find(|it| *it.name == *name);
-        let alive = member.map(|it| matches!(it.status, Standing::Alive | Standing::Leaving));
-        let writes = check.status;
-        let believed = match alive {
-            Some(alive) => alive == (writes == Status::Passing),
-            None => writes == Status::Critical,
+        let alive =
+            member.map(|it| matches!(it.status, MemberStatus::Alive | MemberStatus::Leaving));
+        let status = check.status;
+        let matches = match alive {
+            Some(alive) => alive == (status == Status::Passing),
+            None => status == Status::Critical,
         };
-        report.require(believed, "CH-5", || {
-            format!("{} registers {name} as {writes}, but sees the member as {member:?}", it.id())
+        report.require(matches, "CH-5", || {
+            format!("{} registers {name} as {status}, but sees the member as {member:?}", it.id())
         });
-        let known = |state: &Snapshot| adds_nothing(state, registration);
-        let again = truth.get(before.applied).is_some_and(|it| known(&it.state))
-            && known(it.node.store().view());
-        report.require(!again, "CH-5", || {
-            format!("{} registers {name} as {writes}, which the catalog says already", it.id())
+        let unchanged = |state: &Snapshot| adds_nothing(state, registration);
+        let repeated = truth.get(before.applied).is_some_and(|it| unchanged(&it.state))
+            && unchanged(it.node.store().view());
+        report.require(!repeated, "CH-5", || {
+            format!("{} registers {name} as {status}, which is already in the catalog", it.id())
         });
     }
 }
@@ -93,31 +93,31 @@ impl Detection {
 /// Whether `registration` would change nothing in `state`.
 fn adds_nothing(state: &Snapshot, registration: &Registration) -> bool {
     let checks = state.all().node_checks(&registration.node).1;
-    let says = registration
+    let same_checks = registration
         .checks
         .iter()
         .all(|new| checks.iter().any(|it| it.id == new.id && it.status == new.status));
-    says && registration.skip_node_update && registration.services.is_empty()
+    same_checks && registration.skip_node_update && registration.services.is_empty()
 }
 
 /// Returns the status of a node's `serfHealth` check, if it has one.
-pub(crate) fn verdict(state: &Snapshot, name: &str) -> Option<Status> {
+fn serf_health(state: &Snapshot, name: &str) -> Option<Status> {
     let checks = state.all().node_checks(name).1;
     checks.into_iter().find(|it| it.id == SERF_HEALTH).map(|it| it.status)
 }
 
 /// Compares a node's `serfHealth` check with whether the agent runs. Returns a description of the
 /// difference, if there is one.
-pub(crate) fn problem(state: &Snapshot, name: &str, lives: bool) -> Option<String> {
-    let verdict = verdict(state, name);
-    let right = if lives {
-        verdict == Some(Status::Passing)
+pub(crate) fn problem(state: &Snapshot, name: &str, runs: bool) -> Option<String> {
+    let status = serf_health(state, name);
+    let correct = if runs {
+        status == Some(Status::Passing)
     } else {
         // A node without the check was deregistered, which is also correct.
-        verdict.is_none_or(|it| it == Status::Critical)
+        status.is_none_or(|it| it == Status::Critical)
     };
-    let is = if lives { "runs" } else { "is down" };
-    (!right).then(|| format!("{name} {is}, but its status in the catalog is {verdict:?}"))
+    let is = if runs { "runs" } else { "is down" };
+    (!correct).then(|| format!("{name} {is}, but its status in the catalog is {status:?}"))
 }
 
 const NEEDLE: &[u8] = SERF_HEALTH.as_bytes();
@@ -136,12 +136,16 @@ fn a_registration_that_changes_nothing_is_recognized() {
         }
     };
     let mut truth = Truth::default();
-    truth.say(Command::from(register(Status::Passing)));
+    truth.append(Command::from(register(Status::Passing)));
     let state = &truth.last().state;
     assert!(adds_nothing(state, &register(Status::Passing)));
     assert!(!adds_nothing(state, &register(Status::Critical)));
     assert_eq!(problem(state, "a1", true), None);
     assert!(problem(state, "a1", false).is_some());
-    assert_eq!(problem(state, "a2", false), None, "a node that was never registered is correct");
+    assert_eq!(
+        problem(state, "a2", false),
+        None,
+        "a node that was never registered may be missing"
+    );
     assert!(problem(state, "a2", true).is_some());
 }

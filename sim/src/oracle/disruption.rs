@@ -1,5 +1,5 @@
-//! RI-11, pre-vote: a server that heard from a leader within the last election timeout does not raise
-//! the term, unless the leader asked it to with `TimeoutNow`.
+//! RI-11, pre-vote: a server that had contact with a leader within the last election timeout does not
+//! increase the term, unless the leader requested that with `TimeoutNow`.
 
 use tribune_base::id::Term;
 use tribune_raft::{Message, Persist};
@@ -9,18 +9,19 @@ use super::{After, Report};
 #[derive(Debug)]
 pub(crate) struct Disruption {
     /// The last term in which each server received `TimeoutNow`.
-    told: Vec<Term>,
+    timeout_now: Vec<Term>,
+    /// The newest term of the run.
     newest: Term,
 }
 
 impl Disruption {
     pub(crate) fn new(servers: usize) -> Self {
-        Self { told: vec![Term(0); servers], newest: Term(1) }
+        Self { timeout_now: vec![Term(0); servers], newest: Term(1) }
     }
 
-    pub(crate) fn on_hear(&mut self, server: usize, message: &Message) {
+    pub(crate) fn on_receive(&mut self, server: usize, message: &Message) {
         if let Message::TimeoutNow { term, .. } = message {
-            self.told[server] = self.told[server].max(*term);
+            self.timeout_now[server] = self.timeout_now[server].max(*term);
         }
     }
 
@@ -31,12 +32,12 @@ impl Disruption {
         }
         self.newest = new.term;
         let raft = it.node.raft();
-        let patience = raft.config().election_timeout;
-        let lonely = raft.leader_contact().is_none_or(|at| patience <= it.local.since(at));
-        let told = self.told[it.server].next() == new.term;
-        report.require(new.vote == Some(it.id()) && (lonely || told), "RI-11", || {
+        let timeout = raft.config().election_timeout;
+        let no_leader = raft.leader_contact().is_none_or(|at| timeout <= it.local.since(at));
+        let requested = self.timeout_now[it.server].next() == new.term;
+        report.require(new.vote == Some(it.id()) && (no_leader || requested), "RI-11", || {
             format!(
-                "{} raised the term to {}, although it heard its leader {:?} ago",
+                "{} increased the term to {}, although it had contact with a leader {:?} ago",
                 it.id(),
                 new.term,
                 raft.leader_contact().map(|at| it.local.since(at))

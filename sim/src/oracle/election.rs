@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 
 use tribune_base::id::{ServerId, Term};
 
-use super::{After, Report};
+use super::Report;
 
+/// The leader of each term so far.
 #[derive(Debug, Default)]
 pub(crate) struct Election {
     leaders: BTreeMap<Term, ServerId>,
 }
 
 impl Election {
-    pub(crate) fn on_leader(&mut self, report: &mut Report, it: &After<'_>) {
-        let (term, id) = (it.node.raft().term(), it.id());
+    pub(crate) fn on_leader(&mut self, report: &mut Report, id: ServerId, term: Term) {
         let leader = *self.leaders.entry(term).or_insert(id);
         report.require(leader == id, "RI-1", || {
             format!("both {leader} and {id} are leaders of term {term}")
@@ -24,8 +24,11 @@ impl Election {
 
 #[test]
 fn a_second_leader_of_a_term_is_detected() {
-    let mut election = Election::default();
-    election.leaders.insert(Term(3), ServerId(1));
-    let leader = *election.leaders.entry(Term(3)).or_insert(ServerId(2));
-    assert_ne!(leader, ServerId(2));
+    let (mut election, mut report) = (Election::default(), Report::default());
+    election.on_leader(&mut report, ServerId(1), Term(3));
+    election.on_leader(&mut report, ServerId(2), Term(4));
+    election.on_leader(&mut report, ServerId(1), Term(3));
+    assert_eq!(report.first, None);
+    election.on_leader(&mut report, ServerId(2), Term(3));
+    assert_eq!(report.first.map(|it| it.id), Some("RI-1".into()));
 }

@@ -1,64 +1,67 @@
-//! CH-4, anti-entropy: once everything is put right, the catalog says of each agent what the agent
-//! says of itself. An agent touches nobody else's rows; and what it has promised to keep, it has
-//! after a restart.
+//! CH-4, anti-entropy: after all faults are healed, the catalog has the same services and checks of each
+//! agent as the agent itself. An agent changes only the rows of its own node, and keeps acknowledged
+//! registrations over a restart.
 
 use std::collections::BTreeMap;
 
 use tribune_api::http::Response;
 use tribune_base::id::{NodeId, ServerId};
 use tribune_core::rpc::{Call, Reply, RpcError};
-use tribune_local::LocalServices as Registered;
+use tribune_local::LocalServices;
 use tribune_state::{Check, Command, Entry, Service, Snapshot, catalog};
 
 use super::Report;
-use super::kv::Asked;
+use super::kv::ClientRequest;
 use crate::workload::{Action, Local};
 
-/// What agents have promised, and what they were shown.
+/// The acknowledged registrations, and what client agents know about the rows with their names.
 #[derive(Debug, Default)]
 pub(crate) struct Entropy {
-    /// Whether an instance is at a place, as far as its owner was told. `None`: nobody knows.
-    promised: BTreeMap<(usize, String), Option<bool>>,
-    /// Whose rows an agent was last shown under its own name, if they are anybody's.
-    shown: BTreeMap<usize, Option<NodeId>>,
+    /// Whether an agent has an instance, by the number of the agent and the id of the instance. `None` if a
+    /// request that changes this has no successful response.
+    registered: BTreeMap<(usize, String), Option<bool>>,
+    /// The id of the node that has the agent's name in the catalog, in the last response to each agent.
+    owners: BTreeMap<usize, Option<NodeId>>,
 }
 
 impl Entropy {
-    /// A client asks: until it is told, nobody knows.
-    pub(crate) fn on_asked(&mut self, asked: &Asked) {
-        if let Some((instance, _)) = promise(asked) {
-            self.promised.insert((asked.server, instance), None);
+    /// Records a request to an agent. Its effect is unknown until the response.
+    pub(crate) fn on_asked(&mut self, asked: &ClientRequest) {
+        if let Some((instance, _)) = registration(asked) {
+            self.registered.insert((asked.server, instance), None);
         }
     }
 
-    /// A client is told.
-    pub(crate) fn on_told(&mut self, asked: &Asked, response: &Response) {
-        let Some((instance, there)) = promise(asked) else { return };
+    /// Records an agent's response to a client.
+    pub(crate) fn on_response_to_client(&mut self, asked: &ClientRequest, response: &Response) {
+        let Some((instance, exists)) = registration(asked) else { return };
         if response.status == 200 {
-            self.promised.insert((asked.server, instance), Some(there));
+            self.registered.insert((asked.server, instance), Some(exists));
         }
     }
 
-    /// An agent has started, or is looked at: it keeps its promises.
-    pub(crate) fn on_kept(&self, report: &mut Report, place: usize, local: &Registered) {
+    /// Checks that the agent with the number `place` has the instances that it acknowledged.
+    pub(crate) fn on_kept(&self, report: &mut Report, place: usize, local: &LocalServices) {
         let from = (place, String::new());
-        let here = self.promised.range(from..).take_while(|((at, _), _)| *at == place);
-        for ((_, instance), promised) in here {
-            let there = local.service(instance).is_some();
-            report.require(promised.is_none_or(|it| it == there), "CH-4", || {
-                format!("place {place} promised {promised:?} about {instance}, and has it: {there}")
+        let here = self.registered.range(from..).take_while(|((at, _), _)| *at == place);
+        for ((_, instance), registered) in here {
+            let exists = local.service(instance).is_some();
+            report.require(registered.is_none_or(|it| it == exists), "CH-4", || {
+                let has = if exists { "has the deregistered" } else { "lacks the registered" };
+                format!("agent {place} {has} service {instance}")
             });
         }
     }
 
-    /// A client agent gets a response: perhaps the rows of the node that has its name.
+    /// Records a server's response to a client agent. It may contain the rows of the node with the
+    /// agent's name.
     pub(crate) fn on_response(&mut self, place: usize, result: &Result<Reply, RpcError>) {
         if let Ok(Reply::Node(rows)) = result {
-            self.shown.insert(place, rows.id);
+            self.owners.insert(place, rows.id);
         }
     }
 
-    /// A client agent calls a server: it changes no other node's rows.
+    /// Checks that a client agent's call to a server changes only the rows of its own node.
     pub(crate) fn on_call(
         &self,
         report: &mut Report,
@@ -67,21 +70,21 @@ impl Entropy {
         call: &Call,
     ) {
         let Call::Sync { command, .. } = call else { return };
-        let owner = self.shown.get(&place).copied().flatten();
-        let entry = Entry::decode(command).expect("agents send what servers know");
-        let own = owner.is_none_or(|it| it == id);
-        let is_own = entry.commands.iter().all(|it| is_own(it, name, id, own));
+        let owner = self.owners.get(&place).copied().flatten();
+        let entry = Entry::decode(command).expect("an agent's command can be decoded");
+        let owns_name = owner.is_none_or(|it| it == id);
+        let is_own = entry.commands.iter().all(|it| is_own(it, name, id, owns_name));
         report.require(is_own, "CH-4", || {
-            let who = ServerId::from(id);
-            format!("{who} is called {name}, as is {owner:?}, and sends {entry:?}")
+            let agent = ServerId::from(id);
+            format!("{agent} has the name {name}, which belongs to {owner:?}, and sends {entry:?}")
         });
     }
 }
 
-/// The instance that a request is about, and whether it is there afterwards.
-fn promise(asked: &Asked) -> Option<(String, bool)> {
+/// Returns the instance that a request registers or deregisters, and whether it exists afterwards.
+fn registration(asked: &ClientRequest) -> Option<(String, bool)> {
     let Action::Local(local) = asked.action else { return None };
-    let there = match local {
+    let exists = match local {
         Local::Register(..) => true,
         Local::Deregister(_) => false,
         Local::Report(..)
@@ -93,56 +96,64 @@ fn promise(asked: &Asked) -> Option<(String, bool)> {
         | Local::MaintainNode(_)
         | Local::Health(_)
         | Local::Leave
-        | Local::Enlist(_)
-        | Local::Strike(_)
-        | Local::StrikeNode => return None,
+        | Local::RegisterOutside(_)
+        | Local::DeregisterOutside(_)
+        | Local::DeregisterOutsideNode => return None,
     };
-    Some((Local::instance(local.subject(), asked.client), there))
+    Some((Local::instance(local.subject(), asked.client), exists))
 }
 
-/// Whether a command is about this agent only. `own`, if the rows of its name are its own, as far as
-/// it knows: what it removes is not told apart by ids.
-fn is_own(command: &Command, name: &str, id: NodeId, own: bool) -> bool {
+/// Whether a command changes only the rows of this agent. `owns_name` says whether the catalog has no other
+/// node with the agent's name, as far as the agent knows. Deregistrations contain the name, but not the id.
+fn is_own(command: &Command, name: &str, id: NodeId, owns_name: bool) -> bool {
     let Command::Catalog(command) = command else { return false };
     match command {
         catalog::Command::Register(it) => it.node == name && it.id == Some(id),
         catalog::Command::Deregister(it) => {
-            let whole = it.service_id.is_empty() && it.check_id.is_empty();
-            it.node == name && own && !whole
+            let whole_node = it.service_id.is_empty() && it.check_id.is_empty();
+            it.node == name && owns_name && !whole_node
         }
     }
 }
 
-/// What the catalog says of an agent that the agent does not say of itself, or the other way round.
-pub(crate) fn problem(state: &Snapshot, local: &Registered) -> Option<String> {
+/// Compares an agent's node, services and checks with the catalog. Returns a description of the first
+/// difference, if there is one.
+pub(crate) fn problem(state: &Snapshot, local: &LocalServices) -> Option<String> {
     let (name, config) = (local.config().node.as_str(), local.config());
-    let Some(node) = state.all().node(name).1 else { return Some(format!("{name} is not there")) };
+    let Some(node) = state.all().node(name).1 else {
+        return Some(format!("the catalog lacks the node {name}"));
+    };
     if node.id != Some(config.node_id) || node.address != config.address {
-        return Some(format!("{name} is at {}, and the catalog says {node:?}", config.address));
+        return Some(format!(
+            "{name} has the address {}, but the catalog has {node:?}",
+            config.address
+        ));
     }
     let services = state.all().node_services(name).1.map(|it| it.services).unwrap_or_default();
-    let theirs = services.into_iter().filter(|it| it.id != "consul").map(service);
-    let (theirs, ours): (Vec<_>, Vec<_>) =
-        (theirs.collect(), local.services().map(service).collect());
+    let theirs = services.into_iter().filter(|it| it.id != "consul");
+    let theirs: Vec<_> = theirs.map(service).collect();
+    let ours: Vec<_> = local.services().map(service).collect();
     if theirs != ours {
-        return Some(format!("{name} has {ours:?}, and the catalog says {theirs:?}"));
+        return Some(format!("{name} has {ours:?}, but the catalog has {theirs:?}"));
     }
     let checks = state.all().node_checks(name).1.into_iter();
     let theirs: Vec<_> = checks.filter(|it| it.id != "serfHealth").map(check).collect();
     let ours: Vec<_> = local.checks().map(check).collect();
-    (theirs != ours).then(|| format!("{name} has {ours:?}, and the catalog says {theirs:?}"))
+    (theirs != ours).then(|| format!("{name} has {ours:?}, but the catalog has {theirs:?}"))
 }
 
+/// Returns a service without its indexes, for a comparison.
 fn service(it: &Service) -> Service {
     let mut service = it.clone();
     (service.create, service.modify) = Default::default();
-    // None and nothing are the same.
+    // An empty map and a missing one mean the same.
     service.meta = service.meta.filter(|it| !it.is_empty());
     service.tagged_addresses = service.tagged_addresses.filter(|it| !it.is_empty());
     service
 }
 
-/// What a check found may be told later, if it is as it was.
+/// Returns a check without its indexes and output, for a comparison. An agent may delay the sync of a
+/// check whose output alone has changed.
 fn check(it: &Check) -> Check {
     let mut check = Check { output: String::new(), ..it.clone() };
     (check.create, check.modify) = Default::default();
@@ -150,34 +161,34 @@ fn check(it: &Check) -> Check {
 }
 
 #[test]
-fn what_is_another_s_is_not_touched() {
+fn an_agent_may_change_only_its_own_rows() {
     use tribune_base::id::Uuid;
     use tribune_state::{Deregistration, Registration};
 
-    let (me, other) = (NodeId(Uuid(1)), NodeId(Uuid(2)));
+    let (own, other) = (NodeId(Uuid(1)), NodeId(Uuid(2)));
     let register = |id, node: &str| {
         Command::from(Registration { id: Some(id), node: node.into(), ..Registration::default() })
     };
-    let gone = |service: &str| {
-        let service_id = service.to_owned();
-        let gone = Deregistration { node: "a1".into(), service_id, ..Deregistration::default() };
-        Command::from(gone)
+    let deregister = |service: &str| {
+        let (node, service_id) = ("a1".to_owned(), service.to_owned());
+        Command::from(Deregistration { node, service_id, ..Deregistration::default() })
     };
-    let says = |command: &Command, own| is_own(command, "a1", me, own);
-    assert!(says(&register(me, "a1"), true) && says(&register(me, "a1"), false), "it may ask");
-    assert!(!says(&register(other, "a1"), true) && !says(&register(me, "a2"), true));
-    assert!(says(&gone("web"), true));
-    assert!(!says(&gone("web"), false), "those are another's");
-    assert!(!says(&gone(""), true), "only leaders remove whole nodes");
+    let allowed = |command: &Command, owns_name| is_own(command, "a1", own, owns_name);
+    assert!(allowed(&register(own, "a1"), true));
+    assert!(allowed(&register(own, "a1"), false), "the servers compare the ids");
+    assert!(!allowed(&register(other, "a1"), true) && !allowed(&register(own, "a2"), true));
+    assert!(allowed(&deregister("web"), true));
+    assert!(!allowed(&deregister("web"), false), "the service may belong to the other node");
+    assert!(!allowed(&deregister(""), true), "only leaders remove whole nodes");
 }
 
 #[test]
-fn a_promise_is_kept_over_a_restart() {
+fn the_loss_of_an_acknowledged_registration_is_detected() {
     use tribune_base::id::Index;
     use tribune_base::time::Instant;
 
-    let action = Action::Local(Local::Register(0, crate::workload::Checked::Not));
-    let asked = Asked {
+    let action = Action::Local(Local::Register(0, crate::workload::ServiceChecks::None));
+    let asked = ClientRequest {
         client: 0,
         server: 3,
         life: 1,
@@ -189,17 +200,17 @@ fn a_promise_is_kept_over_a_restart() {
         floor: Index(0),
     };
     let config = tribune_local::Config::new("a1", NodeId::default(), "10.0.0.4");
-    let empty = Registered::new(config, 1, Instant::START);
-    let kept = |entropy: &Entropy| {
+    let empty = LocalServices::new(config, 1, Instant::START);
+    let violation = |entropy: &Entropy| {
         let mut report = Report::default();
         entropy.on_kept(&mut report, 3, &empty);
         report.first.map(|it| it.id)
     };
     let mut entropy = Entropy::default();
     entropy.on_asked(&asked);
-    assert_eq!(kept(&entropy), None, "nobody knows");
-    entropy.on_told(&asked, &Response::empty(500));
-    assert_eq!(kept(&entropy), None, "still nobody");
-    entropy.on_told(&asked, &Response::empty(200));
-    assert_eq!(kept(&entropy), Some("CH-4".into()), "it was promised");
+    assert_eq!(violation(&entropy), None, "the request has no response yet");
+    entropy.on_response_to_client(&asked, &Response::empty(500));
+    assert_eq!(violation(&entropy), None, "the request may have had no effect");
+    entropy.on_response_to_client(&asked, &Response::empty(200));
+    assert_eq!(violation(&entropy), Some("CH-4".into()), "the request was acknowledged");
 }

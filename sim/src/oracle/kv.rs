@@ -15,24 +15,25 @@ use tribune_base::id::{Index, LogId};
 use tribune_state::{Command, kv};
 
 use super::model::{Model, Row};
-use super::truth::Saying;
+use super::truth::Content;
 use super::{Report, Truth};
 use crate::workload::{Action, Mode};
 
-/// What clients have seen, and which responses they received.
+/// The responses that clients received, compared with the committed writes.
 #[derive(Debug)]
 pub(crate) struct Kv {
     pub(crate) model: Model,
     /// The lower bound for reads that start from now on.
     floor: Index,
-    /// The position that each client last saw in a stale read, for each server and incarnation.
+    /// The log position that each client last saw in a stale read, for each server and incarnation.
     stale: BTreeMap<(usize, usize, u32), Index>,
     /// Values of writes that were refused.
     refused: BTreeSet<Bytes>,
     /// The last index in responses to a query, for each server and incarnation, and what was applied
     /// then.
     indexes: BTreeMap<(usize, u32, u8, &'static str), (Index, Index)>,
-    drifts: bool,
+    /// Whether clocks differ by more than leases allow for, so that default reads may be stale.
+    drift_exceeded: bool,
     /// The number of acknowledged writes.
     pub(crate) acknowledged: u64,
     /// The number of answered reads.
@@ -41,12 +42,12 @@ pub(crate) struct Kv {
 
 /// A request of a client.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct ClientRequest {
     /// The client.
     pub client: usize,
     /// The server that received the request.
     pub server: usize,
-    /// The server's incarnation.
+    /// The server's incarnation, which changes with each restart.
     pub life: u32,
     /// Whether the request went to a client agent, which may forward it to any server.
     pub forwarded: bool,
@@ -58,7 +59,7 @@ pub struct Asked {
     pub value: Bytes,
     /// The index that the client knows for the key, or that its blocking query waits on.
     pub known: u64,
-    /// All entries up to here had been seen by some client when this request was sent.
+    /// The newest index that any client had seen when this request was sent.
     pub floor: Index,
 }
 
@@ -88,14 +89,14 @@ pub enum Outcome {
 }
 
 impl Kv {
-    pub(crate) fn new(drifts: bool) -> Self {
+    pub(crate) fn new(drift_exceeded: bool) -> Self {
         Self {
             model: Model::default(),
             floor: Index(0),
             stale: BTreeMap::new(),
             refused: BTreeSet::new(),
             indexes: BTreeMap::new(),
-            drifts,
+            drift_exceeded,
             acknowledged: 0,
             read: 0,
         }
@@ -107,10 +108,10 @@ impl Kv {
     }
 
     pub(crate) fn on_committed(&mut self, report: &mut Report, truth: &Truth, from: usize) {
-        for fact in truth.since(from) {
-            let Saying::Commands(entry) = &fact.saying else { continue };
+        for committed in truth.since(from) {
+            let Content::Commands(entry) = &committed.content else { continue };
             for command in &entry.commands {
-                self.on_command(report, fact.id, command);
+                self.on_command(report, committed.id, command);
             }
         }
     }
@@ -153,10 +154,10 @@ impl Kv {
     }
 
     /// Checks that a consistent response about services was rendered from a state that includes all
-    /// that any client had seen when the request was sent.
-    pub(crate) fn on_shown(&self, report: &mut Report, asked: &Asked, applied: Index) {
+    /// entries that any client had seen when the request was sent.
+    pub(crate) fn on_shown(&self, report: &mut Report, asked: &ClientRequest, applied: Index) {
         let Action::Look(_, mode, _) = asked.action else { return };
-        let fresh = mode == Mode::Consistent || mode == Mode::Default && !self.drifts;
+        let fresh = mode == Mode::Consistent || mode == Mode::Default && !self.drift_exceeded;
         report.require(!fresh || asked.floor <= applied, "KV-1", || {
             format!("{asked:?} was answered from the older state after {applied}")
         });
@@ -167,7 +168,7 @@ impl Kv {
         &mut self,
         report: &mut Report,
         truth: &Truth,
-        asked: &Asked,
+        asked: &ClientRequest,
         response: &Response,
     ) -> Answered {
         let end = Index(truth.len() as u64 - 1);
@@ -178,9 +179,10 @@ impl Kv {
             (200, None) => self.on_written(report, asked, &response.body),
             (200 | 404, Some(mode)) => self.on_read(report, asked, mode, response, end),
             (429 | 503, None) => {
-                let done = !asked.value.is_empty() && self.model.write(&asked.value).is_some();
-                report
-                    .require(!done, "KV-2", || format!("{asked:?} was refused, but is committed"));
+                let committed = !asked.value.is_empty() && self.model.write(&asked.value).is_some();
+                report.require(!committed, "KV-2", || {
+                    format!("{asked:?} was refused, but is committed")
+                });
                 self.refused.insert(asked.value.clone());
                 Answered { outcome: Outcome::Refused, ..Answered::default() }
             }
@@ -189,7 +191,12 @@ impl Kv {
     }
 
     /// Checks the index of a response that is not about keys. Other oracles check its content.
-    fn on_other(report: &mut Report, asked: &Asked, response: &Response, end: Index) -> Answered {
+    fn on_other(
+        report: &mut Report,
+        asked: &ClientRequest,
+        response: &Response,
+        end: Index,
+    ) -> Answered {
         let index = response.meta.map(|it| it.index);
         report.require(index.is_none_or(|it| it <= end.max(Index(1))), "KV-3", || {
             format!("{asked:?} returned index {index:?}, but the log ends at {end}")
@@ -202,8 +209,8 @@ impl Kv {
         Answered { outcome, modify: None, index: index.map(|it| it.0) }
     }
 
-    fn on_written(&mut self, report: &mut Report, asked: &Asked, body: &[u8]) -> Answered {
-        let told = match body {
+    fn on_written(&mut self, report: &mut Report, asked: &ClientRequest, body: &[u8]) -> Answered {
+        let success = match body {
             b"true" => true,
             b"false" => false,
             _ => {
@@ -214,17 +221,19 @@ impl Kv {
             }
         };
         let at = match deletion(asked) {
-            Some(command) => self.model.claim(asked.floor, &command, told).map(|at| (at, told)),
+            Some(command) => {
+                self.model.claim(asked.floor, &command, success).map(|at| (at, success))
+            }
             None => self.model.write(&asked.value),
         };
         let Some((at, held)) = at else {
             report.require(false, "KV-2", || {
-                format!("{asked:?} was answered {told}, but no such write is committed")
+                format!("{asked:?} was answered {success}, but no such write is committed")
             });
             return Answered::default();
         };
-        report.require(held == told, "KV-2", || {
-            format!("{asked:?} was answered {told}, but its result at {at} is {held}")
+        report.require(held == success, "KV-2", || {
+            format!("{asked:?} was answered {success}, but its result at {at} is {held}")
         });
         report.require(asked.floor < at, "KV-1", || {
             format!("{asked:?} took effect at {at}, before it was sent")
@@ -232,23 +241,23 @@ impl Kv {
         self.floor = self.floor.max(at);
         self.acknowledged += 1;
         let modify = held.then_some(at.0).filter(|_| !asked.value.is_empty());
-        Answered { outcome: Outcome::Done(told), modify, index: None }
+        Answered { outcome: Outcome::Done(success), modify, index: None }
     }
 
     fn on_read(
         &mut self,
         report: &mut Report,
-        asked: &Asked,
+        asked: &ClientRequest,
         mode: Mode,
         response: &Response,
         end: Index,
     ) -> Answered {
         let session = (asked.client, asked.server, asked.life);
-        let fresh = mode == Mode::Consistent || mode == Mode::Default && !self.drifts;
+        let fresh = mode == Mode::Consistent || mode == Mode::Default && !self.drift_exceeded;
         // A client agent may use another server for each request.
         let seen = || self.stale.get(&session).copied().filter(|_| !asked.forwarded);
         let floor = if fresh { asked.floor } else { seen().unwrap_or_default() };
-        let Some(at) = self.witness(asked.action, floor, end, response) else {
+        let Some(at) = self.find_position(asked.action, floor, end, response) else {
             report.require(false, "KV-1", || {
                 let body = String::from_utf8_lossy(&response.body);
                 format!(
@@ -280,7 +289,7 @@ impl Kv {
     }
 
     /// Returns the first position from `floor` to `end` whose state yields this response.
-    fn witness(
+    fn find_position(
         &self,
         action: Action,
         floor: Index,
@@ -307,7 +316,7 @@ impl Kv {
 }
 
 /// Returns the command of an action that deletes.
-fn deletion(asked: &Asked) -> Option<kv::Command> {
+fn deletion(asked: &ClientRequest) -> Option<kv::Command> {
     let subject = Bytes::from_static(asked.action.subject().as_bytes());
     match asked.action {
         Action::Delete(_) => Some(kv::Command::Delete { key: subject }),
@@ -410,10 +419,20 @@ mod tests {
         kv
     }
 
-    fn asked(action: Action, floor: u64) -> Asked {
+    fn asked(action: Action, floor: u64) -> ClientRequest {
         let (client, server, life, serial, known) = (0, 0, 1, 0, 0);
         let (value, floor) = (Bytes::new(), Index(floor));
-        Asked { client, server, life, forwarded: false, action, serial, value, known, floor }
+        ClientRequest {
+            client,
+            server,
+            life,
+            forwarded: false,
+            action,
+            serial,
+            value,
+            known,
+            floor,
+        }
     }
 
     fn read(kv: &mut Kv, mode: Mode, floor: u64, at: u64, index: u64) -> Option<String> {
@@ -467,7 +486,7 @@ mod tests {
         let write = |kv: &mut Kv, value: &'static str, floor, body: &[u8]| {
             let mut report = Report::default();
             let value = Bytes::from_static(value.as_bytes());
-            let asked = Asked { value, ..asked(Action::Set(0), floor) };
+            let asked = ClientRequest { value, ..asked(Action::Set(0), floor) };
             kv.on_written(&mut report, &asked, body);
             report.first.map(|it| it.id)
         };

@@ -9,58 +9,59 @@ use tribune_raft::Message;
 
 use super::{After, Before, Report};
 
+/// What each server has received from its leader.
 #[derive(Debug)]
-pub(crate) struct Candour {
-    servers: Vec<Knowledge>,
+pub(crate) struct LastContact {
+    servers: Vec<LeaderContact>,
 }
 
-/// What a server has learnt from its leader, in times of the server's own clock.
+/// The messages that a server received from its leader. All times are those of the server's own clock.
 #[derive(Clone, Debug, Default)]
-struct Knowledge {
+struct LeaderContact {
     /// Upper bounds of the commit index that the server received, and when. Both grow.
-    told: Vec<(Instant, Index)>,
+    bounds: Vec<(Instant, Index)>,
     /// When the server last received a bound that it has applied by now, or was the leader.
     complete: Option<Instant>,
     /// When the server last received any bound, or was the leader.
-    heard: Option<Instant>,
+    last_received: Option<Instant>,
 }
 
-impl Candour {
+impl LastContact {
     pub(crate) fn new(servers: usize) -> Self {
-        Self { servers: vec![Knowledge::default(); servers] }
+        Self { servers: vec![LeaderContact::default(); servers] }
     }
 
     pub(crate) fn on_crash(&mut self, server: usize) {
-        self.servers[server] = Knowledge::default();
+        self.servers[server] = LeaderContact::default();
     }
 
-    pub(crate) fn on_hear(&mut self, server: usize, message: &Message, local: Instant) {
+    pub(crate) fn on_receive(&mut self, server: usize, message: &Message, local: Instant) {
         if let Message::Heartbeat { horizon, .. }
         | Message::ReadIndexResponse { index: Some(horizon), .. } = message
         {
-            let told = &mut self.servers[server].told;
-            while told.pop_if(|(_, it)| *horizon <= *it).is_some() {}
-            told.push((local, *horizon));
-            self.servers[server].heard = Some(local);
+            let contact = &mut self.servers[server];
+            while contact.bounds.pop_if(|(_, it)| *horizon <= *it).is_some() {}
+            contact.bounds.push((local, *horizon));
+            contact.last_received = Some(local);
         }
     }
 
     /// Checks the time of which a server claims to know all committed entries.
     pub(crate) fn on_step(&mut self, report: &mut Report, it: &After<'_>, before: &Before) {
-        let knowledge = &mut self.servers[it.server];
+        let contact = &mut self.servers[it.server];
         let applied = it.shown.applied;
-        let reached = knowledge.told.partition_point(|(_, horizon)| *horizon <= applied);
-        if let Some((at, _)) = knowledge.told.drain(..reached).next_back() {
-            knowledge.complete = knowledge.complete.max(Some(at));
+        let reached = contact.bounds.partition_point(|(_, horizon)| *horizon <= applied);
+        if let Some((at, _)) = contact.bounds.drain(..reached).next_back() {
+            contact.complete = contact.complete.max(Some(at));
         }
         // The server may also have stopped leading in the step that committed the first entry of its
         // term.
         let raft = it.node.raft();
         let opened = raft.term_at(raft.commit()) == Some(before.term);
         if it.shown.leads || before.leads && opened {
-            (knowledge.complete, knowledge.heard) = (Some(it.local), Some(it.local));
+            (contact.complete, contact.last_received) = (Some(it.local), Some(it.local));
         }
-        let complete = knowledge.complete;
+        let complete = contact.complete;
         report.require(it.shown.leads || it.shown.current_as_of <= complete, "KV-1", || {
             let (server, claim) = (it.server + 1, it.shown.current_as_of);
             format!("server {server} was up to date at {complete:?}, but claims {claim:?}")
@@ -79,12 +80,13 @@ impl Candour {
         if view.freshness.leads || !meta.known_leader {
             return;
         }
-        let heard = self.servers[server].heard;
-        let true_enough = heard.is_some_and(|it| at.since(it) <= meta.last_contact || at <= it);
-        report.require(true_enough, "KV-1", || {
+        let received = self.servers[server].last_received;
+        let correct = received.is_some_and(|it| at.since(it) <= meta.last_contact || at <= it);
+        report.require(correct, "KV-1", || {
             let (server, claim) = (server + 1, meta.last_contact);
             format!(
-                "server {server} heard its leader at {heard:?}, but claims {claim:?} ago at {at:?}"
+                "server {server} last received a message from its leader at {received:?}, but \
+                 claims at {at:?} that this was {claim:?} ago"
             )
         });
     }

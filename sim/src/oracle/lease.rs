@@ -9,12 +9,12 @@ use crate::time::SimTime;
 pub(crate) struct Lease {
     /// When the lease of each server ends.
     until: Vec<SimTime>,
-    drifts: bool,
+    drift_exceeded: bool,
 }
 
 impl Lease {
-    pub(crate) fn new(servers: usize, drifts: bool) -> Self {
-        Self { until: vec![SimTime::default(); servers], drifts }
+    pub(crate) fn new(servers: usize, drift_exceeded: bool) -> Self {
+        Self { until: vec![SimTime::default(); servers], drift_exceeded }
     }
 
     pub(crate) fn on_crash(&mut self, server: usize) {
@@ -25,7 +25,7 @@ impl Lease {
         let until = it.shown.lease_until.filter(|at| it.local < *at);
         let until = until.map_or_else(SimTime::default, |at| it.clock.global(at));
         self.until[it.server] = until;
-        if until == SimTime::default() || self.drifts {
+        if until == SimTime::default() || self.drift_exceeded {
             return;
         }
         let now = report.now;

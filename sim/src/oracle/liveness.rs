@@ -1,5 +1,5 @@
 //! LV, liveness: after all faults are healed, a leader is elected, writes are committed, and all
-//! servers agree, each within its time limit (`reliability`, section 3.2).
+//! servers agree, each within its time limit.
 
 use tribune_base::time::Duration;
 
@@ -33,16 +33,18 @@ impl Liveness {
         self.agreed.is_some() && self.mended.is_some()
     }
 
-    /// Returns the invariant whose time limit has passed at `now`, with a description. `patience` is
-    /// the longest time that a server waits for a leader.
+    /// Returns the invariant whose time limit has passed at `now`, with a description. `leader_wait_max`
+    /// is how long a server waits for a leader.
     pub fn overdue(
         &self,
         now: SimTime,
-        patience: Duration,
+        leader_wait_max: Duration,
     ) -> Option<(&'static str, &'static str)> {
         let healed = self.healed?;
         match (self.led, self.served) {
-            (None, _) if healed + patience * 10 < now => Some(("LV-1", "there is no leader")),
+            (None, _) if healed + leader_wait_max * 10 < now => {
+                Some(("LV-1", "there is no leader"))
+            }
             (Some(led), None) if led + SERVE_MAX < now => {
                 Some(("LV-2", "writes are not acknowledged"))
             }
@@ -56,8 +58,8 @@ impl Liveness {
     /// Whether the catalog is still wrong after its time limit, which allows for failure detection and
     /// for anti-entropy with this interval and retry delay.
     pub fn is_late(&self, now: SimTime, (interval, retry): (Duration, Duration)) -> bool {
-        let patience = DETECT_MAX.max(SYNC_MAX + (interval + retry) * 2);
-        self.mended.is_none() && self.served.is_some_and(|it| it + patience < now)
+        let limit = DETECT_MAX.max(SYNC_MAX + (interval + retry) * 2);
+        self.mended.is_none() && self.served.is_some_and(|it| it + limit < now)
     }
 }
 
@@ -76,12 +78,12 @@ const AGREE_MAX: Duration = Duration::from_secs(40);
 #[test]
 fn each_time_limit_is_checked() {
     let at = |secs| SimTime::default() + Duration::from_secs(secs);
-    let patience = Duration::from_secs(2);
+    let leader_wait_max = Duration::from_secs(2);
     let healed = Liveness { healed: Some(at(10)), ..Liveness::default() };
     let led = Liveness { led: Some(at(11)), ..healed };
     let served = Liveness { served: Some(at(12)), ..led };
     let agreed = Liveness { agreed: Some(at(13)), ..served };
-    let id = |it: Liveness, now| it.overdue(at(now), patience).map(|it| it.0);
+    let id = |it: Liveness, now| it.overdue(at(now), leader_wait_max).map(|it| it.0);
     assert_eq!(id(Liveness::default(), 999), None);
     assert_eq!([id(healed, 30), id(healed, 31)], [None, Some("LV-1")]);
     assert_eq!([id(led, 21), id(led, 22)], [None, Some("LV-2")]);

@@ -16,7 +16,7 @@ use crate::world::disk::Disk;
 #[derive(Debug)]
 pub(crate) struct Matching {
     /// All entries of the run: for each index, the terms and hashes.
-    names: Vec<Vec<(Term, u64)>>,
+    entries: Vec<Vec<(Term, u64)>>,
     logs: Vec<Chain>,
 }
 
@@ -30,7 +30,7 @@ struct Chain {
 
 impl Matching {
     pub(crate) fn new(servers: usize) -> Self {
-        Self { names: Vec::new(), logs: vec![Chain::default(); servers] }
+        Self { entries: Vec::new(), logs: vec![Chain::default(); servers] }
     }
 
     /// Returns the hash of a server's log up to `index`.
@@ -89,10 +89,10 @@ impl Matching {
         log.hashes.push_back(hash);
 
         let at = index.0 as usize;
-        if self.names.len() <= at {
-            self.names.resize_with(at + 1, Vec::new);
+        if self.entries.len() <= at {
+            self.entries.resize_with(at + 1, Vec::new);
         }
-        match self.names[at].iter().find(|(it, _)| *it == term) {
+        match self.entries[at].iter().find(|(it, _)| *it == term) {
             Some((_, known)) => report.require(*known == hash, "RI-3", || {
                 format!(
                     "server {}: entry {} differs from that of another server",
@@ -100,7 +100,7 @@ impl Matching {
                     entry.id
                 )
             }),
-            None => self.names[at].push((term, hash)),
+            None => self.entries[at].push((term, hash)),
         }
     }
 }

@@ -5,7 +5,7 @@
 use tribune_base::id::Index;
 use tribune_raft::{Configuration, Payload, Persist};
 
-use super::truth::Saying;
+use super::truth::Content;
 use super::{After, Report, Truth};
 
 #[derive(Debug, Default)]
@@ -16,11 +16,11 @@ pub(crate) struct Membership {
 
 impl Membership {
     pub(crate) fn on_committed(&mut self, report: &mut Report, truth: &Truth, from: usize) {
-        for fact in truth.since(from) {
-            let Saying::Configuration(next) = &fact.saying else { continue };
+        for committed in truth.since(from) {
+            let Content::Configuration(next) = &committed.content else { continue };
             if let Some(current) = &self.current {
                 report.require(follows(current, next), "RI-10", || {
-                    format!("{}: {next:?} does not follow {current:?}", fact.id)
+                    format!("{}: {next:?} does not follow {current:?}", committed.id)
                 });
             }
             self.current = Some(next.clone());

@@ -1,6 +1,6 @@
 //! Checks of the invariants. An oracle sees the whole cluster: each log, each disk and each message.
-//! Each file checks one property, named as in the catalogue of invariants, and each violation carries
-//! the id of its invariant.
+//! Each file checks one property, and each violation carries the id of its invariant. The crate's
+//! `README.md` lists all invariants.
 //!
 //! An oracle stores what it has seen and checks only what a step changed, so a check costs no more than
 //! the step.
@@ -36,7 +36,7 @@ use tribune_api::http::Response;
 use tribune_api::plan::Query;
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
-use tribune_core::{Node, ViewVersion};
+use tribune_core::{Agent, ViewVersion};
 use tribune_raft::{Message, Persist, Role};
 
 use crate::plan::Knobs;
@@ -45,7 +45,7 @@ use crate::workload::{Action, Local};
 use crate::world::disk::Disk;
 
 pub(crate) use self::kv::base64;
-pub use self::kv::{Answered, Asked, Outcome};
+pub use self::kv::{Answered, ClientRequest, Outcome};
 pub use self::liveness::{Liveness, WRITES};
 use self::truth::Truth;
 pub(crate) use self::wakeup::Blocked;
@@ -87,7 +87,7 @@ pub(crate) struct Before {
 }
 
 impl Before {
-    pub(crate) fn of(node: &Node, applied: Index) -> Self {
+    pub(crate) fn of(node: &Agent, applied: Index) -> Self {
         let raft = node.raft();
         Self { term: raft.term(), leads: raft.is_leader(), commit: raft.commit(), applied }
     }
@@ -97,9 +97,11 @@ impl Before {
 #[derive(Clone, Copy)]
 pub(crate) struct After<'a> {
     pub(crate) server: usize,
-    pub(crate) node: &'a Node,
+    pub(crate) node: &'a Agent,
+    /// The version of the state that clients of the server see.
     pub(crate) shown: ViewVersion,
     pub(crate) clock: &'a Clock,
+    /// The time by the server's clock.
     pub(crate) local: Instant,
 }
 
@@ -125,7 +127,7 @@ pub(crate) struct Oracle {
     contact: contact::Contact,
     lease: lease::Lease,
     transfer: transfer::Transfer,
-    pub(crate) last_contact: last_contact::Candour,
+    pub(crate) last_contact: last_contact::LastContact,
     pub(crate) detection: detection::Detection,
     pub(crate) entropy: entropy::Entropy,
     views: views::Views,
@@ -134,11 +136,11 @@ pub(crate) struct Oracle {
 impl Oracle {
     /// Creates the oracles for a cluster of `servers` servers. `names` are the names of all nodes.
     pub(crate) fn new(servers: usize, names: &[String], knobs: &Knobs) -> Self {
-        let drifts = knobs.beyond_drift;
+        let drift_exceeded = knobs.drift_exceeded;
         Self {
             report: Report::default(),
             truth: Truth::default(),
-            kv: kv::Kv::new(drifts),
+            kv: kv::Kv::new(drift_exceeded),
             wakeup: wakeup::Wakeup::new(knobs.render_max),
             liveness: Liveness::default(),
             election: election::Election::default(),
@@ -147,9 +149,9 @@ impl Oracle {
             membership: membership::Membership::default(),
             disruption: disruption::Disruption::new(servers),
             contact: contact::Contact::new(servers),
-            lease: lease::Lease::new(servers, drifts),
+            lease: lease::Lease::new(servers, drift_exceeded),
             transfer: transfer::Transfer::new(servers),
-            last_contact: last_contact::Candour::new(servers),
+            last_contact: last_contact::LastContact::new(servers),
             detection: detection::Detection::default(),
             entropy: entropy::Entropy::default(),
             views: views::Views::new(names),
@@ -160,7 +162,7 @@ impl Oracle {
     pub(crate) fn on_start(&mut self, server: usize, disk: &Disk) {
         let report = &mut self.report;
         self.matching.on_start(report, &self.truth, server, disk);
-        self.monotone.on_start(report, server, disk);
+        self.monotone.on_durable(report, server, disk);
         snapshot::check_start(report, &self.truth, server, disk);
     }
 
@@ -168,7 +170,7 @@ impl Oracle {
     pub(crate) fn on_crash(&mut self, server: usize) {
         self.lease.on_crash(server);
         self.contact.on_crash(server);
-        self.transfer.on_crash(server);
+        self.transfer.reset(server);
         self.last_contact.on_crash(server);
         self.wakeup.on_crash(server);
     }
@@ -193,19 +195,19 @@ impl Oracle {
         persisted::check(&mut self.report, it, message, disk);
     }
 
-    /// Records a message that a server receives.
+    /// Records a message that a server receives at `local`, by its own clock.
     pub(crate) fn on_hear(&mut self, server: usize, message: &Message, local: Instant) {
-        self.disruption.on_hear(server, message);
-        self.last_contact.on_hear(server, message, local);
+        self.disruption.on_receive(server, message);
+        self.last_contact.on_receive(server, message, local);
     }
 
     /// Checks a server after a step. `disks` are the disks of all servers.
     pub(crate) fn on_step(&mut self, it: &After<'_>, before: &Before, disks: &[Disk]) {
         let report = &mut self.report;
         let raft = it.node.raft();
-        self.monotone.on_step(report, it, before);
+        monotone::check_step(report, it, before);
         if raft.is_leader() && !(before.leads && before.term == raft.term()) {
-            self.election.on_leader(report, it);
+            self.election.on_leader(report, it.id(), raft.term());
             completeness::check(report, &self.truth, it);
             membership::check_leader(report, it);
         }
@@ -214,15 +216,16 @@ impl Oracle {
             quorum::check_term(report, it, before);
         }
         if before.applied < it.shown.applied {
-            let news = self.truth.len();
+            let first_new = self.truth.len();
             safety::on_applied(report, &mut self.truth, &self.matching, it, before);
-            if news < self.truth.len() {
+            if first_new < self.truth.len() {
                 quorum::check(report, &self.truth, it, disks);
-                self.membership.on_committed(report, &self.truth, news);
-                self.kv.on_committed(report, &self.truth, news);
-                for fact in self.truth.since(news).iter().filter(|it| it.is_about_catalog()) {
-                    self.views.on_committed(report, fact);
-                    orphans::check(report, fact);
+                self.membership.on_committed(report, &self.truth, first_new);
+                self.kv.on_committed(report, &self.truth, first_new);
+                let new = self.truth.since(first_new).iter();
+                for committed in new.filter(|it| it.is_about_catalog()) {
+                    self.views.on_committed(report, committed);
+                    orphans::check(report, committed);
                 }
             }
             self.wakeup.on_applied(&self.kv.model, it, before);
@@ -242,25 +245,25 @@ impl Oracle {
     }
 
     /// Checks an agent's response about its own services and checks.
-    pub(crate) fn on_told(&mut self, asked: &Asked, response: &Response) {
-        self.entropy.on_told(asked, response);
+    pub(crate) fn on_told(&mut self, asked: &ClientRequest, response: &Response) {
+        self.entropy.on_response_to_client(asked, response);
         if matches!(asked.action, Action::Local(Local::Health(_))) {
             aggregate::check_answer(&mut self.report, response);
         }
     }
 
-    /// Checks the properties that need a look only when a server's timer fires.
+    /// Checks the time limits of a leader when its server's timer fires.
     pub(crate) fn on_timer(&mut self, it: &After<'_>) {
         self.contact.on_timer(&mut self.report, it);
         self.transfer.on_timer(&mut self.report, it);
     }
 
-    /// Restarts the clock of a leadership transfer when a server starts one.
+    /// Records that a server starts a leadership transfer.
     pub(crate) fn on_transfer(&mut self, server: usize) {
-        self.transfer.on_crash(server);
+        self.transfer.reset(server);
     }
 
-    /// Excuses a server that was paused, because it could not meet its deadlines.
+    /// Records that a server was paused and may have missed deadlines.
     pub(crate) fn on_pause(&mut self, server: usize) {
         self.wakeup.on_pause(server);
     }

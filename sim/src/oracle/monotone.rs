@@ -19,10 +19,7 @@ impl Monotone {
         Self { durable: vec![(HardState::default(), Index(0)); servers] }
     }
 
-    pub(crate) fn on_start(&mut self, report: &mut Report, server: usize, disk: &Disk) {
-        self.on_durable(report, server, disk);
-    }
-
+    /// Compares a disk with its previous content.
     pub(crate) fn on_durable(&mut self, report: &mut Report, server: usize, disk: &Disk) {
         let (old, covered) = self.durable[server];
         let new = disk.hard_state();
@@ -39,34 +36,34 @@ impl Monotone {
         });
         self.durable[server] = (new, disk.covered());
     }
+}
 
-    #[allow(clippy::unused_self)] // Like the methods of the other oracles.
-    pub(crate) fn on_step(&self, report: &mut Report, it: &After<'_>, before: &Before) {
-        let raft = it.node.raft();
-        let (commit, applied) = (raft.commit(), it.shown.applied);
-        let forward =
-            before.term <= raft.term() && before.commit <= commit && before.applied <= applied;
-        report.require(forward, "RI-8", || {
-            format!("{} went back from {before:?} to {:?}", it.id(), it.shown)
-        });
-        let snapshot = raft.snapshot().last.index;
-        let ordered = raft.base().index <= snapshot.max(commit)
-            && snapshot <= commit
-            && applied <= commit
-            && commit <= raft.last().index;
-        report.require(ordered, "RI-9", || {
-            format!(
-                "{}: base {}, snapshot {snapshot}, applied {applied}, commit {commit}, last {}",
-                it.id(),
-                raft.base(),
-                raft.last()
-            )
-        });
-        // A committed entry is applied at once, unless a snapshot replaces the state. So the log is
-        // never compacted past the applied index.
-        let base = raft.base().index;
-        report.require(base <= applied, "RI-9", || {
-            format!("{} compacted its log up to {base}, but applied only {applied}", it.id())
-        });
-    }
+/// Compares the indexes of a server before and after a step.
+pub(crate) fn check_step(report: &mut Report, it: &After<'_>, before: &Before) {
+    let raft = it.node.raft();
+    let (commit, applied) = (raft.commit(), it.shown.applied);
+    let forward =
+        before.term <= raft.term() && before.commit <= commit && before.applied <= applied;
+    report.require(forward, "RI-8", || {
+        format!("{} went back from {before:?} to {:?}", it.id(), it.shown)
+    });
+    let snapshot = raft.snapshot().last.index;
+    let ordered = raft.base().index <= snapshot.max(commit)
+        && snapshot <= commit
+        && applied <= commit
+        && commit <= raft.last().index;
+    report.require(ordered, "RI-9", || {
+        format!(
+            "{}: base {}, snapshot {snapshot}, applied {applied}, commit {commit}, last {}",
+            it.id(),
+            raft.base(),
+            raft.last()
+        )
+    });
+    // A committed entry is applied at once, unless a snapshot replaces the state. So the log is
+    // never compacted past the applied index.
+    let base = raft.base().index;
+    report.require(base <= applied, "RI-9", || {
+        format!("{} compacted its log up to {base}, but applied only {applied}", it.id())
+    });
 }

@@ -6,23 +6,23 @@ use std::collections::BTreeSet;
 use tribune_state::{Command, Snapshot, catalog};
 
 use super::Report;
-use super::truth::{Fact, Saying};
+use super::truth::{CommittedEntry, Content};
 
 /// Checks the state after a committed catalog command.
-pub(crate) fn check(report: &mut Report, fact: &Fact) {
-    let state = &fact.state;
+pub(crate) fn check(report: &mut Report, committed: &CommittedEntry) {
+    let state = &committed.state;
     let orphan = find(state);
     report.require(orphan.is_none(), "CH-3", || {
-        format!("{}: the node or service of the check {orphan:?} does not exist", fact.id)
+        format!("{}: the node or service of the check {orphan:?} does not exist", committed.id)
     });
-    if let Saying::Commands(entry) = &fact.saying {
-        let left = entry.commands.iter().find_map(|it| left(state, it));
-        report.require(left.is_none(), "CH-3", || {
-            format!("{}: {left:?} still exists after its removal", fact.id)
+    if let Content::Commands(entry) = &committed.content {
+        let leftover = entry.commands.iter().find_map(|it| leftover(state, it));
+        report.require(leftover.is_none(), "CH-3", || {
+            format!("{}: {leftover:?} still exists after its removal", committed.id)
         });
     }
     let integrity = state.check_integrity();
-    report.require(integrity.is_ok(), "CH-3", || format!("{}: {integrity:?}", fact.id));
+    report.require(integrity.is_ok(), "CH-3", || format!("{}: {integrity:?}", committed.id));
 }
 
 /// Finds a check whose node or service does not exist. Returns the node's name and the check's id.
@@ -31,29 +31,30 @@ fn find(state: &Snapshot) -> Option<(String, String)> {
         let services = state.all().node_services(node).1.map(|it| it.services).unwrap_or_default();
         services.into_iter().map(|it| it.id.as_str())
     };
-    let mut there = BTreeSet::new();
+    let mut existing = BTreeSet::new();
     for node in state.all().nodes().1 {
-        there.insert((node.name.as_str(), ""));
-        there.extend(services(&node.name).map(|id| (node.name.as_str(), id)));
+        existing.insert((node.name.as_str(), ""));
+        existing.extend(services(&node.name).map(|id| (node.name.as_str(), id)));
     }
     let checks = state.all().checks_in_state(None).1.into_iter();
     let mut checks =
-        checks.filter(|it| !there.contains(&(it.node.as_str(), it.service_id.as_str())));
+        checks.filter(|it| !existing.contains(&(it.node.as_str(), it.service_id.as_str())));
     checks.next().map(|it| (it.node.clone(), it.id.clone()))
 }
 
 /// Finds a check that `command` should have removed. An agent's commands put removals last, so that
 /// nothing in the same entry adds the check again.
-fn left(state: &Snapshot, command: &Command) -> Option<(String, String)> {
-    let Command::Catalog(catalog::Command::Deregister(gone)) = command else { return None };
-    let (node, service) = (gone.node.as_str(), gone.service_id.as_str());
+fn leftover(state: &Snapshot, command: &Command) -> Option<(String, String)> {
+    let Command::Catalog(catalog::Command::Deregister(it)) = command else { return None };
+    let (node, service) = (it.node.as_str(), it.service_id.as_str());
+    let check_id = it.check_id.as_str();
     let checks = state.all().node_checks(node).1;
-    let mut about = checks.iter().filter(|it| match (service, gone.check_id.as_str()) {
+    let mut leftover = checks.iter().filter(|it| match (service, check_id) {
         ("", "") => true,
         ("", check) => it.id == check,
         (service, _) => it.service_id == service,
     });
-    about.next().map(|it| (it.node.clone(), it.id.clone()))
+    leftover.next().map(|it| (it.node.clone(), it.id.clone()))
 }
 
 #[test]
@@ -78,8 +79,12 @@ fn a_check_that_outlives_its_service_is_detected() {
     }));
     assert_eq!(find(&state), None);
     let service_id = "web".to_owned();
-    let gone = Deregistration { node: node(), service_id, ..Deregistration::default() };
-    let gone = Command::from(gone);
-    assert_eq!(left(&state, &gone), Some((node(), "up".into())), "the check still exists");
-    assert_eq!(left(&apply(&gone), &gone), None);
+    let deregister =
+        Command::from(Deregistration { node: node(), service_id, ..Deregistration::default() });
+    assert_eq!(
+        leftover(&state, &deregister),
+        Some((node(), "up".into())),
+        "the check still exists"
+    );
+    assert_eq!(leftover(&apply(&deregister), &deregister), None);
 }

@@ -23,14 +23,14 @@ pub(crate) fn on_rendered(
     let Query::Health(health::Query::Service { service, passing: true, tags, .. }) = query else {
         return;
     };
-    let Some(fact) = truth.get(applied).filter(|_| tags.is_empty() && response.status == 200)
+    let Some(committed) = truth.get(applied).filter(|_| tags.is_empty() && response.status == 200)
     else {
         return;
     };
-    let well = |checks: &[&Check]| checks.iter().all(|it| it.status == Status::Passing);
+    let passing = |checks: &[&Check]| checks.iter().all(|it| it.status == Status::Passing);
     let body = String::from_utf8_lossy(&response.body);
     let ports = numbers(&body, "Port");
-    let want = ports_of(&fact.state, service, well);
+    let want = ports_of(&committed.state, service, passing);
     report.require(ports == want, "CH-2", || {
         let names: Vec<_> = strings(&body, "Node").collect();
         format!("passing {service:?} at {applied}: got {ports:?} on {names:?}, expected {want:?}")
@@ -45,12 +45,12 @@ pub(crate) fn on_resolved(
     service: &str,
     ports: &[u16],
 ) {
-    let Some(fact) = truth.get(applied) else { return };
+    let Some(committed) = truth.get(applied) else { return };
     let usable = |checks: &[&Check]| matches!(worst(checks), Status::Passing | Status::Warning);
-    let told: BTreeSet<i64> = ports.iter().map(|it| i64::from(*it)).collect();
-    let want = ports_of(&fact.state, service, usable);
-    report.require(told == want, "CH-2", || {
-        format!("{service:?} in DNS at {applied}: got {told:?}, expected {want:?}")
+    let returned: BTreeSet<i64> = ports.iter().map(|it| i64::from(*it)).collect();
+    let want = ports_of(&committed.state, service, usable);
+    report.require(returned == want, "CH-2", || {
+        format!("{service:?} in DNS at {applied}: got {returned:?}, expected {want:?}")
     });
 }
 
@@ -86,34 +86,34 @@ fn an_unhealthy_instance_in_a_response_is_detected() {
 
     let (id, name) = ("web-0".to_owned(), "web".to_owned());
     let service = Service { id: id.clone(), name, port: 80, ..Service::default() };
-    let warns =
+    let warning =
         Check { id, status: Status::Warning, service_id: service.id.clone(), ..Check::default() };
     let node = "a1".to_owned();
-    let (services, checks) = (vec![service], vec![warns]);
+    let (services, checks) = (vec![service], vec![warning]);
     let command = Command::from(Registration { node, services, checks, ..Registration::default() });
     let mut truth = Truth::default();
-    truth.say(command);
+    truth.append(command);
 
     let (tags, selection) = (Vec::new(), tribune_api::plan::Selection::default());
     let query = health::Query::Service { service: "web".into(), tags, passing: true, selection };
     let query = Query::from(query);
-    let told = |body: &str| {
+    let rendered = |body: &str| {
         let mut report = Report::default();
         let response = Response::json(200, body.to_owned());
         on_rendered(&mut report, &truth, Index(1), &query, &response);
         report.first.map(|it| it.id)
     };
-    assert_eq!(told("[]"), None);
+    assert_eq!(rendered("[]"), None);
     assert_eq!(
-        told(r#"[{"Service":{"Port":80}}]"#),
+        rendered(r#"[{"Service":{"Port":80}}]"#),
         Some("CH-2".into()),
-        "its check is at warning"
+        "the instance has the status warning"
     );
     let resolved = |ports: &[u16]| {
         let mut report = Report::default();
         on_resolved(&mut report, &truth, Index(1), "web", ports);
         report.first.map(|it| it.id)
     };
-    assert_eq!(resolved(&[80]), None, "DNS includes instances at warning");
+    assert_eq!(resolved(&[80]), None, "DNS includes instances with the status warning");
     assert_eq!(resolved(&[]), Some("CH-2".into()));
 }

@@ -1,5 +1,5 @@
 //! RI-7, persist before sending: each message is compared with the sender's disk when it is sent. It
-//! may only promise what is durable, so that a crash cannot break the promise.
+//! may confirm only what is durable there, because a crash loses the rest.
 
 use tribune_base::id::{Index, Term};
 use tribune_raft::{Appended, Message};
@@ -15,24 +15,24 @@ pub(crate) fn check(report: &mut Report, it: &After<'_>, message: &Message, disk
     });
     // One flush may confirm several batches. The messages that waited for an earlier batch then have an
     // older term than the disk, which is correct.
-    let passed = term < durable.term;
+    let superseded = term < durable.term;
     match message {
         Message::RequestVote { .. } => {
-            let remembers = durable.term == term && durable.vote == Some(id);
-            report.require(passed || remembers, "RI-7", || {
+            let persisted = durable.term == term && durable.vote == Some(id);
+            report.require(superseded || persisted, "RI-7", || {
                 format!("{id} requests votes in term {term} with {durable:?} on disk")
             });
         }
         Message::RequestVoteResponse { granted: true, .. } => {
-            let remembers = durable.term == term && durable.vote.is_some();
-            report.require(passed || remembers, "RI-7", || {
+            let persisted = durable.term == term && durable.vote.is_some();
+            report.require(superseded || persisted, "RI-7", || {
                 format!("{id} grants a vote in term {term} with {durable:?} on disk")
             });
         }
         Message::AppendEntriesResponse { result: Appended::Matched(index), .. }
         | Message::HeartbeatResponse { matched: index, .. } => {
-            if !passed {
-                acknowledged(report, it, term, *index, disk);
+            if !superseded {
+                check_acknowledged(report, it, term, *index, disk);
             }
         }
         Message::RequestPreVote { .. }
@@ -50,7 +50,7 @@ pub(crate) fn check(report: &mut Report, it: &After<'_>, message: &Message, disk
 }
 
 /// Checks that the entry that a follower acknowledges is on its disk, and is the same as in memory.
-fn acknowledged(report: &mut Report, it: &After<'_>, term: Term, index: Index, disk: &Disk) {
+fn check_acknowledged(report: &mut Report, it: &After<'_>, term: Term, index: Index, disk: &Disk) {
     // The entry in memory may have been replaced after the response was created and before it was sent.
     let raft = it.node.raft();
     let memory = raft.entry(index).map(|it| it.id).filter(|it| it.term <= term);

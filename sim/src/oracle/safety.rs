@@ -24,8 +24,8 @@ pub(crate) fn on_applied(
             continue;
         };
         match truth.get(index) {
-            Some(fact) => report.require(fact.id == entry.id, "RI-5", || {
-                format!("{} applied {}, but {} is committed there", it.id(), entry.id, fact.id)
+            Some(committed) => report.require(committed.id == entry.id, "RI-5", || {
+                format!("{} applied {}, but {} is committed there", it.id(), entry.id, committed.id)
             }),
             None => match matching.chain(it.server, index) {
                 Some(chain) if truth.len() as u64 == index.0 => {

@@ -34,7 +34,7 @@ fn check_state(
     meta: &SnapshotMeta,
     state: &Snapshot,
 ) {
-    let Some(fact) = truth.get(meta.last.index) else {
+    let Some(committed) = truth.get(meta.last.index) else {
         return report.require(false, "RI-16", || {
             format!(
                 "server {} has a snapshot at {}, which was never committed",
@@ -43,15 +43,15 @@ fn check_state(
             )
         });
     };
-    report.require(fact.id == meta.last, "RI-16", || {
+    report.require(committed.id == meta.last, "RI-16", || {
         format!(
             "server {} has a snapshot at {}, but {} is committed there",
             server + 1,
             meta.last,
-            fact.id
+            committed.id
         )
     });
-    report.require(&fact.state == state, "RI-16", || {
+    report.require(&committed.state == state, "RI-16", || {
         format!(
             "the snapshot of server {} at {} differs from the committed state",
             server + 1,
@@ -70,9 +70,10 @@ pub(crate) fn check_start(report: &mut Report, truth: &Truth, server: usize, dis
         )
     });
     // Committed entries on a disk do not change.
-    let committed = truth.last().id.index;
+    let commit = truth.last().id.index;
     let wrong = |it: &&tribune_raft::Entry| {
-        it.id.index <= covered && truth.get(it.id.index).is_some_and(|fact| fact.id != it.id)
+        it.id.index <= covered
+            && truth.get(it.id.index).is_some_and(|committed| committed.id != it.id)
     };
     // A log that conflicts with an installed snapshot will be replaced as a whole. Its entry at the
     // index of the snapshot has another term then.
@@ -82,7 +83,7 @@ pub(crate) fn check_start(report: &mut Report, truth: &Truth, server: usize, dis
     report.require(found.is_none(), "WA-2", || {
         format!(
             "server {} has {found:?} on disk, which differs from the committed entry \
-             (commit index {committed})",
+             (commit index {commit})",
             server + 1
         )
     });

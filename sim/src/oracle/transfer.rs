@@ -6,6 +6,7 @@ use super::{After, Report};
 
 #[derive(Debug)]
 pub(crate) struct Transfer {
+    /// When each server started its current transfer, by its own clock.
     since: Vec<Option<Instant>>,
 }
 
@@ -14,7 +15,8 @@ impl Transfer {
         Self { since: vec![None; servers] }
     }
 
-    pub(crate) fn on_crash(&mut self, server: usize) {
+    /// Forgets when the server started its leadership transfer.
+    pub(crate) fn reset(&mut self, server: usize) {
         self.since[server] = None;
     }
 
@@ -25,8 +27,8 @@ impl Transfer {
             return;
         }
         let since = *self.since[it.server].get_or_insert(it.local);
-        let patience = raft.config().election_timeout + raft.config().heartbeat_interval + TICK;
-        report.require(it.local.since(since) <= patience, "RI-15", || {
+        let limit = raft.config().election_timeout + raft.config().heartbeat_interval + TICK;
+        report.require(it.local.since(since) <= limit, "RI-15", || {
             format!(
                 "{} has been transferring its leadership for {:?}",
                 it.id(),

@@ -11,7 +11,7 @@ use tribune_state::ChangedTopic;
 
 use super::Report;
 use super::matching::words;
-use super::truth::Fact;
+use super::truth::CommittedEntry;
 use crate::workload::{SERVICES, STATES};
 
 /// All catalog and health queries of the simulation, with their last results.
@@ -27,7 +27,7 @@ pub(crate) struct Views {
 impl Views {
     /// Creates the oracle for a catalog that may have these nodes.
     pub(crate) fn new(nodes: &[String]) -> Self {
-        let context = Context::new("dc1", "nobody");
+        let context = Context::new("dc1", "oracle");
         Self {
             context,
             coordinates: Coordinates::default(),
@@ -37,9 +37,10 @@ impl Views {
     }
 
     /// Evaluates all queries after a committed catalog command, and checks those whose result changed.
-    pub(crate) fn on_committed(&mut self, report: &mut Report, fact: &Fact) {
+    pub(crate) fn on_committed(&mut self, report: &mut Report, committed: &CommittedEntry) {
         for (n, query) in self.queries.iter().enumerate() {
-            let answer = query.evaluate(fact.state.all(), &self.coordinates, &self.context, false);
+            let answer =
+                query.evaluate(committed.state.all(), &self.coordinates, &self.context, false);
             let hash = words(&answer.body);
             let Some((index, before)) = self.last.insert(n, (answer.index, hash)) else { continue };
             if before == hash {
@@ -49,14 +50,19 @@ impl Views {
                 let body = String::from_utf8_lossy(&answer.body);
                 format!(
                     "{}: {query:?} changed, but its index went from {index} to {}: {body}",
-                    fact.id, answer.index
+                    committed.id, answer.index
                 )
             });
             let topic = query.topic();
-            let woken =
-                fact.touched.iter().any(|it| matches!(it, ChangedTopic::Topic(it) if *it == topic));
+            let woken = committed
+                .touched
+                .iter()
+                .any(|it| matches!(it, ChangedTopic::Topic(it) if *it == topic));
             report.require(woken, "CH-6", || {
-                format!("{}: the result of {query:?} changed, but its topic is not woken", fact.id)
+                format!(
+                    "{}: the result of {query:?} changed, but its topic is not woken",
+                    committed.id
+                )
             });
         }
     }
@@ -104,20 +110,20 @@ fn a_changed_result_at_the_same_index_is_detected() {
         let (node, address) = (node.clone(), address.to_owned());
         Command::from(Registration { node, address, ..Registration::default() })
     };
-    let mut say = |command, forget| {
+    let mut apply = |command, same_index| {
         let mut report = Report::default();
-        truth.say(command);
-        let fact = truth.last();
-        if forget {
-            // Pretend that the last result had this index already.
-            let (Some(it), index) = (views.last.get_mut(&0), fact.id.index) else { panic!() };
+        truth.append(command);
+        let committed = truth.last();
+        if same_index {
+            // Pretend that the previous result already had this index.
+            let (Some(it), index) = (views.last.get_mut(&0), committed.id.index) else { panic!() };
             it.0 = index;
         }
-        views.on_committed(&mut report, fact);
+        views.on_committed(&mut report, committed);
         report.first.map(|it| it.id)
     };
-    assert_eq!(say(register("10.0.0.1"), false), None);
-    assert_eq!(say(register("10.0.0.2"), false), None);
-    assert_eq!(say(register("10.0.0.2"), true), None, "the result did not change");
-    assert_eq!(say(register("10.0.0.3"), true), Some("CH-6".into()));
+    assert_eq!(apply(register("10.0.0.1"), false), None);
+    assert_eq!(apply(register("10.0.0.2"), false), None);
+    assert_eq!(apply(register("10.0.0.2"), true), None, "the result did not change");
+    assert_eq!(apply(register("10.0.0.3"), true), Some("CH-6".into()));
 }

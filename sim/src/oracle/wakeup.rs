@@ -33,12 +33,12 @@ pub(crate) struct Blocked {
     /// The earliest and the latest time of a response without a change, by the server's clock.
     pub(crate) patience: (Instant, Instant),
     /// Since when the query waits only for a change, and no longer for a leader or a quorum, by the
-    /// server's clock. This comes from the node: a read that arrives in the step in which the lease
-    /// ends would otherwise look as if the lease had covered it.
+    /// server's clock. The server reports it, because the oracle cannot tell whether a lease covered a
+    /// read that arrived in the step in which the lease ended.
     pub(crate) parked: Option<Instant>,
     /// When the result first changed.
     pub(crate) due: Option<SimTime>,
-    /// Whether the server was paused and could not meet the deadline.
+    /// Whether the server was paused, so that the response may be late.
     pub(crate) excused: bool,
 }
 
@@ -58,8 +58,8 @@ impl Wakeup {
     }
 
     pub(crate) fn on_pause(&mut self, server: usize) {
-        let concerned = self.blocked.iter_mut().filter(|it| it.server == server);
-        concerned.for_each(|it| it.excused = true);
+        let here = self.blocked.iter_mut().filter(|it| it.server == server);
+        here.for_each(|it| it.excused = true);
     }
 
     /// Updates which blocking queries of a server wait only for a change.
@@ -77,12 +77,12 @@ impl Wakeup {
         let changes = model.changes(before.applied, applied);
         for blocked in self.blocked.iter_mut().filter(|blocked| blocked.server == it.server) {
             let subject = blocked.action.subject().as_bytes();
-            let concerns = |(index, key): &(Index, Bytes)| {
+            let affects = |(index, key): &(Index, Bytes)| {
                 let exact = matches!(blocked.action, Action::Watch(..));
                 let inside = if exact { key == subject } else { key.starts_with(subject) };
                 blocked.index < *index && inside
             };
-            if !changes.iter().any(concerns) {
+            if !changes.iter().any(affects) {
                 continue;
             }
             if !matches!(blocked.action, Action::WatchKeys(..)) {
@@ -90,7 +90,7 @@ impl Wakeup {
             } else if answer(model, blocked.action, blocked.index)
                 == answer(model, blocked.action, applied)
             {
-                // The list of keys is the same, or the same again: a change may be undone before it is
+                // The list of keys has not changed, or a later entry has undone the change before it was
                 // rendered.
                 blocked.due = None;
             } else {
@@ -121,9 +121,8 @@ impl Wakeup {
             .require(!early, "BQ-3", || format!("{it:?} was woken without a change at {local:?}"));
         // The wait time may end while the query waits for a leader. It is answered as soon as there is
         // one.
-        let forgotten =
-            it.parked.is_some_and(|since| it.patience.1.max(since + self.slack) < local);
-        report.require(it.excused || !forgotten, "BQ-4", || {
+        let overdue = it.parked.is_some_and(|since| it.patience.1.max(since + self.slack) < local);
+        report.require(it.excused || !overdue, "BQ-4", || {
             format!("{it:?} had no response before {local:?}, after its maximum wait time")
         });
     }

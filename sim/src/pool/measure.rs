@@ -39,9 +39,9 @@ pub struct Measured {
     /// False detections of healthy members, counted once for each observer.
     pub false_deaths: u64,
     /// False detections of members that stall.
-    pub slow_deaths: u64,
+    pub false_positives_of_slow: u64,
     /// False detections of healthy members by members that stall.
-    pub deaths_by_slow: u64,
+    pub false_positives_by_slow: u64,
     /// The observed time, in member-hours.
     pub node_hours: f64,
     /// Packets that each member sent per second, before the first crash.
@@ -84,8 +84,8 @@ impl Setting {
         let after = total(&network);
         let mut measured = Measured {
             false_deaths: network.oracle.false_deaths,
-            slow_deaths: network.oracle.slow_deaths,
-            deaths_by_slow: network.oracle.deaths_by_slow,
+            false_positives_of_slow: network.oracle.false_positives_of_slow,
+            false_positives_by_slow: network.oracle.false_positives_by_slow,
             node_hours: self.nodes as f64 * (WARM_UP + self.quiet).as_secs_f64() / 3_600.0,
             ..Measured::default()
         };
@@ -121,25 +121,25 @@ impl Setting {
 
     fn crash(&self, network: &mut Network, measured: &mut Measured) {
         let up: Vec<_> = network.up().map(|(n, _)| n).collect();
-        let well: Vec<_> =
+        let healthy: Vec<_> =
             up.iter().copied().filter(|it| network.hosts[*it].slow.is_none()).collect();
-        let victim = well[network.rng().below(well.len() as u64) as usize];
+        let victim = healthy[network.rng().below(healthy.len() as u64) as usize];
         let name = network.hosts[victim].identity.name.clone();
         let at = network.now();
         network.crash(victim);
-        network.oracle.sightings.clear();
-        let others = well.len() - 1;
+        network.oracle.observations.clear();
+        let others = healthy.len() - 1;
         let (mut known, mut seen, mut first) = (0, 0, None);
         let end = at + DETECT_MAX;
         let done = network.run_until(end, |it| {
-            for sighting in &it.oracle.sightings[seen..] {
-                let slow = it.hosts[sighting.by].slow.is_some();
-                if sighting.of == name && sighting.change == Change::Failed && !slow {
-                    first.get_or_insert(sighting.at);
+            for observation in &it.oracle.observations[seen..] {
+                let slow = it.hosts[observation.by].slow.is_some();
+                if observation.of == name && observation.change == Change::Failed && !slow {
+                    first.get_or_insert(observation.at);
                     known += 1;
                 }
             }
-            seen = it.oracle.sightings.len();
+            seen = it.oracle.observations.len();
             known == others
         });
         measured.first.extend(first.map(|it| it.since(at)));
@@ -159,8 +159,8 @@ impl Measured {
         self.spread.append(&mut other.spread);
         self.missed += other.missed;
         self.false_deaths += other.false_deaths;
-        self.slow_deaths += other.slow_deaths;
-        self.deaths_by_slow += other.deaths_by_slow;
+        self.false_positives_of_slow += other.false_positives_of_slow;
+        self.false_positives_by_slow += other.false_positives_by_slow;
         let (a, b) = (self.node_hours, other.node_hours);
         let weigh = |x: f64, y: f64| (x * a + y * b) / (a + b);
         self.packets = weigh(self.packets, other.packets);
@@ -225,18 +225,21 @@ pub fn settings() -> Vec<Setting> {
 pub fn page(rows: &[(Setting, Measured)]) -> String {
     let mut text = "# Gossip, measured\n\n".to_owned();
     text.push_str(
-        "Written by `sim gossip --write sim/gossip.md`. Members are the real state machine with \
-         the preset for a datacenter; the network between them is simulated: half a millisecond \
-         to one each way, and what is lost is lost without a word. Times are those of the middle \
-         run unless it says otherwise. The formulas are memberlist's: how long a suspect has at \
-         least and at most, and the sum of the usual time until somebody probes, its patience, the \
-         shorter time of a suspect, and a few rounds of gossip. False deaths are counted once by \
-         each member that believes in them: healthy members by healthy ones, then members that \
-         stall again and again, then healthy ones by those. Packets and bytes are those that a \
-         member sends while nobody crashes; the last column is simulated time over time on one processor.\n\n",
+        "`sim gossip --write sim/gossip.md` writes this page. It measures real gossip members \
+         with the settings for a LAN. The network between them is simulated: it delivers a \
+         packet in 0.5 to 1 ms, or loses it.\n\n\
+         Times are medians, unless the column says otherwise. The formulas are those of \
+         memberlist: the shortest and the longest suspicion, and the time until all members \
+         know of a crash. The latter is the sum of the average time until a probe, its timeout, \
+         the shortest suspicion and a few rounds of gossip.\n\n\
+         A false positive is a report that a running member has failed, counted once for each \
+         observer. The first column has those of healthy members by healthy observers, the \
+         second those of members that stall repeatedly, and the third those of healthy members \
+         by stalling observers. Packets and bytes are what a member sends while no member \
+         crashes. The speed is the simulated time divided by the CPU time.\n\n",
     );
     text.push_str(&table(rows));
-    text.push_str("\n![Time until all know of a crash](gossip.svg)\n");
+    text.push_str("\n![Time until all members know of a crash](gossip.svg)\n");
     text
 }
 
@@ -250,7 +253,7 @@ pub fn plot(rows: &[(Setting, Measured)]) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" \
          font-family=\"sans-serif\" font-size=\"12\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"60\" y=\"20\">Seconds from a crash until all know, by members</text>\n"
+         <text x=\"60\" y=\"20\">Seconds until all members know of a crash, by pool size</text>\n"
     );
     for seconds in [0, 5, 10, 15, 20, 25, 30] {
         let at = y(f64::from(seconds));
@@ -299,9 +302,9 @@ pub fn plot(rows: &[(Setting, Measured)]) -> String {
 /// Renders the measurements as a Markdown table.
 pub fn table(rows: &[(Setting, Measured)]) -> String {
     let mut text =
-        "| members | loss | slow | Lifeguard | suspicion, formula | all know, formula | \
-        first knows | all know | worst | false deaths | of slow ones | by slow ones | node-hours | \
-        packets | bytes | stream bytes | event to all | speed |\n"
+        "| members | loss | stalling | Lifeguard | suspicion, formula | all know, formula | \
+        first knows | all know | all know, maximum | false positives | of stalling | by stalling | \
+        member-hours | packets | bytes | stream bytes | event to all | speed |\n"
             .to_owned();
     text.push_str("| ---: | ---: | ---: | --- | ---: | ---: | ---: | ---: | ---: | ---: ");
     text.push_str("| ---: | ---: ");
@@ -320,8 +323,8 @@ pub fn table(rows: &[(Setting, Measured)]) -> String {
             median(&it.all),
             worst(&it.all),
             it.false_deaths,
-            it.slow_deaths,
-            it.deaths_by_slow,
+            it.false_positives_of_slow,
+            it.false_positives_by_slow,
             it.node_hours,
             it.packets,
             it.bytes,

@@ -14,4 +14,4 @@ pub mod oracle;
 pub mod swarm;
 
 pub use network::{Network, PacketFaults, Slow, identity};
-pub use oracle::{Oracle, Sighting, Violation};
+pub use oracle::{Observation, Oracle, Violation};

@@ -59,7 +59,7 @@ pub struct Host {
     pub identity: Identity,
     config: Arc<Config>,
     /// Events that arrived while it was stalled.
-    inbox: Vec<Happening>,
+    inbox: Vec<Event>,
     /// How it stalls repeatedly, if it does.
     pub slow: Option<Slow>,
 }
@@ -87,7 +87,7 @@ pub struct Slow {
 
 /// An event in the queue.
 #[derive(Debug)]
-enum Happening {
+enum Event {
     Timer {
         host: usize,
     },
@@ -138,7 +138,7 @@ pub struct Network {
     pub oracle: Oracle,
     /// Broken one-way links, as pairs of sender and receiver.
     pub blocked: BTreeSet<(usize, usize)>,
-    heap: Heap<Happening>,
+    heap: Heap<Event>,
     now: Instant,
     rng: Rng,
     seed: u64,
@@ -241,7 +241,7 @@ impl Network {
     fn start(&mut self, host: usize, roster: Roster) {
         let now = self.now;
         let it = &mut self.hosts[host];
-        assert!(it.pool.is_none(), "it is up");
+        assert!(it.pool.is_none(), "the member already runs");
         it.life += 1;
         let timing = &mut self.timings[host];
         (timing.stalled_until, timing.armed) = (now, Instant::NEVER);
@@ -257,7 +257,7 @@ impl Network {
         let until = self.now + duration;
         if self.timings[host].stalled_until < until {
             self.timings[host].stalled_until = until;
-            self.push(until, Happening::Resume { host });
+            self.push(until, Event::Resume { host });
         }
         self.oracle.stalled(host, until);
     }
@@ -266,7 +266,7 @@ impl Network {
     pub fn slow_down(&mut self, host: usize, slow: Slow) {
         self.hosts[host].slow = Some(slow);
         let at = self.now + self.rng.up_to(slow.gap_max);
-        self.push(at, Happening::Stall { host });
+        self.push(at, Event::Stall { host });
     }
 
     /// Runs the simulation for `duration`.
@@ -283,53 +283,53 @@ impl Network {
             if done(self) {
                 return true;
             }
-            let Some((at, happening)) = self.heap.pop_until(moment(end)) else { break };
+            let Some((at, event)) = self.heap.pop_until(sim_time(end)) else { break };
             self.now = Instant::from_start(Duration::from_nanos(at.0));
             self.events += 1;
-            self.happen(happening);
+            self.dispatch(event);
         }
         self.now = self.now.max(end);
         false
     }
 
-    fn happen(&mut self, happening: Happening) {
-        let (Happening::Timer { host }
-        | Happening::Packet { to: host, .. }
-        | Happening::Request { to: host, .. }
-        | Happening::Answer { to: host, .. }
-        | Happening::Stall { host }
-        | Happening::Resume { host }) = happening;
+    fn dispatch(&mut self, event: Event) {
+        let (Event::Timer { host }
+        | Event::Packet { to: host, .. }
+        | Event::Request { to: host, .. }
+        | Event::Answer { to: host, .. }
+        | Event::Stall { host }
+        | Event::Resume { host }) = event;
         let now = self.now;
-        match happening {
-            Happening::Stall { .. } => return self.begin_stall(host),
-            Happening::Resume { .. } => return self.resume(host),
-            Happening::Timer { .. }
-            | Happening::Packet { .. }
-            | Happening::Request { .. }
-            | Happening::Answer { .. } => {}
+        match event {
+            Event::Stall { .. } => return self.begin_stall(host),
+            Event::Resume { .. } => return self.resume(host),
+            Event::Timer { .. }
+            | Event::Packet { .. }
+            | Event::Request { .. }
+            | Event::Answer { .. } => {}
         }
         if now < self.timings[host].stalled_until {
-            match happening {
+            match event {
                 // Timeouts are handled when the member resumes.
-                Happening::Timer { .. } => self.timings[host].armed = Instant::NEVER,
-                Happening::Packet { .. }
-                | Happening::Request { .. }
-                | Happening::Answer { .. }
-                | Happening::Stall { .. }
-                | Happening::Resume { .. } => {
+                Event::Timer { .. } => self.timings[host].armed = Instant::NEVER,
+                Event::Packet { .. }
+                | Event::Request { .. }
+                | Event::Answer { .. }
+                | Event::Stall { .. }
+                | Event::Resume { .. } => {
                     if self.hosts[host].inbox.len() < INBOX_MAX {
-                        self.hosts[host].inbox.push(happening);
+                        self.hosts[host].inbox.push(event);
                     }
                 }
             }
             return;
         }
-        self.deliver(host, happening);
+        self.deliver(host, event);
     }
 
-    fn deliver(&mut self, host: usize, happening: Happening) {
+    fn deliver(&mut self, host: usize, event: Event) {
         let now = self.now;
-        if let Happening::Timer { .. } = happening {
+        if let Event::Timer { .. } = event {
             let timing = &mut self.timings[host];
             if timing.armed <= now {
                 timing.armed = Instant::NEVER;
@@ -341,30 +341,30 @@ impl Network {
         }
         let it = &mut self.hosts[host];
         let life = it.life;
-        match happening {
-            Happening::Timer { .. } => {
+        match event {
+            Event::Timer { .. } => {
                 if let Some(pool) = &mut it.pool {
                     pool.handle_timeout(now);
                 }
             }
-            Happening::Packet { from, bytes, .. } => {
+            Event::Packet { from, bytes, .. } => {
                 if let Some(pool) = &mut it.pool {
                     pool.handle_packet(now, addr(from), bytes);
                 }
             }
-            Happening::Request { request, .. } => {
+            Event::Request { request, .. } => {
                 let Request { from, life, id, bytes, until } = *request;
                 let pool = it.pool.as_mut().filter(|_| now < until);
                 let answer = pool.and_then(|it| it.handle_exchange(now, addr(from), bytes));
                 let at = now + self.delay();
-                self.push(at, Happening::Answer { to: from, life, id, answer });
+                self.push(at, Event::Answer { to: from, life, id, answer });
             }
-            Happening::Answer { life: then, id, answer, .. } => {
-                if let Some(pool) = it.pool.as_mut().filter(|_| then == life) {
+            Event::Answer { life: caller_life, id, answer, .. } => {
+                if let Some(pool) = it.pool.as_mut().filter(|_| caller_life == life) {
                     pool.exchanged(now, id, answer);
                 }
             }
-            Happening::Stall { .. } | Happening::Resume { .. } => {}
+            Event::Stall { .. } | Event::Resume { .. } => {}
         }
         self.pump(host);
     }
@@ -374,7 +374,7 @@ impl Network {
         let stall = self.rng.up_to(slow.stall_max);
         self.stall(host, stall);
         let next = self.now + stall + self.rng.up_to(slow.gap_max);
-        self.push(next, Happening::Stall { host });
+        self.push(next, Event::Stall { host });
     }
 
     /// Continues after a stall: first the timeouts, as in the production driver, and then the queued
@@ -383,9 +383,9 @@ impl Network {
         if self.now < self.timings[host].stalled_until || self.hosts[host].pool.is_none() {
             return;
         }
-        self.deliver(host, Happening::Timer { host });
-        for happening in std::mem::take(&mut self.hosts[host].inbox) {
-            self.deliver(host, happening);
+        self.deliver(host, Event::Timer { host });
+        for event in std::mem::take(&mut self.hosts[host].inbox) {
+            self.deliver(host, event);
         }
     }
 
@@ -430,7 +430,7 @@ impl Network {
         if it.due < it.armed {
             it.armed = it.due;
             let at = it.due;
-            self.push(at, Happening::Timer { host });
+            self.push(at, Event::Timer { host });
         }
     }
 
@@ -445,11 +445,11 @@ impl Network {
             to = self.rng.below(self.hosts.len() as u64) as usize;
         }
         if self.faults.duplication != 0 && self.rng.chance(self.faults.duplication, 1_000) {
-            let at = self.now + self.delay() + self.rng.up_to(LATE_MAX);
-            self.push(at, Happening::Packet { to, from, bytes: bytes.clone() });
+            let at = self.now + self.delay() + self.rng.up_to(DUPLICATE_DELAY_MAX);
+            self.push(at, Event::Packet { to, from, bytes: bytes.clone() });
         }
         let at = self.now + self.delay();
-        self.push(at, Happening::Packet { to, from, bytes });
+        self.push(at, Event::Packet { to, from, bytes });
     }
 
     fn exchange(
@@ -464,18 +464,18 @@ impl Network {
         let target = self.number(to);
         let reached = target.filter(|it| self.reachable(from, *it) && self.reachable(*it, from));
         // Three one-way delays: two for connecting, and one for the request.
-        let there = self.delay() + self.delay() + self.delay();
-        let (at, happening) = match reached {
+        let request_delay = self.delay() + self.delay() + self.delay();
+        let (at, event) = match reached {
             Some(to) if self.hosts[to].pool.is_some() => {
                 let until = self.now + timeout;
                 let request = Request { from, life, id, bytes: request, until };
-                (there, Happening::Request { to, request: Box::new(request) })
+                (request_delay, Event::Request { to, request: Box::new(request) })
             }
             // The host is reachable, but refuses the connection.
-            Some(_) => (there, Happening::Answer { to: from, life, id, answer: None }),
-            None => (timeout, Happening::Answer { to: from, life, id, answer: None }),
+            Some(_) => (request_delay, Event::Answer { to: from, life, id, answer: None }),
+            None => (timeout, Event::Answer { to: from, life, id, answer: None }),
         };
-        self.push(self.now + at, happening);
+        self.push(self.now + at, event);
     }
 
     fn reachable(&self, from: usize, to: usize) -> bool {
@@ -487,8 +487,8 @@ impl Network {
         self.faults.latency + self.rng.up_to(self.faults.jitter)
     }
 
-    fn push(&mut self, at: Instant, happening: Happening) {
-        self.heap.push(moment(at), happening);
+    fn push(&mut self, at: Instant, event: Event) {
+        self.heap.push(sim_time(at), event);
     }
 
     /// Returns the number of the member with this address.
@@ -515,12 +515,12 @@ pub fn identity(number: usize) -> Identity {
     Identity::new(format!("node-{number:05}"), id, addr(number), tags)
 }
 
-fn moment(at: Instant) -> SimTime {
+fn sim_time(at: Instant) -> SimTime {
     SimTime(u64::try_from(at.since_start().as_nanos()).unwrap_or(u64::MAX))
 }
 
 const FIRST_ADDR: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
-/// The maximum delay of a duplicate packet.
-const LATE_MAX: Duration = Duration::from_secs(10);
-/// How many events a stalled member's socket buffers hold.
+/// The maximum additional delay of a duplicate packet.
+const DUPLICATE_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How many events the socket buffers of a stalled member hold.
 const INBOX_MAX: usize = 1_024;

@@ -1,4 +1,4 @@
-//! Checks of the gossip invariants GO-1 to GO-8 of the catalogue.
+//! Checks of the gossip invariants, whose ids begin with GO.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use super::network::Host;
 pub struct Oracle {
     /// The first violation, if there was one.
     pub violation: Option<Violation>,
-    /// The changes that members reported about each other.
-    pub sightings: Vec<Sighting>,
+    /// The changes that members reported about each other, if `keep` is set.
+    pub observations: Vec<Observation>,
     /// The number of reports of each kind of change.
     pub counts: BTreeMap<Change, u64>,
     /// How often a running, reachable member was reported as failed, without having stalled recently.
     pub false_deaths: u64,
     /// The same for members that had stalled recently or stall repeatedly.
-    pub slow_deaths: u64,
+    pub false_positives_of_slow: u64,
     /// False reports about healthy members by observers that had stalled recently.
-    pub deaths_by_slow: u64,
+    pub false_positives_by_slow: u64,
     /// Whether a false report about a member that has been up and connected for a while is a violation.
     pub calm: bool,
     /// Name conflicts: the number of the member that reported each, and the reason.
@@ -37,7 +37,7 @@ pub struct Oracle {
     pub queries_ended: u64,
     /// The members that have left.
     pub left: BTreeSet<usize>,
-    /// Whether to store each report in `sightings`. Large pools have too many.
+    /// Whether to store each report in `observations`. Large pools have too many of them.
     pub keep: bool,
     /// Whether to check the whole state of a member after each of its steps. This is slow in large
     /// pools.
@@ -67,7 +67,7 @@ pub struct Violation {
 
 /// A change that one member reported about another.
 #[derive(Clone, Debug)]
-pub struct Sighting {
+pub struct Observation {
     /// When it was reported.
     pub at: Instant,
     /// The number of the reporting member.
@@ -124,7 +124,7 @@ impl Oracle {
         truth.leaving = false;
         truth.forced = false;
         self.left.remove(&host);
-        self.forget_memory_of(host);
+        self.forget_observations_by(host);
     }
 
     pub(super) fn down(&mut self, host: usize, now: Instant) {
@@ -133,12 +133,12 @@ impl Oracle {
         truth.since = now;
         // A member that crashes before it has left counts as failed.
         truth.leaving = self.left.contains(&host);
-        self.forget_memory_of(host);
+        self.forget_observations_by(host);
     }
 
     /// Clears what the oracle stored about a member's observations, because it starts without any
     /// state.
-    fn forget_memory_of(&mut self, host: usize) {
+    fn forget_observations_by(&mut self, host: usize) {
         self.dead.retain(|(by, _), _| *by != host);
         self.seen.retain(|(by, _), _| *by != host);
         self.ltimes.remove(&host);
@@ -204,7 +204,7 @@ impl Oracle {
         *self.counts.entry(*change).or_default() += 1;
         if self.keep {
             let of = member.name.clone();
-            self.sightings.push(Sighting { at: now, by, of, change: *change });
+            self.observations.push(Observation { at: now, by, of, change: *change });
         }
         let Some(of) = self.by_name.get(&member.name).copied() else { return };
         if self.find(by, &member.name).is_none() {
@@ -217,20 +217,20 @@ impl Oracle {
         match change {
             Change::Failed | Change::Leave => {
                 self.dead.insert((by, of), member.incarnation);
-                let there = truth.up && hosts[of].group == hosts[by].group;
+                let reachable = truth.up && hosts[of].group == hosts[by].group;
                 let slow = self.is_slow(of, now) || self.is_slow(by, now);
                 // An observer that did not see the member alive before only repeats the report of
                 // another member, which was checked when it was made. That report may be about an
                 // earlier run of the member, as long as its restart is not known. Members that restart
                 // in another part of the pool are found by occasional attempts to reach failed members,
                 // which have no time limit.
-                let wrong = *change == Change::Failed && there && was_alive;
+                let wrong = *change == Change::Failed && reachable && was_alive;
                 if wrong && truth.leaving && self.calm && !slow {
                     let text =
                         format!("member {by} reports member {of} as failed, but it is leaving");
                     self.violate("GO-6", now, text);
                 } else if wrong && !truth.forced {
-                    self.observe_death(by, of, hosts[of].slow.is_some(), now);
+                    self.observe_false_positive(by, of, hosts[of].slow.is_some(), now);
                 }
             }
             Change::Join | Change::Update => {
@@ -251,13 +251,13 @@ impl Oracle {
     }
 
     /// Counts a false report of a failure, and checks whether it is allowed.
-    fn observe_death(&mut self, by: usize, of: usize, slow: bool, now: Instant) {
+    fn observe_false_positive(&mut self, by: usize, of: usize, slow: bool, now: Instant) {
         if slow || self.is_slow(of, now) {
-            self.slow_deaths += 1;
+            self.false_positives_of_slow += 1;
             return;
         }
         if self.is_slow(by, now) {
-            self.deaths_by_slow += 1;
+            self.false_positives_by_slow += 1;
             return;
         }
         self.false_deaths += 1;
@@ -339,7 +339,7 @@ impl Oracle {
 
     /// Checks that `pool` sees all members as they are: running ones as alive, ones that left as left,
     /// and stopped ones as failed or left, or not at all.
-    pub fn is_true(&self, by: usize, pool: &Pool, hosts: &[Host]) -> Result<(), String> {
+    pub fn check_view(&self, by: usize, pool: &Pool, hosts: &[Host]) -> Result<(), String> {
         for (of, host) in hosts.iter().enumerate() {
             let name = &host.identity.name;
             if self.find(by, name) != Some(of) {
@@ -353,7 +353,7 @@ impl Oracle {
                 // Unreachable members did not get the leave message. If all members that got it are
                 // gone, no other can know of it.
                 matches!(status, Status::Left | Status::None)
-                    || status == Status::Failed && !(self.calm && self.is_told(name, hosts))
+                    || status == Status::Failed && !(self.calm && self.is_leave_known(name, hosts))
             } else {
                 matches!(status, Status::Failed | Status::Left | Status::None)
             };
@@ -369,7 +369,7 @@ impl Oracle {
     }
 
     /// Whether a running member that has not left itself knows that this one has left.
-    fn is_told(&self, name: &str, hosts: &[Host]) -> bool {
+    fn is_leave_known(&self, name: &str, hosts: &[Host]) -> bool {
         let present = hosts.iter().enumerate().filter(|(host, _)| !self.left.contains(host));
         let mut pools = present.filter_map(|(_, host)| host.pool.as_ref());
         pools.any(|it| it.member(name).is_some_and(|it| it.status == Status::Left))

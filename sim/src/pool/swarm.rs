@@ -41,8 +41,8 @@ pub fn run(seed: u64) -> Outcome {
     while world.network.now() < end && world.network.oracle.violation.is_none() {
         let gap = Duration::from_millis(world.below(8_000));
         world.network.run(gap);
-        world.bring_in();
-        world.act();
+        world.retry_join();
+        world.inject_fault();
     }
     let healed = world.heal();
     world.finish(healed)
@@ -93,24 +93,24 @@ impl World {
             }
             self.network.faults.misrouting = 20;
         }
-        self.bring_in();
+        self.retry_join();
     }
 
-    /// Lets members that are alone join again, as `retry_join` does.
-    fn bring_in(&mut self) {
+    /// Lets members that are alone in their pool join again, like the option `retry_join` of an agent.
+    fn retry_join(&mut self) {
         for host in 0..self.count {
             let alone = self.network.hosts[host].pool.as_ref().is_some_and(|it| it.live() == 1);
             if !alone || self.network.oracle.is_leaving(host) {
                 continue;
             }
-            let by = self.below(self.count as u64) as usize;
-            let addrs = [self.network.hosts[0].identity.addr, self.network.hosts[by].identity.addr];
+            let other = self.below(self.count as u64) as usize;
+            let addrs = [0, other].map(|it| self.network.hosts[it].identity.addr);
             self.network.with(host, |pool, now| pool.join(now, addrs));
         }
     }
 
-    /// Causes a random fault or an operation.
-    fn act(&mut self) {
+    /// Causes a random fault, or executes a random operation on a member.
+    fn inject_fault(&mut self) {
         let host = self.below(self.count as u64) as usize;
         match self.below(if self.calm { 9 } else { 14 }) {
             0 | 1 => self.toggle(host),
@@ -172,7 +172,7 @@ impl World {
         let Some(name) = failed.map(|it| it.name.clone()) else { return };
         self.network.oracle.forced(&name);
         let known = self.network.with(host, |pool, now| pool.force_leave(now, &name, prune));
-        assert_eq!(known, Some(true), "the failed member is known");
+        assert_eq!(known, Some(true), "the pool does not know the member that it lists");
     }
 
     fn set_tags(&mut self, host: usize) {
@@ -205,11 +205,11 @@ impl World {
         self.reconnect();
         self.network.faults.loss = 0;
         self.network.faults.duplication = 0;
-        self.introduce();
+        self.join_unknown_members();
         let start = self.network.now();
         while self.network.now() < start + HEAL_MAX && self.network.oracle.violation.is_none() {
             self.network.run(Duration::from_secs(1));
-            self.bring_in();
+            self.retry_join();
             if self.agreed().is_ok() {
                 break;
             }
@@ -223,7 +223,7 @@ impl World {
     /// Joins members that do not know each other, as an operator would. A member does not look for
     /// members that it has never known or was told to remove. So members that restarted on two sides of
     /// a partition, or were removed there, would not find each other.
-    fn introduce(&mut self) {
+    fn join_unknown_members(&mut self) {
         for host in 0..self.count {
             let Some(pool) = &self.network.hosts[host].pool else { continue };
             let unknown = |it: &usize| {
@@ -241,7 +241,7 @@ impl World {
     fn agreed(&self) -> Result<(), String> {
         let (oracle, hosts) = (&self.network.oracle, &self.network.hosts);
         let mut present = self.network.up().filter(|(host, _)| !oracle.left.contains(host));
-        present.try_for_each(|(host, pool)| oracle.is_true(host, pool, hosts))
+        present.try_for_each(|(host, pool)| oracle.check_view(host, pool, hosts))
     }
 
     fn finish(self, healed: Duration) -> Outcome {

@@ -150,24 +150,24 @@ fn plausible(seed: u64) -> Vec<Operation> {
     let mut history = Vec::new();
     for n in 0..count {
         let happened = rng.chance(5, 6);
-        let honest = rng.chance(1, 2);
+        let correct = rng.chance(1, 2);
         let any = values[rng.below(values.len() as u64) as usize];
-        let told = if honest { state } else { any };
+        let result = if correct { state } else { any };
         let new = Some(n as u32);
         let (call, after) = match rng.below(6) {
             0 => (Call::Write(new), new),
             1 => (Call::Write(None), None),
-            2 => (Call::Swap(told, new), new),
-            3 => told.map_or((Call::Read(told), state), |value| (Call::Remove(value), None)),
+            2 => (Call::Swap(result, new), new),
+            3 => result.map_or((Call::Read(result), state), |value| (Call::Remove(value), None)),
             4 if any != state => (Call::Differs(any), state),
-            _ => (Call::Read(told), state),
+            _ => (Call::Read(result), state),
         };
         if let Some(new) = call.writes() {
             values.push(Some(new));
         }
         let observes = matches!(call, Call::Read(_) | Call::Differs(_));
         let known = observes || rng.chance(3, 4);
-        if happened || known && honest {
+        if happened || known && correct {
             state = after;
         }
         let at = n * 10;

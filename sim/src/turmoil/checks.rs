@@ -29,7 +29,7 @@ impl SimChecks {
 impl Checks for SimChecks {
     async fn run(&self, _: CheckSpec, timeout: Duration) -> CheckOutcome {
         tokio::time::sleep(timeout / 10).await;
-        if self.broken.load(Ordering::Relaxed) {
+        if self.is_broken() {
             CheckOutcome { status: Status::Critical, output: "simulated failure".into() }
         } else {
             CheckOutcome { status: Status::Passing, output: "simulated success".into() }

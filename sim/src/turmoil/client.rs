@@ -31,10 +31,10 @@ pub async fn call(
     method: &str,
     path: &str,
     body: impl Into<Bytes>,
-    patience: Duration,
+    wait_max: Duration,
 ) -> io::Result<Answer> {
     let exchange = exchange(host, method, path, body.into());
-    match tokio::time::timeout(patience, exchange).await {
+    match tokio::time::timeout(wait_max, exchange).await {
         Ok(answer) => answer,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }

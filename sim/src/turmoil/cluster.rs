@@ -90,7 +90,7 @@ impl Scenario {
             };
             sim.client(format!("c{number}"), writer.run());
         }
-        let crashes = self.strike(&mut sim, &hosts, &mut rng, &trace);
+        let crashes = self.inject_faults(&mut sim, &hosts, &mut rng, &trace);
         healed.set(true);
         trace.note(sim.elapsed(), "all", format_args!("healed"));
         sim.run().unwrap_or_else(|error| panic!("{} {seed}: {error}", self.name));
@@ -101,7 +101,7 @@ impl Scenario {
     }
 
     /// Causes random faults one after the other, and ends each. Returns the number of crashes.
-    fn strike(
+    fn inject_faults(
         &self,
         sim: &mut turmoil::Sim<'_>,
         hosts: &[Host],
@@ -117,7 +117,7 @@ impl Scenario {
                 (!self.kinds.is_empty()).then(|| Fault::draw(rng, self.kinds, self.servers));
             if let Some(fault) = &fault {
                 trace.note(sim.elapsed(), "all", format_args!("{fault}"));
-                fault.strike(sim, hosts);
+                fault.begin(sim, hosts);
                 crashes += u32::from(matches!(fault, Fault::Crash(_)));
             }
             let until = sim.elapsed() + rng.up_to(Duration::from_secs(8));

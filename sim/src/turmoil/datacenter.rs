@@ -11,35 +11,35 @@ use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
 use super::client;
+use super::dns_client;
 use super::fault::{LATENCY_MAX, name};
 use super::host::{Host, RPC_PORT};
 use super::scenario::{Outcome, network, step_until};
 use super::trace::Trace;
-use super::zone;
 
 /// A fault in the datacenter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Blow {
+enum Fault {
     /// A client agent crashes and restarts.
-    Kill(usize),
+    Crash(usize),
     /// A client agent is isolated from all other agents.
-    Cut(usize),
+    Isolate(usize),
     /// The service of a client agent fails.
-    Fail(usize),
+    FailCheck(usize),
     /// The leader crashes.
-    Behead,
+    CrashLeader,
 }
 
 /// The correct responses at this time.
 #[derive(Debug, Default)]
-struct Truth {
-    /// Increases with each change of `well`.
+struct Expected {
+    /// Increases with each change of `healthy`.
     epoch: u64,
     /// Whether the service of each client agent is healthy, by agent. Services whose state is uncertain
     /// are missing.
-    well: BTreeMap<usize, bool>,
-    /// Agents that clients do not ask now.
-    away: BTreeSet<String>,
+    healthy: BTreeMap<usize, bool>,
+    /// Agents to which clients do not send requests now.
+    excluded: BTreeSet<String>,
     /// The number of the leader, as clients last saw it.
     leader: Option<usize>,
     /// The number of checked responses.
@@ -53,16 +53,16 @@ struct Truth {
 /// If a client gets an incorrect response.
 pub fn run(seed: u64) -> Outcome {
     let mut rng = Rng::stream(seed, "datacenter");
-    let (trace, truth) = (Trace::default(), Rc::new(RefCell::new(Truth::default())));
+    let (trace, expected) = (Trace::default(), Rc::new(RefCell::new(Expected::default())));
     let mut sim = network(seed, Duration::from_secs(900), LATENCY_MAX).tick_duration(TICK).build();
     let hosts: Vec<_> = (0..SERVERS + AGENTS).map(|it| host(it, seed)).collect();
     for host in &hosts {
         let running = host.clone();
         sim.host(host.name.as_str(), move || running.clone().run());
     }
-    for number in 0..WATCHERS {
-        let watcher = watch(number, seed, Rc::clone(&truth), trace.clone());
-        sim.client(format!("c{number}"), watcher);
+    for number in 0..CLIENTS {
+        let client_task = check_services(number, seed, Rc::clone(&expected), trace.clone());
+        sim.client(format!("c{number}"), client_task);
     }
     let registered = Rc::new(RefCell::new(0));
     sim.client("owner", register_all(Rc::clone(&registered)));
@@ -76,106 +76,110 @@ pub fn run(seed: u64) -> Outcome {
         trace.note(sim.elapsed(), "all", format_args!("{what}"));
     };
     let mut crashes = 0;
-    settle(&mut sim, &truth, SETTLE, &[]);
-    for blow in blows(&mut rng) {
-        note(&sim, &format!("{blow:?}"));
-        crashes += strike(&mut sim, &hosts, &truth, blow);
+    wait_and_expect(&mut sim, &expected, UPDATE_MAX, &[]);
+    for fault in draw_faults(&mut rng) {
+        note(&sim, &format!("{fault:?}"));
+        crashes += run_fault(&mut sim, &hosts, &expected, fault);
         note(&sim, "over");
     }
-    let answers = truth.borrow().answers;
+    let answers = expected.borrow().answers;
     assert!(100 < answers, "seed {seed}: only {answers} responses were checked");
     let (hash, lines, elapsed) = (trace.hash(), trace.lines(), sim.elapsed());
     Outcome { hash, lines, acknowledged: answers, crashes, installed: 0, elapsed }
 }
 
 /// Returns two of the four kinds of faults, in random order.
-fn blows(rng: &mut Rng) -> Vec<Blow> {
+fn draw_faults(rng: &mut Rng) -> Vec<Fault> {
     let one = |rng: &mut Rng| rng.below(AGENTS as u64) as usize;
-    let mut blows =
-        vec![Blow::Kill(one(rng)), Blow::Cut(one(rng)), Blow::Fail(one(rng)), Blow::Behead];
-    rng.shuffle(&mut blows);
-    blows.truncate(2);
-    blows
+    let mut faults = vec![
+        Fault::Crash(one(rng)),
+        Fault::Isolate(one(rng)),
+        Fault::FailCheck(one(rng)),
+        Fault::CrashLeader,
+    ];
+    rng.shuffle(&mut faults);
+    faults.truncate(2);
+    faults
 }
 
 /// Causes a fault and ends it. After each of the two changes, there is time to detect it, and then a
 /// time in which all responses must be correct. Returns the number of crashes.
-fn strike(
+fn run_fault(
     sim: &mut turmoil::Sim<'_>,
     hosts: &[Host],
-    truth: &Rc<RefCell<Truth>>,
-    blow: Blow,
+    expected: &Rc<RefCell<Expected>>,
+    fault: Fault,
 ) -> u32 {
-    match blow {
-        Blow::Kill(agent) => {
+    match fault {
+        Fault::Crash(agent) => {
             let host = &hosts[SERVERS + agent];
-            away(truth, Some(&host.name));
+            exclude(expected, Some(&host.name));
             host.crash(sim);
-            settle(sim, truth, NOTICE, &[agent]);
+            wait_and_expect(sim, expected, DETECT_MAX, &[agent]);
             sim.bounce(host.name.as_str());
-            away(truth, None);
-            settle(sim, truth, RETURN, &[]);
+            exclude(expected, None);
+            wait_and_expect(sim, expected, REJOIN_MAX, &[]);
             1
         }
-        Blow::Cut(agent) => {
+        Fault::Isolate(agent) => {
             let host = &hosts[SERVERS + agent];
             let others = || hosts.iter().filter(|it| it.name != host.name);
-            away(truth, Some(&host.name));
+            exclude(expected, Some(&host.name));
             others().for_each(|it| sim.partition(host.name.as_str(), it.name.as_str()));
-            settle(sim, truth, NOTICE, &[agent]);
+            wait_and_expect(sim, expected, DETECT_MAX, &[agent]);
             others().for_each(|it| sim.repair(host.name.as_str(), it.name.as_str()));
-            away(truth, None);
-            settle(sim, truth, RETURN, &[]);
+            exclude(expected, None);
+            wait_and_expect(sim, expected, REJOIN_MAX, &[]);
             0
         }
-        Blow::Fail(agent) => {
+        Fault::FailCheck(agent) => {
             hosts[SERVERS + agent].checks.set_broken(true);
-            settle(sim, truth, SETTLE, &[agent]);
+            wait_and_expect(sim, expected, UPDATE_MAX, &[agent]);
             hosts[SERVERS + agent].checks.set_broken(false);
-            settle(sim, truth, SETTLE, &[]);
+            wait_and_expect(sim, expected, UPDATE_MAX, &[]);
             0
         }
-        Blow::Behead => {
-            let leader = truth.borrow().leader.unwrap_or(0);
-            away(truth, Some(&hosts[leader].name));
+        Fault::CrashLeader => {
+            let leader = expected.borrow().leader.unwrap_or(0);
+            exclude(expected, Some(&hosts[leader].name));
             hosts[leader].crash(sim);
-            settle(sim, truth, SETTLE, &[]);
+            wait_and_expect(sim, expected, UPDATE_MAX, &[]);
             sim.bounce(hosts[leader].name.as_str());
-            away(truth, None);
-            settle(sim, truth, SETTLE, &[]);
+            exclude(expected, None);
+            wait_and_expect(sim, expected, UPDATE_MAX, &[]);
             1
         }
     }
 }
 
-/// Treats the services that change as uncertain until `patience` is over. Then expects the services of
-/// all client agents but `lost` to be healthy, for a while.
-fn settle(
+/// Excludes the services that change from the checks for `wait_max`. Then expects the services of all
+/// client agents but `failed` to be healthy, and waits while clients check that.
+fn wait_and_expect(
     sim: &mut turmoil::Sim<'_>,
-    truth: &Rc<RefCell<Truth>>,
-    patience: Duration,
-    lost: &[usize],
+    expected: &Rc<RefCell<Expected>>,
+    wait_max: Duration,
+    failed: &[usize],
 ) {
-    let change = |well: BTreeMap<usize, bool>| {
-        let mut truth = truth.borrow_mut();
-        truth.epoch += 1;
-        truth.well = well;
+    let change = |healthy: BTreeMap<usize, bool>| {
+        let mut expected = expected.borrow_mut();
+        expected.epoch += 1;
+        expected.healthy = healthy;
     };
     // A service with the same state before and after the change is never uncertain.
-    let before = truth.borrow().well.clone();
-    let after: BTreeMap<_, _> = (0..AGENTS).map(|it| (it, !lost.contains(&it))).collect();
-    let same = |(it, well): &(&usize, &bool)| before.get(it) == Some(well);
-    change(after.iter().filter(same).map(|(it, well)| (*it, *well)).collect());
-    let until = sim.elapsed() + patience;
+    let before = expected.borrow().healthy.clone();
+    let after: BTreeMap<_, _> = (0..AGENTS).map(|it| (it, !failed.contains(&it))).collect();
+    let same = |(it, healthy): &(&usize, &bool)| before.get(it) == Some(healthy);
+    change(after.iter().filter(same).map(|(it, healthy)| (*it, *healthy)).collect());
+    let until = sim.elapsed() + wait_max;
     step_until(sim, until);
     change(after);
-    let until = sim.elapsed() + STEADY;
+    let until = sim.elapsed() + CHECK_TIME;
     step_until(sim, until);
 }
 
-/// Keeps clients from asking this agent, or lets them ask all agents again.
-fn away(truth: &Rc<RefCell<Truth>>, host: Option<&str>) {
-    truth.borrow_mut().away = host.map(str::to_owned).into_iter().collect();
+/// Keeps clients from sending requests to `host`, or ends this restriction.
+fn exclude(expected: &Rc<RefCell<Expected>>, host: Option<&str>) {
+    expected.borrow_mut().excluded = host.map(str::to_owned).into_iter().collect();
 }
 
 /// Registers a service at each client agent.
@@ -186,7 +190,7 @@ async fn register_all(registered: Rc<RefCell<usize>>) -> turmoil::Result {
             PORT + agent as u16
         );
         let path = "/v1/agent/service/register";
-        while !client::call(&agent_name(agent), "PUT", path, body.clone(), PATIENCE)
+        while !client::call(&agent_name(agent), "PUT", path, body.clone(), WAIT_MAX)
             .await
             .is_ok_and(|it| it.status == 200)
         {
@@ -198,10 +202,10 @@ async fn register_all(registered: Rc<RefCell<usize>>) -> turmoil::Result {
 }
 
 /// Asks random agents for the healthy services, and checks the responses, until the scenario ends.
-async fn watch(
+async fn check_services(
     number: usize,
     seed: u64,
-    truth: Rc<RefCell<Truth>>,
+    expected: Rc<RefCell<Expected>>,
     trace: Trace,
 ) -> turmoil::Result {
     let own = format!("c{number}");
@@ -210,48 +214,52 @@ async fn watch(
         tokio::time::sleep(Duration::from_millis(50) + rng.up_to(Duration::from_millis(400))).await;
         let place = rng.below((SERVERS + AGENTS) as u64) as usize;
         let host = place_name(place);
-        let (epoch, away) = {
-            let truth = truth.borrow();
-            (truth.epoch, truth.away.contains(&host))
+        let (epoch, excluded) = {
+            let expected = expected.borrow();
+            (expected.epoch, expected.excluded.contains(&host))
         };
-        if away {
+        if excluded {
             continue;
         }
         let dns = rng.chance(1, 2);
-        let told = if dns {
-            zone::ports(&host, "web.service.consul", PATIENCE).await.ok()
+        let ports = if dns {
+            dns_client::ports(&host, "web.service.consul", WAIT_MAX).await.ok()
         } else {
             passing(&host).await
         };
         let at = turmoil::sim_elapsed().unwrap_or_default();
         let by = if dns { "dns" } else { "http" };
-        trace.note(at, &own, format_args!("{by} at {host}: {told:?}"));
-        if let Some(ports) = told {
-            judge(&truth, epoch, &format!("{by} at {host} after {at:?}"), &ports);
+        trace.note(at, &own, format_args!("{by} at {host}: {ports:?}"));
+        if let Some(ports) = ports {
+            check_ports(&expected, epoch, &format!("{by} at {host} after {at:?}"), &ports);
         }
         if rng.chance(1, 8) {
-            find_leader(&host, &truth).await;
+            find_leader(&host, &expected).await;
         }
     }
 }
 
 /// Checks a response, unless the expected services have changed since the request.
-fn judge(truth: &Rc<RefCell<Truth>>, epoch: u64, who: &str, ports: &[u16]) {
-    let mut truth = truth.borrow_mut();
-    if truth.epoch != epoch {
+fn check_ports(expected: &Rc<RefCell<Expected>>, epoch: u64, request: &str, ports: &[u16]) {
+    let mut expected = expected.borrow_mut();
+    if expected.epoch != epoch {
         return;
     }
-    truth.answers += 1;
-    for (agent, well) in &truth.well {
-        let told = ports.contains(&(PORT + *agent as u16));
-        assert_eq!(told, *well, "{who}: agent {agent} in {ports:?}, expected {:?}", truth.well);
+    expected.answers += 1;
+    for (agent, healthy) in &expected.healthy {
+        let listed = ports.contains(&(PORT + *agent as u16));
+        assert_eq!(
+            listed, *healthy,
+            "{request}: agent {agent} in {ports:?}, expected {:?}",
+            expected.healthy
+        );
     }
 }
 
 /// Returns the ports of the healthy instances, over HTTP.
 async fn passing(host: &str) -> Option<Vec<u16>> {
     let path = "/v1/health/service/web?passing";
-    let answer = client::call(host, "GET", path, "", PATIENCE).await.ok()?;
+    let answer = client::call(host, "GET", path, "", WAIT_MAX).await.ok()?;
     if answer.status != 200 {
         return None;
     }
@@ -261,15 +269,15 @@ async fn passing(host: &str) -> Option<Vec<u16>> {
     Some(ports.filter_map(digits).collect())
 }
 
-async fn find_leader(host: &str, truth: &Rc<RefCell<Truth>>) {
-    let Ok(answer) = client::call(host, "GET", "/v1/status/leader", "", PATIENCE).await else {
+async fn find_leader(host: &str, expected: &Rc<RefCell<Expected>>) {
+    let Ok(answer) = client::call(host, "GET", "/v1/status/leader", "", WAIT_MAX).await else {
         return;
     };
-    let told = String::from_utf8_lossy(&answer.body).into_owned();
+    let body = String::from_utf8_lossy(&answer.body);
     let address = |it: usize| format!("\"{}:{RPC_PORT}\"", turmoil::lookup(name(it)));
-    let leader = (0..SERVERS).find(|it| address(*it) == told.trim());
-    let mut truth = truth.borrow_mut();
-    truth.leader = leader.or(truth.leader);
+    let leader = (0..SERVERS).find(|it| address(*it) == body.trim());
+    let mut expected = expected.borrow_mut();
+    expected.leader = leader.or(expected.leader);
 }
 
 fn host(place: usize, seed: u64) -> Host {
@@ -287,26 +295,26 @@ fn agent_name(agent: usize) -> String {
 
 const SERVERS: usize = 3;
 const AGENTS: usize = 5;
-const WATCHERS: usize = 2;
+const CLIENTS: usize = 2;
 
 /// The port of the first service.
 const PORT: u16 = 1_000;
 
 /// How long a client waits for a response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long it may take until all services are registered.
 const START_MAX: Duration = Duration::from_secs(40);
 
 /// How long it may take until the catalog has a change that the agent knows, or a cluster has a leader.
-const SETTLE: Duration = Duration::from_secs(12);
+const UPDATE_MAX: Duration = Duration::from_secs(12);
 
 /// How long the gossip pool may take to detect failed and returned members.
-const NOTICE: Duration = Duration::from_secs(40);
-const RETURN: Duration = Duration::from_secs(40);
+const DETECT_MAX: Duration = Duration::from_secs(40);
+const REJOIN_MAX: Duration = Duration::from_secs(40);
 
 /// How long the responses must stay correct between two changes.
-const STEADY: Duration = Duration::from_secs(5);
+const CHECK_TIME: Duration = Duration::from_secs(5);
 
 /// The step of simulated time.
 const TICK: Duration = Duration::from_millis(5);

@@ -1,7 +1,7 @@
 //! A simulated disk, which keeps the real bytes of the log in memory and models crashes.
 //!
 //! A crash loses a random part of the writes that were not synced: each of their 512-byte sectors keeps
-//! the old bytes, has the new ones, or is torn (`reliability`: WA-3, WA-4). Synced writes stay. The
+//! the old bytes, has the new ones, or is torn (invariants WA-3 and WA-4). Synced writes stay. The
 //! disk survives crashes, because the function that restarts the host owns it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -41,9 +41,9 @@ struct State {
     /// The number of starts of the host. Operations of an earlier start that are still in progress have
     /// no effect.
     life: u64,
-    /// The planted bug W05: writes are confirmed before they are durable, and most stay in the cache
-    /// for a while.
-    lies: bool,
+    /// Whether writes are confirmed before they are durable, and most stay in the cache for a while. This is
+    /// the planted bug W05.
+    confirms_early: bool,
 }
 
 #[derive(Debug)]
@@ -85,14 +85,14 @@ impl Disk {
             received: Vec::new(),
             installed: 0,
             life: 0,
-            lies: false,
+            confirms_early: false,
         })))
     }
 
     /// Plants a bug that the oracles must detect: from now on, writes are confirmed before they are
     /// durable.
-    pub fn start_lying(&self) {
-        self.lock().lies = true;
+    pub fn confirm_early(&self) {
+        self.lock().confirms_early = true;
     }
 
     /// Starts the host, for the first time or after a crash. Drops what the crash loses, and reads what
@@ -156,9 +156,9 @@ impl State {
             for at in (start..segment.dirty.end).step_by(SECTOR) {
                 let end = (at + SECTOR).min(segment.written.len());
                 match self.rng.below(8) {
-                    // A lying disk keeps the order of writes and loses only the last ones. The log
-                    // format cannot detect that, so the oracles must.
-                    _ if self.lies => {}
+                    // A disk that confirms early keeps the order of writes and loses only the last ones. The
+                    // log format cannot detect that, so the oracles must.
+                    _ if self.confirms_early => {}
                     0..4 => {}
                     4..7 => segment.synced[at..end].copy_from_slice(&segment.written[at..end]),
                     // The sector is torn.
@@ -210,9 +210,9 @@ impl State {
         };
     }
 
-    /// Makes all writes durable, or, on a lying disk, usually does nothing.
+    /// Makes all writes durable. A disk that confirms early usually does nothing.
     fn flush(&mut self) {
-        if !self.lies || self.rng.chance(1, LIES_PER_SYNC) {
+        if !self.confirms_early || self.rng.chance(1, FLUSHES_PER_SYNC) {
             self.sync();
         }
     }
@@ -238,7 +238,8 @@ struct Writer {
 impl Writer {
     async fn run(mut self) {
         loop {
-            let batches = std::mem::take(&mut *self.queue.lock().expect("one thread"));
+            let batches =
+                std::mem::take(&mut *self.queue.lock().expect("a simulation has one thread"));
             let Some(last) = batches.back().map(|it| it.seq) else {
                 self.ready.notified().await;
                 continue;
@@ -246,8 +247,8 @@ impl Writer {
             for batch in batches {
                 self.write(batch);
             }
-            let lies = self.disk.lock().lies;
-            if lies && self.events.send(Event::Persisted(last)).is_err() {
+            let confirms_early = self.disk.lock().confirms_early;
+            if confirms_early && self.events.send(Event::Persisted(last)).is_err() {
                 return;
             }
             let latency = self.disk.lock().rng.up_to(LATENCY_MAX);
@@ -257,7 +258,7 @@ impl Writer {
             }
             self.disk.lock().flush();
             self.tail.synced();
-            if !lies && self.events.send(Event::Persisted(last)).is_err() {
+            if !confirms_early && self.events.send(Event::Persisted(last)).is_err() {
                 return;
             }
         }
@@ -289,7 +290,7 @@ impl Writer {
 
 impl Wal for SimWal {
     fn submit(&mut self, batch: Batch) {
-        self.queue.lock().expect("one thread").push_back(batch);
+        self.queue.lock().expect("a simulation has one thread").push_back(batch);
         self.ready.notify_one();
     }
 
@@ -376,8 +377,8 @@ impl SimStorage {
     }
 }
 
-/// A lying disk executes one of this many sync requests.
-const LIES_PER_SYNC: u64 = 20;
+/// A disk that confirms early executes only one of this many flushes.
+const FLUSHES_PER_SYNC: u64 = 20;
 
 const SECTOR: usize = 512;
 const SEGMENT: usize = 256 << 10;

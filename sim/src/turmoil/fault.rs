@@ -61,8 +61,8 @@ impl Fault {
                 Self::Cut(cuts(some, others))
             }
             Kind::OneWay => {
-                let mute = rng.chance(1, 2);
-                let pair = |it| if mute { (one, it) } else { (it, one) };
+                let outgoing = rng.chance(1, 2);
+                let pair = |it| if outgoing { (one, it) } else { (it, one) };
                 Self::Cut(servers[1..].iter().map(|it| pair(*it)).collect())
             }
             Kind::Bridge => {
@@ -77,8 +77,8 @@ impl Fault {
         }
     }
 
-    /// Causes the fault.
-    pub fn strike(&self, sim: &mut Sim<'_>, hosts: &[Host]) {
+    /// Begins the fault.
+    pub fn begin(&self, sim: &mut Sim<'_>, hosts: &[Host]) {
         match self {
             Self::Crash(servers) => servers.iter().for_each(|it| hosts[*it].crash(sim)),
             Self::Cut(pairs) => {

@@ -12,7 +12,7 @@ use tribune_base::id::{NodeId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::config::Wan;
-use tribune_core::{Call, Client, Config, Node, PoolKind, Reply, Restored};
+use tribune_core::{Agent, Call, Config, PoolKind, Reply, Restored};
 use tribune_io::clock::Clock;
 use tribune_io::dns::{Catalog, Settings, serve_udp};
 use tribune_io::driver::{Driver, Parts};
@@ -28,8 +28,8 @@ use tribune_state::Store;
 
 use super::checks::SimChecks;
 use super::disk::{Disk, Found};
+use super::dns_client::DNS_PORT;
 use super::net::TurmoilNet;
-use super::zone::DNS_PORT;
 
 /// The HTTP port of simulated agents.
 pub const HTTP_PORT: u16 = 8_500;
@@ -43,7 +43,7 @@ pub const GOSSIP_PORT: u16 = 8_301;
 /// The port for gossip between the servers of all datacenters.
 pub const WAN_PORT: u16 = 8_302;
 
-/// A simulated agent: its configuration, and the parts that survive a crash.
+/// A host with one agent: its configuration, and the parts that survive a crash.
 #[derive(Clone, Debug)]
 pub struct Host {
     /// The name of the host, and of the node in the catalog.
@@ -66,20 +66,20 @@ pub struct Host {
     /// The names of all servers in its datacenter, including its own if it is a server.
     pub servers: Vec<String>,
     /// The names of servers in other datacenters that it joins.
-    pub elsewhere: Vec<String>,
+    pub wan_servers: Vec<String>,
     /// Whether it is a client agent.
     pub client: bool,
     /// How long a write may wait for a quorum.
     pub write_max: Duration,
     /// Access to the running agent.
-    pub shown: Shown,
+    pub agent: AgentAccess,
 }
 
 /// Access to a running agent for the simulator.
 #[derive(Clone, Debug, Default)]
-pub struct Shown(Arc<Mutex<Option<NodeHandle>>>);
+pub struct AgentAccess(Arc<Mutex<Option<NodeHandle>>>);
 
-impl Shown {
+impl AgentAccess {
     /// Whether the agent is the leader.
     pub fn leads(&self) -> bool {
         self.lock().as_ref().is_some_and(|it| it.view().freshness.leads)
@@ -103,10 +103,10 @@ impl Host {
             trailing_entries_max: 16,
             datacenter: "dc1".into(),
             servers: vec![name.clone()],
-            elsewhere: Vec::new(),
+            wan_servers: Vec::new(),
             client: false,
             write_max: Duration::from_secs(30),
-            shown: Shown::default(),
+            agent: AgentAccess::default(),
             name,
         }
     }
@@ -127,13 +127,13 @@ impl Host {
 
         let dns = Settings::new(dns::Config::new(&self.datacenter));
         let mut listeners = vec![
-            self.net.listen(everywhere(RPC_PORT)).await?,
-            self.net.listen(everywhere(GOSSIP_PORT)).await?,
+            self.net.listen(any_address(RPC_PORT)).await?,
+            self.net.listen(any_address(GOSSIP_PORT)).await?,
         ];
         let mut wan = None;
         if self.is_in_wan() {
-            listeners.push(self.net.listen(everywhere(WAN_PORT)).await?);
-            wan = Some((self.net.bind(everywhere(WAN_PORT)).await?, Guard::default()));
+            listeners.push(self.net.listen(any_address(WAN_PORT)).await?);
+            wan = Some((self.net.bind(any_address(WAN_PORT)).await?, Guard::default()));
         }
         let parts = Parts {
             wal,
@@ -143,7 +143,7 @@ impl Host {
             net: self.net.clone(),
             rpc: Rpc::new(Preamble::new(config.id.into(), &config.datacenter), Limits::default()),
             listeners,
-            gossip: self.net.bind(everywhere(GOSSIP_PORT)).await?,
+            gossip: self.net.bind(any_address(GOSSIP_PORT)).await?,
             guard: Guard::default(),
             wan,
             seed,
@@ -151,21 +151,17 @@ impl Host {
             edge: Handle::current(),
             dns: dns.clone(),
         };
-        let agent = if self.client {
-            Client::new(config, restored, seed, Instant::START).into()
-        } else {
-            Node::new(config, restored, seed, Instant::START).into()
-        };
+        let agent = Agent::new(config, restored, seed, Instant::START);
         let (driver, handle) = Driver::new(agent, Clock::start(), parts);
-        *self.shown.lock() = Some(handle.clone());
+        *self.agent.lock() = Some(handle.clone());
         let catalog = Arc::new(Catalog::new(handle.clone(), dns, None));
-        let packets = self.net.bind(everywhere(DNS_PORT)).await?;
+        let packets = self.net.bind(any_address(DNS_PORT)).await?;
         tokio::spawn(serve_udp(packets, catalog, seed));
         if self.client || 1 < self.servers.len() {
             tokio::spawn(join(handle.clone(), PoolKind::Lan, self.servers.clone()));
         }
         if self.is_in_wan() {
-            tokio::spawn(join(handle.clone(), PoolKind::Wan, self.elsewhere.clone()));
+            tokio::spawn(join(handle.clone(), PoolKind::Wan, self.wan_servers.clone()));
         }
         let api = Arc::new(Api {
             node: handle,
@@ -179,7 +175,7 @@ impl Host {
             admission: HttpAdmission::default(),
             date: false,
         });
-        let listener = self.net.listen(everywhere(HTTP_PORT)).await?;
+        let listener = self.net.listen(any_address(HTTP_PORT)).await?;
         let (_running, stop) = watch::channel(false);
         tokio::spawn(http::listen(listener, api, stop));
         Err(driver.run().await.into())
@@ -189,11 +185,11 @@ impl Host {
     pub fn crash(&self, sim: &mut turmoil::Sim<'_>) {
         self.net.crash();
         sim.crash(self.name.as_str());
-        *self.shown.lock() = None;
+        *self.agent.lock() = None;
     }
 
     const fn is_in_wan(&self) -> bool {
-        !self.client && !self.elsewhere.is_empty()
+        !self.client && !self.wan_servers.is_empty()
     }
 
     /// Returns the node id, which stays the same in all starts.
@@ -226,6 +222,7 @@ impl Host {
         });
         Config {
             id,
+            server: !self.client,
             name: self.name.clone(),
             address: ip.to_string(),
             server_port: RPC_PORT,
@@ -266,7 +263,7 @@ async fn join(node: NodeHandle, pool: PoolKind, others: Vec<String>) {
         let joined = node.submit(Call::Join { pool, addrs }).await.is_ok();
         tokio::time::sleep(JOIN_RETRY).await;
         while joined && !is_alone(&node, pool).await {
-            tokio::time::sleep(JOIN_AGAIN).await;
+            tokio::time::sleep(ALONE_CHECK).await;
         }
     }
 }
@@ -279,9 +276,9 @@ async fn is_alone(node: &NodeHandle, pool: PoolKind) -> bool {
 const JOIN_RETRY: Duration = Duration::from_secs(1);
 
 /// How often an agent checks whether it has to join again.
-const JOIN_AGAIN: Duration = Duration::from_secs(30);
+const ALONE_CHECK: Duration = Duration::from_secs(30);
 
-fn everywhere(port: u16) -> SocketAddr {
+fn any_address(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)
 }
 

@@ -4,22 +4,23 @@
 //!
 //! [`scenario`] tests a single server, [`cluster`] several servers with [`fault`]s, [`datacenter`]
 //! servers with client agents, and [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
-//! simulates its disk, [`oracle`] checks responses, and [`zone`] serves and queries DNS. [`stories`]
-//! lists all scenarios by name.
+//! simulates its disk, [`oracle`] checks responses, and [`client`] and [`dns_client`] send requests.
+//! [`stories`] lists all scenarios by name.
 
 pub mod checks;
 pub mod client;
 pub mod cluster;
 pub mod datacenter;
 pub mod disk;
+pub mod dns_client;
 pub mod fault;
 pub mod host;
 pub mod net;
 pub mod oracle;
 pub mod scenario;
+#[path = "scenarios.rs"]
 pub mod stories;
 pub mod tap;
 pub mod trace;
 pub mod wan;
 pub mod writer;
-pub mod zone;

@@ -145,7 +145,7 @@ impl Drop for SimStream {
 
 impl SimStream {
     fn pinned(&mut self) -> Pin<&mut TcpStream> {
-        Pin::new(self.stream.as_mut().expect("not dropped"))
+        Pin::new(self.stream.as_mut().expect("the connection is open until it is dropped"))
     }
 }
 
@@ -191,7 +191,7 @@ impl AsyncWrite for SimStream {
 impl Udp for SimUdp {
     async fn recv(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let (len, from) = self.socket.recv_from(buf).await?;
-        self.heard(&buf[..len], from);
+        self.record_received(&buf[..len], from);
         Ok((len, from))
     }
 
@@ -202,7 +202,7 @@ impl Udp for SimUdp {
 
     fn try_recv(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let (len, from) = self.socket.try_recv_from(buf)?;
-        self.heard(&buf[..len], from);
+        self.record_received(&buf[..len], from);
         Ok((len, from))
     }
 
@@ -218,7 +218,7 @@ impl Udp for SimUdp {
 }
 
 impl SimUdp {
-    fn heard(&self, packet: &[u8], from: SocketAddr) {
+    fn record_received(&self, packet: &[u8], from: SocketAddr) {
         if let (Some(ip), Ok(own)) = (self.host.ip, self.socket.local_addr()) {
             self.host.tap.received(from.ip(), SocketAddr::new(ip, own.port()), packet);
         }

@@ -129,7 +129,7 @@ async fn write_and_read(
         value += 1;
         oracle.borrow_mut().attempt(&key, value);
         let path = format!("/v1/kv/{key}");
-        let written = client::call("n1", "PUT", &path, value.to_string(), PATIENCE).await;
+        let written = client::call("n1", "PUT", &path, value.to_string(), WAIT_MAX).await;
         let ok = written.as_ref().is_ok_and(|it| it.status == 200 && &it.body[..] == b"true");
         trace.note(
             turmoil::sim_elapsed().unwrap_or_default(),
@@ -150,7 +150,7 @@ async fn write_and_read(
 /// Reads a counter and checks the response, if there is one.
 async fn read(name: &str, key: &str, oracle: &Rc<RefCell<Oracle>>, trace: &Trace) -> Option<u64> {
     let path = format!("/v1/kv/{key}?raw&consistent");
-    let answer = client::call("n1", "GET", &path, "", PATIENCE).await.ok()?;
+    let answer = client::call("n1", "GET", &path, "", WAIT_MAX).await.ok()?;
     let Answer { status, index, body } = answer;
     let value = match status {
         200 => str::from_utf8(&body).ok()?.parse().ok()?,
@@ -163,7 +163,7 @@ async fn read(name: &str, key: &str, oracle: &Rc<RefCell<Oracle>>, trace: &Trace
 }
 
 /// How long a client waits for a response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long clients write.
 const LAST_WRITE: Duration = Duration::from_secs(30);

@@ -62,7 +62,7 @@ impl Tap {
     /// Records a sent packet.
     pub(super) fn sent(&self, from: Option<IpAddr>, to: SocketAddr, packet: &[u8]) {
         let (Some(mut state), Some(from)) = (self.lock(), from) else { return };
-        if AGENTS.contains(&to.port()) {
+        if AGENT_PORTS.contains(&to.port()) {
             state.packets.entry((from, to, fnv1a(packet))).or_default().push_back(now());
         }
     }
@@ -92,7 +92,7 @@ impl Tap {
     /// Records a write. `through` is the total number of bytes written to the stream.
     pub(super) fn wrote(&self, from: SocketAddr, to: SocketAddr, through: u64) {
         let Some(mut state) = self.lock() else { return };
-        if AGENTS.contains(&to.port()) {
+        if AGENT_PORTS.contains(&to.port()) {
             state.streams.entry((from, to)).or_default().push_back((now(), through));
         }
     }
@@ -117,7 +117,7 @@ fn now() -> Duration {
 }
 
 /// The ports for messages between agents.
-const AGENTS: [u16; 3] = [RPC_PORT, GOSSIP_PORT, WAN_PORT];
+const AGENT_PORTS: [u16; 3] = [RPC_PORT, GOSSIP_PORT, WAN_PORT];
 
 #[test]
 fn received_and_lost_messages_are_distinguished() {

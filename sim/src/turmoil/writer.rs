@@ -54,7 +54,7 @@ impl Writer {
             sleep(rng.up_to(Duration::from_millis(400))).await;
         }
         for server in 0..self.servers {
-            self.find_serving(server, &mut value, &mut rng).await?;
+            self.check_serves(server, &mut value, &mut rng).await?;
         }
         Ok(())
     }
@@ -71,14 +71,14 @@ impl Writer {
         let key = key(self.number);
         self.oracle.borrow_mut().attempt(&key, value);
         let path = format!("/v1/kv/{key}?cas={index}");
-        let written = client::call(&name(through), "PUT", &path, value.to_string(), PATIENCE).await;
-        let (said, ok) = match &written {
+        let written = client::call(&name(through), "PUT", &path, value.to_string(), WAIT_MAX).await;
+        let (text, ok) = match &written {
             Ok(it) => {
                 (format!("{} {}", it.status, it.body.escape_ascii()), &it.body[..] == b"true")
             }
             Err(error) => (error.kind().to_string(), false),
         };
-        self.note(format_args!("put {value} at {index} through {}: {said}", name(through)));
+        self.note(format_args!("put {value} at {index} through {}: {text}", name(through)));
         if ok {
             self.oracle.borrow_mut().acknowledge(&key, value);
         }
@@ -90,7 +90,7 @@ impl Writer {
     async fn read(&self, from: usize, key: &str, mode: &str) -> Option<(u64, u64)> {
         let path = format!("/v1/kv/{key}?raw&{mode}");
         let floor = self.oracle.borrow().floor(key);
-        let answer = client::call(&name(from), "GET", &path, "", PATIENCE).await;
+        let answer = client::call(&name(from), "GET", &path, "", WAIT_MAX).await;
         let Answer { status, index, body } = match answer {
             Ok(answer) => answer,
             Err(error) => {
@@ -114,7 +114,7 @@ impl Writer {
     }
 
     /// Waits until `server` accepts a write and returns it.
-    async fn find_serving(&self, server: usize, value: &mut u64, rng: &mut Rng) -> turmoil::Result {
+    async fn check_serves(&self, server: usize, value: &mut u64, rng: &mut Rng) -> turmoil::Result {
         let deadline = Instant::now() + RECOVERY_MAX;
         while Instant::now() < deadline {
             let key = key(self.number);
@@ -128,8 +128,8 @@ impl Writer {
             }
             sleep(rng.up_to(Duration::from_millis(400))).await;
         }
-        Err(format!("{} does not serve {RECOVERY_MAX:?} after everything healed", name(server))
-            .into())
+        let server = name(server);
+        Err(format!("{server} serves no requests {RECOVERY_MAX:?} after the last fault").into())
     }
 
     fn note(&self, what: std::fmt::Arguments<'_>) {
@@ -147,7 +147,7 @@ fn key(number: u64) -> String {
 }
 
 /// How long a client waits for a response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long a server may take to serve again after the last fault.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);

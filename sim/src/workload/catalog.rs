@@ -5,7 +5,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_state::Status;
 
-use super::{Action, Script, draw_patience, script};
+use super::{Action, Script, draw_wait_time, script};
 
 /// The position of a service in [`SERVICES`], of a node in [`NODES`], or of a state in [`STATES`].
 pub type Name = u8;
@@ -22,12 +22,12 @@ pub const OUTSIDE: &str = "outside";
 /// The states by which clients look up checks.
 pub const STATES: [&str; 4] = ["any", "passing", "warning", "critical"];
 
-/// A request about one agent. Each client has its own instance of each service there, which no
-/// other client changes.
+/// A request about the services and checks of one agent, or about the node [`OUTSIDE`]. Each client has its
+/// own instance of each service, which no other client changes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Local {
     /// Registers the client's instance of a service.
-    Register(Name, Checked),
+    Register(Name, ServiceChecks),
     /// Deregisters the instance.
     Deregister(Name),
     /// Reports the status of the instance.
@@ -49,18 +49,18 @@ pub enum Local {
     /// Asks the agent to leave, unless it is a server.
     Leave,
     /// Registers an instance on the node [`OUTSIDE`] in the catalog, with a check.
-    Enlist(Name),
+    RegisterOutside(Name),
     /// Removes that instance from the catalog.
-    Strike(Name),
+    DeregisterOutside(Name),
     /// Removes the node [`OUTSIDE`] from the catalog.
-    StrikeNode,
+    DeregisterOutsideNode,
 }
 
 /// The checks of a service.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Checked {
-    /// None.
-    Not,
+pub enum ServiceChecks {
+    /// No checks.
+    None,
     /// A TTL check: the client reports the status.
     Ttl,
     /// A TCP check: the agent connects to the service.
@@ -101,8 +101,8 @@ impl Local {
             Self::Maintain(_, false) | Self::MaintainNode(false) => "resume",
             Self::Health(_) => "agent-health",
             Self::Leave => "leave-pool",
-            Self::Enlist(_) => "enlist",
-            Self::Strike(_) | Self::StrikeNode => "strike",
+            Self::RegisterOutside(_) => "register-outside",
+            Self::DeregisterOutside(_) | Self::DeregisterOutsideNode => "deregister-outside",
         }
     }
 
@@ -116,13 +116,13 @@ impl Local {
             | Self::DropCheck(name)
             | Self::Maintain(name, _)
             | Self::Health(name)
-            | Self::Enlist(name)
-            | Self::Strike(name) => SERVICES[name as usize % SERVICES.len()],
+            | Self::RegisterOutside(name)
+            | Self::DeregisterOutside(name) => SERVICES[name as usize % SERVICES.len()],
             Self::AddNodeCheck
             | Self::DropNodeCheck
             | Self::MaintainNode(_)
             | Self::Leave
-            | Self::StrikeNode => "",
+            | Self::DeregisterOutsideNode => "",
         }
     }
 }
@@ -158,7 +158,7 @@ impl Look {
         }
     }
 
-    /// Returns a number that tells apart requests about the same subject.
+    /// Returns a number that distinguishes requests about the same subject.
     pub const fn kind(self) -> u8 {
         match self {
             Self::Health(_) => 2,
@@ -195,55 +195,61 @@ impl Look {
 /// of this length with these numbers of servers and client agents.
 pub(super) fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<Script> {
     let rng = &mut Rng::stream(seed, "catalog workload");
-    let places = (servers + agents) as u64;
+    let count = (servers + agents) as u64;
     let gap = Duration::from_millis([100, 400, 1_500][rng.below(3) as usize]);
     let quiet = rng.chance(1, 3);
     let leaves = rng.chance(1, 4);
-    let owners = 1 + rng.below(3);
+    let registering = 1 + rng.below(3);
     let mut scripts = Vec::new();
-    for _ in 0..owners {
+    for _ in 0..registering {
         // Most clients register their services at client agents, as users do.
-        let home = if rng.chance(1, 4) {
-            rng.below(places)
+        let agent = if rng.chance(1, 4) {
+            rng.below(count)
         } else {
             servers as u64 + rng.below(agents as u64)
         };
         let mut draw = |rng: &mut Rng| draw_local(rng, leaves);
         let mut script = script(rng, length, gap, quiet, &mut draw);
         for op in &mut script.ops {
-            op.server = Some(if rng.chance(1, 8) { rng.below(places) } else { home } as u32);
+            op.server = Some(if rng.chance(1, 8) { rng.below(count) } else { agent } as u32);
         }
         scripts.push(script);
     }
     for _ in 0..1 + rng.below(2) {
-        let mut draw = |rng: &mut Rng| draw_look(rng, false);
+        let mut draw = |rng: &mut Rng| draw_catalog_read(rng, false);
         scripts.push(script(rng, length, gap, false, &mut draw));
     }
     if rng.chance(1, 2) {
-        let mut draw = |rng: &mut Rng| draw_look(rng, true);
+        let mut draw = |rng: &mut Rng| draw_catalog_read(rng, true);
         scripts.push(script(rng, length, gap / 2, false, &mut draw));
     }
-    scripts.into_iter().map(|it| anywhere(rng, places, it)).collect()
+    scripts.into_iter().map(|it| to_any_agent(rng, count, it)).collect()
 }
 
 /// Sends most requests without a fixed receiver to a random agent, so that client agents receive
 /// some, too.
-fn anywhere(rng: &mut Rng, places: u64, mut script: Script) -> Script {
+fn to_any_agent(rng: &mut Rng, count: u64, mut script: Script) -> Script {
     for op in &mut script.ops {
         if op.server.is_none() && rng.chance(3, 4) {
-            op.server = Some(rng.below(places) as u32);
+            op.server = Some(rng.below(count) as u32);
         }
     }
     script
 }
 
+/// Draws a request to an agent. `leaves` says whether it may ask the agent to leave the cluster.
 fn draw_local(rng: &mut Rng, leaves: bool) -> Action {
     let name = rng.below(SERVICES.len() as u64) as Name;
     let on = rng.chance(1, 2);
     Action::Local(match rng.below(40) {
         0..10 => {
-            let checked = [Checked::Not, Checked::Ttl, Checked::Probe, Checked::Both];
-            Local::Register(name, checked[rng.below(4) as usize])
+            let checks = [
+                ServiceChecks::None,
+                ServiceChecks::Ttl,
+                ServiceChecks::Probe,
+                ServiceChecks::Both,
+            ];
+            Local::Register(name, checks[rng.below(4) as usize])
         }
         10..14 => Local::Deregister(name),
         14..24 => {
@@ -257,15 +263,16 @@ fn draw_local(rng: &mut Rng, leaves: bool) -> Action {
         31..34 => Local::Maintain(name, on),
         34..36 => Local::MaintainNode(on && rng.chance(1, 2)),
         36 if leaves => Local::Leave,
-        37 => Local::Enlist(name),
-        38 if on => Local::Strike(name),
-        38 => Local::StrikeNode,
+        37 => Local::RegisterOutside(name),
+        38 if on => Local::DeregisterOutside(name),
+        38 => Local::DeregisterOutsideNode,
         _ => Local::Health(name),
     })
 }
 
-fn draw_look(rng: &mut Rng, waits: bool) -> Action {
-    let (mode, patience) = draw_patience(rng);
+/// Draws a read of the catalog. `blocks` says whether it is a blocking query.
+fn draw_catalog_read(rng: &mut Rng, blocks: bool) -> Action {
+    let (mode, wait_time) = draw_wait_time(rng);
     let name = rng.below(SERVICES.len() as u64) as Name;
     let node = rng.below(NODES.len() as u64) as Name;
     let look = match rng.below(16) {
@@ -278,10 +285,10 @@ fn draw_look(rng: &mut Rng, waits: bool) -> Action {
         11 => Look::State(rng.below(STATES.len() as u64) as Name),
         12 => Look::Nodes,
         13 => Look::Services,
-        _ if waits => Look::Passing(name),
+        _ if blocks => Look::Passing(name),
         _ => Look::Dns(name),
     };
-    Action::Look(look, mode, waits.then_some(patience))
+    Action::Look(look, mode, blocks.then_some(wait_time))
 }
 
 /// The time after which a service without a report becomes critical.
@@ -294,21 +301,21 @@ impl Local {
     }
 
     /// Returns the path, the query and the body of the HTTP request with the number `serial` in the
-    /// script of `client`. `place` is the number of the agent. No two instances have the same port.
-    pub fn request(self, place: usize, client: usize, serial: u32) -> (String, String, String) {
+    /// script of `client`. `agent` is the number of the agent. No two instances have the same port.
+    pub fn request(self, agent: usize, client: usize, serial: u32) -> (String, String, String) {
         let id = Self::instance(self.subject(), client);
         let plain = |path: &str| (format!("/v1/agent/{path}"), String::new(), String::new());
         let enable = |path: &str, on: bool| {
             (format!("/v1/agent/{path}"), format!("enable={on}&reason=r{serial}"), String::new())
         };
         match self {
-            Self::Register(name, checked) => {
-                let port = 1_000 + place * 100 + client * 10 + name as usize % SERVICES.len();
+            Self::Register(name, service_checks) => {
+                let port = 1_000 + agent * 100 + client * 10 + name as usize % SERVICES.len();
                 let body = format!(
                     r#"{{"ID":"{id}","Name":"{}","Port":{port},"Tags":["t{}"],"Meta":{{"serial":"{serial}"}},"Checks":[{}]}}"#,
                     self.subject(),
                     serial % 3,
-                    checks(&id, checked).join(",")
+                    checks(&id, service_checks).join(",")
                 );
                 let query = if serial.is_multiple_of(2) { "replace-existing-checks" } else { "" };
                 ("/v1/agent/service/register".to_owned(), query.to_owned(), body)
@@ -338,7 +345,7 @@ impl Local {
             Self::MaintainNode(on) => enable("maintenance", on),
             Self::Health(_) => plain(&format!("health/service/id/{id}")),
             Self::Leave => plain("leave"),
-            Self::Enlist(name) => {
+            Self::RegisterOutside(name) => {
                 let port = 9_000 + client * 10 + name as usize % SERVICES.len();
                 let status = ["passing", "warning", "critical"][serial as usize % 3];
                 let body = format!(
@@ -347,11 +354,11 @@ impl Local {
                 );
                 ("/v1/catalog/register".to_owned(), String::new(), body)
             }
-            Self::Strike(_) => {
+            Self::DeregisterOutside(_) => {
                 let body = format!(r#"{{"Node":"{OUTSIDE}","ServiceID":"{id}"}}"#);
                 ("/v1/catalog/deregister".to_owned(), String::new(), body)
             }
-            Self::StrikeNode => {
+            Self::DeregisterOutsideNode => {
                 let body = format!(r#"{{"Node":"{OUTSIDE}"}}"#);
                 ("/v1/catalog/deregister".to_owned(), String::new(), body)
             }
@@ -359,7 +366,8 @@ impl Local {
     }
 }
 
-fn checks(id: &str, checked: Checked) -> Vec<String> {
+/// Returns the checks of the instance `id`, as JSON.
+fn checks(id: &str, checks: ServiceChecks) -> Vec<String> {
     let ttl = format!(
         r#"{{"CheckID":"{id}:ttl","Name":"ttl","TTL":"{}s","Status":"passing"}}"#,
         TTL.as_secs()
@@ -367,10 +375,10 @@ fn checks(id: &str, checked: Checked) -> Vec<String> {
     let probe = format!(
         r#"{{"CheckID":"{id}:probe","Name":"probe","TCP":"127.0.0.1:1","Interval":"2s","Timeout":"1s"}}"#
     );
-    match checked {
-        Checked::Not => Vec::new(),
-        Checked::Ttl => vec![ttl],
-        Checked::Probe => vec![probe],
-        Checked::Both => vec![ttl, probe],
+    match checks {
+        ServiceChecks::None => Vec::new(),
+        ServiceChecks::Ttl => vec![ttl],
+        ServiceChecks::Probe => vec![probe],
+        ServiceChecks::Both => vec![ttl, probe],
     }
 }

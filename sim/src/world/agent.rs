@@ -12,7 +12,7 @@ use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{Forward, Recipient, Request, RpcError};
 use tribune_core::{
-    Agent as Core, Answer, Call, Client, Input, Output, PoolKind, Reply as CoreReply, RequestId,
+    Agent as Core, Answer, Call, Config, Input, Output, PoolKind, Reply as CoreReply, RequestId,
     Restored, Step, Uncached, request,
 };
 use tribune_local::{CheckOutcome, PersistedFile};
@@ -136,9 +136,9 @@ impl World {
             age: now.since(*at),
         });
         let restored = Restored { files: files.collect(), ..Restored::default() };
-        let config = config(place, agent.network, &agent.name, &plan);
-        let client = Client::new(config, restored, dice.draw(), Instant::START);
-        agent.core = Some(Box::new(Core::from(client)));
+        let config = Config { server: false, ..config(place, agent.network, &agent.name, &plan) };
+        let client = Core::new(config, restored, dice.draw(), Instant::START);
+        agent.core = Some(Box::new(client));
         let life = agent.life;
         let servers = self.servers.len();
         if let Some(core) = self.agents.get(place - servers).and_then(|it| it.core.as_deref()) {

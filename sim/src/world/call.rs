@@ -1,5 +1,5 @@
 //! Calls between agents. A connection carries a call and its response. If one of them is lost, the
-//! connection breaks, and the caller learns it.
+//! connection breaks, and the caller gets an error.
 
 use tribune_base::cbor;
 use tribune_base::time::Duration;
@@ -21,12 +21,12 @@ pub(crate) enum Arrived {
 }
 
 impl World {
-    /// The number of the connections that an agent opens in its present life.
+    /// Returns the connection id of the calls that an agent makes, which changes when the agent restarts.
     fn connection(&self, place: usize) -> u64 {
         (place as u64) << 32 | u64::from(self.life_of(place))
     }
 
-    /// An agent calls another one.
+    /// Sends a call of the agent `from` to the agent at `address`.
     pub(super) fn call(
         &mut self,
         from: usize,
@@ -42,7 +42,7 @@ impl World {
         self.calls.insert(id, to);
         let frame = Frame::Request { id: id.call, wait_ms: 0, call };
         self.check_bytes(&frame);
-        let Frame::Request { call, .. } = frame else { unreachable!("it was made here") };
+        let Frame::Request { call, .. } = frame else { unreachable!("the frame is a request") };
         match self.arrival(from, to) {
             Some(at) => {
                 let (sent, call) = (self.now, Box::new(call));
@@ -52,7 +52,7 @@ impl World {
         }
     }
 
-    /// An agent returns the result of a call.
+    /// Sends the result of a call from the called agent `from` to the caller.
     pub(super) fn respond_to_call(
         &mut self,
         from: usize,
@@ -61,7 +61,7 @@ impl World {
     ) {
         let frame = Frame::Response { id: id.call, result };
         self.check_bytes(&frame);
-        let Frame::Response { result, .. } = frame else { unreachable!("it was made here") };
+        let Frame::Response { result, .. } = frame else { unreachable!("the frame is a response") };
         let to = place_of(id);
         match self.arrival(from, to) {
             Some(at) => {
@@ -72,7 +72,8 @@ impl World {
         }
     }
 
-    /// An agent no longer needs a result. If the message is lost, the deadline ends the call.
+    /// Tells the called agent that the caller `from` no longer needs the result. If this message is lost, the
+    /// call ends at its deadline.
     pub(super) fn cancel_call(&mut self, from: usize, call: CallId) {
         let id = IncomingId { connection: self.connection(from), call };
         let Some(to) = self.calls.remove(&id) else { return };
@@ -90,15 +91,17 @@ impl World {
         fate.first
     }
 
+    /// Checks that the frame does not change when it is encoded and decoded.
     fn check_bytes(&self, frame: &Frame) {
         if !self.plan.knobs.through_bytes {
             return;
         }
-        let read = cbor::decode(&cbor::encode(frame)).expect("we can read what we write");
-        assert_eq!(*frame, read, "a frame changed on its way through its bytes");
+        let read = cbor::decode(&cbor::encode(frame)).expect("an encoded frame can be decoded");
+        assert_eq!(*frame, read, "a frame changes when it is encoded and decoded");
     }
 
-    /// The agent at which something arrives, if it does.
+    /// Returns the agent that receives a frame, unless the frame is lost or no agent needs it. If a frame
+    /// is lost, the call fails.
     pub(super) fn admit_call(&mut self, event: &Event) -> Option<usize> {
         if let Event::Call { from, to, id, .. } = event {
             let arrives = self.net.arrive(*from, *to) && !self.is_belated(event);
@@ -125,7 +128,7 @@ impl World {
         (arrives && self.is_well(*to)).then_some(*to)
     }
 
-    /// What an agent learns from an event of a call.
+    /// Converts a frame that arrives at an agent to an input or a forwarded request.
     pub(super) fn input_of_call(&mut self, place: usize, event: Event) -> Option<Arrived> {
         let (from, sent, text, arrived) =
             if let Event::Call { from, sent, id, wait, call, .. } = event {
@@ -153,7 +156,7 @@ impl World {
         Some(arrived)
     }
 
-    /// The connection of a call breaks, and its caller notices some time later.
+    /// Breaks the connection of a call. The caller notices it some time later.
     fn break_call(&mut self, id: IncomingId) {
         let subject = [BROKEN, id.connection, id.call.0];
         let delay = SeededChoice::about(self.plan.seed, &subject).up_to(BROKEN_MAX);
@@ -164,10 +167,10 @@ impl World {
         self.calls.remove(&id);
         let input = Box::new(Input::Response { id: id.call, result: Err(error) });
         let (place, life) = (place_of(id), id.connection as u32);
-        self.after(after, Event::Report { place, life, input });
+        self.after(after, Event::Connection { place, life, input });
     }
 
-    /// All connections of an agent that has crashed are closed, at both ends.
+    /// Closes all connections of a crashed agent, at both ends.
     pub(super) fn close_connections(&mut self, place: usize) {
         let lost = self.calls.iter().filter(|(_, it)| **it == place).map(|(id, _)| *id);
         for id in lost.collect::<Vec<_>>() {
@@ -179,11 +182,11 @@ impl World {
         let called: std::collections::BTreeSet<_> = called.collect();
         for it in called {
             let (life, input) = (self.life_of(it), Box::new(Input::HangUp { connection }));
-            self.after(RESET, Event::Report { place: it, life, input });
+            self.after(RESET, Event::Connection { place: it, life, input });
         }
     }
 
-    /// Calls across a link that stays cut end like those of a broken connection.
+    /// Breaks the connections of pending calls between agents for which `connected` returns false.
     pub(super) fn break_calls_between(&mut self, connected: impl Fn(usize, usize) -> bool) {
         let is_cut = |(id, to): &(&IncomingId, &usize)| !connected(place_of(**id), **to);
         let broken = self.calls.iter().filter(is_cut).map(|(id, _)| *id);
@@ -192,8 +195,8 @@ impl World {
         }
     }
 
-    /// An agent learns something about its connections.
-    pub(super) fn report(&mut self, place: usize, life: u32, input: Input) {
+    /// Passes an input about a connection to an agent, unless the agent has restarted since.
+    pub(super) fn on_connection(&mut self, place: usize, life: u32, input: Input) {
         if self.life_of(place) != life {
             return;
         }
@@ -210,16 +213,16 @@ impl World {
     }
 }
 
-/// The agent that made a call.
+/// Returns the number of the agent that made a call.
 const fn place_of(id: IncomingId) -> usize {
     (id.connection >> 32) as usize
 }
 
-/// How long it takes to notice that no machine has an address.
+/// How long a caller takes to notice that no agent has the address.
 const NO_MACHINE: Duration = Duration::from_secs(1);
 
-/// How long it takes at most to notice that a connection is broken.
+/// How long a caller takes at most to notice that a connection is broken.
 const BROKEN_MAX: Duration = Duration::from_secs(4);
 
-/// What decisions are about.
+/// The subject of random decisions about broken connections.
 const BROKEN: u64 = 10;

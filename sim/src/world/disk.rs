@@ -23,19 +23,19 @@ pub(crate) struct Disk {
     pending: VecDeque<Persist>,
     /// The number of batches that the current flush will confirm, or zero if there is no flush.
     flushing: usize,
-    /// The newest snapshots, oldest first: at most [`KEPT`].
+    /// The newest snapshots, oldest first: at most [`SNAPSHOTS_MAX`].
     snapshots: Vec<Saved>,
     /// The temporary file of a snapshot that is being received.
     incoming: Vec<u8>,
     files: BTreeMap<String, Bytes>,
     /// The number of flushes so far, from which their latencies are drawn.
     pub(crate) flushes: u64,
-    /// Until then, the disk confirms nothing.
+    /// The disk confirms no flush before this time.
     pub(crate) stalled_until: SimTime,
     /// Whether the disk is full. A full disk starts no flush.
     pub(crate) full: bool,
-    /// The last batch that was confirmed before it was durable, if the disk does that.
-    lied: PersistSeq,
+    /// The last batch that was confirmed before it was durable. Only used with the fault `lying_disks`.
+    confirmed_early: PersistSeq,
 }
 
 /// A durable snapshot.
@@ -82,8 +82,8 @@ impl Disk {
     /// Returns the last batch that is not durable yet, unless an earlier call returned it. A disk
     /// with the fault `lying_disks` confirms it at once.
     pub(crate) fn unconfirmed(&mut self) -> Option<PersistSeq> {
-        let last = self.pending.back().map(|it| it.seq).filter(|it| self.lied < *it)?;
-        self.lied = last;
+        let last = self.pending.back().map(|it| it.seq).filter(|it| self.confirmed_early < *it)?;
+        self.confirmed_early = last;
         Some(last)
     }
 
@@ -99,7 +99,7 @@ impl Disk {
             apply(&mut self.hard_state, &mut self.entries, batch);
         }
         self.flushing = 0;
-        self.lied = PersistSeq::default();
+        self.confirmed_early = PersistSeq::default();
         self.incoming.clear();
     }
 
@@ -168,7 +168,7 @@ impl Disk {
     pub(crate) fn save(&mut self, meta: SnapshotMeta, bytes: Bytes) {
         if self.covered() < meta.last.index {
             self.snapshots.push(Saved { meta, bytes });
-            if KEPT < self.snapshots.len() {
+            if SNAPSHOTS_MAX < self.snapshots.len() {
                 self.snapshots.remove(0);
             }
         }
@@ -246,7 +246,7 @@ pub(crate) fn file(snapshot: &Snapshot) -> Bytes {
 }
 
 /// The number of snapshots that a disk keeps.
-const KEPT: usize = 2;
+const SNAPSHOTS_MAX: usize = 2;
 
 #[cfg(test)]
 mod tests {

@@ -16,12 +16,12 @@ use crate::time::SimTime;
 pub(crate) struct Heap<E> {
     /// The keys of the first page, the next event last. Invariant: empty only if all pages are
     /// empty.
-    today: Vec<Key>,
+    first: Vec<Key>,
     /// The number of the first page. Events for earlier pages go to this page, too.
     page: u64,
     later: BTreeMap<u64, Vec<Key>>,
-    /// Empty pages to reuse.
-    blank: Vec<Vec<Key>>,
+    /// Empty pages for reuse.
+    spare: Vec<Vec<Key>>,
     slots: Vec<Option<E>>,
     free: Vec<u32>,
     serial: u64,
@@ -32,10 +32,10 @@ type Key = (SimTime, u64, u32);
 impl<E> Heap<E> {
     pub(crate) const fn new() -> Self {
         Self {
-            today: Vec::new(),
+            first: Vec::new(),
             page: 0,
             later: BTreeMap::new(),
-            blank: Vec::new(),
+            spare: Vec::new(),
             slots: Vec::new(),
             free: Vec::new(),
             serial: 0,
@@ -55,26 +55,26 @@ impl<E> Heap<E> {
         };
         self.serial += 1;
         let (key, page) = ((at, self.serial, slot), at.0 >> PAGE_BITS);
-        if self.today.is_empty() {
+        if self.first.is_empty() {
             self.page = page;
-            self.today.push(key);
+            self.first.push(key);
         } else if page <= self.page {
-            let place = self.today.partition_point(|it| key < *it);
-            self.today.insert(place, key);
+            let place = self.first.partition_point(|it| key < *it);
+            self.first.insert(place, key);
         } else {
-            let Self { later, blank, .. } = self;
-            later.entry(page).or_insert_with(|| blank.pop().unwrap_or_default()).push(key);
+            let Self { later, spare, .. } = self;
+            later.entry(page).or_insert_with(|| spare.pop().unwrap_or_default()).push(key);
         }
     }
 
     pub(crate) fn pop(&mut self) -> Option<(SimTime, E)> {
-        let (at, _, slot) = self.today.pop()?;
-        if self.today.is_empty()
+        let (at, _, slot) = self.first.pop()?;
+        if self.first.is_empty()
             && let Some((page, mut keys)) = self.later.pop_first()
         {
             keys.sort_unstable_by_key(|it| Reverse(*it));
             self.page = page;
-            self.blank.push(std::mem::replace(&mut self.today, keys));
+            self.spare.push(std::mem::replace(&mut self.first, keys));
         }
         let event = self.slots[slot as usize].take().expect("each key has an event");
         self.free.push(slot);
@@ -83,13 +83,13 @@ impl<E> Heap<E> {
 
     /// Removes and returns the next event, if it is due at `end` or before.
     pub(crate) fn pop_until(&mut self, end: SimTime) -> Option<(SimTime, E)> {
-        let (at, ..) = self.today.last()?;
+        let (at, ..) = self.first.last()?;
         if *at <= end { self.pop() } else { None }
     }
 
     /// Returns the next event, if it is due at `at`.
     pub(crate) fn peek_at(&self, at: SimTime) -> Option<&E> {
-        let (next, _, slot) = self.today.last()?;
+        let (next, _, slot) = self.first.last()?;
         if *next == at { self.slots[*slot as usize].as_ref() } else { None }
     }
 

@@ -1,5 +1,6 @@
-//! Level A: whole clusters of [`Node`](tribune_core::Node)s in one heap of events that jumps over
-//! idle time. No runtime, no sockets, no threads: a server is a node and a model of its shell.
+//! Level A: a simulation of whole clusters, driven by one queue of events that skips idle time. It has
+//! no runtime, sockets or threads. Each server is a [`Node`](tribune_core::Node) with a model of its
+//! shell.
 //!
 //! ```text
 //!   plan ──> [ heap ] ──> event ──> server: node + shell ──> outputs ──> [ net ], [ disk ], clients
@@ -9,9 +10,9 @@
 //!                                   [ oracles ]  see every step, message and disk
 //! ```
 //!
-//! The shell of a server is modelled on [`tribune_io::driver`]: timers before messages, the log
-//! first, the view before replies, reads tried on the view by the very function that connections
-//! use, one rendering for all who wait for the same.
+//! The model of the shell works like [`tribune_io::driver`]. It handles timers before messages, writes
+//! the log before all other outputs, and publishes the view before it sends replies. Reads are evaluated
+//! by the same function as in production, and equal queries share one rendering.
 
 mod agent;
 mod call;
@@ -43,74 +44,76 @@ use crate::plan::Plan;
 use crate::time::SimTime;
 use crate::trace::{Line, Place, Trace};
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What went wrong, if anything did.
+    /// The first violation, if there was one.
     pub violation: Option<Violation>,
-    /// Two runs of one plan agree on this.
+    /// A hash of the trace. Runs of the same plan have the same hash.
     pub hash: u64,
     /// The hash after every 4,096 events.
     pub checkpoints: Vec<u64>,
-    /// How many events there were.
+    /// The number of events.
     pub events: u64,
     /// Simulated time.
     pub simulated: Duration,
-    /// Writes that were acknowledged.
+    /// The number of acknowledged writes.
     pub acknowledged: u64,
-    /// Reads that were answered.
+    /// The number of answered reads.
     pub read: u64,
-    /// Entries that were committed.
+    /// The number of committed entries.
     pub committed: u64,
-    /// Crashes.
+    /// The number of crashes.
     pub crashes: u64,
-    /// How the cluster recovered.
+    /// How the cluster recovered after all faults were healed.
     pub liveness: Liveness,
-    /// What clients asked and were told.
+    /// The requests of all clients, with their outcomes.
     pub history: Vec<Record>,
-    /// What happened, if it was to be kept.
+    /// The lines of the trace, if they were kept.
     pub lines: Vec<Line>,
-    /// How many servers and client agents there were, and clients.
+    /// The number of agents (servers and client agents) and the number of clients.
     pub slots: (usize, usize),
 }
 
-/// Play a plan to its end, or to its first violation. `keep`, if the trace is wanted.
+/// Runs a plan until the cluster has recovered from all faults, or until the first violation. `keep`
+/// says whether to keep the lines of the trace.
 pub fn run(plan: &Plan, keep: bool) -> Outcome {
     let mut world = World::new(plan, keep);
-    catch_quietly(|| world.run()).unwrap_or_else(|(place, message)| {
+    catch_panic(|| world.run()).unwrap_or_else(|(location, message)| {
         let id = message.split_once(": ").map_or("", |(id, _)| id);
-        let id = if id.starts_with("WA-") { id.to_owned() } else { format!("panic {place}") };
+        let id = if id.starts_with("WA-") { id.to_owned() } else { format!("panic {location}") };
         world.oracle.report.require(false, &id, || message);
     });
     world.outcome()
 }
 
-/// A cluster, its clients, and what befalls them.
+/// A simulated cluster with its clients. Its agents are numbered: first the servers, then the client
+/// agents.
 pub(crate) struct World {
     plan: Plan,
     now: SimTime,
     heap: Heap<Event>,
     net: Network,
     servers: Vec<Server>,
-    /// What the servers stand on, in the same order.
+    /// The disks of the servers, in the same order.
     disks: Vec<Disk>,
-    /// The client agents: where slots are counted, they follow the servers.
+    /// The client agents.
     agents: Vec<Agent>,
     clients: Vec<Client>,
-    /// Calls between agents that have no response, and which agent has them.
+    /// Calls between agents that have no response yet, with the number of the called agent.
     calls: BTreeMap<IncomingId, usize>,
     oracle: Oracle,
     trace: Trace,
-    /// Who was put right, servers and client agents; nobody, until it is time.
+    /// The numbers of the agents whose faults were healed at the end of the plan. Empty before that.
     core: Vec<usize>,
     crashes: u64,
-    /// Events that happened without time passing.
-    idle: u32,
-    /// Scratch space.
+    /// The number of consecutive events at the current time.
+    events_at_now: u32,
+    /// An empty buffer for the outputs of an agent, which is reused in each step.
     outputs: Vec<Output>,
 }
 
-/// Something that happens.
+/// An event in the queue.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A message arrives.
@@ -132,51 +135,51 @@ pub(crate) enum Event {
         id: IncomingId,
         result: Box<Result<rpc::Reply, RpcError>>,
     },
-    /// An agent hears that the result of a call is no longer needed.
+    /// An agent learns that the result of a call is no longer needed.
     CancelCall { from: usize, to: usize, id: IncomingId },
-    /// A packet arrives.
+    /// A gossip packet arrives.
     Packet { from: usize, to: usize, packet: Bytes },
-    /// A node's deadline has come.
+    /// The timer of an agent fires. It is ignored if the timer was set again since.
     Timer { server: usize, generation: u64 },
-    /// A log write is durable: this one, if it is not already.
+    /// A flush of the log ends, unless it has ended before.
     Flushed { server: usize, life: u32, flush: u64 },
-    /// A task of a shell is done.
+    /// A task of an agent's shell is complete.
     Done { server: usize, life: u32, done: Box<serve::Done> },
-    /// A request arrives.
+    /// The request of a client arrives at an agent.
     Request { server: usize, client: usize, generation: u32 },
-    /// A server notices that a client is gone.
+    /// An agent notices that a client has closed its connection.
     Gone { server: usize, life: u32, id: tribune_core::RequestId },
-    /// An answer arrives.
+    /// A client learns the outcome of its request.
     Answer { client: usize, generation: u32, reply: Reply },
-    /// A client does its next thing.
+    /// A client sends the next request of its script.
     Wake { client: usize, generation: u32 },
-    /// A client has lost patience.
+    /// A client stops waiting for a response.
     Impatient { client: usize, generation: u32 },
-    /// A client agent of this life looks for the others.
+    /// A client agent joins the gossip pool, or checks whether it is alone there.
     Join { place: usize, life: u32 },
-    /// A client agent that stopped in this life is started again.
+    /// A client agent that left the cluster starts again.
     Restart { place: usize, life: u32 },
-    /// An agent of this life learns something about its connections.
-    Report { place: usize, life: u32, input: Box<Input> },
+    /// An agent gets an input about one of its connections.
+    Connection { place: usize, life: u32, input: Box<Input> },
     /// A fault of the plan begins.
     Fault { item: usize },
     /// A fault ends.
     End { item: usize, what: fault::Ending },
-    /// Everything is put right.
+    /// All remaining faults are healed.
     Heal,
-    /// Has the cluster recovered?
-    Look,
+    /// The simulator checks whether the cluster has recovered.
+    CheckRecovery,
 }
 
 impl World {
     fn new(plan: &Plan, keep: bool) -> Self {
         let servers = plan.servers;
-        let names = agent::names(plan);
-        let mut everybody: Vec<_> =
-            (1..=servers).map(|it| format!("n{it}")).chain(names.iter().cloned()).collect();
-        everybody.push(crate::workload::OUTSIDE.to_owned());
+        let agents = agent::names(plan);
+        let mut nodes: Vec<_> =
+            (1..=servers).map(|it| format!("n{it}")).chain(agents.iter().cloned()).collect();
+        nodes.push(crate::workload::OUTSIDE.to_owned());
         let mut scripts = plan.scripts.clone();
-        // The last client does nothing before everything is put right.
+        // The last client sends requests only after the faults are healed, to test the recovery.
         scripts.push(crate::workload::Script::default());
         Self {
             now: SimTime::default(),
@@ -184,14 +187,14 @@ impl World {
             net: Network::new(plan.seed, servers + plan.agents),
             servers: (0..servers).map(|it| Server::new(it, plan)).collect(),
             disks: (0..servers).map(|_| node::first_disk(servers)).collect(),
-            agents: (servers..).zip(&names).map(|(n, name)| Agent::new(n, name)).collect(),
+            agents: (servers..).zip(&agents).map(|(n, name)| Agent::new(n, name)).collect(),
             clients: scripts.into_iter().map(Client::new).collect(),
             calls: BTreeMap::new(),
-            oracle: Oracle::new(servers, &everybody, &plan.knobs),
+            oracle: Oracle::new(servers, &nodes, &plan.knobs),
             trace: Trace::new(keep),
             core: Vec::new(),
             crashes: 0,
-            idle: 0,
+            events_at_now: 0,
             outputs: Vec::new(),
             plan: plan.clone(),
         }
@@ -215,16 +218,16 @@ impl World {
             && !self.oracle.liveness.is_over()
             && let Some((at, event)) = self.heap.pop()
         {
-            self.idle = if self.now == at { self.idle + 1 } else { 0 };
-            assert!(self.idle < IDLE_MAX, "time stands still: {event:?}");
+            self.events_at_now = if self.now == at { self.events_at_now + 1 } else { 0 };
+            assert!(self.events_at_now < EVENTS_AT_ONCE_MAX, "endless loop of events: {event:?}");
             self.now = at;
             self.oracle.report.now = at;
-            self.happen(event);
+            self.dispatch(event);
         }
     }
 
-    fn happen(&mut self, event: Event) {
-        if let Some(place) = self.paused(&event) {
+    fn dispatch(&mut self, event: Event) {
+        if let Some(place) = self.paused_receiver(&event) {
             let servers = self.servers.len();
             match place.checked_sub(servers) {
                 Some(agent) => self.agents[agent].held.push(event),
@@ -245,7 +248,9 @@ impl World {
             }
             Event::Join { place, life } => self.join(place, life),
             Event::Restart { place, life } => self.restart_agent(place, life),
-            Event::Report { place, life, input } => self.report(place, life, *input),
+            Event::Connection { place, life, input } => {
+                self.on_connection(place, life, *input);
+            }
             Event::Deliver { .. }
             | Event::Call { .. }
             | Event::Response { .. }
@@ -262,12 +267,13 @@ impl World {
             Event::Fault { item } => self.begin_fault(item),
             Event::End { item, what } => self.end_fault(item, what),
             Event::Heal => self.heal(),
-            Event::Look => self.look(),
+            Event::CheckRecovery => self.check_recovery(),
         }
     }
 
-    /// Who an event must wait for, because it stands still.
-    fn paused(&self, event: &Event) -> Option<usize> {
+    /// Returns the agent that an event is for, if that agent is paused. The event then waits until the
+    /// agent resumes.
+    fn paused_receiver(&self, event: &Event) -> Option<usize> {
         let server = match event {
             Event::Deliver { to: server, .. }
             | Event::Call { to: server, .. }
@@ -280,7 +286,7 @@ impl World {
             | Event::Request { server, .. }
             | Event::Gone { server, .. }
             | Event::Join { place: server, .. }
-            | Event::Report { place: server, .. } => *server,
+            | Event::Connection { place: server, .. } => *server,
             Event::Answer { .. }
             | Event::Restart { .. }
             | Event::Wake { .. }
@@ -288,7 +294,7 @@ impl World {
             | Event::Fault { .. }
             | Event::End { .. }
             | Event::Heal
-            | Event::Look => return None,
+            | Event::CheckRecovery => return None,
         };
         let paused = match self.agent_at(server) {
             Some(agent) => agent.paused,
@@ -342,27 +348,28 @@ impl World {
     }
 }
 
-/// How long it takes to notice that a port is closed.
+/// How long it takes until a peer notices a closed port or connection.
 const RESET: Duration = Duration::from_millis(1);
 
-/// Events at one moment: more, and nothing will ever happen again.
-const IDLE_MAX: u32 = 100_000;
+/// The maximum number of consecutive events at the same time. More of them indicate an endless loop.
+const EVENTS_AT_ONCE_MAX: u32 = 100_000;
 
 thread_local! {
-    /// Where the last panic of this thread came from and what it said, while somebody wants to know.
+    /// The location and the message of the last panic of this thread. The outer `Option` is `None` outside
+    /// of [`catch_panic`].
     static CAUGHT: RefCell<Option<Option<(String, String)>>> = const { RefCell::new(None) };
 }
 
-/// Run something that may panic. A panic is not printed: it says where it came from, and why.
-fn catch_quietly<T>(act: impl FnOnce() -> T) -> Result<T, (String, String)> {
+/// Calls `act`. If it panics, returns the location and the message of the panic without printing them.
+fn catch_panic<T>(act: impl FnOnce() -> T) -> Result<T, (String, String)> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            let wanted = CAUGHT.with_borrow_mut(|caught| {
+            let is_caught = CAUGHT.with_borrow_mut(|caught| {
                 let Some(slot) = caught else { return false };
-                let place = info.location().map_or_else(String::new, |it| {
-                    // Where the project lies is nobody's business.
+                let location = info.location().map_or_else(String::new, |it| {
+                    // Omit the path of the checkout, so that all machines report the same location.
                     let file =
                         it.file().rsplit_once("/core/").map_or_else(|| it.file(), |(_, it)| it);
                     format!("{file}:{}", it.line())
@@ -370,10 +377,10 @@ fn catch_quietly<T>(act: impl FnOnce() -> T) -> Result<T, (String, String)> {
                 let payload = info.payload();
                 let text = payload.downcast_ref::<&str>().map(|it| (*it).to_owned());
                 let text = text.or_else(|| payload.downcast_ref::<String>().cloned());
-                *slot = Some((place, text.unwrap_or_default()));
+                *slot = Some((location, text.unwrap_or_default()));
                 true
             });
-            if !wanted {
+            if !is_caught {
                 before(info);
             }
         }));

@@ -10,7 +10,8 @@ use crate::time::SimTime;
 #[derive(Debug)]
 pub(crate) struct Network {
     seed: u64,
-    servers: usize,
+    /// The number of agents.
+    agents: usize,
     links: Vec<Link>,
     /// Whether the faults are healed.
     healed: bool,
@@ -29,7 +30,7 @@ struct Link {
     last: SimTime,
 }
 
-/// When a message arrives, and when its second copy does. `None`, if it does not.
+/// When a message and its duplicate arrive. A lost message has no arrival, and most have no duplicate.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Fate {
     pub(crate) first: Option<SimTime>,
@@ -37,12 +38,12 @@ pub(crate) struct Fate {
 }
 
 impl Network {
-    pub(crate) fn new(seed: u64, servers: usize) -> Self {
-        Self { seed, servers, links: vec![Link::default(); servers * servers], healed: false }
+    pub(crate) fn new(seed: u64, agents: usize) -> Self {
+        Self { seed, agents, links: vec![Link::default(); agents * agents], healed: false }
     }
 
     fn link(&mut self, from: usize, to: usize) -> &mut Link {
-        &mut self.links[from * self.servers + to]
+        &mut self.links[from * self.agents + to]
     }
 
     /// Decides the fate of the next message on a link.
@@ -50,11 +51,12 @@ impl Network {
         let (seed, healed) = (self.seed, self.healed);
         let link = self.link(from, to);
         link.count += 1;
-        let mut dice = SeededChoice::about(seed, &[MESSAGE, from as u64, to as u64, link.count]);
-        let (lost, twice) = (dice.permille(knobs.loss), dice.permille(knobs.duplicate));
-        let tail = if dice.permille(knobs.tail) && !healed { 20 } else { 1 };
-        let latency_max = if healed { knobs.latency_max.min(HEALED) } else { knobs.latency_max };
-        let latency = LATENCY_MIN + dice.up_to(latency_max) * tail;
+        let mut choice = SeededChoice::about(seed, &[MESSAGE, from as u64, to as u64, link.count]);
+        let (lost, duplicated) = (choice.permille(knobs.loss), choice.permille(knobs.duplicate));
+        let tail = if choice.permille(knobs.tail) && !healed { 20 } else { 1 };
+        let latency_max =
+            if healed { knobs.latency_max.min(HEALED_LATENCY_MAX) } else { knobs.latency_max };
+        let latency = LATENCY_MIN + choice.up_to(latency_max) * tail;
         if link.cuts != 0 || !healed && (lost || knobs.in_flight_max <= link.in_flight) {
             return Fate::default();
         }
@@ -65,9 +67,9 @@ impl Network {
         at = round_up(at, knobs.quantum);
         link.last = at;
         link.in_flight += 1;
-        let again = (twice && !healed).then(|| {
+        let again = (duplicated && !healed).then(|| {
             link.in_flight += 1;
-            round_up(at + dice.up_to(knobs.duplicate_delay_max), knobs.quantum)
+            round_up(at + choice.up_to(knobs.duplicate_delay_max), knobs.quantum)
         });
         Fate { first: Some(at), again }
     }
@@ -80,7 +82,7 @@ impl Network {
         link.cuts == 0
     }
 
-    /// Cancels the second copy of the last message.
+    /// Cancels the duplicate of the last message.
     pub(crate) fn withdraw(&mut self, from: usize, to: usize) {
         self.link(from, to).in_flight -= 1;
     }
@@ -97,12 +99,12 @@ impl Network {
         link.clogged_until = link.clogged_until.max(until);
     }
 
-    /// Heals the links between the agents for which `well` returns true, and cuts all other links.
-    pub(crate) fn heal(&mut self, now: SimTime, well: impl Fn(usize) -> bool) {
+    /// Heals the links between the agents for which `healed` returns true, and cuts all other links.
+    pub(crate) fn heal(&mut self, now: SimTime, healed: impl Fn(usize) -> bool) {
         self.healed = true;
-        for from in 0..self.servers {
-            for to in 0..self.servers {
-                let cut = !(well(from) && well(to));
+        for from in 0..self.agents {
+            for to in 0..self.agents {
+                let cut = !(healed(from) && healed(to));
                 let link = self.link(from, to);
                 link.clogged_until = now;
                 link.last = now;
@@ -123,7 +125,7 @@ const MESSAGE: u64 = 1;
 const LATENCY_MIN: Duration = Duration::from_micros(50);
 
 /// The maximum latency after the faults are healed.
-const HEALED: Duration = Duration::from_millis(20);
+const HEALED_LATENCY_MAX: Duration = Duration::from_millis(20);
 
 #[test]
 fn a_cut_link_loses_messages_and_a_clogged_link_delays_them() {

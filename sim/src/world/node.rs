@@ -10,7 +10,7 @@ use tribune_base::cbor;
 use tribune_base::id::{Index, LogId, NodeId, ServerId, Term, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::{
-    Config, Input, Node, Output, PoolKind, RequestId, Restored, View, ViewVersion, Wire,
+    Agent as Core, Config, Input, Output, PoolKind, RequestId, Restored, View, ViewVersion, Wire,
 };
 use tribune_io::cache::AnswerCache;
 use tribune_local::PersistedFile;
@@ -32,7 +32,7 @@ use crate::trace::Place;
 pub(crate) struct Server {
     config: Config,
     /// `None` while it is down.
-    pub(super) node: Option<Box<Node>>,
+    pub(super) node: Option<Box<Core>>,
     /// Tells this incarnation from earlier ones.
     pub(super) life: u32,
     pub(super) clock: Clock,
@@ -97,7 +97,7 @@ impl Server {
     }
 
     /// What connections may read of the node, as it was after its last step.
-    pub(super) fn view(&mut self, node: &Node) -> Arc<View> {
+    pub(super) fn view(&mut self, node: &Core) -> Arc<View> {
         Arc::clone(self.view.get_or_insert_with(|| Arc::new(node.view())))
     }
 }
@@ -117,6 +117,7 @@ pub(super) fn config(number: usize, network: u8, name: &str, plan: &Plan) -> Con
         tribune_gossip::Config { reconnect_interval, ..tribune_gossip::Config::lan("dc1") };
     Config {
         id,
+        server: true,
         name: name.to_owned(),
         address,
         encryption: tribune_core::Encryption::Off,
@@ -221,7 +222,7 @@ impl World {
         let applied = restored.raft.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
         let subject = [NODE, n as u64, u64::from(server.life)];
         let seed = SeededChoice::about(self.plan.seed, &subject).draw();
-        let node = Node::new(server.config.clone(), restored, seed, Instant::START);
+        let node = Core::new(server.config.clone(), restored, seed, Instant::START);
         server.node = Some(Box::new(node));
         server.timer.0 = SimTime::NEVER;
         let (shown, life) = (ViewVersion { applied, ..ViewVersion::default() }, server.life);
@@ -266,7 +267,7 @@ impl World {
 
     /// Feed a node, have what it wants done, and look at it. Nothing happens at a server that is
     /// down.
-    pub(super) fn step(&mut self, n: usize, feed: impl FnOnce(&mut Self, &mut Node, Instant)) {
+    pub(super) fn step(&mut self, n: usize, feed: impl FnOnce(&mut Self, &mut Core, Instant)) {
         let Some(mut node) = self.servers[n].node.take() else { return };
         let local = self.servers[n].clock.local(self.now);
         let applied = self.servers[n].shown.map_or(Index(0), |it| it.applied);
@@ -289,7 +290,7 @@ impl World {
         self.servers[n].node = Some(node);
     }
 
-    fn drain(&mut self, n: usize, node: &mut Node, before: &Before, local: Instant) {
+    fn drain(&mut self, n: usize, node: &mut Core, before: &Before, local: Instant) {
         let mut outputs = std::mem::take(&mut self.outputs);
         while let Some(output) = node.poll_output() {
             outputs.push(output);
@@ -339,7 +340,7 @@ impl World {
         self.outputs = outputs;
     }
 
-    fn note_role(&mut self, n: usize, node: &Node) {
+    fn note_role(&mut self, n: usize, node: &Core) {
         let raft = node.raft();
         let role = letter(raft.role());
         if self.servers[n].role == role {
@@ -355,7 +356,7 @@ impl World {
     fn perform(
         &mut self,
         n: usize,
-        node: &mut Node,
+        node: &mut Core,
         output: Output,
         shown: ViewVersion,
         local: Instant,
@@ -381,7 +382,7 @@ impl World {
     fn send(
         &mut self,
         n: usize,
-        node: &Node,
+        node: &Core,
         address: &str,
         message: Wire,
         shown: ViewVersion,
@@ -494,7 +495,7 @@ impl World {
         healed.is_some_and(|it| *sent < it && it + BELATED < self.now)
     }
 
-    fn take_in(&mut self, n: usize, node: &mut Node, local: Instant, event: Event) {
+    fn take_in(&mut self, n: usize, node: &mut Core, local: Instant, event: Event) {
         if let Event::Request { client, generation, .. } = event {
             return self.take_request(n, node, local, client, generation);
         }
@@ -529,7 +530,7 @@ impl World {
     }
 
     /// One timer at a time: a later deadline is noticed when the earlier timer rings.
-    fn set_timer(&mut self, n: usize, node: &Node) {
+    fn set_timer(&mut self, n: usize, node: &Core) {
         let server = &mut self.servers[n];
         let at = server.clock.global(node.poll_timeout());
         // What is overdue must not keep time from passing; nor may it stay overdue.
@@ -576,7 +577,7 @@ impl World {
     }
 
     /// Confirm what is not durable.
-    fn lie(&mut self, n: usize, node: &mut Node, local: Instant) {
+    fn lie(&mut self, n: usize, node: &mut Core, local: Instant) {
         if let Some(seq) = self.disks[n].unconfirmed() {
             node.handle(local, Input::Persisted(seq));
             self.after(Duration::ZERO, Event::Timer { server: n, generation: u64::MAX });

@@ -13,7 +13,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self, Forward, IncomingId};
 use tribune_core::{
-    Answer, Call, Input, Node, Output, RenderJob, Rendered, RequestId, Step, View, request,
+    Agent as Core, Answer, Call, Input, Output, RenderJob, Rendered, RequestId, Step, View, request,
 };
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
 use tribune_raft::SnapshotMeta;
@@ -53,7 +53,7 @@ impl World {
     pub(super) fn perform_task(
         &mut self,
         n: usize,
-        node: &mut Node,
+        node: &mut Core,
         output: Output,
         local: Instant,
     ) {
@@ -175,7 +175,7 @@ impl World {
     pub(super) fn take_request(
         &mut self,
         n: usize,
-        node: &mut Node,
+        node: &mut Core,
         local: Instant,
         client: usize,
         generation: u32,
@@ -229,7 +229,7 @@ impl World {
     fn submit(
         &mut self,
         n: usize,
-        node: &mut Node,
+        node: &mut Core,
         local: Instant,
         (sender, call): (Sender, Call),
     ) -> RequestId {
@@ -243,7 +243,7 @@ impl World {
     }
 
     /// A server receives a call of another agent, or learns that its result is no longer needed.
-    pub(super) fn take_in_call(&mut self, n: usize, node: &mut Node, local: Instant, event: Event) {
+    pub(super) fn take_in_call(&mut self, n: usize, node: &mut Core, local: Instant, event: Event) {
         match self.input_of_call(n, event) {
             Some(Arrived::Input(Input::CallCancelled(id))) => {
                 self.cancel_forwarded(n, node, local, |it| it == id);
@@ -261,7 +261,7 @@ impl World {
     fn take_forwarded(
         &mut self,
         n: usize,
-        node: &mut Node,
+        node: &mut Core,
         local: Instant,
         (call, wait, forward): (IncomingId, Duration, Forward),
     ) {
@@ -302,7 +302,7 @@ impl World {
     pub(super) fn cancel_forwarded(
         &mut self,
         n: usize,
-        node: &mut Node,
+        node: &mut Core,
         local: Instant,
         which: impl Fn(IncomingId) -> bool,
     ) {

@@ -9,7 +9,7 @@ use tribune_sim::turmoil::disk::Disk;
 use crate::for_each_seed;
 
 #[test]
-fn what_clients_were_told_holds_in_every_story() {
+fn acknowledged_writes_survive_in_every_scenario() {
     for scenario in SCENARIOS {
         for_each_seed(3, |seed| {
             let outcome = scenario.run(seed);
@@ -18,15 +18,14 @@ fn what_clients_were_told_holds_in_every_story() {
     }
 }
 
-/// Makes sure that the scenarios include snapshots that are sent to another server.
 #[test]
-fn snapshots_travel() {
+fn some_runs_install_a_snapshot_on_another_server() {
     let scenario = Scenario::find("split5").expect("the scenario exists");
     assert!((0..20).any(|seed| 0 < scenario.run(seed).installed));
 }
 
 #[test]
-fn equal_seeds_are_equal_stories() {
+fn equal_seeds_give_equal_runs() {
     let scenario = Scenario::find("all5").expect("the scenario exists");
     for_each_seed(2, |seed| {
         let (first, second) = (scenario.run(seed), scenario.run(seed));
@@ -38,28 +37,23 @@ fn equal_seeds_are_equal_stories() {
 
 /// The runtime numbers tasks across the whole process, which must not influence a run.
 #[test]
-fn a_story_does_not_hear_of_another_beside_it() {
+fn parallel_runs_do_not_influence_each_other() {
     let scenario = Scenario::find("crash3").expect("the scenario exists");
     let alone: Vec<_> = (0..12).map(|seed| scenario.run(seed).hash).collect();
-    let beside: Vec<_> = thread::scope(|scope| {
-        let stories: Vec<_> = (0..12).map(|seed| scope.spawn(move || scenario.run(seed))).collect();
-        stories
-            .into_iter()
-            .map(|it| it.join().expect("the run did not panic"))
-            .map(|it| it.hash)
-            .collect()
+    let parallel: Vec<_> = thread::scope(|scope| {
+        let runs: Vec<_> = (0..12).map(|seed| scope.spawn(move || scenario.run(seed))).collect();
+        runs.into_iter().map(|it| it.join().expect("the run did not panic").hash).collect()
     });
-    assert_eq!(alone, beside);
+    assert_eq!(alone, parallel);
 }
 
-/// A check of the oracle: it must detect the planted bug W05, disks that confirm writes before they are
-/// durable. This takes a power failure of a majority.
+/// Such disks have the same effect as the planted bug W05. It is visible only if a majority loses power.
 #[test]
-fn disks_that_lie_are_caught() {
+fn the_oracle_detects_disks_that_confirm_writes_before_they_are_durable() {
     let scenario = Scenario::find("crash3").expect("the scenario exists");
-    let caught = (0..10).any(|seed| {
-        let run = AssertUnwindSafe(|| scenario.run_on(seed, Disk::start_lying));
+    let detected = (0..10).any(|seed| {
+        let run = AssertUnwindSafe(|| scenario.run_on(seed, Disk::confirm_early));
         panic::catch_unwind(run).is_err()
     });
-    assert!(caught, "ten runs on lying disks without a violation");
+    assert!(detected, "ten runs on such disks without a violation");
 }

@@ -8,14 +8,14 @@ use tribune_sim::turmoil::scenario;
 use crate::for_each_seed;
 
 #[test]
-fn nothing_acknowledged_is_lost() {
+fn acknowledged_writes_survive_repeated_crashes() {
     for_each_seed(20, |seed| {
         scenario::crash_restart(seed);
     });
 }
 
 #[test]
-fn equal_seeds_are_equal_runs() {
+fn equal_seeds_give_equal_runs() {
     for_each_seed(3, |seed| {
         let (first, second) = (scenario::crash_restart(seed), scenario::crash_restart(seed));
         let differs = first.lines.iter().zip(&second.lines).find(|(one, other)| one != other);
@@ -24,15 +24,14 @@ fn equal_seeds_are_equal_runs() {
     });
 }
 
-/// A check of the oracle: it must detect the planted bug W05, a disk that confirms writes before they
-/// are durable.
+/// Such a disk has the same effect as the planted bug W05.
 #[test]
-fn a_disk_that_lies_is_caught() {
-    let caught = (0..20).any(|seed| {
+fn the_oracle_detects_a_disk_that_confirms_writes_before_they_are_durable() {
+    let detected = (0..20).any(|seed| {
         let disk = Disk::new(seed);
-        disk.start_lying();
+        disk.confirm_early();
         let run = AssertUnwindSafe(|| scenario::crash_restart_on(seed, disk));
         panic::catch_unwind(run).is_err()
     });
-    assert!(caught, "twenty runs on a lying disk without a violation");
+    assert!(detected, "twenty runs on such a disk without a violation");
 }

@@ -5,14 +5,14 @@ use tribune_sim::turmoil::datacenter;
 use crate::for_each_seed;
 
 #[test]
-fn whoever_asks_is_told_of_the_services_that_are_well() {
+fn clients_find_only_healthy_services_while_agents_and_leaders_fail() {
     for_each_seed(10, |seed| {
         datacenter::run(seed);
     });
 }
 
 #[test]
-fn equal_seeds_are_equal_stories() {
+fn equal_seeds_give_equal_runs() {
     let (first, second) = (datacenter::run(3), datacenter::run(3));
     let differs = first.lines.iter().zip(&second.lines).find(|(one, other)| one != other);
     assert_eq!(differs, None);

@@ -1,6 +1,6 @@
 //! The production driver in the network simulator turmoil.
 
-#![allow(clippy::print_stderr)] // A seed that fails must be named.
+#![allow(clippy::print_stderr)] // Failed tests print their seeds.
 
 use std::env;
 

@@ -8,20 +8,24 @@ use crate::for_each_seed;
 const SMALL: Size = Size { servers: 3, agents: 1 };
 
 fn run(name: &str, seed: u64) -> Run {
-    Story::find(name).expect("the story exists").run(seed, SMALL, &Tap::default(), &mut |_| {})
+    Story::find(name).expect("the scenario exists").run(seed, SMALL, &Tap::default(), &mut |_| {})
 }
 
 #[test]
 fn invariants_between_datacenters_hold_in_every_scenario() {
-    for story in STORIES {
+    for scenario in STORIES {
         for_each_seed(1, |seed| {
-            let run = run(story.name, seed);
+            let run = run(scenario.name, seed);
             let broken = run.verdicts.violations();
-            assert!(broken.is_empty(), "{} {seed}: {broken:?}", story.name);
-            assert!(0 < run.acknowledged, "{} {seed}: nothing was written", story.name);
+            assert!(broken.is_empty(), "{} {seed}: {broken:?}", scenario.name);
+            assert!(0 < run.acknowledged, "{} {seed}: nothing was written", scenario.name);
             // Each invariant must have been checked often enough.
             for id in ["MD-1", "MD-2", "MD-3", "MD-4", "MD-5", "MD-6", "KV-2", "CH-2", "LV-2"] {
-                assert!(10 < run.verdicts.count(id), "{} {seed}: {id} is not tested", story.name);
+                assert!(
+                    10 < run.verdicts.count(id),
+                    "{} {seed}: {id} is not tested",
+                    scenario.name
+                );
             }
         });
     }
@@ -38,7 +42,7 @@ fn runs_of_equal_seeds_have_equal_journals() {
 }
 
 #[test]
-fn clients_that_arrive_at_once_are_answered() {
+fn many_clients_that_arrive_at_once_get_responses() {
     assert!(100 < run("storm", 1).verdicts.count("LV-3"));
 }
 
@@ -49,7 +53,7 @@ fn planted_bugs_between_datacenters_are_caught() {
     use tribune_base::time::Duration;
 
     for bug in [Bug::D01, Bug::D03, Bug::D04] {
-        let score = tribune_sim::bugs::hunt(bug, Duration::from_secs(120));
+        let score = tribune_sim::bugs::search(bug, Duration::from_secs(120));
         assert!(score.found.is_some(), "{score}");
         eprintln!("planted {score}");
     }

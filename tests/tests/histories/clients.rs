@@ -19,14 +19,14 @@ use crate::Clock;
 /// An operation of a client on one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    /// The client.
+    /// The number of the client.
     pub(crate) client: u32,
     /// The HTTP address of the server.
     pub(crate) http: SocketAddr,
     /// The key.
     pub(crate) key: String,
     /// The request, as text.
-    pub(crate) asked: String,
+    pub(crate) request: String,
     /// The time of the request.
     pub(crate) invoked: Duration,
     /// The time of the response or of the timeout.
@@ -49,13 +49,13 @@ pub(crate) enum Outcome {
 }
 
 /// The state that the clients of one history share.
-pub(crate) struct Bench {
+pub(crate) struct Workload {
     seed: u64,
     clock: Clock,
     stopped: AtomicBool,
 }
 
-impl Bench {
+impl Workload {
     pub(crate) fn new(seed: u64) -> Self {
         Self { seed, clock: Clock(Instant::now()), stopped: AtomicBool::new(false) }
     }
@@ -70,16 +70,20 @@ impl Bench {
     /// # Errors
     ///
     /// The first server that accepts no writes within `max`.
-    pub(crate) fn settle(&self, https: &[SocketAddr], max: Duration) -> Result<Duration, usize> {
+    pub(crate) fn wait_until_writable(
+        &self,
+        addrs: &[SocketAddr],
+        max: Duration,
+    ) -> Result<Duration, usize> {
         let begun = Instant::now();
-        for (server, http) in https.iter().enumerate() {
+        for (server, http) in addrs.iter().enumerate() {
             let mut client = Client::new(*http, TIMEOUT);
             let mut write = || client.call("PUT", "/v1/kv/settled", b"");
             while !write().is_ok_and(|it| it.status == 200) {
                 if max < begun.elapsed() {
                     return Err(server);
                 }
-                thread::sleep(RESPITE);
+                thread::sleep(RETRY_PAUSE);
             }
         }
         Ok(begun.elapsed())
@@ -87,63 +91,65 @@ impl Bench {
 
     /// Reads all keys at all servers, with consistent reads at the first one and default reads at the
     /// others.
-    pub(crate) fn look_at_all(&self, https: &[SocketAddr], records: &[Record]) -> Vec<Record> {
+    pub(crate) fn read_all_keys(&self, addrs: &[SocketAddr], records: &[Record]) -> Vec<Record> {
         let keys: BTreeSet<&String> = records.iter().map(|it| &it.key).collect();
-        let mut looks = Vec::new();
-        for (server, http) in (0..).zip(https) {
-            let mut actor = Actor::new(LOOKING + server, *http, self);
+        let mut reads = Vec::new();
+        for (server, http) in (0..).zip(addrs) {
+            let mut client = RecordingClient::new(FINAL_READER_ID + server, *http, self);
             for key in &keys {
                 let mode = if server == 0 { "?consistent" } else { "" };
-                actor.read(key, mode);
+                client.read(key, mode);
             }
-            looks.extend(actor.records);
+            reads.extend(client.records);
         }
-        looks
+        reads
     }
 }
 
 /// Runs one client until the history ends.
-pub(crate) fn run(id: u32, http: SocketAddr, bench: &Bench) -> Vec<Record> {
-    let mut actor = Actor::new(id, http, bench);
+pub(crate) fn run(id: u32, http: SocketAddr, workload: &Workload) -> Vec<Record> {
+    let mut client = RecordingClient::new(id, http, workload);
     // The time limit applies if the history panics before it stops the clients.
-    while !bench.stopped.load(Ordering::SeqCst) && bench.clock.now() < Duration::from_secs(120) {
-        actor.act();
-        thread::sleep(actor.rng.up_to(THINKING));
+    while !workload.stopped.load(Ordering::SeqCst)
+        && workload.clock.now() < Duration::from_secs(120)
+    {
+        client.run_operation();
+        thread::sleep(client.rng.up_to(PAUSE_MAX));
     }
-    actor.records
+    client.records
 }
 
-struct Actor<'a> {
+struct RecordingClient<'a> {
     id: u32,
-    bench: &'a Bench,
+    workload: &'a Workload,
     http: SocketAddr,
     client: Client,
     rng: Rng,
     /// The value and the index that the client has last seen for each key.
-    known: BTreeMap<String, (Option<u32>, u64)>,
+    last_seen: BTreeMap<String, (Option<u32>, u64)>,
     records: Vec<Record>,
     written: u32,
 }
 
-impl<'a> Actor<'a> {
-    fn new(id: u32, http: SocketAddr, bench: &'a Bench) -> Self {
+impl<'a> RecordingClient<'a> {
+    fn new(id: u32, http: SocketAddr, workload: &'a Workload) -> Self {
         Self {
             id,
-            bench,
+            workload,
             http,
             client: Client::new(http, TIMEOUT),
-            rng: Rng::stream(bench.seed, &format!("client {id}")),
-            known: BTreeMap::new(),
+            rng: Rng::stream(workload.seed, &format!("client {id}")),
+            last_seen: BTreeMap::new(),
             records: Vec::new(),
             written: 0,
         }
     }
 
-    fn act(&mut self) {
+    fn run_operation(&mut self) {
         // Use new keys every two seconds, because the checker can only handle short histories per key.
-        let era = self.bench.clock.now().as_secs() / 2;
-        let key = format!("h/{era}/{}", self.rng.below(3));
-        let known = self.known.get(&key).copied();
+        let period = self.workload.clock.now().as_secs() / 2;
+        let key = format!("h/{period}/{}", self.rng.below(3));
+        let last_seen = self.last_seen.get(&key).copied();
         match self.rng.below(20) {
             0..6 => self.read(&key, ""),
             6..9 => self.read(&key, "?consistent"),
@@ -153,14 +159,14 @@ impl<'a> Actor<'a> {
                 self.write("PUT", &key, "", value, Call::Write(value), None);
             }
             15..18 => {
-                let (from, index) = known.unwrap_or((None, 0));
+                let (from, index) = last_seen.unwrap_or((None, 0));
                 let value = self.value();
                 let (done, not) = (Call::Swap(from, value), Call::Differs(from));
                 self.write("PUT", &key, &format!("?cas={index}"), value, done, Some(not));
             }
             18 => self.write("DELETE", &key, "", None, Call::Write(None), None),
             _ => {
-                let Some((Some(from), index)) = known else { return };
+                let Some((Some(from), index)) = last_seen else { return };
                 let (done, not) = (Call::Remove(from), Call::Differs(Some(from)));
                 self.write("DELETE", &key, &format!("?cas={index}"), None, done, Some(not));
             }
@@ -174,7 +180,7 @@ impl<'a> Actor<'a> {
     }
 
     fn read(&mut self, key: &str, mode: &str) {
-        let invoked = self.bench.clock.now();
+        let invoked = self.workload.clock.now();
         let answer = self.client.call("GET", &format!("/v1/kv/{key}{mode}"), b"");
         let mut index = None;
         let outcome = match answer {
@@ -184,7 +190,7 @@ impl<'a> Actor<'a> {
                 if mode == "?stale" {
                     Outcome::Stale(value)
                 } else {
-                    self.known.insert(key.to_owned(), (value, at));
+                    self.last_seen.insert(key.to_owned(), (value, at));
                     Outcome::Done(Call::Read(value))
                 }
             }
@@ -193,11 +199,11 @@ impl<'a> Actor<'a> {
                 Outcome::Refused(error.to_string())
             }
         };
-        let asked = match index {
+        let request = match index {
             Some(index) => format!("GET{mode} at {index}"),
             None => format!("GET{mode}"),
         };
-        self.note(key, asked, invoked, outcome);
+        self.record(key, request, invoked, outcome);
     }
 
     fn write(
@@ -210,7 +216,7 @@ impl<'a> Actor<'a> {
         not_done: Option<Call>,
     ) {
         let body = value.map(|it| it.to_string()).unwrap_or_default();
-        let invoked = self.bench.clock.now();
+        let invoked = self.workload.clock.now();
         let path = format!("/v1/kv/{key}{condition}");
         let outcome = match self.client.call(method, &path, body.as_bytes()) {
             Ok(answer) if answer.status == 200 => match (answer.text(), not_done) {
@@ -223,16 +229,16 @@ impl<'a> Actor<'a> {
             Err(Failure::Unsent(error)) => Outcome::Refused(error.to_string()),
             Err(Failure::Unanswered(_)) => Outcome::Unknown(done),
         };
-        self.note(key, format!("{method}{condition} {body}"), invoked, outcome);
+        self.record(key, format!("{method}{condition} {body}"), invoked, outcome);
     }
 
-    fn note(&mut self, key: &str, asked: String, invoked: Duration, outcome: Outcome) {
-        let returned = self.bench.clock.now();
+    fn record(&mut self, key: &str, request: String, invoked: Duration, outcome: Outcome) {
+        let returned = self.workload.clock.now();
         if matches!(outcome, Outcome::Refused(..) | Outcome::Unknown(_)) {
-            thread::sleep(RESPITE);
+            thread::sleep(RETRY_PAUSE);
         }
         let (client, http, key) = (self.id, self.http, key.to_owned());
-        self.records.push(Record { client, http, key, asked, invoked, returned, outcome });
+        self.records.push(Record { client, http, key, request, invoked, returned, outcome });
     }
 }
 
@@ -249,8 +255,8 @@ fn parse(answer: &Response) -> (Option<u32>, u64) {
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, http, key, asked, invoked, returned, outcome } = self;
-        write!(f, "{invoked:>14?} {returned:>14?} c{client} {http} {key} {asked}: {outcome}")
+        let Self { client, http, key, request, invoked, returned, outcome } = self;
+        write!(f, "{invoked:>14?} {returned:>14?} c{client} {http} {key} {request}: {outcome}")
     }
 }
 
@@ -269,10 +275,10 @@ impl fmt::Display for Outcome {
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum pause between the operations of a client.
-const THINKING: Duration = Duration::from_millis(12);
+const PAUSE_MAX: Duration = Duration::from_millis(12);
 
 /// The pause after an operation that failed or has an unknown result.
-const RESPITE: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The first id of the clients that read all keys at the end.
-const LOOKING: u32 = 100;
+const FINAL_READER_ID: u32 = 100;

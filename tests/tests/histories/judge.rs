@@ -16,18 +16,18 @@ pub(crate) fn check(records: &[Record]) -> Vec<String> {
     for it in records {
         keys.entry(&it.key).or_default().push(it);
     }
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for (key, records) in keys {
-        faults.extend(order(key, &records));
-        faults.extend(from_nowhere(key, &records));
+        violations.extend(impossible_order(key, &records));
+        violations.extend(unwritten_values(key, &records));
     }
-    faults
+    violations
 }
 
 /// Returns a violation if the operations on a key have no linearizable order.
-fn order(key: &str, records: &[&Record]) -> Option<String> {
-    let judged = records.iter().filter_map(|it| Some((*it, operation(it)?)));
-    let (records, operations): (Vec<_>, Vec<_>) = judged.unzip();
+fn impossible_order(key: &str, records: &[&Record]) -> Option<String> {
+    let checked = records.iter().filter_map(|it| Some((*it, operation(it)?)));
+    let (records, operations): (Vec<_>, Vec<_>) = checked.unzip();
     match register::check(&operations) {
         Ok(()) => None,
         Err(Violation::TooHard) => Some(format!("{key} takes too long to check")),
@@ -39,18 +39,18 @@ fn order(key: &str, records: &[&Record]) -> Option<String> {
 }
 
 fn operation(record: &Record) -> Option<Operation> {
-    let moment = |it: Duration| SimTime(it.as_nanos() as u64);
+    let sim_time = |it: Duration| SimTime(it.as_nanos() as u64);
     let (call, known) = match record.outcome {
         Outcome::Done(call) => (call, true),
         Outcome::Unknown(call) => (call, false),
         Outcome::Stale(_) | Outcome::Refused(..) => return None,
     };
-    let returned = known.then(|| moment(record.returned));
-    Some(Operation { invoked: moment(record.invoked), returned, call })
+    let returned = known.then(|| sim_time(record.returned));
+    Some(Operation { invoked: sim_time(record.invoked), returned, call })
 }
 
 /// Returns the reads of values that no write had requested before. This also covers stale reads.
-fn from_nowhere(key: &str, records: &[&Record]) -> Vec<String> {
+fn unwritten_values(key: &str, records: &[&Record]) -> Vec<String> {
     let mut written = BTreeMap::new();
     for it in records {
         if let Outcome::Done(call) | Outcome::Unknown(call) = it.outcome
@@ -59,15 +59,15 @@ fn from_nowhere(key: &str, records: &[&Record]) -> Vec<String> {
             written.insert(value, it.invoked);
         }
     }
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for it in records {
         if let Outcome::Stale(Some(value)) | Outcome::Done(Call::Read(Some(value))) = it.outcome
             && written.get(&value).is_none_or(|invoked| it.returned < *invoked)
         {
-            faults.push(format!("{key} has a value that no client had written: {it}"));
+            violations.push(format!("{key} has a value that no client had written: {it}"));
         }
     }
-    faults
+    violations
 }
 
 /// Returns the longest time between two acknowledged writes.

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::network::Network;
 
-use crate::clients::{Bench, Record};
+use crate::clients::{Record, Workload};
 use crate::nemesis::Plan;
 
 #[test]
@@ -28,74 +28,70 @@ fn operations_on_a_key_are_linearizable_during_faults() {
     let number = |name| env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
     let count = number("TRIBUNE_HISTORIES").unwrap_or(2);
     let first = number("TRIBUNE_SEED").unwrap_or(1);
-    let network = Network::make(SERVERS);
+    let network = Network::create(SERVERS);
     let mut failed = Vec::new();
     for seed in first..first + count {
-        let faults = run(seed, network.as_ref());
-        if !faults.is_empty() {
-            failed.push((seed, faults));
+        let violations = run(seed, network.as_ref());
+        if !violations.is_empty() {
+            failed.push((seed, violations));
         }
     }
     assert!(failed.is_empty(), "{} of {count} histories: {failed:#?}", failed.len());
 }
 
 /// Runs one history and returns its violations.
-#[allow(clippy::print_stdout, reason = "histories take long, and their figures are wanted")]
+#[allow(clippy::print_stdout, reason = "the test prints the results of each history")]
 fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
     let mut cluster = match network {
         Some(network) => Cluster::start_at(&network.places),
         None => Cluster::start(SERVERS.into()),
     };
     let plan = Plan::new(seed, network.is_some());
-    let bench = Bench::new(seed);
-    let https = cluster.https();
-    let (records, healed) = thread::scope(|scope| {
+    let workload = Workload::new(seed);
+    let addrs = cluster.http_addrs();
+    let (mut records, recovered) = thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|id| {
-                let (bench, http) = (&bench, https[id as usize % https.len()]);
-                scope.spawn(move || clients::run(id, http, bench))
+                let (workload, http) = (&workload, addrs[id as usize % addrs.len()]);
+                scope.spawn(move || clients::run(id, http, workload))
             })
             .collect();
-        plan.play(&mut cluster, network);
-        let healed = bench.settle(&https, LIVENESS_MAX);
-        bench.stop();
+        plan.run(&mut cluster, network);
+        let recovered = workload.wait_until_writable(&addrs, LIVENESS_MAX);
+        workload.stop();
         let records: Vec<_> = clients.into_iter().flat_map(|it| it.join().unwrap()).collect();
-        (records, healed)
+        (records, recovered)
     });
-    let mut records = records;
-    records.extend(bench.look_at_all(&https, &records));
-    let mut faults = judge::check(&records);
-    match healed {
-        Ok(_) => {}
-        Err(server) => {
-            faults.push(format!("n{} accepts no writes after the last fault", server + 1));
-        }
+    records.extend(workload.read_all_keys(&addrs, &records));
+    let mut violations = judge::check(&records);
+    if let Err(server) = recovered {
+        violations.push(format!("n{} accepts no writes after the last fault", server + 1));
     }
     for (n, server) in cluster.servers.iter_mut().enumerate() {
         if let Some(status) = server.ended() {
-            faults.push(format!("n{} stopped with {status}", n + 1));
+            violations.push(format!("n{} stopped with {status}", n + 1));
         }
     }
     println!(
         "seed {seed}: {}, longest pause {:?}, all write after {:?}; {plan}: {}",
         judge::Figures::of(&records),
         judge::longest_pause(&records),
-        healed.unwrap_or(LIVENESS_MAX),
-        if faults.is_empty() { "linearizable" } else { "WRONG" },
+        recovered.unwrap_or(LIVENESS_MAX),
+        if violations.is_empty() { "linearizable" } else { "FAILED" },
     );
-    if !faults.is_empty() {
-        keep(seed, &cluster, &records, &faults);
+    if !violations.is_empty() {
+        save(seed, &cluster, &records, &violations);
     }
-    faults
+    violations
 }
 
 /// Stores the history, its violations and the logs of the servers.
-fn keep(seed: u64, cluster: &Cluster, records: &[Record], faults: &[String]) {
+fn save(seed: u64, cluster: &Cluster, records: &[Record], violations: &[String]) {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("history-{seed}"));
     fs::create_dir_all(&dir).unwrap();
     let lines: Vec<_> = records.iter().map(ToString::to_string).collect();
     fs::write(dir.join("history"), lines.join("\n")).unwrap();
-    fs::write(dir.join("faults"), faults.join("\n")).unwrap();
+    fs::write(dir.join("violations"), violations.join("\n")).unwrap();
     for (n, server) in cluster.servers.iter().enumerate() {
         fs::write(dir.join(format!("n{}.log", n + 1)), server.log()).unwrap();
     }

@@ -16,9 +16,9 @@ pub(crate) struct Plan(Vec<Step>);
 /// A pause without faults, followed by one or two simultaneous faults.
 #[derive(Debug)]
 struct Step {
-    quiet: Duration,
-    faults: Vec<(Fault, Who)>,
-    lasts: Duration,
+    pause: Duration,
+    faults: Vec<(Fault, Target)>,
+    length: Duration,
 }
 
 /// A fault that affects a server.
@@ -27,90 +27,98 @@ enum Fault {
     /// Kills the server with SIGKILL and restarts it.
     Kill,
     /// Pauses the process with SIGSTOP and resumes it with SIGCONT.
-    Stop,
+    Pause,
     /// Cuts the links between the server and the others, in both directions.
-    Part,
+    Isolate,
     /// Drops all packets to the server.
-    Deafen,
+    DropInput,
     /// Drops all packets from the server.
-    Mute,
+    DropOutput,
     /// Cuts the link between the other servers.
-    Bridge,
+    CutOthers,
     /// Kills all servers at once.
     KillAll,
 }
 
 /// The server that a fault affects.
 #[derive(Clone, Copy, Debug)]
-enum Who {
+enum Target {
     Leader,
     /// The server that is this many places after the leader.
     After(usize),
 }
 
 impl Plan {
-    /// Draws the faults for `seed`. Without a network, there are only faults of processes.
+    /// Chooses the faults for `seed`. Without a network, they only affect processes.
     pub(crate) fn new(seed: u64, network: bool) -> Self {
         let mut rng = Rng::stream(seed, "nemesis");
         let (mut steps, mut time) = (Vec::new(), Duration::ZERO);
-        while time < ENOUGH {
-            let quiet = Duration::from_millis(100) + rng.up_to(Duration::from_millis(900));
-            let lasts = Duration::from_millis(50) + rng.up_to(Duration::from_millis(2_500));
+        while time < DURATION_MIN {
+            let pause = Duration::from_millis(100) + rng.up_to(Duration::from_millis(900));
+            let length = Duration::from_millis(50) + rng.up_to(Duration::from_millis(2_500));
             let count = 1 + u64::from(rng.chance(1, 4));
-            let faults = (0..count).map(|_| draw(&mut rng, network)).collect();
-            time += quiet + lasts;
-            steps.push(Step { quiet, faults, lasts });
+            let faults = (0..count).map(|_| choose_fault(&mut rng, network)).collect();
+            time += pause + length;
+            steps.push(Step { pause, faults, length });
         }
         Self(steps)
     }
 
     /// Injects the faults. Afterwards, all servers run and all links work.
-    pub(crate) fn play(&self, cluster: &mut Cluster, network: Option<&Network>) {
-        for Step { quiet, faults, lasts } in &self.0 {
-            thread::sleep(*quiet);
+    pub(crate) fn run(&self, cluster: &mut Cluster, network: Option<&Network>) {
+        for Step { pause, faults, length } in &self.0 {
+            thread::sleep(*pause);
             let leader = leader(cluster);
-            for (fault, who) in faults {
-                let victim = match who {
-                    Who::Leader => leader,
-                    Who::After(places) => (leader + places) % cluster.servers.len(),
+            for (fault, target) in faults {
+                let server = match target {
+                    Target::Leader => leader,
+                    Target::After(places) => (leader + places) % cluster.servers.len(),
                 };
-                fault.inflict(victim, cluster, network);
+                fault.inject(server, cluster, network);
             }
-            thread::sleep(*lasts);
-            end_all(cluster, network);
+            thread::sleep(*length);
+            end_faults(cluster, network);
         }
     }
 }
 
 impl Fault {
-    fn inflict(self, victim: usize, cluster: &mut Cluster, network: Option<&Network>) {
-        let others: Vec<_> = (0..cluster.servers.len()).filter(|it| *it != victim).collect();
+    fn inject(self, server: usize, cluster: &mut Cluster, network: Option<&Network>) {
+        let others: Vec<_> = (0..cluster.servers.len()).filter(|it| *it != server).collect();
         match (self, network) {
-            (Self::Stop, _) if cluster.servers[victim].is_running() => {
-                cluster.servers[victim].signal("STOP");
+            (Self::Pause, _) if cluster.servers[server].is_running() => {
+                cluster.servers[server].signal("STOP");
             }
-            (Self::Kill, _) => cluster.servers[victim].kill(),
+            (Self::Kill, _) => cluster.servers[server].kill(),
             (Self::KillAll, _) => cluster.servers.iter_mut().for_each(|it| it.kill()),
-            (Self::Part, Some(network)) => {
-                others.iter().for_each(|it| network.part(*it, victim));
+            (Self::Isolate, Some(network)) => {
+                others.iter().for_each(|it| network.partition(*it, server));
             }
-            (Self::Deafen, Some(network)) => others.iter().for_each(|it| network.cut(*it, victim)),
-            (Self::Mute, Some(network)) => others.iter().for_each(|it| network.cut(victim, *it)),
-            (Self::Bridge, Some(network)) => network.part(others[0], others[1]),
-            (Self::Stop | Self::Part | Self::Deafen | Self::Mute | Self::Bridge, _) => {}
+            (Self::DropInput, Some(network)) => {
+                others.iter().for_each(|it| network.cut(*it, server));
+            }
+            (Self::DropOutput, Some(network)) => {
+                others.iter().for_each(|it| network.cut(server, *it));
+            }
+            (Self::CutOthers, Some(network)) => network.partition(others[0], others[1]),
+            (
+                Self::Pause | Self::Isolate | Self::DropInput | Self::DropOutput | Self::CutOthers,
+                _,
+            ) => {}
         }
     }
 }
 
-fn draw(rng: &mut Rng, network: bool) -> (Fault, Who) {
-    let who = if rng.chance(1, 2) { Who::Leader } else { Who::After(1 + rng.below(2) as usize) };
-    let kinds: &[Fault] = if network { &ALL[..] } else { &ALL[..OF_PROCESSES] };
+fn choose_fault(rng: &mut Rng, network: bool) -> (Fault, Target) {
+    let target =
+        if rng.chance(1, 2) { Target::Leader } else { Target::After(1 + rng.below(2) as usize) };
+    let kinds: &[Fault] = if network { &FAULTS[..] } else { &FAULTS[..PROCESS_FAULT_COUNT] };
     let fault = kinds[rng.below(kinds.len() as u64) as usize];
-    (fault, who)
+    (fault, target)
 }
 
 /// Starts or resumes all servers, and restores all links.
-fn end_all(cluster: &mut Cluster, network: Option<&Network>) {
+fn end_faults(cluster: &mut Cluster, network: Option<&Network>) {
     if let Some(network) = network {
         network.heal();
     }
@@ -129,8 +137,8 @@ fn end_all(cluster: &mut Cluster, network: Option<&Network>) {
 fn leader(cluster: &Cluster) -> usize {
     for server in cluster.servers.iter().filter(|it| it.is_running()) {
         let mut client = Client::new(server.http, Duration::from_millis(200));
-        let Ok(said) = client.call("GET", "/v1/status/leader", b"") else { continue };
-        let led_by = |addr: String| said.body == format!("\"{addr}\"").into_bytes();
+        let Ok(response) = client.call("GET", "/v1/status/leader", b"") else { continue };
+        let led_by = |addr: String| response.body == format!("\"{addr}\"").into_bytes();
         if let Some(leader) = cluster.servers.iter().position(|it| led_by(it.server.to_string())) {
             return leader;
         }
@@ -140,28 +148,30 @@ fn leader(cluster: &Cluster) -> usize {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (n, Step { quiet, faults, lasts }) in self.0.iter().enumerate() {
+        for (n, Step { pause, faults, length }) in self.0.iter().enumerate() {
             let comma = if n == 0 { "" } else { ", " };
-            write!(f, "{comma}{quiet:.1?}+{lasts:.1?}")?;
-            for (fault, who) in faults {
-                write!(f, " {fault:?} {who:?}")?;
+            write!(f, "{comma}{pause:.1?}+{length:.1?}")?;
+            for (fault, target) in faults {
+                write!(f, " {fault:?} {target:?}")?;
             }
         }
         Ok(())
     }
 }
 
-/// The faults of processes come first.
-const ALL: [Fault; 7] = [
+/// All faults. Those of processes come first, because they need no [`Network`].
+const FAULTS: [Fault; 7] = [
     Fault::Kill,
-    Fault::Stop,
+    Fault::Pause,
     Fault::KillAll,
-    Fault::Part,
-    Fault::Deafen,
-    Fault::Mute,
-    Fault::Bridge,
+    Fault::Isolate,
+    Fault::DropInput,
+    Fault::DropOutput,
+    Fault::CutOthers,
 ];
-const OF_PROCESSES: usize = 3;
+
+/// The number of faults that need no [`Network`].
+const PROCESS_FAULT_COUNT: usize = 3;
 
 /// The minimum duration of all steps. With start and recovery, a history takes about ten seconds.
-const ENOUGH: Duration = Duration::from_secs(6);
+const DURATION_MIN: Duration = Duration::from_secs(6);

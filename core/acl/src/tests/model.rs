@@ -5,7 +5,7 @@ use super::{Access, Resource, Scope};
 /// A rule without the name of a policy.
 pub(super) type Rule = (Resource, Vec<u8>, Scope, Access);
 
-/// Rules in any order, and the access where there is none.
+/// Rules in any order, and the access to names without a rule.
 #[derive(Clone, Debug)]
 pub(super) struct Model {
     pub(super) rules: Vec<Rule>,

@@ -1,4 +1,4 @@
-//! What the core tells the API about its agent.
+//! Facts about the agent, which the core provides.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -8,8 +8,7 @@ use tribune_base::id::NodeId;
 
 use super::Stats;
 
-/// What an agent knows about itself. The core collects it for each request of an
-/// [`AgentCall`](super::AgentCall).
+/// Facts about an agent. The core collects them for each [`AgentCall`](super::AgentCall).
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeFacts {
     /// The name of the node.

@@ -1,4 +1,4 @@
-//! What the process of an agent counts and measures.
+//! The measurements of an agent's process.
 
 use tribune_base::time::{Duration, WallTime};
 
@@ -61,14 +61,14 @@ pub struct Measures {
     pub requests: Vec<Distribution>,
 }
 
-/// What a process tells about itself.
+/// The measurements and the resource usage of a process.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ProcessStats {
     /// Since the start.
     pub total: Measures,
     /// In the last interval that has ended.
     pub interval: Measures,
-    /// When that was.
+    /// When that interval ended.
     pub ended: WallTime,
     /// The memory in use, in bytes.
     pub memory_used: u64,
@@ -88,7 +88,7 @@ pub struct Distribution {
 }
 
 impl Measures {
-    /// What has been added since `earlier`.
+    /// The difference from `earlier`, which the same process has measured.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let counters = self.counters.iter().enumerate();

@@ -23,7 +23,7 @@ pub struct MetricsCall {
     pub prometheus: bool,
     /// Whether the client wants indented JSON.
     pub pretty: bool,
-    /// What the process has measured. It completes the request with this.
+    /// The measurements of the process, which adds them to the request.
     pub process: Box<ProcessStats>,
 }
 
@@ -39,7 +39,7 @@ enum Get {
     Samples(Timer),
 }
 
-/// All that metrics are taken from.
+/// The sources of all metrics.
 struct Numbers<'a> {
     agent: &'a Stats,
     process: &'a ProcessStats,

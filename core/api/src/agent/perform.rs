@@ -34,7 +34,7 @@ pub fn perform(
             let checks: Vec<_> = local.checks().collect();
             read(render::checks(&checks, filter.as_ref()).response(pretty))
         }
-        AgentCall::Service(look) => read(look.answer(local)),
+        AgentCall::Service(call) => read(call.answer(local)),
         AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),
         AgentCall::HealthByName { name, text, pretty } => {
             read(health::by_name(local, &name, text, pretty))

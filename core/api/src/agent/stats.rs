@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tribune_base::id::{Index, LogId, Term};
 use tribune_state::Snapshot;
 
-/// The state of an agent in numbers. The core collects it for each request of an
+/// The state of an agent in numbers. The core collects it for each
 /// [`AgentCall`](super::AgentCall).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stats {

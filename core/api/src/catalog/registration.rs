@@ -16,7 +16,7 @@ use crate::error::Error;
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Addressed<T> {
     pub(super) datacenter: String,
-    pub(super) what: T,
+    pub(super) body: T,
 }
 
 /// Parses and checks a registration. `datacenter` is the default.
@@ -59,7 +59,7 @@ pub(super) fn register(body: &Value, datacenter: &str) -> Result<Addressed<Regis
     }
     it.services.iter_mut().try_for_each(complete_service)?;
     it.checks.iter_mut().try_for_each(|check| complete_check(check, &it.node))?;
-    Ok(Addressed { datacenter: wanted, what: it })
+    Ok(Addressed { datacenter: wanted, body: it })
 }
 
 /// Parses and checks a deregistration.
@@ -81,7 +81,7 @@ pub(super) fn deregister(body: &Value) -> Result<Addressed<Deregistration>, Erro
     if it.node.is_empty() {
         return Err(Error::bad("Must provide node"));
     }
-    Ok(Addressed { datacenter, what: it })
+    Ok(Addressed { datacenter, body: it })
 }
 
 pub(crate) fn service(field: &Field<'_>) -> Result<Service, Error> {

@@ -49,20 +49,20 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     if parsed.datacenter.is_some_and(|it| it != zone.config.datacenter) {
         return None;
     }
-    let afar = zone.config.afar;
+    let wan_addresses = zone.config.wan_addresses;
     let (targets, ttl) = match parsed.lookup {
         Lookup::Service { name, tag } => {
             let candidates = lookup::candidates(zone.snapshot, zone.config, name, tag);
-            let coordinates = candidates.iter().map(|it| {
-                host::of_service(it.service, kind, afar)
-                    .unwrap_or_else(|| host::of_node(it.node, kind, afar))
+            let addresses = candidates.iter().map(|it| {
+                host::of_service(it.service, kind, wan_addresses)
+                    .unwrap_or_else(|| host::of_node(it.node, kind, wan_addresses))
             });
-            (coordinates.map(host::target).collect(), zone.config.service_ttl.of(name))
+            (addresses.map(host::target).collect(), zone.config.service_ttl.of(name))
         }
         Lookup::Node(name) => {
             let (_, node) = zone.snapshot.node(name);
-            let coordinates = node.map(|it| host::target(host::of_node(it, kind, afar)));
-            (coordinates.into_iter().collect(), zone.config.node_ttl)
+            let target = node.map(|it| host::target(host::of_node(it, kind, wan_addresses)));
+            (target.into_iter().collect(), zone.config.node_ttl)
         }
         Lookup::Address(address) => (address.map(Target::Ip).into_iter().collect(), 0),
         Lookup::Apex

@@ -202,7 +202,7 @@ fn of_node(zone: &Zone<'_>, kind: RecordKind, node: &Node, rng: &mut Rng, answer
     let texts = |rng| txt::rows(node, &Owner::Question, ttl, rng);
     match kind {
         RecordKind::A | RecordKind::Aaaa | RecordKind::Any | RecordKind::Cname => {
-            match host::target(host::of_node(node, kind, zone.config.afar)) {
+            match host::target(host::of_node(node, kind, zone.config.wan_addresses)) {
                 Target::Ip(address) if host::wanted(kind, address) => {
                     answer.answers.push(Record::of_question(ttl, host::address(address)));
                 }

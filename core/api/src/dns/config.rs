@@ -9,7 +9,7 @@ use tribune_base::time::Duration;
 /// The DNS settings of an agent. Times are in seconds.
 ///
 /// Forwarded DNS requests carry these settings, so that every server answers as the client's agent
-/// would. The fields without a number do not travel: they are those of the agent that answers.
+/// would. The fields without a number are not forwarded: the agent that answers uses its own.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
 #[cbor(map)]
 pub struct Config {
@@ -52,7 +52,7 @@ pub struct Config {
     pub translate_wan_addrs: bool,
     /// Answer with the addresses tagged `wan`, where nodes and services have such.
     #[cbor(skip)]
-    pub afar: bool,
+    pub wan_addresses: bool,
     /// How long clients may cache the records of a node.
     #[n(11)]
     pub node_ttl: u32,
@@ -126,7 +126,7 @@ impl Config {
             disable_compression: false,
             enable_additional_node_meta_txt: true,
             translate_wan_addrs: false,
-            afar: false,
+            wan_addresses: false,
             node_ttl: 0,
             service_ttl: ServiceTtl::default(),
             ptr_ttl: 0,
@@ -221,7 +221,7 @@ fn the_name_of_a_zone_is_normalised() {
 }
 
 #[test]
-fn settings_that_travel_keep_their_values() {
+fn forwarded_settings_keep_their_values() {
     let all = Config {
         alt_domain: Some("example".to_owned()),
         allow_stale: false,

@@ -8,7 +8,7 @@ use tribune_base::cbor;
 
 use super::Config;
 
-/// A DNS request on its way to an agent that can answer it.
+/// A DNS request that an agent forwards to one that can answer it.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
 #[cbor(map)]
 pub struct ForwardedQuestion {
@@ -33,15 +33,15 @@ pub struct ForwardedQuestion {
 }
 
 impl ForwardedQuestion {
-    /// The settings for the answer of an agent whose own settings are `ours`. The catalog and its
-    /// datacenter are those of the agent that answers. `across`: the question comes from another
+    /// The settings for the answer of an agent whose own settings are `own`. The catalog and its
+    /// datacenter are those of the agent that answers. `is_remote`: the question comes from another
     /// datacenter.
-    pub fn config(&self, ours: &Config, across: bool) -> Config {
+    pub fn config(&self, own: &Config, is_remote: bool) -> Config {
         Config {
-            datacenter: ours.datacenter.clone(),
+            datacenter: own.datacenter.clone(),
             node: self.node.clone(),
             translate_wan_addrs: self.translate_wan_addrs,
-            afar: across && self.translate_wan_addrs,
+            wan_addresses: is_remote && self.translate_wan_addrs,
             ..self.zone.clone()
         }
     }

@@ -46,23 +46,27 @@ pub(super) const fn wanted(kind: RecordKind, address: IpAddr) -> bool {
     }
 }
 
-/// The address of `node` for a question of type `kind`. `afar`: the client is in another
-/// datacenter.
-pub(super) fn of_node(node: &Node, kind: RecordKind, afar: bool) -> &str {
+/// The address of `node` for a question of type `kind`. `wan_addresses`: the client is in another
+/// datacenter, and needs the address tagged `wan`.
+pub(super) fn of_node(node: &Node, kind: RecordKind, wan_addresses: bool) -> &str {
     let tagged = node.tagged_addresses.as_ref();
-    tagged.and_then(|it| tagged_for(it, kind, afar, String::as_str)).unwrap_or(&node.address)
+    tagged
+        .and_then(|it| tagged_for(it, kind, wan_addresses, String::as_str))
+        .unwrap_or(&node.address)
 }
 
-/// The port of `service`. `afar`: the client is in another datacenter.
-pub(super) fn port(service: &Service, afar: bool) -> i64 {
-    let tagged = service.tagged_addresses.as_ref().filter(|_| afar).and_then(|it| it.get("wan"));
+/// The port of `service`. `wan_addresses`: the client is in another datacenter.
+pub(super) fn port(service: &Service, wan_addresses: bool) -> i64 {
+    let tagged =
+        service.tagged_addresses.as_ref().filter(|_| wan_addresses).and_then(|it| it.get("wan"));
     tagged.map(|it| it.port).filter(|it| *it != 0).unwrap_or(service.port)
 }
 
 /// The own address of `service`; `None` if it uses the address of its node.
-pub(super) fn of_service(service: &Service, kind: RecordKind, afar: bool) -> Option<&str> {
+pub(super) fn of_service(service: &Service, kind: RecordKind, wan_addresses: bool) -> Option<&str> {
     let tagged = service.tagged_addresses.as_ref();
-    let tagged = tagged.and_then(|it| tagged_for(it, kind, afar, |it| it.address.as_str()));
+    let tagged =
+        tagged.and_then(|it| tagged_for(it, kind, wan_addresses, |it| it.address.as_str()));
     tagged.or(Some(service.address.as_str())).filter(|it| !it.is_empty())
 }
 
@@ -71,20 +75,20 @@ pub(super) fn of_service(service: &Service, kind: RecordKind, afar: bool) -> Opt
 fn tagged_for<T>(
     tagged: &BTreeMap<String, T>,
     kind: RecordKind,
-    afar: bool,
+    wan_addresses: bool,
     address: impl Fn(&T) -> &str,
 ) -> Option<&str> {
     let of_kind = |tag: &&str| {
         let address = address(tagged.get(*tag)?);
         address.parse().is_ok_and(|it| wanted(kind, it)).then_some(address)
     };
-    let from_here = || ["lan_ipv6", "lan_ipv4"].iter().find_map(of_kind);
-    if !afar {
-        return from_here();
+    let lan = || ["lan_ipv6", "lan_ipv4"].iter().find_map(of_kind);
+    if !wan_addresses {
+        return lan();
     }
     // The tag `wan` may contain a name.
     let any = || tagged.get("wan").map(&address).filter(|it| !it.is_empty());
-    ["wan_ipv6", "wan_ipv4"].iter().find_map(of_kind).or_else(any).or_else(from_here)
+    ["wan_ipv6", "wan_ipv4"].iter().find_map(of_kind).or_else(any).or_else(lan)
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub(super) fn addresses(
     let mut seen: BTreeSet<IpAddr> = BTreeSet::new();
     let mut elsewhere = None;
     for candidate in candidates {
-        match place(candidate, question.kind, name, zone.config.afar) {
+        match registered(candidate, question.kind, name, zone.config.wan_addresses) {
             (Target::Host(host), _) => elsewhere = elsewhere.or(Some(host)),
             (Target::Ip(address), _) if !host::wanted(question.kind, address) => {}
             (Target::Ip(address), _) if seen.contains(&address) => {}
@@ -77,8 +77,9 @@ pub(super) fn hosts(
         }
         seen.insert(key);
 
-        let (place, is_node) = place(candidate, RecordKind::Srv, name, zone.config.afar);
-        let target = match place {
+        let (address, is_node) =
+            registered(candidate, RecordKind::Srv, name, zone.config.wan_addresses);
+        let target = match address {
             Target::Ip(_) if is_node => zone.node_name(&node.name),
             Target::Ip(address) => zone.address_name(address),
             Target::Host(host) => host.to_owned(),
@@ -86,7 +87,7 @@ pub(super) fn hosts(
         let rows = &mut answer.additionals;
         // Several instances can have the same host.
         if named.insert(target.clone()) {
-            match place {
+            match address {
                 Target::Ip(address) => {
                     rows.push(Record::of(&*target, ttl, host::address(address)));
                 }
@@ -100,25 +101,25 @@ pub(super) fn hosts(
             let owner = zone.node_name(&node.name);
             rows.extend(txt::rows(node, &Owner::Name(owner), ttl, rng));
         }
-        let port = u16::try_from(host::port(service, zone.config.afar)).unwrap_or(0);
+        let port = u16::try_from(host::port(service, zone.config.wan_addresses)).unwrap_or(0);
         let data = RecordData::Srv { priority: 1, weight: candidate.weight(), port, target };
         answer.answers.push(Record::of_question(ttl, data));
     }
 }
 
-/// The address of an instance, and whether it is that of its node.
-fn place<'a>(
+/// The registered address of an instance, and whether it is that of its node.
+fn registered<'a>(
     candidate: &Candidate<'a>,
     kind: RecordKind,
     name: &str,
-    afar: bool,
+    wan_addresses: bool,
 ) -> (Target<'a>, bool) {
     let Candidate { node, service, .. } = candidate;
     let on_node = || {
-        let address = host::of_node(node, kind, afar);
+        let address = host::of_node(node, kind, wan_addresses);
         (host::target(address), address == node.address)
     };
-    let Some(own) = host::of_service(service, kind, afar) else { return on_node() };
+    let Some(own) = host::of_service(service, kind, wan_addresses) else { return on_node() };
     let target = host::target(own);
     // The registered address can be the name in question, which would be an alias of itself.
     let circular = matches!(target, Target::Host(host) if host.eq_ignore_ascii_case(name));

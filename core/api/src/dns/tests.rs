@@ -43,7 +43,7 @@ fn tagged(mut registration: Registration, tags: &[&str]) -> Registration {
     registration
 }
 
-/// With a check of the service, or of the node if the service's name is empty.
+/// Adds a check of the service, or of the node if `of` is empty.
 fn checked(mut registration: Registration, of: &str, status: Status) -> Registration {
     let service_id = match of {
         "" => String::new(),
@@ -410,21 +410,21 @@ fn every_question_has_the_answer_of_the_table() {
             assert_eq!(answer.authoritative, ours, "{name} {kind:?}");
             // A recursor is asked for names and hosts of other zones.
             let host = kind != Cname && lines("@", &answer).iter().any(|it| it.ends_with(".com"));
-            let asked = answer.elsewhere == Some(Elsewhere::Recursor);
-            assert_eq!(asked, !ours || host, "{name} {kind:?}");
+            let needs_recursor = answer.elsewhere == Some(Elsewhere::Recursor);
+            assert_eq!(needs_recursor, !ours || host, "{name} {kind:?}");
             assert!(!answer.truncated, "{name} {kind:?}");
         }
     }
 }
 
 /// A service with an instance on each of `count` nodes.
-fn crowd(count: i64) -> Vec<Registration> {
+fn web_on_nodes(count: i64) -> Vec<Registration> {
     (1..=count).map(|it| on(&format!("n{it}"), &format!("10.0.0.{it}"), "web", 80)).collect()
 }
 
 #[test]
 fn the_order_of_records_depends_on_the_seed() {
-    let snapshot = snapshot(crowd(20));
+    let snapshot = snapshot(web_on_nodes(20));
     let config = Config::new("dc1");
     let order = |seed| ask(&snapshot, &config, "web.service.consul", A, seed).answers;
     assert_eq!(order(1), order(1));
@@ -440,7 +440,7 @@ fn the_order_of_records_depends_on_the_seed() {
 
 #[test]
 fn each_instance_is_first_about_equally_often() {
-    let snapshot = snapshot(crowd(5));
+    let snapshot = snapshot(web_on_nodes(5));
     let config = Config::new("dc1");
     let mut rng = Rng::new(7);
     let mut first = BTreeMap::<String, u32>::new();
@@ -462,8 +462,8 @@ fn each_instance_is_first_about_equally_often() {
 
 #[test]
 fn a_critical_instance_never_appears() {
-    let mut registrations = crowd(6);
-    let well: BTreeSet<_> = ["10.0.0.1", "10.0.0.3", "10.0.0.5"].into();
+    let mut registrations = web_on_nodes(6);
+    let healthy: BTreeSet<_> = ["10.0.0.1", "10.0.0.3", "10.0.0.5"].into();
     for (registration, n) in registrations.iter_mut().zip(1..) {
         let of = if n == 2 { "" } else { "web" };
         let status = if n % 2 == 0 { Status::Critical } else { Status::Passing };
@@ -475,7 +475,7 @@ fn a_critical_instance_never_appears() {
             let answer = ask(&snapshot, &Config::new("dc1"), "web.service.consul", kind, seed);
             let rows = answer.answers.iter().chain(&answer.additionals);
             let named: BTreeSet<_> = rows.filter_map(address_of).collect();
-            assert!(named.iter().eq(&well), "{kind:?} {named:?}");
+            assert!(named.iter().eq(&healthy), "{kind:?} {named:?}");
         }
     }
 }
@@ -503,8 +503,8 @@ fn only_passing_omits_instances_with_warnings() {
 
 #[test]
 fn each_limit_applies_to_its_records() {
-    let snapshot = snapshot(crowd(10));
-    let asked = |kind, answers_max, a_record_limit| {
+    let snapshot = snapshot(web_on_nodes(10));
+    let counts = |kind, answers_max, a_record_limit| {
         let config = Config { a_record_limit, ..Config::new("dc1") };
         let (asker, coordinates) = (Asker::default(), Coordinates::default());
         let question =
@@ -512,16 +512,16 @@ fn each_limit_applies_to_its_records() {
         let answer = answer(&question, snapshot.all(), &coordinates, &config, 0, &mut Rng::new(1));
         (answer.answers.len(), answer.additionals.len(), answer.truncated)
     };
-    assert_eq!(asked(A, 100, 0), (10, 0, false));
-    assert_eq!(asked(A, 10, 0), (10, 0, false));
-    assert_eq!(asked(A, 3, 0), (3, 0, true));
+    assert_eq!(counts(A, 100, 0), (10, 0, false));
+    assert_eq!(counts(A, 10, 0), (10, 0, false));
+    assert_eq!(counts(A, 3, 0), (3, 0, true));
     // The configured limit does not mark the answer as truncated.
-    assert_eq!(asked(A, 100, 4), (4, 0, false));
-    assert_eq!(asked(A, 4, 4), (4, 0, false));
-    assert_eq!(asked(A, 3, 4), (3, 0, true));
+    assert_eq!(counts(A, 100, 4), (4, 0, false));
+    assert_eq!(counts(A, 4, 4), (4, 0, false));
+    assert_eq!(counts(A, 3, 4), (3, 0, true));
     // The additional section has only the hosts in the answer section.
-    assert_eq!(asked(Srv, 100, 4), (10, 10, false));
-    assert_eq!(asked(Srv, 3, 4), (3, 3, true));
+    assert_eq!(counts(Srv, 100, 4), (10, 10, false));
+    assert_eq!(counts(Srv, 3, 4), (3, 3, true));
 }
 
 #[test]
@@ -583,23 +583,23 @@ fn the_settings_can_omit_metadata() {
 
 #[test]
 fn a_critical_server_is_not_a_name_server() {
-    let sick = checked(on("srv", "127.0.0.1", "consul", 8300), "", Status::Critical);
-    let answer = ask(&snapshot(vec![sick]), &Config::new("dc1"), "consul", Ns, 0);
+    let critical = checked(on("srv", "127.0.0.1", "consul", 8300), "", Status::Critical);
+    let answer = ask(&snapshot(vec![critical]), &Config::new("dc1"), "consul", Ns, 0);
     assert_eq!((answer.rcode, lines("@", &answer)), (Rcode::NoError, vec![SOA.to_owned()]));
 }
 
 #[test]
-fn without_a_state_the_names_of_the_zone_fail() {
+fn names_of_the_zone_fail_without_a_state() {
     let config = Config::new("dc1");
-    let said = |name| {
+    let result = |name| {
         let answer = unavailable(
             &Question { name, kind: A, answers_max: 3, asker: &Asker::default(), found: None },
             &config,
         );
         (answer.rcode, answer.authoritative, answer.elsewhere == Some(Elsewhere::Recursor))
     };
-    assert_eq!(said("web.service.consul"), (Rcode::ServFail, true, false));
-    assert_eq!(said("x.y.z.consul"), (Rcode::ServFail, true, false));
-    assert_eq!(said("example.com"), (Rcode::Refused, false, true));
-    assert_eq!(said("1.0.0.10.in-addr.arpa"), (Rcode::ServFail, false, true));
+    assert_eq!(result("web.service.consul"), (Rcode::ServFail, true, false));
+    assert_eq!(result("x.y.z.consul"), (Rcode::ServFail, true, false));
+    assert_eq!(result("example.com"), (Rcode::Refused, false, true));
+    assert_eq!(result("1.0.0.10.in-addr.arpa"), (Rcode::ServFail, false, true));
 }

@@ -1,4 +1,4 @@
-//! What the records of an answer depend on.
+//! The data from which the records of an answer are made.
 
 use std::net::IpAddr;
 

@@ -3,8 +3,8 @@ use super::*;
 /// The result of looking up a path, in one line.
 fn show(path: &str) -> String {
     match find(path) {
-        Ok(Found::Place(place, rest)) => {
-            format!("{} {:?}", place.path, String::from_utf8_lossy(&rest))
+        Ok(Found::Route(route, rest)) => {
+            format!("{} {:?}", route.path, String::from_utf8_lossy(&rest))
         }
         Ok(Found::Moved(to)) => format!("moved {to}"),
         Err(error) => format!("{} {error}", error.status()),
@@ -68,7 +68,7 @@ fn an_endpoint_that_only_the_original_has_is_not_a_404() {
 fn every_endpoint_can_be_reached() {
     for path in paths() {
         let request = if path.ends_with('/') { format!("{path}x") } else { path.to_owned() };
-        let Ok(Found::Place(found, _)) = find(&request) else { panic!("no endpoint at {request}") };
+        let Ok(Found::Route(found, _)) = find(&request) else { panic!("no endpoint at {request}") };
         assert_eq!(found.path, path, "its path must begin with the name of its module");
     }
 }
@@ -86,15 +86,15 @@ fn no_endpoint_is_listed_twice() {
 #[test]
 fn every_path_lists_its_methods() {
     for path in paths() {
-        let Ok(Found::Place(place, _)) = find(path) else { panic!("no endpoint at {path}") };
-        let allow = [("Allow", place.allow())];
-        let options = place.refuse(Method::Options);
+        let Ok(Found::Route(route, _)) = find(path) else { panic!("no endpoint at {path}") };
+        let allow = [("Allow", route.allow())];
+        let options = route.refuse(Method::Options);
         assert_eq!((options.status, &options.headers[..]), (200, &allow[..]), "{path}");
-        let patch = place.refuse(Method::Patch);
+        let patch = route.refuse(Method::Patch);
         assert_eq!((patch.status, &patch.headers[..]), (405, &allow[..]), "{path}");
         assert_eq!(patch.body, "method PATCH not allowed");
     }
-    let Ok(Found::Place(kv, _)) = find("/v1/kv/a") else { panic!("no endpoint for keys") };
+    let Ok(Found::Route(kv, _)) = find("/v1/kv/a") else { panic!("no endpoint for keys") };
     assert_eq!(kv.allow(), "OPTIONS,GET,PUT,DELETE");
 }
 

@@ -41,18 +41,18 @@ pub(crate) enum Rows {
     Members,
 }
 
-/// Calls `ask` with an empty row of a type, which shows the available fields.
-pub(super) fn with_sample<T>(rows: Rows, ask: impl FnOnce(&dyn Row) -> T) -> T {
+/// Calls `call` with an empty row of a type, which has all available fields.
+pub(super) fn with_sample<T>(rows: Rows, call: impl FnOnce(&dyn Row) -> T) -> T {
     let (node, service, check) = (Node::default(), Service::default(), Check::default());
     match rows {
-        Rows::Nodes => ask(&node),
-        Rows::Instances => ask(&Instance { node: &node, service: &service }),
-        Rows::Services => ask(&service),
-        Rows::Checks => ask(&check),
+        Rows::Nodes => call(&node),
+        Rows::Instances => call(&Instance { node: &node, service: &service }),
+        Rows::Services => call(&service),
+        Rows::Checks => call(&check),
         Rows::HealthInstances => {
-            ask(&HealthInstance { node: &node, service: &service, checks: vec![&check] })
+            call(&HealthInstance { node: &node, service: &service, checks: vec![&check] })
         }
-        Rows::Members => ask(&Member::sample()),
+        Rows::Members => call(&Member::sample()),
     }
 }
 

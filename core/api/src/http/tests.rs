@@ -1,4 +1,4 @@
-//! What requests and responses show, and the bytes that other agents read.
+//! Tests of the debug output and of the binary format of requests and responses.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -109,15 +109,15 @@ proptest! {
 }
 
 #[test]
-fn a_header_of_a_later_release_is_left_out() {
+fn a_header_of_a_later_release_is_omitted() {
     let mut bytes = encode(&Response::empty(200).with_header("Allow", "GET".into())).to_vec();
-    let at = bytes.windows(5).position(|it| it == b"Allow").expect("the name is in there");
+    let at = bytes.windows(5).position(|it| it == b"Allow").expect("the bytes contain the name");
     bytes[at] = b'B';
     assert_eq!(decode(&bytes), Ok(Response::empty(200)));
 }
 
 #[test]
-fn a_number_that_is_no_status_is_refused() {
+fn an_invalid_status_is_refused() {
     for status in [0, 99, 1_000] {
         assert!(decode::<Response>(&encode(&Response::empty(status))).is_err(), "{status}");
     }

@@ -8,8 +8,8 @@ use super::{Query, Row};
 use crate::json::{Json, Render as _, Text};
 use crate::pretty;
 
-/// The body of a long list of keys with their values. It holds the state that it is about, and renders
-/// the next piece when it is asked for it.
+/// The body of a long list of keys with their values. It holds a snapshot, and renders one piece at a
+/// time.
 #[derive(Clone, Debug)]
 pub struct Pieces {
     snapshot: Snapshot,
@@ -81,8 +81,8 @@ impl Iterator for Pieces {
     }
 }
 
-/// Lists that are longer are rendered in pieces, in bytes. Rendering this much takes a millisecond or
-/// two, in which the thread does nothing else.
+/// The longest list that is rendered at once, in bytes. This blocks the thread for one or two
+/// milliseconds.
 const LONG_LEN: usize = 1 << 20;
 
 /// The length of an entry in JSON without its key and value, roughly, in bytes.
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pieces_of_a_long_list_are_the_list() {
+    fn the_pieces_of_a_long_list_form_the_whole_answer() {
         let store = store(3_000);
         for prefix in ["", "a/", "a/0"] {
             let prefix = Bytes::from_static(prefix.as_bytes());

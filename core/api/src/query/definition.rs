@@ -14,11 +14,11 @@ use crate::error::Error;
 /// Parses and checks the definition of a new query.
 pub(super) fn read_new(body: &[u8]) -> Result<PreparedQuery, Error> {
     // Unlike an update, a creation needs a body.
-    let written = read_value(&body::parse(body)?)?;
-    if !written.id.is_empty() {
+    let unchecked = read_value(&body::parse(body)?)?;
+    if !unchecked.id.is_empty() {
         return Err(Error::bad("ID must be empty when creating a new prepared query"));
     }
-    written.check()
+    unchecked.check()
 }
 
 /// Parses and checks the new definition of the query `id`. The id in the body is ignored.
@@ -26,20 +26,20 @@ pub(super) fn read_for(id: Uuid, body: &[u8]) -> Result<PreparedQuery, Error> {
     Ok(PreparedQuery { id, ..read(body)?.check()? })
 }
 
-/// The content of a body, unchecked.
-struct Written {
+/// The content of a body, before [`UncheckedQuery::check`].
+struct UncheckedQuery {
     id: String,
     session: String,
     /// All other fields.
     query: PreparedQuery,
 }
 
-fn read(body: &[u8]) -> Result<Written, Error> {
+fn read(body: &[u8]) -> Result<UncheckedQuery, Error> {
     // An empty body is a query without a service, which the check refuses.
     read_value(&if body.is_empty() { serde_json::Value::Null } else { body::parse(body)? })
 }
 
-fn read_value(body: &serde_json::Value) -> Result<Written, Error> {
+fn read_value(body: &serde_json::Value) -> Result<UncheckedQuery, Error> {
     let (mut id, mut session) = (String::new(), String::new());
     let mut query = PreparedQuery::default();
     Field::body(body).each("structs.PreparedQuery", |name, field| {
@@ -57,7 +57,7 @@ fn read_value(body: &serde_json::Value) -> Result<Written, Error> {
         }
         Ok(true)
     })?;
-    Ok(Written { id, session, query })
+    Ok(UncheckedQuery { id, session, query })
 }
 
 fn read_template(field: &Field<'_>) -> Result<Template, Error> {
@@ -134,12 +134,12 @@ fn read_session(text: &str) -> Result<Option<SessionId>, Error> {
         return Ok(None);
     }
     let session = text.parse().map_err(|why| {
-        Error::bad(format!("invalid session: index error: {}", why_no_uuid(text, why)))
+        Error::bad(format!("invalid session: index error: {}", uuid_error_text(text, why)))
     })?;
     Ok(Some(SessionId(session)))
 }
 
-impl Written {
+impl UncheckedQuery {
     /// The query, if it is valid on its own. Whether it conflicts with other queries depends on the
     /// state.
     fn check(self) -> Result<PreparedQuery, Error> {
@@ -172,7 +172,7 @@ fn check_ttl(text: &str) -> Result<(), Error> {
     }
 }
 
-/// Parses how long DNS clients may cache the answer; `None` if the query does not say.
+/// Parses how long DNS clients may cache the answer; `None` if the query does not set it.
 pub(crate) fn ttl(text: &str) -> Result<Option<Duration>, duration::DurationError> {
     if text.is_empty() { Ok(None) } else { duration::parse(text).map(Some) }
 }
@@ -182,7 +182,7 @@ fn invalid(why: &str) -> Error {
 }
 
 /// The original's message for an invalid id.
-pub(crate) fn why_no_uuid(text: &str, why: UuidError) -> String {
+pub(crate) fn uuid_error_text(text: &str, why: UuidError) -> String {
     let stray = text.chars().find(|it| !it.is_ascii_hexdigit() && *it != '-');
     match (why, stray) {
         (UuidError::Length, _) => "UUID must be 36 characters".to_owned(),

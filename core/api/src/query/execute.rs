@@ -30,10 +30,10 @@ pub struct Execution {
     pub asker: Asker,
     /// The rules themselves instead of a name. Other datacenters send them, because each datacenter
     /// has its own prepared queries.
-    pub asked: Option<ServiceQuery>,
+    pub rules: Option<ServiceQuery>,
     /// Answer with binary rows instead of JSON.
     pub rows: bool,
-    /// The consistency of the answer, which contains it.
+    /// The consistency of the answer, which the answer also contains.
     pub consistency: Consistency,
     /// Determines the order of instances with equal distance. It is random for each request, to
     /// spread the load.
@@ -68,7 +68,7 @@ pub(super) struct Executed<'a> {
 impl<'a> Resolved<'a> {
     /// Finds the query of an execution.
     pub(super) fn of(execution: &Execution, snapshot: Reader<'a>) -> Result<Self, Error> {
-        let Some(service) = execution.asked.clone() else {
+        let Some(service) = execution.rules.clone() else {
             return Self::find(snapshot, &execution.name);
         };
         Ok(Self(Cow::Owned(PreparedQuery { service, ..PreparedQuery::default() })))
@@ -106,21 +106,21 @@ impl Execution {
         Ok(Executed { query, instances, datacenter, failovers: 0 }.answer(self))
     }
 
-    /// The instances that `asked` selects in this datacenter, in the order in which clients should
+    /// The instances that `rules` select in this datacenter, in the order in which clients should
     /// try them.
     pub(crate) fn instances<'a>(
         &self,
-        asked: &ServiceQuery,
+        rules: &ServiceQuery,
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
     ) -> Vec<HealthInstance<'a>> {
         // This release has no service mesh, so no instance is in one.
-        if asked.connect || self.connect {
+        if rules.connect || self.connect {
             return Vec::new();
         }
-        let mut found = select(asked, snapshot);
+        let mut found = select(rules, snapshot);
         Rng::new(self.seed).shuffle(&mut found);
-        if let Some(near) = self.near(asked, snapshot) {
+        if let Some(near) = self.near(rules, snapshot) {
             coordinates.sort(&mut found, near, snapshot, |it| &it.node.name);
             // Instances on the named node come first, also if other nodes have the same coordinate.
             let first = found.iter().take(NEAR_DEPTH_MAX);
@@ -137,8 +137,8 @@ impl Execution {
 
     /// The node from which distances are measured. The request takes precedence over the prepared
     /// query.
-    fn near<'a>(&'a self, asked: &'a ServiceQuery, snapshot: Reader<'a>) -> Option<&'a str> {
-        let near = if self.near.is_empty() { &asked.near } else { &self.near };
+    fn near<'a>(&'a self, rules: &'a ServiceQuery, snapshot: Reader<'a>) -> Option<&'a str> {
+        let near = if self.near.is_empty() { &rules.near } else { &self.near };
         match near.as_str() {
             "" => None,
             AGENT => Some(&self.asker.agent),
@@ -152,34 +152,34 @@ impl Execution {
 }
 
 /// The instances that a query selects, sorted by node and id.
-fn select<'a>(asked: &ServiceQuery, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
-    let (_, mut found) = snapshot.health_service(&asked.service);
+fn select<'a>(rules: &ServiceQuery, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
+    let (_, mut found) = snapshot.health_service(&rules.service);
     found.retain(|it| {
-        it.checks.iter().all(|check| is_healthy(asked, check))
-            && wants_node(asked, it.node)
-            && wants_service(asked, it.service)
+        it.checks.iter().all(|check| is_healthy(rules, check))
+            && wants_node(rules, it.node)
+            && wants_service(rules, it.service)
     });
     found
 }
 
-fn is_healthy(asked: &ServiceQuery, check: &Check) -> bool {
-    let ignored = asked.ignore_check_ids.iter().flatten().any(|it| *it == check.id);
+fn is_healthy(rules: &ServiceQuery, check: &Check) -> bool {
+    let ignored = rules.ignore_check_ids.iter().flatten().any(|it| *it == check.id);
     ignored
         || match check.status {
             Status::Passing => true,
-            Status::Warning => !asked.only_passing,
+            Status::Warning => !rules.only_passing,
             Status::Critical | Status::Maintenance => false,
         }
 }
 
-fn wants_node(asked: &ServiceQuery, node: &Node) -> bool {
+fn wants_node(rules: &ServiceQuery, node: &Node) -> bool {
     let has = |(key, value): (&String, &String)| {
         node.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
     };
-    asked.node_meta.iter().flatten().all(has)
+    rules.node_meta.iter().flatten().all(has)
 }
 
-fn wants_service(asked: &ServiceQuery, service: &Service) -> bool {
+fn wants_service(rules: &ServiceQuery, service: &Service) -> bool {
     let has_meta = |(key, value): (&String, &String)| {
         service.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
     };
@@ -188,7 +188,7 @@ fn wants_service(asked: &ServiceQuery, service: &Service) -> bool {
         Some(unwanted) => !has_tag(unwanted),
         None => has_tag(tag),
     };
-    asked.service_meta.iter().flatten().all(has_meta) && asked.tags.iter().flatten().all(fits)
+    rules.service_meta.iter().flatten().all(has_meta) && rules.tags.iter().flatten().all(fits)
 }
 
 impl Executed<'_> {
@@ -205,6 +205,6 @@ impl Executed<'_> {
 /// The node name that stands for the client's own node.
 const IP: &str = "_ip";
 
-/// How far from the beginning a node is searched that is sorted by its own coordinate. Several
-/// nodes may share a machine and thus a coordinate.
+/// How many of the nearest instances are searched for one on the named node. Several nodes may share a
+/// machine and thus a coordinate.
 const NEAR_DEPTH_MAX: usize = 10;

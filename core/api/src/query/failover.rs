@@ -29,7 +29,7 @@ pub struct Failover {
     /// The datacenters that have not been asked, in their order.
     remaining: VecDeque<Arc<str>>,
     /// How many datacenters were asked.
-    asked: u64,
+    failovers: u64,
     /// The datacenter that was asked last.
     current: Arc<str>,
     /// The datacenter that has answered last.
@@ -50,7 +50,7 @@ impl Failover {
         let (own, others) = coordinates.datacenters.split_first()?;
         let others: Vec<_> = others.iter().map(|it| Arc::clone(&it.name)).collect();
         // If another datacenter asks, it is already searching.
-        if others.is_empty() || execution.asked.is_some() {
+        if others.is_empty() || execution.rules.is_some() {
             return None;
         }
         let resolved = Resolved::of(execution, snapshot).ok()?;
@@ -66,7 +66,7 @@ impl Failover {
             query: query.clone(),
             pretty,
             remaining,
-            asked: 0,
+            failovers: 0,
             current: Arc::clone(&own.name),
             datacenter: Arc::clone(&own.name),
             found: Vec::new(),
@@ -76,11 +76,11 @@ impl Failover {
     /// The next datacenter and the request for it; `None` if no datacenter is left.
     pub fn ask_next(&mut self) -> Option<(Arc<str>, RemoteQuery)> {
         self.current = self.remaining.pop_front()?;
-        self.asked += 1;
+        self.failovers += 1;
         // The other datacenter has neither this prepared query nor the coordinates of nodes here.
-        let asked = ServiceQuery { near: String::new(), ..self.query.service.clone() };
+        let rules = ServiceQuery { near: String::new(), ..self.query.service.clone() };
         let Execution { limit, connect, consistency, .. } = self.execution;
-        let query = RemoteQuery { asked, limit: limit as u64, connect, consistency };
+        let query = RemoteQuery { rules, limit: limit as u64, connect, consistency };
         Some((Arc::clone(&self.current), query))
     }
 
@@ -108,7 +108,7 @@ impl Failover {
             query: &self.query,
             instances,
             datacenter: &self.datacenter,
-            failovers: self.asked,
+            failovers: self.failovers,
         }
     }
 
@@ -118,11 +118,11 @@ impl Failover {
     }
 }
 
-/// The datacenters that `asked` allows, in their order. `others` are the known ones, nearest first.
-fn candidates(asked: &ServiceQuery, others: &[Arc<str>]) -> VecDeque<Arc<str>> {
-    let nearest = usize::try_from(asked.failover.nearest_n).unwrap_or(usize::MAX);
+/// The datacenters that `rules` allow, in their order. `others` are the known ones, nearest first.
+fn candidates(rules: &ServiceQuery, others: &[Arc<str>]) -> VecDeque<Arc<str>> {
+    let nearest = usize::try_from(rules.failover.nearest_n).unwrap_or(usize::MAX);
     let mut order: VecDeque<Arc<str>> = others.iter().take(nearest).cloned().collect();
-    for name in asked.failover.datacenters.iter().flatten() {
+    for name in rules.failover.datacenters.iter().flatten() {
         let known = others.iter().find(|it| ***it == **name);
         if let Some(known) = known.filter(|it| !order.contains(it)) {
             order.push_back(Arc::clone(known));
@@ -240,7 +240,7 @@ mod tests {
         assert!(!failover.answered(Some(&Error::NoClusterLeader.into())));
         let (datacenter, query) = failover.ask_next().unwrap();
         assert_eq!(&*datacenter, "far");
-        assert_eq!((query.limit, query.asked.near.as_str()), (3, ""));
+        assert_eq!((query.limit, query.rules.near.as_str()), (3, ""));
 
         // The other datacenter executes the request.
         let there = with_web(Store::default());

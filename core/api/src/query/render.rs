@@ -39,8 +39,8 @@ object! { ServiceQuery, it =>
 
 object! { Failover, it => "NearestN": it.nearest_n, "Datacenters": it.datacenters }
 
-// The last four fields describe how fresh the answer is. The headers of the response say it more
-// precisely, so the body says what the original's leader does.
+// The last four fields describe how fresh the answer is. The headers of the response are more precise,
+// so the body always has the values of the original's leader.
 
 /// The answer to `explain`.
 pub(super) fn explained(query: &PreparedQuery, consistency: Consistency) -> Json {

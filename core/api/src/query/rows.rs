@@ -28,12 +28,12 @@ pub struct Rows {
     pub instances: Vec<OwnedInstance>,
 }
 
-/// A prepared query that has no instances in its own datacenter, on its way to another one, which does
-/// not have the query.
+/// A prepared query without instances in its own datacenter, which another datacenter executes. It
+/// contains the rules, because the other datacenter does not have the query.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct RemoteQuery {
     #[n(0)]
-    pub(super) asked: ServiceQuery,
+    pub(super) rules: ServiceQuery,
     #[n(1)]
     pub(super) limit: u64,
     #[n(2)]
@@ -46,7 +46,7 @@ impl RemoteQuery {
     /// The read that answers the query. Its answer contains [`Rows`].
     pub fn read(self) -> Read {
         let execution = Execution {
-            asked: Some(self.asked),
+            rules: Some(self.rules),
             limit: usize::try_from(self.limit).unwrap_or(usize::MAX),
             connect: self.connect,
             consistency: self.consistency,

@@ -39,18 +39,18 @@ pub(crate) fn resolve(query: &PreparedQuery, name: &str) -> Result<ServiceQuery,
         return Ok(query.service.clone());
     }
     let variables = Variables::new(query, name)?;
-    let mut asked = query.service.clone();
-    variables.replace("Service", &mut asked.service)?;
-    variables.replace_list("Failover.Datacenters", asked.failover.datacenters.as_mut())?;
-    variables.replace_list("IgnoreCheckIDs", asked.ignore_check_ids.as_mut())?;
-    variables.replace("Near", &mut asked.near)?;
-    variables.replace_list("Tags", asked.tags.as_mut())?;
-    variables.replace_map("NodeMeta", asked.node_meta.as_mut())?;
-    variables.replace_map("ServiceMeta", asked.service_meta.as_mut())?;
+    let mut rules = query.service.clone();
+    variables.replace("Service", &mut rules.service)?;
+    variables.replace_list("Failover.Datacenters", rules.failover.datacenters.as_mut())?;
+    variables.replace_list("IgnoreCheckIDs", rules.ignore_check_ids.as_mut())?;
+    variables.replace("Near", &mut rules.near)?;
+    variables.replace_list("Tags", rules.tags.as_mut())?;
+    variables.replace_map("NodeMeta", rules.node_meta.as_mut())?;
+    variables.replace_map("ServiceMeta", rules.service_meta.as_mut())?;
     if query.template.remove_empty_tags {
-        asked.tags.get_or_insert_default().retain(|it| !it.is_empty());
+        rules.tags.get_or_insert_default().retain(|it| !it.is_empty());
     }
-    Ok(asked)
+    Ok(rules)
 }
 
 /// The values of the variables for one name.
@@ -75,22 +75,22 @@ impl<'a> Variables<'a> {
         Ok(Self { full, prefix: &query.name, suffix, groups })
     }
 
-    fn replace_list(&self, place: &str, list: Option<&mut Vec<String>>) -> Result<(), String> {
+    fn replace_list(&self, field: &str, list: Option<&mut Vec<String>>) -> Result<(), String> {
         let items = list.into_iter().flatten().enumerate();
-        items.into_iter().try_for_each(|(n, it)| self.replace(&format!("{place}[{n}]"), it))
+        items.into_iter().try_for_each(|(n, it)| self.replace(&format!("{field}[{n}]"), it))
     }
 
     fn replace_map(
         &self,
-        place: &str,
+        field: &str,
         map: Option<&mut BTreeMap<String, String>>,
     ) -> Result<(), String> {
         let pairs = map.into_iter().flatten();
-        pairs.into_iter().try_for_each(|(key, it)| self.replace(&format!("{place}[{key}]"), it))
+        pairs.into_iter().try_for_each(|(key, it)| self.replace(&format!("{field}[{key}]"), it))
     }
 
-    /// Replaces the variables in `text`. `place` is the name of its field, for error messages.
-    fn replace(&self, place: &str, text: &mut String) -> Result<(), String> {
+    /// Replaces the variables in `text`. `field` is the name of the field, for error messages.
+    fn replace(&self, field: &str, text: &mut String) -> Result<(), String> {
         if !text.contains("${") {
             return Ok(());
         }
@@ -105,11 +105,11 @@ impl<'a> Variables<'a> {
             }
             filled.push_str(before);
             let column = text.len() - from.len() + 3;
-            let (expression, after) = split(&from[2..]).ok_or_else(|| malformed(place, text))?;
+            let (expression, after) = split(&from[2..]).ok_or_else(|| malformed(field, text))?;
             let value = self.value(expression).map_err(|why| match why {
-                Invalid::Format => malformed(place, text),
+                Invalid::Format => malformed(field, text),
                 Invalid::Value(why) => {
-                    format!("Bad evaluation for '{text}' in Service.{place}: 1:{column}: {why}")
+                    format!("Bad evaluation for '{text}' in Service.{field}: 1:{column}: {why}")
                 }
             })?;
             filled.push_str(value);
@@ -198,8 +198,8 @@ fn quoted(text: &str) -> Option<&str> {
     text.strip_prefix('"')?.strip_suffix('"').filter(|it| !it.contains(['"', '\\', '$']))
 }
 
-fn malformed(place: &str, text: &str) -> String {
-    format!("Bad format '{text}' in Service.{place}: parse error: syntax error")
+fn malformed(field: &str, text: &str) -> String {
+    format!("Bad format '{text}' in Service.{field}: parse error: syntax error")
 }
 
 #[cfg(test)]
@@ -233,9 +233,9 @@ mod tests {
             ("bt", "", odd, "btz", "ab${x}}"),
             ("bt", "", "$x { } $", "btz", "$x { } $"),
         ];
-        for (name, regexp, service, asked, want) in cases {
-            let resolved = resolve(&template(name, regexp, service), asked).unwrap();
-            assert_eq!(resolved.service, want, "{service} for {asked}");
+        for (name, regexp, service, requested, want) in cases {
+            let resolved = resolve(&template(name, regexp, service), requested).unwrap();
+            assert_eq!(resolved.service, want, "{service} for {requested}");
         }
     }
 

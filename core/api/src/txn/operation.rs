@@ -15,7 +15,8 @@ use crate::catalog::registration;
 use crate::error::Error;
 use crate::plan::Context;
 
-/// An operation, or why it cannot be one. The client gets that text with the position of the operation.
+/// An operation, or the reason why it is invalid. The client gets the reason and the position of the
+/// operation.
 type Operation = Result<Command, String>;
 
 /// Parses all operations.
@@ -50,7 +51,7 @@ pub(super) fn parse(text: &[u8], context: &Context) -> Result<Vec<Operation>, Er
     Ok(operations)
 }
 
-/// Operations without content are left out. Errors count the others.
+/// Parses all operations, and omits those without content. The positions in errors do not count them.
 fn operations(value: &Value, context: &Context) -> Result<Vec<Operation>, Error> {
     let mut operations = Vec::new();
     for field in Field::body(value).list("api.TxnOps")? {

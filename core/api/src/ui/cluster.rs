@@ -16,7 +16,7 @@ use crate::http::{Content, ReadMeta, Response};
 use crate::operator;
 use crate::plan::Context;
 
-/// What the page is rendered from.
+/// The data of the page.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)] // See the types.
 pub struct ClusterView {
@@ -51,7 +51,7 @@ impl ClusterView {
             agents,
             leaders: leaders.map(|it| (it.at, it.node.as_str(), it.term)).collect(),
         });
-        // The script takes an answer without this for the error of a proxy.
+        // Without these headers, the script of the page would take the response for a proxy's error.
         let known_leader = !self.place.is_unconfirmed;
         let (index, last_contact) = (self.snapshot.index(), Duration::ZERO);
         let meta = Some(ReadMeta { index, known_leader, last_contact, effective: None });

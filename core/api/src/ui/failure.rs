@@ -1,4 +1,4 @@
-//! Pages that cannot be answered as usual.
+//! Pages about errors, and pages without a leader.
 
 use tribune_ui::page::Failure;
 use tribune_ui::{Datacenter, Frame, Links, Section};
@@ -8,7 +8,7 @@ use crate::http::{Content, Method, Request, Response};
 use crate::plan::Context;
 
 /// The parameters with which to repeat a request for a page that failed. Then any server answers, so that
-/// pages also work without a leader. `None`: it makes no sense to repeat it.
+/// pages also work without a leader. `None`: do not repeat the request.
 pub fn without_leader(request: &Request<'_>, response: &Response) -> Option<String> {
     let is_page = request.method == Method::Get && request.path.starts_with("/ui/");
     if !is_page || response.status != 500 {

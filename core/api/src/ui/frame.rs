@@ -1,4 +1,4 @@
-//! What all pages show around their content, and the health of all services.
+//! The frame around the content of all pages, and the health of services and nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tribune_ui::{Counts, Datacenter, Frame, Health, Links, Problem, Section};
 use super::Place;
 use crate::evaluate::QueryContext;
 
-/// What does not pass in the catalog.
+/// The unhealthy instances and nodes of the catalog.
 #[derive(Debug)]
 pub(super) struct Unhealthy<'a> {
     /// The unhealthy instances, by the name of their service in lower case, and then by node and id.
@@ -115,7 +115,7 @@ fn datacenter<'a>(name: &'a str, cx: &QueryContext<'a>) -> Datacenter<'a> {
     Datacenter { name, distance }
 }
 
-/// What runs on a node, and the round-trip time to it from this server.
+/// The role of the agent on a node, and the round-trip time to it from this server.
 pub(super) fn agent(node: &str, cx: &QueryContext<'_>) -> (Role, Option<Duration>) {
     let place = |name: &str| cx.coordinates.nodes.get(name);
     let Some(there) = place(node) else { return (Role::External, None) };
@@ -137,7 +137,8 @@ pub(super) fn check_health(check: &Check) -> Health {
     health(aggregate([check]))
 }
 
-/// The failing checks, joined if their output is the same. Each check comes with the name of its place.
+/// The failing checks, joined if their output is the same. Each check comes with the name of its node or
+/// instance.
 pub(super) fn problems<'a>(checks: impl Iterator<Item = (&'a str, &'a Check)>) -> Vec<Problem<'a>> {
     let mut problems: BTreeMap<&str, Problem<'_>> = BTreeMap::new();
     for (place, check) in checks.filter(|it| it.1.status != Status::Passing) {

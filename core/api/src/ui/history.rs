@@ -1,4 +1,4 @@
-//! What has happened to services and nodes.
+//! The history of the health of services and nodes.
 
 use std::collections::BTreeMap;
 

@@ -131,12 +131,12 @@ fn editor<'a>(key: &[u8], entry: Option<&'a kv::Entry>, draft: Option<&'a Draft>
         stored_index,
         flags: entry.map_or(0, kv::Entry::flags),
         syntax,
-        invalid: mistake(text, syntax),
+        invalid: syntax_error(text, syntax),
     }
 }
 
-/// Why `text` does not have this syntax.
-fn mistake(text: &str, syntax: Syntax) -> Option<String> {
+/// The reason why `text` does not have this syntax.
+fn syntax_error(text: &str, syntax: Syntax) -> Option<String> {
     let format = match syntax {
         Syntax::Json => Format::Json,
         Syntax::Hcl => Format::Hcl,
@@ -185,9 +185,9 @@ pub(super) fn find(
 /// Adds the content of a folder, and that of the folders around `current`.
 fn add_level(tree: &mut Vec<TreeRow>, folder: &[u8], current: &[u8], snapshot: Reader<'_>) {
     let depth = folder.iter().filter(|it| **it == b'/').count();
-    let is_way = |it: &[u8]| it.ends_with(b"/") && current.starts_with(it);
+    let is_around = |it: &[u8]| it.ends_with(b"/") && current.starts_with(it);
     let mut names: Vec<_> = Entries::new(folder, snapshot).take(LEVEL_MAX).collect();
-    // The way to the current key is always shown.
+    // The folders around the current key are always shown.
     let rest = &current[folder.len()..];
     let end =
         rest.iter().position(|it| *it == b'/').map_or(current.len(), |it| folder.len() + it + 1);
@@ -196,7 +196,7 @@ fn add_level(tree: &mut Vec<TreeRow>, folder: &[u8], current: &[u8], snapshot: R
         names.push(next);
     }
     for name in names {
-        let inner = is_way(&name).then(|| name.clone());
+        let inner = is_around(&name).then(|| name.clone());
         tree.push(row(name, depth, snapshot));
         inner.iter().for_each(|it| add_level(tree, it, current, snapshot));
     }
@@ -220,7 +220,7 @@ fn size(key: &[u8], snapshot: Reader<'_>) -> Size {
 struct Entries<'a> {
     folder: &'a [u8],
     snapshot: Reader<'a>,
-    /// Where to continue.
+    /// The lower bound of the next key.
     next: Vec<u8>,
 }
 

@@ -47,7 +47,7 @@ pub struct Query {
     page: Page,
 }
 
-/// What the frame of a page depends on.
+/// The parameters of a page's frame.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Place {
     /// The number of slashes in the path below `/ui/`, which relative links depend on.
@@ -65,7 +65,7 @@ enum Page {
     Keys(KeysPage),
     Locks(List),
     Search(String),
-    /// A file with another hash than the one of this release has.
+    /// An asset whose URL has the hash of another release.
     Asset(String),
 }
 

@@ -9,22 +9,18 @@ use tribune_ui::{Counts, Health, List, Order, Section};
 use super::Place;
 use super::frame::{Unhealthy, agent, check_health, frame, problems};
 use super::history::last_change;
-use super::services::explain;
+use super::services::{Condition, has_operator};
 use crate::evaluate::QueryContext;
-use crate::filter::{Filter, Rows};
+use crate::filter::Rows;
 
 pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String {
     let unhealthy = Unhealthy::new(cx.snapshot);
-    let text = list.filter.to_lowercase();
-    let mut invalid_filter = None;
-    let filter = super::services::is_expression(&text).then(|| {
-        let filter = Filter::parse(&list.filter);
-        let filter = filter.and_then(|it| it.check(Rows::Nodes).map(|()| it));
-        filter.map_err(|error| invalid_filter = Some(explain(&error))).ok()
-    });
-    let accepts = |node: &Node| match &filter {
-        Some(filter) => filter.as_ref().is_none_or(|it| it.accepts(node)),
-        None => text.split_whitespace().all(|word| {
+    // An operator in upper case makes the filter an invalid expression, and the page shows the error.
+    let has_operator = has_operator(&list.filter.to_lowercase());
+    let (condition, invalid_filter) = Condition::parse(&list.filter, has_operator, Rows::Nodes);
+    let accepts = |node: &Node| match &condition {
+        Condition::Expression(filter) => filter.accepts(node),
+        Condition::Words(words) => words.iter().all(|word| {
             node.name.to_lowercase().contains(word)
                 || node.address.contains(word)
                 || node.meta.iter().flatten().any(|it| it.1.to_lowercase().contains(word))

@@ -30,7 +30,7 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
     tribune_ui::render(&Search { frame, text, hits })
 }
 
-/// The first names, those first that start with the text.
+/// The best names. Those that start with `text` come first.
 fn best<'a>(names: impl Iterator<Item = &'a str>, text: &str) -> impl Iterator<Item = &'a str> {
     let mut names: Vec<_> = names.collect();
     names.sort_by_key(|it| !it.to_lowercase().starts_with(text));

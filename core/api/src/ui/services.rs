@@ -21,26 +21,24 @@ struct Found<'a> {
     instances: Counts,
 }
 
-/// The condition that an instance of a service must fulfil.
-enum Condition {
-    All,
-    /// Each word, in lower case, is part of the service's name, a tag or an address.
+/// The condition in the filter of a list.
+pub(super) enum Condition {
+    /// Words in lower case, which a row must all contain. Without words, it accepts all rows.
     Words(Vec<String>),
     Expression(Filter),
 }
 
 pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String {
     let unhealthy = Unhealthy::new(cx.snapshot);
-    let (condition, invalid_filter) = match Condition::parse(&list.filter) {
-        Ok(condition) => (condition, None),
-        Err(error) => (Condition::All, Some(explain(&error))),
-    };
+    let has_operator = has_operator(&list.filter);
+    let (condition, invalid_filter) =
+        Condition::parse(&list.filter, has_operator, Rows::HealthInstances);
     let mut counts = Counts::default();
     let mut found = Vec::new();
     let mut has_services = false;
     for (name, len) in cx.snapshot.service_sizes() {
         has_services = true;
-        if condition.accepts(name, cx) {
+        if has_match(name, &condition, cx) {
             let instances = unhealthy.counts(name, len);
             counts.add(instances.worst(), 1);
             if list.health.is_none_or(|it| it == instances.worst()) {
@@ -90,49 +88,49 @@ fn row<'a>(
 }
 
 impl Condition {
-    fn parse(text: &str) -> Result<Self, FilterError> {
-        if text.is_empty() {
-            return Ok(Self::All);
+    /// Parses a filter for `rows`, which is an expression if it `has_operator`. If the expression is
+    /// invalid, the condition accepts all rows, and the second value is the reason.
+    pub(super) fn parse(text: &str, has_operator: bool, rows: Rows) -> (Self, Option<String>) {
+        if !has_operator {
+            let words = text.split_whitespace().map(str::to_lowercase).collect();
+            return (Self::Words(words), None);
         }
-        if !is_expression(text) {
-            return Ok(Self::Words(text.split_whitespace().map(str::to_lowercase).collect()));
+        match Filter::parse(text).and_then(|it| it.check(rows).map(|()| it)) {
+            Ok(filter) => (Self::Expression(filter), None),
+            Err(error) => (Self::Words(Vec::new()), Some(explain(&error))),
         }
-        let filter = Filter::parse(text)?;
-        filter.check(Rows::HealthInstances)?;
-        Ok(Self::Expression(filter))
     }
+}
 
-    /// Whether an instance of the service fulfils the condition.
-    fn accepts(&self, service: &catalog::Name, cx: &QueryContext<'_>) -> bool {
-        match self {
-            Self::All => true,
-            Self::Words(words) => {
-                let is_missing = |it: &&String| !service.contains(it.as_str());
-                let missing: Vec<_> = words.iter().filter(is_missing).collect();
-                missing.is_empty()
-                    || cx.snapshot.service(service).1.iter().any(|it| {
-                        let (node, service) = (it.node, it.service);
-                        let fields = [&node.name, &node.address, &service.address];
-                        let fields = fields.into_iter().chain(&service.tags);
-                        let fields: Vec<_> = fields.map(|it| it.to_lowercase()).collect();
-                        missing.iter().all(|word| fields.iter().any(|it| it.contains(*word)))
-                    })
-            }
-            Self::Expression(filter) => {
-                cx.snapshot.health_service(service).1.iter().any(|it| filter.accepts(it))
-            }
+/// Whether an instance of the service fulfils the condition.
+fn has_match(service: &catalog::Name, condition: &Condition, cx: &QueryContext<'_>) -> bool {
+    match condition {
+        Condition::Words(words) => {
+            let is_missing = |it: &&String| !service.contains(it.as_str());
+            let missing: Vec<_> = words.iter().filter(is_missing).collect();
+            missing.is_empty()
+                || cx.snapshot.service(service).1.iter().any(|it| {
+                    let (node, service) = (it.node, it.service);
+                    let fields = [&node.name, &node.address, &service.address];
+                    let fields = fields.into_iter().chain(&service.tags);
+                    let fields: Vec<_> = fields.map(|it| it.to_lowercase()).collect();
+                    missing.iter().all(|word| fields.iter().any(|it| it.contains(*word)))
+                })
+        }
+        Condition::Expression(filter) => {
+            cx.snapshot.health_service(service).1.iter().any(|it| filter.accepts(it))
         }
     }
 }
 
 /// Whether the text of a filter has an operator. Otherwise it consists of words.
-pub(super) fn is_expression(text: &str) -> bool {
+pub(super) fn has_operator(text: &str) -> bool {
     let is_operator = |it: &str| ["in", "contains", "matches", "is"].contains(&it);
     text.contains("==") || text.contains("!=") || text.split_whitespace().any(is_operator)
 }
 
 /// The error of a filter as a sentence.
-pub(super) fn explain(error: &FilterError) -> String {
+fn explain(error: &FilterError) -> String {
     match error {
         FilterError::Syntax { at, expected } => {
             format!("Character {} should start {expected}.", at + 1)
@@ -147,14 +145,13 @@ pub(super) fn explain(error: &FilterError) -> String {
 
 #[test]
 fn text_with_an_operator_is_an_expression() {
-    let kind = |text| match Condition::parse(text) {
-        Ok(Condition::All) => "all",
-        Ok(Condition::Words(_)) => "words",
-        Ok(Condition::Expression(_)) => "expression",
-        Err(_) => "invalid",
+    let kind = |text| match Condition::parse(text, has_operator(text), Rows::HealthInstances) {
+        (_, Some(_)) => "invalid",
+        (Condition::Words(_), None) => "words",
+        (Condition::Expression(_), None) => "expression",
     };
     let cases = [
-        ("", "all"),
+        ("", "words"),
         ("web", "words"),
         ("10.0.1 v2", "words"),
         ("v2 in Service.Tags", "expression"),

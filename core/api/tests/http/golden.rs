@@ -4,7 +4,7 @@
 //! A stanza is comments, a request, `----` and the response:
 //!
 //! ```text
-//! # Why this matters.
+//! # What the request shows.
 //! PUT /v1/kv/a?flags=1
 //! the body
 //! ----
@@ -111,7 +111,7 @@ fn blocking() {
 fn check(file: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata").join(file);
     let script = fs::read_to_string(&path).unwrap();
-    let mut player = Script::default();
+    let mut runner = Script::default();
     let mut transcript = String::new();
     for stanza in script.trim_end().split("\n\n") {
         match stanza.split_once("\n----") {
@@ -120,7 +120,7 @@ fn check(file: &str) {
                 let mut lines = head.lines().skip_while(|it| it.starts_with('#'));
                 let command = lines.next().unwrap();
                 let body = lines.collect::<Vec<_>>().join("\n");
-                let answer = player.run(command, body);
+                let answer = runner.run(command, body);
                 write!(transcript, "{head}\n----\n{}", answer.trim_end()).unwrap();
             }
         }

@@ -28,9 +28,9 @@ pub(crate) struct Server {
     pub(crate) store: Store,
     local: LocalServices,
     facts: NodeFacts,
-    heard: VecDeque<UserEvent>,
-    /// How many ids were created.
-    drawn: u128,
+    received: VecDeque<UserEvent>,
+    /// The number of ids that were created.
+    id_count: u128,
     coordinates: Coordinates,
     now: Instant,
 }
@@ -44,8 +44,8 @@ impl Default for Server {
             store: Store::default(),
             local: LocalServices::new(config, 7, Instant::START),
             facts: facts(id),
-            heard: VecDeque::new(),
-            drawn: 0,
+            received: VecDeque::new(),
+            id_count: 0,
             coordinates: coordinates(),
             now: Instant::START,
         }
@@ -66,8 +66,8 @@ impl Server {
             Plan::Answer(response) => response,
             Plan::Write(mut write) => {
                 write.identify(|| {
-                    self.drawn += 1;
-                    Uuid::from_entropy(self.drawn << 96)
+                    self.id_count += 1;
+                    Uuid::from_entropy(self.id_count << 96)
                 });
                 let index = self.store.index().next();
                 let applied = self.store.apply(index, &write.entry);
@@ -91,8 +91,8 @@ impl Server {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
                 reply.map_or_else(Response::from, |it| it.response(pretty))
             }
-            Plan::Pool(call) => self.tell(call),
-            Plan::Remote(there) => Response::text(599, format!("to {}", there.datacenter)),
+            Plan::Pool(call) => self.execute_in_pool(call),
+            Plan::Remote(remote) => Response::text(599, format!("to {}", remote.datacenter)),
         }
     }
 
@@ -113,20 +113,20 @@ impl Server {
     }
 
     /// Executes a request to the gossip pools. The agent receives its own events at once.
-    fn tell(&mut self, call: PoolCall) -> Response {
+    fn execute_in_pool(&mut self, call: PoolCall) -> Response {
         match call {
             PoolCall::FireEvent(FireEvent { name, payload, filter, pretty, .. }) => {
-                let number = self.heard.len() as u128 + 1;
+                let number = self.received.len() as u128 + 1;
                 let id = Uuid::from_entropy(number);
                 let mut event = UserEvent { id, name, payload, filter, version: 1, ltime: 0 };
                 let response = event.fired(pretty);
                 event.ltime = number as u64;
-                self.heard.push_back(event);
+                self.received.push_back(event);
                 response
             }
             PoolCall::Events(list) => {
                 let waits = list.index != Index(0);
-                list.answer(&self.heard, waits).unwrap_or_else(|| {
+                list.answer(&self.received, waits).unwrap_or_else(|| {
                     Response::text(599, format!("waits for {}s", list.wait.as_secs()))
                 })
             }
@@ -175,12 +175,12 @@ impl Server {
 
 /// Agents with distances of 0.1 s from one to the next.
 fn coordinates() -> Coordinates {
-    let place = |(number, name): (usize, &str)| {
-        let mut place = NodeCoordinate { server: name == "n1", ..NodeCoordinate::default() };
-        place.coordinate.vec[0] = number as f64 / 10.0;
-        (name.into(), place)
+    let node = |(number, name): (usize, &str)| {
+        let mut node = NodeCoordinate { server: name == "n1", ..NodeCoordinate::default() };
+        node.coordinate.vec[0] = number as f64 / 10.0;
+        (name.into(), node)
     };
-    let nodes = ["n1", "m3", "m1", "stranger"].into_iter().enumerate().map(place).collect();
+    let nodes = ["n1", "m3", "m1", "stranger"].into_iter().enumerate().map(node).collect();
     Coordinates { nodes, datacenters: Vec::new() }
 }
 

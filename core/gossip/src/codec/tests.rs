@@ -50,8 +50,8 @@ fn alive() -> impl Strategy<Value = Alive> {
 }
 
 fn query() -> impl Strategy<Value = QueryMessage> {
-    let who = (addr(), text(), text(), prop::collection::vec(text(), 0..4));
-    (ltime(), any::<u64>(), who, bytes(), 0..COUNTER_MAX, any::<u64>()).prop_map(
+    let members = (addr(), text(), text(), prop::collection::vec(text(), 0..4));
+    (ltime(), any::<u64>(), members, bytes(), 0..COUNTER_MAX, any::<u64>()).prop_map(
         |(ltime, id, (addr, from, name, to), payload, timeout_ms, relays)| QueryMessage {
             ltime,
             id,
@@ -114,7 +114,7 @@ fn packet_of(rest: &[u8]) -> Bytes {
 fn a_packet_of_another_pool_is_refused() {
     let packet = packet(&[Message::Nack { seq: 1 }]);
     assert!(open(packet.clone(), Some("dc1")).is_ok());
-    assert_eq!(open(packet, Some("wan")).err(), Some(PacketError::Stranger));
+    assert_eq!(open(packet, Some("wan")).err(), Some(PacketError::OtherPool));
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_counter_near_its_maximum_is_refused() {
     assert!(open(packet(&[message]), None).unwrap().next().unwrap().is_err());
 }
 
-/// Sizes count: each member sends such messages all the time.
+/// Each member sends these messages all the time.
 #[test]
 fn frequent_messages_are_small() {
     let len = |message| packet(&[message]).len();

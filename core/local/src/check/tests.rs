@@ -26,19 +26,18 @@ fn thresholds_delay_changes_of_the_status() {
         ("a warning before critical", (0, 2, 4), "pccccc", "p-wwcc"),
         ("no threshold for warnings", (0, 0, 3), "pcccc", "p--cc"),
     ];
-    for (name, (passing, warning, critical), seen, want) in cases {
+    for (name, (passing, warning, critical), results, want) in cases {
         let mut thresholds = Thresholds::new(&definition(passing, warning, critical));
-        let believed = seen.chars().map(|it| thresholds.judge(status(it)).map_or('-', letter));
-        assert_eq!(believed.collect::<String>(), want, "{name}: {seen}");
+        let got = results.chars().map(|it| thresholds.count(status(it)).map_or('-', letter));
+        assert_eq!(got.collect::<String>(), want, "{name}: {results}");
     }
 }
 
-/// The cases are results, and the status that the original showed after each.
 #[test]
 fn the_status_after_a_sequence_of_results_is_that_of_the_original() {
-    // The thresholds for passing and for critical, the results, and the status before the first result and
-    // after each one.
-    let measured = [
+    // The thresholds for passing and for critical, the results, and the status that the original showed
+    // before the first result and after each one.
+    let cases = [
         ((0, 0), "wwcwccpwwccccwccccwwpppwwwccpp", "cwwcwccpwwccccwccccwwpppwwwccpp"),
         ((0, 3), "pppcccccwwppppwwwwwwwccppppppp", "cpppppcccwwppppwwwwwwwwwppppppp"),
         ((2, 0), "wwwwpppppccpcccwwppwwwccwwpppp", "cwwwwpppppcccccccwppwwwcccwpppp"),
@@ -50,15 +49,15 @@ fn the_status_after_a_sequence_of_results_is_that_of_the_original() {
         ((3, 3), "cppppwwwpccpccppppwwccwppcpwwp", "ccccppwwwppppppppppwwwwwwppppwp"),
         ((4, 0), "wwwpwwwwcwwwwpccccccwwpwccwwpp", "cwwwpwwwwccccwpcccccccccwcccccp"),
     ];
-    for ((passing, critical), seen, want) in measured {
+    for ((passing, critical), results, want) in cases {
         let mut thresholds = Thresholds::new(&definition(passing, 0, critical));
-        let mut believed = want[..1].to_owned();
-        for outcome in seen.chars() {
-            let now = thresholds.judge(status(outcome));
-            let before = believed.chars().last();
-            believed.extend(now.map(letter).or(before));
+        let mut got = want[..1].to_owned();
+        for result in results.chars() {
+            let new = thresholds.count(status(result));
+            let old = got.chars().last();
+            got.extend(new.map(letter).or(old));
         }
-        assert_eq!(believed, want, "{passing} {critical} {seen}");
+        assert_eq!(got, want, "{passing} {critical} {results}");
     }
 }
 
@@ -95,7 +94,7 @@ fn check() -> LocalCheck {
         definition: CheckDefinition::default(),
         origin: Origin::Api,
         row: Check { status: Status::Passing, ..Check::default() },
-        motor: CheckSource::Maintenance,
+        source: CheckSource::Maintenance,
         output_max: 100,
         deregister_after: Some(Duration::from_secs(60)),
         critical_since: None,
@@ -109,17 +108,17 @@ fn a_new_output_without_a_new_status_is_deferred() {
     let config = Config::new("n1", NodeId::default(), "10.0.0.1");
     let mut rng = Rng::new(1);
     let mut check = check();
-    let mut see = |check: &mut LocalCheck, now, status, output| {
+    let mut observe = |check: &mut LocalCheck, now, status, output| {
         check.observe(at(now), outcome(status, output), &config, &mut rng)
     };
-    assert_eq!(see(&mut check, 0, Status::Passing, ""), Change::Nothing);
-    assert_eq!(see(&mut check, 1, Status::Passing, "a"), Change::Later);
+    assert_eq!(observe(&mut check, 0, Status::Passing, ""), Change::Nothing);
+    assert_eq!(observe(&mut check, 1, Status::Passing, "a"), Change::Later);
     let deferred = check.deferred.unwrap();
     assert!(at(1 + 150) <= deferred && deferred < at(1 + 450), "{deferred:?}");
-    assert_eq!(see(&mut check, 2, Status::Passing, "b"), Change::Later);
+    assert_eq!(observe(&mut check, 2, Status::Passing, "b"), Change::Later);
     assert_eq!((check.deferred, check.row.output.as_str()), (Some(deferred), "b"));
     // A new status is sent at once, together with the output.
-    assert_eq!(see(&mut check, 3, Status::Critical, "c"), Change::Now);
+    assert_eq!(observe(&mut check, 3, Status::Critical, "c"), Change::Now);
     assert_eq!(check.deferred, None);
 }
 
@@ -137,9 +136,9 @@ fn the_time_until_deregistration_starts_when_a_check_becomes_critical() {
         (123, Status::Critical, false),
         (124, Status::Critical, true),
     ];
-    for (now, status, lost) in steps {
+    for (now, status, want) in steps {
         check.observe(at(now), outcome(status, &now.to_string()), &config, &mut rng);
-        assert_eq!(check.deregister_timeout_elapsed(at(now)), lost, "at {now}");
+        assert_eq!(check.deregister_timeout_elapsed(at(now)), want, "at {now}");
     }
 }
 

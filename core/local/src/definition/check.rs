@@ -219,7 +219,7 @@ impl CheckDefinition {
         Self::decode(value, "", unknown)
     }
 
-    /// Reads a check. `at` is its path in a service definition, or empty for a definition of its own.
+    /// Reads a check. `at` is its path in a service definition, or empty for a check without one.
     pub(super) fn decode(
         value: &Value,
         at: &str,
@@ -233,7 +233,7 @@ impl CheckDefinition {
             // For a check of a service, the errors of the original contain only the path of the check.
             let own = format!(".{name}");
             let field = Field { value, at: if at.is_empty() { &own } else { at } };
-            if !check.decode_subject(name, field)? && !check.decode_manner(name, field)? {
+            if !check.decode_target(name, field)? && !check.decode_setting(name, field)? {
                 decode::unknown(name, policy)?;
             }
         }
@@ -241,8 +241,8 @@ impl CheckDefinition {
     }
 
     /// Reads a field that describes what to check. Returns `false` if `name` is not such a field.
-    fn decode_subject(&mut self, name: &str, field: Field<'_>) -> Result<bool, DecodeError> {
-        match decode::plain(name).as_str() {
+    fn decode_target(&mut self, name: &str, field: Field<'_>) -> Result<bool, DecodeError> {
+        match decode::normalized(name).as_str() {
             "id" | "checkid" => self.id = field.string()?,
             "name" => self.name = field.string()?,
             "notes" => self.notes = field.string()?,
@@ -266,10 +266,10 @@ impl CheckDefinition {
     }
 
     /// Reads a field that describes how to check. Returns `false` if `name` is not such a field.
-    fn decode_manner(&mut self, name: &str, field: Field<'_>) -> Result<bool, DecodeError> {
+    fn decode_setting(&mut self, name: &str, field: Field<'_>) -> Result<bool, DecodeError> {
         // A negative threshold counts as zero.
         let count = |it: i64| u32::try_from(it.max(0)).unwrap_or(u32::MAX);
-        match decode::plain(name).as_str() {
+        match decode::normalized(name).as_str() {
             "method" => self.method = field.string()?,
             "header" => self.header = field.string_list_map()?,
             "body" => self.body = field.string()?,

@@ -41,7 +41,7 @@ pub enum DecodeError {
     Duration(#[from] DurationError),
 }
 
-/// What happens to fields with unknown names.
+/// How to handle fields with unknown names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum UnknownFields {
     /// They are errors. For requests and configuration files, which people write.
@@ -142,7 +142,7 @@ impl<'a> Field<'a> {
             Value::String(text) => match text.strip_prefix('-') {
                 Some(rest) => match duration::parse(rest) {
                     Ok(_) => Ok(Duration::ZERO),
-                    Err(error) => Err(about(error, text).into()),
+                    Err(error) => Err(with_text(error, text).into()),
                 },
                 None => Ok(duration::parse(text)?),
             },
@@ -174,7 +174,7 @@ impl<'a> Field<'a> {
 }
 
 /// Replaces the text in an error by `text`, of which only a part was parsed.
-fn about(error: DurationError, text: &str) -> DurationError {
+fn with_text(error: DurationError, text: &str) -> DurationError {
     let text = text.to_owned();
     match error {
         DurationError::Invalid(_) => DurationError::Invalid(text),
@@ -184,7 +184,7 @@ fn about(error: DurationError, text: &str) -> DurationError {
 }
 
 /// Normalizes a name: `EnableTagOverride` and `enable_tag_override` become `enabletagoverride`.
-pub(super) fn plain(name: &str) -> String {
+pub(super) fn normalized(name: &str) -> String {
     name.chars().filter(|it| *it != '_').map(|it| it.to_ascii_lowercase()).collect()
 }
 

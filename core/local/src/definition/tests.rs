@@ -139,13 +139,13 @@ fn an_invalid_definition_gives_the_error_of_the_original() {
 
 #[test]
 fn an_empty_check_is_ignored_and_an_incomplete_one_is_refused() {
-    let blank =
+    let empty =
         ["{}", "null", r#"{"TTL":"0s"}"#, r#"{"Interval":"","Args":[]}"#, r#"{"TTL":0}"#, "[]"];
-    for form in blank {
+    for form in empty {
         let service = service(&format!(r#"{{"Name":"x","Check":{form}}}"#)).unwrap();
         assert_eq!((service.checks.len(), service.validate()), (0, Ok(())), "{form}");
     }
-    let said = [
+    let incomplete = [
         r#"{"TTL":"-5s"}"#,
         r#"{"Interval":"-5s"}"#,
         r#"{"Interval":-5}"#,
@@ -154,7 +154,7 @@ fn an_empty_check_is_ignored_and_an_incomplete_one_is_refused() {
         r#"{"Notes":"x"}"#,
         r#"[{},{"TTL":"-5s"}]"#,
     ];
-    for form in said {
+    for form in incomplete {
         let service = service(&format!(r#"{{"Name":"x","Check":{form}}}"#)).unwrap();
         let refused = Err(InvalidService::Check(InvalidCheck::NoTtl));
         assert_eq!((service.checks.len(), service.validate()), (1, refused), "{form}");
@@ -275,7 +275,7 @@ proptest! {
         prop_assert_eq!(CheckDefinition::from_json(&written).unwrap(), check);
     }
 
-    /// Reading never panics, and a definition that was written can be read again.
+    /// Also checks that reading never panics.
     #[test]
     fn a_definition_that_was_read_can_be_written(body in r#"\{("[A-Za-z_]{1,8}":("[a-z0-9]{0,5}"|[0-9]{1,5}|true|null|\[\]|\{\}),?){0,4}\}"#) {
         if let Ok(definition) = ServiceDefinition::from_json(body.as_bytes()) {

@@ -107,9 +107,9 @@ impl LocalServices {
         for check in &checks {
             kinds.push(self.admit(check, origin)?);
         }
-        let room = self.config.service_count_max;
-        if !self.tables.services.contains_key(&id) && room <= self.tables.services.len() {
-            return Err(RegisterError::TooManyServices(room));
+        let count_max = self.config.service_count_max;
+        if !self.tables.services.contains_key(&id) && count_max <= self.tables.services.len() {
+            return Err(RegisterError::TooManyServices(count_max));
         }
         let ids: Vec<_> = checks.iter().map(|it| it.id.as_str()).collect();
         self.admit_count(&ids)?;
@@ -118,8 +118,8 @@ impl LocalServices {
         self.put_service(definition, origin);
         if replace_existing_checks {
             let keep = |old: &&String| !checks.iter().any(|it| it.id == **old);
-            let gone: Vec<_> = self.tables.check_ids(&id).filter(keep).cloned().collect();
-            for check in gone {
+            let replaced: Vec<_> = self.tables.check_ids(&id).filter(keep).cloned().collect();
+            for check in replaced {
                 self.remove_check(&check);
             }
         }
@@ -198,7 +198,7 @@ impl LocalServices {
     ) -> Result<ChangeSeq, UpdateCheckError> {
         assert!(status != Status::Maintenance, "maintenance is not a status of a report");
         let check = self.tables.checks.get_mut(id);
-        let Some(LocalCheck { motor: CheckSource::Ttl(ttl), output_max, .. }) = check else {
+        let Some(LocalCheck { source: CheckSource::Ttl(ttl), output_max, .. }) = check else {
             return Err(UpdateCheckError::NoTtl(id.to_owned()));
         };
         ttl.renew(now);
@@ -285,11 +285,12 @@ impl LocalServices {
         Ok(kind)
     }
 
+    /// Checks whether the agent has room for the checks with these ids.
     fn admit_count(&self, ids: &[&str]) -> Result<(), RegisterError> {
         let new = ids.iter().filter(|id| !self.tables.checks.contains_key(**id)).count();
-        let room = self.config.check_count_max;
-        if new != 0 && room < self.tables.checks.len() + new {
-            return Err(RegisterError::TooManyChecks(room));
+        let count_max = self.config.check_count_max;
+        if new != 0 && count_max < self.tables.checks.len() + new {
+            return Err(RegisterError::TooManyChecks(count_max));
         }
         Ok(())
     }
@@ -305,7 +306,7 @@ impl LocalServices {
             // The configuration has not changed. Keep the row, because its tags may be from the catalog.
             return;
         }
-        self.keep(origin, persist::service_path(&id), || persist::service(&definition));
+        self.write_file(origin, persist::service_path(&id), || persist::service(&definition));
         let old = self.tables.services.insert(id.clone(), LocalService { definition, origin, row });
         let row = &self.tables.services[&id].row;
         if old.is_none_or(|it| it.row != *row) {
@@ -326,7 +327,7 @@ impl LocalServices {
         origin: Origin,
     ) {
         let id = definition.id.clone();
-        self.keep(origin, persist::check_path(&id), || persist::check(&definition));
+        self.write_file(origin, persist::check_path(&id), || persist::check(&definition));
         if let Some(old) = self.tables.checks.get_mut(&id)
             && old.definition == definition
         {
@@ -339,7 +340,7 @@ impl LocalServices {
             CheckKind::Ttl(_) | CheckKind::Alias { .. } | CheckKind::Probe { .. } => None,
         };
         let deregister_after = self.deregister_after(&definition);
-        let motor = self.motor(now, &definition, kind);
+        let source = self.source(now, &definition, kind);
         if let Some(old) = self.tables.checks.get(&id) {
             row.status = old.row.status;
             row.output.clone_from(&old.row.output);
@@ -352,7 +353,7 @@ impl LocalServices {
             output_max: definition.output_max(self.config.output_max),
             definition,
             origin,
-            motor,
+            source,
             deregister_after,
             critical_since: self.tables.checks.get(&id).and_then(|it| it.critical_since),
             deferred: None,
@@ -368,7 +369,7 @@ impl LocalServices {
         let mut check = LocalCheck {
             definition: CheckDefinition::default(),
             origin: Origin::Api,
-            motor: CheckSource::Maintenance,
+            source: CheckSource::Maintenance,
             output_max: 0,
             deregister_after: None,
             critical_since: None,
@@ -378,7 +379,7 @@ impl LocalServices {
         };
         check.set_status(now, Status::Critical);
         let path = persist::check_path(&check.row.id);
-        self.keep(Origin::Api, path, || persist::maintenance(&check.row));
+        self.write_file(Origin::Api, path, || persist::maintenance(&check.row));
         self.insert_check(check);
     }
 
@@ -406,7 +407,7 @@ impl LocalServices {
         }
         let service =
             self.tables.services.remove(id).expect("the service exists, as checked above");
-        self.forget(service.origin, persist::service_path(id));
+        self.remove_file(service.origin, persist::service_path(id));
         self.sync.mark(Key::Service(id.to_owned()), self.change);
         self.aliases_stale = true;
         true
@@ -415,8 +416,8 @@ impl LocalServices {
     pub(super) fn remove_check(&mut self, id: &str) {
         let check = self.tables.remove_check(id).expect("the caller has found the check");
         self.stop(&check);
-        self.forget(check.origin, persist::check_path(id));
-        if matches!(check.motor, CheckSource::Ttl(_)) && self.config.persist {
+        self.remove_file(check.origin, persist::check_path(id));
+        if matches!(check.source, CheckSource::Ttl(_)) && self.config.persist {
             self.files.write(self.change, persist::state_path(id), None);
         }
         self.sync.mark(Key::Check(id.to_owned()), self.change);
@@ -444,7 +445,7 @@ impl LocalServices {
         }
     }
 
-    fn motor(
+    fn source(
         &mut self,
         now: Instant,
         definition: &CheckDefinition,
@@ -487,13 +488,14 @@ impl LocalServices {
     }
 
     /// Writes the file of a registration from a request. Registrations from the configuration need none.
-    fn keep(&mut self, origin: Origin, path: String, bytes: impl FnOnce() -> Bytes) {
+    fn write_file(&mut self, origin: Origin, path: String, bytes: impl FnOnce() -> Bytes) {
         if self.config.persist && origin == Origin::Api {
             self.files.write(self.change, path, Some(bytes()));
         }
     }
 
-    pub(super) fn forget(&mut self, origin: Origin, path: String) {
+    /// Removes the file of a registration from a request.
+    pub(super) fn remove_file(&mut self, origin: Origin, path: String) {
         if self.config.persist && origin == Origin::Api {
             self.files.write(self.change, path, None);
         }

@@ -42,42 +42,43 @@ impl LocalServices {
         for service in services {
             let id = service.id().to_owned();
             self.restore_service(now, service, Origin::Config);
-            let taken = self.tables.services.get(&id).is_some_and(|it| it.origin == Origin::Config);
-            self.supersede(taken, persist::service_path(&id));
+            if self.tables.services.get(&id).is_some_and(|it| it.origin == Origin::Config) {
+                self.remove_replaced_file(persist::service_path(&id));
+            }
         }
         for check in checks {
             let id = id_of(&check).to_owned();
             self.restore_check(now, check, Origin::Config);
-            let taken = self.tables.checks.get(&id).is_some_and(|it| it.origin == Origin::Config);
-            self.supersede(taken, persist::check_path(&id));
+            if self.tables.checks.get(&id).is_some_and(|it| it.origin == Origin::Config) {
+                self.remove_replaced_file(persist::check_path(&id));
+            }
         }
         self.finish(now);
         self.change
     }
 
+    /// Removes the services and checks that only the old configuration had.
     fn remove_unmentioned(&mut self, services: &[ServiceDefinition], checks: &[CheckDefinition]) {
         let mentioned: BTreeSet<_> = services.iter().map(ServiceDefinition::id).collect();
-        let gone = |(id, it): (&String, &crate::table::LocalService)| {
+        let unmentioned = |(id, it): (&String, &crate::table::LocalService)| {
             (it.origin == Origin::Config && !mentioned.contains(id.as_str())).then(|| id.clone())
         };
-        for id in self.tables.services.iter().filter_map(gone).collect::<Vec<_>>() {
+        for id in self.tables.services.iter().filter_map(unmentioned).collect::<Vec<_>>() {
             self.remove_service(&id);
         }
         let mut mentioned: BTreeSet<_> = checks.iter().map(|it| id_of(it).to_owned()).collect();
         mentioned.extend(services.iter().flat_map(|it| it.named_checks()).map(|it| it.id));
-        let gone = |(id, it): (&String, &crate::check::LocalCheck)| {
+        let unmentioned = |(id, it): (&String, &crate::check::LocalCheck)| {
             (it.origin == Origin::Config && !mentioned.contains(id)).then(|| id.clone())
         };
-        for id in self.tables.checks.iter().filter_map(gone).collect::<Vec<_>>() {
+        for id in self.tables.checks.iter().filter_map(unmentioned).collect::<Vec<_>>() {
             self.remove_check(&id);
         }
     }
 
-    /// Removes the file of an earlier registration from a request, if the configuration has taken over its
+    /// Removes the file of an earlier registration from a request, because the configuration now defines its
     /// id. Otherwise the next start would restore it.
-    fn supersede(&mut self, taken: bool, path: String) {
-        if taken {
-            self.forget(Origin::Api, path);
-        }
+    fn remove_replaced_file(&mut self, path: String) {
+        self.remove_file(Origin::Api, path);
     }
 }

@@ -112,7 +112,7 @@ impl LocalServices {
     /// Restores the last report to a TTL check, if it is still valid. Otherwise removes the file.
     fn restore_state(&mut self, now: Instant, file: String, state: State, age: Duration) {
         let check = self.tables.checks.get_mut(&state.check_id);
-        let resumed = check.and_then(|check| match &mut check.motor {
+        let resumed = check.and_then(|check| match &mut check.source {
             CheckSource::Ttl(ttl) => ttl.resume(now, age).then_some(check),
             CheckSource::Probe(_)
             | CheckSource::Alias(_)

@@ -17,7 +17,7 @@ mod restart;
 mod syncing;
 
 /// An agent with its disk and its catalog, and a record of its outputs.
-struct World {
+struct TestAgent {
     local: LocalServices,
     now: Instant,
     store: Store,
@@ -43,14 +43,14 @@ fn config() -> Config {
     config
 }
 
-impl World {
+impl TestAgent {
     fn new() -> Self {
         Self::with(config(), Store::default())
     }
 
     fn with(config: Config, store: Store) -> Self {
         let local = LocalServices::new(config, 1, Instant::START);
-        let mut world = Self {
+        let mut agent = Self {
             local,
             now: Instant::START,
             store,
@@ -63,12 +63,12 @@ impl World {
             reads: 0,
             writes: 0,
         };
-        world.pump();
-        world
+        agent.drain_outputs();
+        agent
     }
 
-    /// Performs all outputs until there are no more.
-    fn pump(&mut self) {
+    /// Executes all outputs.
+    fn drain_outputs(&mut self) {
         let mut rounds = 0;
         while let Some(output) = self.local.poll_output() {
             rounds += 1;
@@ -124,34 +124,34 @@ impl World {
         CatalogRows { node: node_row, services, checks }
     }
 
-    /// Advances the time, and performs all actions when they are due.
-    fn pass(&mut self, seconds: u64) {
+    /// Advances the time, and runs all timers when they are due.
+    fn advance(&mut self, seconds: u64) {
         let end = self.now + Duration::from_secs(seconds);
         while let Some(due) = self.local.poll_timeout().filter(|it| *it <= end) {
             self.now = self.now.max(due);
             self.local.handle_timeout(self.now);
-            self.pump();
+            self.drain_outputs();
         }
         self.now = end;
     }
 
-    fn service(&mut self, body: &str) -> ChangeSeq {
+    fn register_service(&mut self, body: &str) -> ChangeSeq {
         let definition = ServiceDefinition::from_json(body.as_bytes()).unwrap();
         let seq = self.local.register_service(self.now, definition, Origin::Api, false).unwrap();
-        self.pump();
+        self.drain_outputs();
         seq
     }
 
-    fn check(&mut self, body: &str) -> ChangeSeq {
+    fn register_check(&mut self, body: &str) -> ChangeSeq {
         let definition = CheckDefinition::from_json(body.as_bytes()).unwrap();
         let seq = self.local.register_check(self.now, definition, Origin::Api).unwrap();
-        self.pump();
+        self.drain_outputs();
         seq
     }
 
     fn update(&mut self, id: &str, status: Status, output: &str) {
         self.local.update_check(self.now, id, status, output).unwrap();
-        self.pump();
+        self.drain_outputs();
     }
 
     fn status(&self, id: &str) -> Status {
@@ -171,7 +171,7 @@ impl World {
     fn finish_run(&mut self, status: Status, output: &str) {
         let (_, run) = self.runs.pop().expect("no check is running");
         self.local.checked(self.now, run, CheckOutcome { status, output: output.into() });
-        self.pump();
+        self.drain_outputs();
     }
 
     /// CH-4: the catalog has exactly the services and checks that are registered with the agent.

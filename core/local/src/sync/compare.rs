@@ -13,16 +13,16 @@ use crate::output::CatalogRows;
 pub(crate) struct LocalRows<'a> {
     pub(crate) node: &'a Node,
     pub(crate) services: BTreeMap<&'a str, &'a Service>,
-    /// With `true`, the output may differ, because the catalog gets it later.
+    /// By id. `true`: the output may differ, because the catalog gets it later.
     pub(crate) checks: BTreeMap<&'a str, (&'a Check, bool)>,
 }
 
 /// The changes that make both sides equal.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(crate) struct Differences {
-    /// The node of this name in the catalog is another one. Then `keys` has only the node, and `tags` is
-    /// empty.
-    pub(crate) disowned: bool,
+    /// Whether the node with this name in the catalog is another one. If so, `keys` has only the node, and
+    /// `tags` is empty.
+    pub(crate) name_taken: bool,
     /// The rows to send to the catalog or to remove there.
     pub(crate) keys: Vec<Key>,
     /// The tags to take over from the catalog, by service.
@@ -34,7 +34,7 @@ pub(crate) fn compare(local: &LocalRows<'_>, catalog: &CatalogRows) -> Differenc
     let mut differences = Differences::default();
     match &catalog.node {
         Some(node) if node.id.is_some() && node.id != local.node.id && !bug!(C03) => {
-            return Differences { disowned: true, keys: vec![Key::Node], tags: Vec::new() };
+            return Differences { name_taken: true, keys: vec![Key::Node], tags: Vec::new() };
         }
         Some(node) if same_node(local.node, node) => {}
         Some(_) | None => differences.keys.push(Key::Node),
@@ -45,9 +45,10 @@ pub(crate) fn compare(local: &LocalRows<'_>, catalog: &CatalogRows) -> Differenc
 }
 
 fn compare_services(local: &LocalRows<'_>, catalog: &CatalogRows, differences: &mut Differences) {
-    let there: BTreeMap<_, _> = catalog.services.iter().map(|it| (it.id.as_str(), it)).collect();
+    let registered: BTreeMap<_, _> =
+        catalog.services.iter().map(|it| (it.id.as_str(), it)).collect();
     for (id, ours) in &local.services {
-        let Some(theirs) = there.get(id) else {
+        let Some(theirs) = registered.get(id) else {
             differences.keys.push(Key::Service((*id).to_owned()));
             continue;
         };
@@ -60,20 +61,20 @@ fn compare_services(local: &LocalRows<'_>, catalog: &CatalogRows, differences: &
             differences.keys.push(Key::Service((*id).to_owned()));
         }
     }
-    let foreign = there.keys().filter(|id| !local.services.contains_key(**id));
+    let foreign = registered.keys().filter(|id| !local.services.contains_key(**id));
     let foreign = foreign.filter(|id| **id != SERVERS_SERVICE);
     differences.keys.extend(foreign.map(|id| Key::Service((*id).to_owned())));
 }
 
 fn compare_checks(local: &LocalRows<'_>, catalog: &CatalogRows, differences: &mut Differences) {
-    let there: BTreeMap<_, _> = catalog.checks.iter().map(|it| (it.id.as_str(), it)).collect();
+    let registered: BTreeMap<_, _> = catalog.checks.iter().map(|it| (it.id.as_str(), it)).collect();
     for (id, (ours, output_may_differ)) in &local.checks {
-        let same = there.get(id).is_some_and(|it| same_check(ours, it, *output_may_differ));
+        let same = registered.get(id).is_some_and(|it| same_check(ours, it, *output_may_differ));
         if !same {
             differences.keys.push(Key::Check((*id).to_owned()));
         }
     }
-    for (id, check) in there {
+    for (id, check) in registered {
         let servers = id == SERVERS_CHECK
             || check.service_id == SERVERS_SERVICE && !local.services.contains_key(SERVERS_SERVICE);
         if !servers && !local.checks.contains_key(id) {

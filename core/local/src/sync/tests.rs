@@ -44,14 +44,14 @@ fn a_change_is_sent_at_once_and_stays_pending_until_it_is_confirmed() {
     let mut sync = settled();
     let key = Key::Service("web".into());
     sync.mark(key.clone(), ChangeSeq(3));
-    assert!(sync.has_told(ChangeSeq(2)) && !sync.has_told(ChangeSeq(3)));
+    assert!(sync.has_synced(ChangeSeq(2)) && !sync.has_synced(ChangeSeq(3)));
     let Some(Step::Write(id)) = sync.next(at(1)) else { panic!("nothing is written") };
     sync.sending(vec![vec![key.clone()]]);
-    assert!(!sync.has_told(ChangeSeq(3)), "counted before the confirmation");
+    assert!(!sync.has_synced(ChangeSeq(3)), "counted before the confirmation");
     // A change during the exchange needs another one.
     sync.mark(key.clone(), ChangeSeq(4));
     assert_eq!(sync.written(id), [[key]]);
-    assert!(sync.has_told(ChangeSeq(3)) && !sync.has_told(ChangeSeq(4)));
+    assert!(sync.has_synced(ChangeSeq(3)) && !sync.has_synced(ChangeSeq(4)));
     assert!(matches!(sync.next(at(1)), Some(Step::Write(_))));
 }
 
@@ -63,7 +63,7 @@ fn a_failed_write_is_followed_by_a_full_comparison() {
     sync.sending(vec![vec![Key::Node]]);
     let wait = sync.failed(at(1), id, &config());
     assert!(Duration::from_secs(15) <= wait && wait < Duration::from_secs(30), "{wait:?}");
-    assert!(!sync.has_told(ChangeSeq(1)));
+    assert!(!sync.has_synced(ChangeSeq(1)));
     sync.mark(Key::Service("web".into()), ChangeSeq(2));
     assert_eq!(sync.next(at(2)), None, "a change does not cut the wait short");
     assert!(matches!(sync.next(at(1) + wait), Some(Step::Read(_))));

@@ -54,7 +54,7 @@ fn message() -> impl Strategy<Value = Message> {
         let conflict = Appended::Conflict { prev: index, hint: log };
         match kind {
             0 => Message::RequestPreVote { term, last_log: log },
-            1 => Message::RequestPreVoteResponse { term, asked: Term(a), granted: flag },
+            1 => Message::RequestPreVoteResponse { term, request_term: Term(a), granted: flag },
             2 => Message::RequestVote { term, last_log: log, transfer: flag.then_some(b) },
             3 => Message::RequestVoteResponse { term, granted: flag },
             4 => Message::AppendEntries { term, prev_log: log, entries, leader_commit: index },
@@ -116,7 +116,10 @@ fn messages_keep_their_bytes() {
     let data = Bytes::from_static(b"a");
     let cases = [
         (Message::RequestPreVote { term, last_log: last }, "83 01 03 82 02 19012c"),
-        (Message::RequestPreVoteResponse { term, asked: Term(2), granted: true }, "84 02 03 02 f5"),
+        (
+            Message::RequestPreVoteResponse { term, request_term: Term(2), granted: true },
+            "84 02 03 02 f5",
+        ),
         (Message::RequestVote { term, last_log: last, transfer: None }, "83 03 03 82 02 19012c"),
         (
             Message::RequestVote { term, last_log: last, transfer: Some(0) },

@@ -1,4 +1,4 @@
-//! The random clusters find the planted bugs.
+//! Checks that the random clusters find each planted bug.
 //!
 //! `cargo test -p tribune-raft --features planted-bugs --test random bugs -- --nocapture` prints
 //! which seed finds which bug. `RAFT_BUG=R01,R02` selects bugs.
@@ -33,23 +33,23 @@ const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Planted bugs that do not show in these clusters.
-const ELSEWHERE: &[(Bug, &str)] = &[
-    (Bug::R39, "the clocks of these worlds all run at one rate"),
-    (Bug::S07, "the state here is a list: see `tribune-state`"),
+const FOUND_ELSEWHERE: &[(Bug, &str)] = &[
+    (Bug::R39, "the clocks of all simulated servers run at the same rate"),
+    (Bug::S07, "the replicated state of these servers is a list: see `tribune-state`"),
 ];
 
 const SEEDS_MAX: u64 = 200;
 
 #[test]
-#[allow(clippy::print_stdout, reason = "the table is what a long run is for")]
+#[allow(clippy::print_stdout, reason = "the table is the result of a long run")]
 fn planted_bugs_are_caught() {
     panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for (bug, found) in hunt_all() {
+    for (bug, found) in find_all() {
         if let Some(found) = found {
-            let Found { scenario, seed, said, cpu } = found;
+            let Found { scenario, seed, failure, cpu } = found;
             println!("planted {} | {scenario} {seed} | {cpu:.3}", bug.id());
-            println!("    {}: {said}", bug.title());
+            println!("    {}: {failure}", bug.title());
         } else {
             println!("{:7} was not found", bug.id());
             missed.push(bug.id());
@@ -60,7 +60,7 @@ fn planted_bugs_are_caught() {
 }
 
 /// Runs the bugs in parallel. A bug is planted in one thread only.
-fn hunt_all() -> Vec<(Bug, Option<Found>)> {
+fn find_all() -> Vec<(Bug, Option<Found>)> {
     let bugs: Vec<_> = Bug::ALL.iter().copied().filter(|it| is_ours(*it)).collect();
     let threads = thread::available_parallelism().map_or(1, Into::into);
     let (next, (sender, results)) = (AtomicUsize::new(0), mpsc::channel());
@@ -69,7 +69,7 @@ fn hunt_all() -> Vec<(Bug, Option<Found>)> {
             let (sender, next, bugs) = (sender.clone(), &next, &bugs);
             scope.spawn(move || {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    sender.send((*bug, hunt(*bug))).expect("the test waits for all");
+                    sender.send((*bug, find(*bug))).expect("the test waits for all");
                 }
             });
         }
@@ -81,21 +81,22 @@ fn hunt_all() -> Vec<(Bug, Option<Found>)> {
 fn is_ours(bug: Bug) -> bool {
     let chosen = env::var("RAFT_BUG").ok();
     let chosen = chosen.is_none_or(|it| it.split(',').any(|it| it == bug.id()));
-    let here = bug.id().starts_with(['R', 'M', 'S']) && !ELSEWHERE.iter().any(|it| it.0 == bug);
+    let here =
+        bug.id().starts_with(['R', 'M', 'S']) && !FOUND_ELSEWHERE.iter().any(|it| it.0 == bug);
     chosen && here && bug.standing() == Standing::Planted
 }
 
 /// Finds the first run that fails with `bug`.
-fn hunt(bug: Bug) -> Option<Found> {
+fn find(bug: Bug) -> Option<Found> {
     let start = thread_time();
     for seed in crate::seeds(SEEDS_MAX) {
         for (scenario, run) in SCENARIOS {
             let failed = panic::catch_unwind(AssertUnwindSafe(|| bug::with(bug, || run(seed))));
             let Err(payload) = failed else { continue };
-            let said = payload.downcast_ref::<String>().map(String::as_str);
-            let said = said.or_else(|| payload.downcast_ref::<&str>().copied());
-            let said = said.unwrap_or_default().lines().next().unwrap_or_default().to_owned();
-            return Some(Found { seed, scenario, said, cpu: thread_time() - start });
+            let failure = payload.downcast_ref::<String>().map(String::as_str);
+            let failure = failure.or_else(|| payload.downcast_ref::<&str>().copied());
+            let failure = failure.unwrap_or_default().lines().next().unwrap_or_default().to_owned();
+            return Some(Found { seed, scenario, failure, cpu: thread_time() - start });
         }
     }
     None
@@ -104,7 +105,7 @@ fn hunt(bug: Bug) -> Option<Found> {
 struct Found {
     seed: u64,
     scenario: &'static str,
-    said: String,
+    failure: String,
     /// Processor seconds.
     cpu: f64,
 }

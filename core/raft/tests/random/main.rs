@@ -53,7 +53,6 @@ fn a_contested_election_has_one_winner() {
     }
 }
 
-/// A recovered minority keeps the committed entries that one of its servers had.
 #[test]
 fn a_recovered_minority_keeps_its_committed_entries() {
     for (voters, survivors) in [(3, 1), (5, 2)] {
@@ -70,7 +69,6 @@ fn a_recovered_minority_keeps_its_committed_entries() {
     }
 }
 
-/// A cluster without faults elects one leader and keeps it.
 #[test]
 fn without_faults_there_is_one_election() {
     for seed in seeds(5) {
@@ -81,7 +79,6 @@ fn without_faults_there_is_one_election() {
     }
 }
 
-/// Servers with equal timers and equal latencies still elect a leader.
 #[test]
 fn servers_with_equal_timers_elect_a_leader() {
     for seed in seeds(5) {
@@ -89,18 +86,17 @@ fn servers_with_equal_timers_elect_a_leader() {
     }
 }
 
-/// A server that returns after it was isolated causes no election.
 #[test]
-fn a_server_that_returns_causes_no_election() {
+fn a_server_that_returns_from_isolation_causes_no_election() {
     for seed in seeds(5) {
         isolation(seed);
     }
 }
 
-/// A leader ignores responses to an earlier term of the same leader. The random clusters rarely
-/// show this, because the leader must return within seconds with another log.
+/// The random clusters rarely show this, because the leader must return within seconds with another
+/// log.
 #[test]
-fn a_leader_ignores_responses_to_an_earlier_term() {
+fn a_leader_ignores_responses_to_its_earlier_term() {
     late_response();
 }
 
@@ -111,7 +107,7 @@ fn late_response() {
     node.bootstrap(Instant::START, group).unwrap();
     let now = node.poll_timeout();
     node.handle_timeout(now);
-    let mut say = |message| {
+    let mut step = |message| {
         node.step(now, two, message);
         while let Some(output) = node.poll_output() {
             if let Output::Persist(persist) = output {
@@ -121,12 +117,12 @@ fn late_response() {
         (node.role(), node.commit())
     };
     let (term, next) = (Term(1), Term(2));
-    say(Message::RequestPreVoteResponse { term, asked: term, granted: true });
-    let elected = say(Message::RequestVoteResponse { term: next, granted: true });
+    step(Message::RequestPreVoteResponse { term, request_term: term, granted: true });
+    let elected = step(Message::RequestVoteResponse { term: next, granted: true });
     assert_eq!(elected, (Role::Leader, Index(0)));
     let result = Appended::Matched(Index(2));
-    assert_eq!(say(Message::AppendEntriesResponse { term, result }).1, Index(0));
-    assert_eq!(say(Message::AppendEntriesResponse { term: next, result }).1, Index(2));
+    assert_eq!(step(Message::AppendEntriesResponse { term, result }).1, Index(0));
+    assert_eq!(step(Message::AppendEntriesResponse { term: next, result }).1, Index(2));
 }
 
 #[test]
@@ -141,7 +137,7 @@ fn missing_entries() {
     let (term, round, nothing) = (Term(1), Round { serial: 1, sent: now }, Index(0));
     let (commit, horizon) = (nothing, Index(1));
     node.step(now, two, Message::Heartbeat { term, round, commit, horizon, abandoned: 0 });
-    assert_eq!(node.current_as_of(), None, "it lacks the entry");
+    assert_eq!(node.current_as_of(), None, "the follower lacks the entry");
     let entries = vec![Entry { id: LogId::new(term, horizon), payload: Payload::Empty }];
     let prev_log = LogId::default();
     node.step(now, two, Message::AppendEntries { term, prev_log, entries, leader_commit: horizon });
@@ -161,10 +157,15 @@ fn rejected_heartbeat() {
     let hard_state = HardState { term: Term(9), vote: None };
     let restored = Restored { hard_state, ..Restored::default() };
     let mut node = Node::new(one, Config::lan(1), restored, 1, now);
-    let asked = Round { serial: 5, sent: now };
+    let rejected = Round { serial: 5, sent: now };
     let (term, nothing) = (Term(7), Index(0));
-    let heartbeat =
-        Message::Heartbeat { term, round: asked, commit: nothing, horizon: nothing, abandoned: 0 };
+    let heartbeat = Message::Heartbeat {
+        term,
+        round: rejected,
+        commit: nothing,
+        horizon: nothing,
+        abandoned: 0,
+    };
     node.step(now, two, heartbeat);
     let answer = node.poll_output();
     let Some(Output::Send { message: Message::HeartbeatResponse { term, round, .. }, .. }) = answer
@@ -172,13 +173,12 @@ fn rejected_heartbeat() {
         panic!("the sender of an older term did not get a response: {answer:?}");
     };
     assert_eq!(term, Term(9));
-    assert_ne!(round, asked);
+    assert_ne!(round, rejected);
 }
 
-/// A snapshot replaces a longer log that disagrees with it. The random clusters rarely have such a
-/// log.
+/// The random clusters rarely have such a log.
 #[test]
-fn a_snapshot_replaces_a_log_that_disagrees_with_it() {
+fn a_snapshot_replaces_a_longer_log_that_disagrees_with_it() {
     stale_log();
 }
 
@@ -225,7 +225,6 @@ fn isolation(seed: u64) {
     world.expect_progress();
 }
 
-/// Equal seeds give equal runs.
 #[test]
 fn equal_seeds_give_equal_runs() {
     let trace = |seed| {

@@ -15,8 +15,8 @@ pub(crate) struct Oracle {
     /// How many entries were committed when each read was requested.
     reads: BTreeMap<ReadId, Index>,
     reads_answered: u64,
-    /// When each server last had a reason not to start an election: it has voted, or has heard its
-    /// leader.
+    /// When each server last had a reason not to start an election: it has voted, or has received a
+    /// message from its leader.
     waits_since: BTreeMap<ServerId, Instant>,
     /// When the leader of each term was elected.
     elected: BTreeMap<Term, Instant>,
@@ -79,12 +79,12 @@ impl Oracle {
         );
     }
 
-    /// `id` has voted, has heard its leader, or has restarted.
+    /// `id` has voted, or has received a message from its leader.
     pub(crate) fn on_leader_or_vote(&mut self, now: Instant, id: ServerId) {
         self.waits_since.insert(id, now);
     }
 
-    /// The leader has told `id` to start an election.
+    /// `id` may start an election at once: the leader has requested it, or `id` has restarted.
     pub(crate) fn on_timeout_now(&mut self, id: ServerId) {
         self.waits_since.remove(&id);
     }
@@ -159,7 +159,7 @@ impl Oracle {
     pub(crate) fn on_read_ready(&mut self, id: ReadId, index: Index, commit: Index) {
         let floor = self.reads.remove(&id).expect("the read has two results");
         assert!(floor <= index, "a read misses an entry that was committed before it");
-        assert!(index <= commit, "a read is ready before its state is");
+        assert!(index <= commit, "a read is ready before the server has applied its index");
         self.reads_answered += 1;
     }
 
@@ -209,9 +209,9 @@ impl Oracle {
         let (term, configuration, peers) = (node.term(), node.configuration(), node.peers());
         let since = now - node.config().election_timeout;
         let contact = |it: ServerId| peers.iter().find(|peer| peer.id == it)?.contact;
-        let heard = |it: &&ServerId| **it == id || contact(**it).is_some_and(|at| since <= at);
+        let recent = |it: &&ServerId| **it == id || contact(**it).is_some_and(|at| since <= at);
         for group in [&configuration.voters, &configuration.outgoing] {
-            let quorum = group.is_empty() || group.len() < group.keys().filter(heard).count() * 2;
+            let quorum = group.is_empty() || group.len() < group.keys().filter(recent).count() * 2;
             let fresh = self.elected.get(&term).is_some_and(|at| since <= *at);
             assert!(quorum || fresh, "{id} leads without a quorum");
         }

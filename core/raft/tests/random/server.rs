@@ -14,7 +14,7 @@ pub(crate) struct Server {
     /// `None` while the server is down.
     pub(crate) node: Option<Node>,
     /// Counts the starts, to recognise completions from before a crash.
-    pub(crate) life: u64,
+    pub(crate) start_count: u64,
     /// The server is suspended until then.
     pub(crate) paused_until: Instant,
     /// When its timer expires.
@@ -35,7 +35,7 @@ impl Server {
         Self {
             id,
             node: None,
-            life: 0,
+            start_count: 0,
             paused_until: Instant::START,
             timer: Instant::NEVER,
             disk: Restored::default(),
@@ -49,7 +49,7 @@ impl Server {
 
     /// Starts the node with the content of its disk.
     pub(crate) fn start(&mut self, config: &Config, seed: u64, now: Instant) {
-        self.life += 1;
+        self.start_count += 1;
         self.timer = Instant::NEVER;
         self.applied = cbor::decode(&self.snapshot).unwrap();
         let last = self.disk.snapshot.as_ref().map_or(Index(0), |it| it.last.index);

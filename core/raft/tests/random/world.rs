@@ -28,7 +28,7 @@ pub(crate) struct Faults {
     pub(crate) partition: u64,
     pub(crate) transfer: u64,
     pub(crate) changes: bool,
-    /// Whether there are proposals and reads.
+    /// Whether clients send proposals and reads.
     pub(crate) clients: bool,
     /// The number of initial voters, if it matters.
     pub(crate) voters: Option<u64>,
@@ -116,7 +116,7 @@ enum Event {
     Start,
 }
 
-/// A cluster with its network, and the events to come.
+/// A simulated cluster with its network, and the scheduled events.
 pub(crate) struct World {
     seed: u64,
     rng: Rng,
@@ -126,7 +126,7 @@ pub(crate) struct World {
     first: Configuration,
     faults: Faults,
     servers: BTreeMap<ServerId, Server>,
-    agenda: BTreeMap<(Instant, u64), (ServerId, u64, Event)>,
+    scheduled: BTreeMap<(Instant, u64), (ServerId, u64, Event)>,
     count: u64,
     /// Servers that will never return.
     lost: BTreeSet<ServerId>,
@@ -134,7 +134,7 @@ pub(crate) struct World {
     recovery: Option<Configuration>,
     recovered: BTreeSet<ServerId>,
     /// The servers on one side of a partition.
-    apart: BTreeSet<ServerId>,
+    partitioned: BTreeSet<ServerId>,
     pub(crate) oracle: Oracle,
     last_read: u64,
 }
@@ -164,12 +164,12 @@ impl World {
             first: Configuration::default(),
             faults,
             servers: (1..=5).map(|it| (ServerId(it), Server::new(ServerId(it)))).collect(),
-            agenda: BTreeMap::new(),
+            scheduled: BTreeMap::new(),
             count: 0,
             lost: BTreeSet::new(),
             recovery: None,
             recovered: BTreeSet::new(),
-            apart: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             oracle: Oracle::default(),
             last_read: 0,
         };
@@ -189,10 +189,10 @@ impl World {
         let events_max = self.count + 2_000_000;
         while self.now < end {
             assert!(self.count < events_max, "seed {}: there are too many events", self.seed);
-            if self.agenda.first_key_value().is_some_and(|((at, _), _)| *at <= next_draw) {
-                let ((at, _), (id, life, event)) = self.agenda.pop_first().unwrap();
+            if self.scheduled.first_key_value().is_some_and(|((at, _), _)| *at <= next_draw) {
+                let ((at, _), (id, start_count, event)) = self.scheduled.pop_first().unwrap();
                 self.now = self.now.max(at);
-                self.happen(id, life, event);
+                self.handle_event(id, start_count, event);
             } else {
                 self.now = next_draw;
                 next_draw = next_draw + Duration::from_millis(10);
@@ -205,13 +205,13 @@ impl World {
     pub(crate) fn isolate(&mut self) {
         let voters: Vec<_> = self.first.voters.keys().copied().collect();
         let follower = voters.into_iter().find(|it| self.role(*it) == Some(Role::Follower));
-        self.apart.extend(follower);
+        self.partitioned.extend(follower);
     }
 
     /// Ends all faults, and starts all servers.
     pub(crate) fn heal(&mut self) {
         self.faults = Faults::none();
-        self.apart.clear();
+        self.partitioned.clear();
         for id in self.ids() {
             if self.servers[&id].node.is_none() && !self.lost.contains(&id) {
                 self.start(id);
@@ -235,8 +235,7 @@ impl World {
         self.recovery = Some(group(survivors));
     }
 
-    /// Checks that there is a leader, that the group commits entries, and that all members get
-    /// them.
+    /// Checks that the group has a leader, that it commits entries, and that all members get them.
     pub(crate) fn expect_progress(&mut self) {
         let seed = self.seed;
         let leader = self.ids().into_iter().find(|it| self.role(*it) == Some(Role::Leader));
@@ -285,8 +284,8 @@ impl World {
 
     fn schedule(&mut self, after: Duration, id: ServerId, event: Event) {
         self.count += 1;
-        let life = self.servers[&id].life;
-        self.agenda.insert((self.now + after, self.count), (id, life, event));
+        let start_count = self.servers[&id].start_count;
+        self.scheduled.insert((self.now + after, self.count), (id, start_count, event));
     }
 
     fn start(&mut self, id: ServerId) {
@@ -308,12 +307,14 @@ impl World {
         self.drain(id);
     }
 
-    fn happen(&mut self, id: ServerId, life: u64, event: Event) {
+    fn handle_event(&mut self, id: ServerId, start_count: u64, event: Event) {
         let now = self.now;
         let server = self.servers.get_mut(&id).unwrap();
-        let mail = matches!(event, Event::Deliver { .. } | Event::Start);
+        let survives_crash = matches!(event, Event::Deliver { .. } | Event::Start);
         // Messages on the network survive a crash. Writes, timers and reads do not.
-        if !mail && server.life != life || server.node.is_none() != matches!(event, Event::Start) {
+        if !survives_crash && server.start_count != start_count
+            || server.node.is_none() != matches!(event, Event::Start)
+        {
             if let Event::Read(read) = event {
                 self.oracle.on_read_failed(read);
             }
@@ -474,7 +475,7 @@ impl World {
 
     fn send(&mut self, from: ServerId, to: ServerId, message: &Message) {
         self.oracle.on_send(from, message, &self.servers[&from].disk);
-        let cut = self.apart.contains(&from) != self.apart.contains(&to);
+        let cut = self.partitioned.contains(&from) != self.partitioned.contains(&to);
         if cut || self.rng.chance(self.faults.drop, 1_000) {
             return;
         }
@@ -508,10 +509,10 @@ impl World {
         }
         if self.rng.chance(self.faults.partition, 1_000) {
             let rng = &mut self.rng;
-            self.apart = self.servers.keys().copied().filter(|_| rng.chance(1, 3)).collect();
+            self.partitioned = self.servers.keys().copied().filter(|_| rng.chance(1, 3)).collect();
         }
         if self.rng.chance(self.faults.partition, 2_000) {
-            self.apart.clear();
+            self.partitioned.clear();
         }
         let now = self.now;
         if self.rng.chance(self.faults.transfer, 1_000)
@@ -577,14 +578,14 @@ impl World {
 
     fn change(&mut self, id: ServerId) {
         let now = self.now;
-        let whom = ServerId(1 + u128::from(self.rng.below(5)));
+        let member = ServerId(1 + u128::from(self.rng.below(5)));
         let address = String::new();
         let change = match self.rng.below(5) {
-            0 => Change::AddNonVoter { id: whom, address },
-            1 => Change::AddVoter { id: whom, address },
-            2 => Change::Promote(whom),
-            3 => Change::Demote(whom),
-            _ => Change::Remove(whom),
+            0 => Change::AddNonVoter { id: member, address },
+            1 => Change::AddVoter { id: member, address },
+            2 => Change::Promote(member),
+            3 => Change::Demote(member),
+            _ => Change::Remove(member),
         };
         let Some(node) = self.awake(id) else { return };
         let (term, commit) = (node.term(), node.commit());
@@ -602,9 +603,9 @@ fn group(ids: impl IntoIterator<Item = ServerId>) -> Configuration {
     Configuration::of_voters(ids.into_iter().map(|it| (it, String::new())))
 }
 
-/// The worlds commit enough commands and answer enough reads for the other tests to mean something.
+/// Without commands and reads, the other tests would pass without checking anything.
 #[test]
-fn a_world_without_faults_commits_commands_and_answers_reads() {
+fn a_cluster_without_faults_commits_commands_and_answers_reads() {
     let mut world = World::new(1, Faults::none());
     world.run(Duration::from_secs(10));
     let commands = world.oracle.state_at(Index(world.oracle.committed() as u64));

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tribune_api::http::{Method, OwnedRequest, Response};
 
 use super::*;
-use crate::gossip::ServerTags;
+use crate::membership::ServerTags;
 use crate::rpc::Recipient;
 
 /// Calls of an agent that knows servers 1 and 2 of its datacenter and 3 and 4 of another one, the nearest
@@ -18,7 +18,8 @@ struct Setup {
 impl Setup {
     fn start(call: Call, target: Target) -> Self {
         let now = Instant::START;
-        let directory = ServerDirectory::new(now, &mut Rng::new(1));
+        let mut directory = ServerDirectory::new("dc1", now, &mut Rng::new(1));
+        directory.set_leader(Some(ServerId(1)));
         let mut this = Self { calls: Calls::new(1), directory, now };
         (1..=4).for_each(|id| this.insert(id));
         let (origin, deadline) = (Origin::Client(RequestId(5)), now + SECOND * 10);
@@ -37,10 +38,8 @@ impl Setup {
         self.directory.set_distances(distance);
     }
 
-    fn with_calls(&mut self, act: impl FnOnce(Instant, &mut Calls, &mut Servers<'_>)) {
-        let leader = Some((ServerId(1), "1".into()));
-        let mut servers = Servers { datacenter: "dc1", leader, directory: &mut self.directory };
-        act(self.now, &mut self.calls, &mut servers);
+    fn with_calls(&mut self, act: impl FnOnce(Instant, &mut Calls, &mut ServerDirectory)) {
+        act(self.now, &mut self.calls, &mut self.directory);
     }
 
     /// The servers that calls were sent to since the last time.

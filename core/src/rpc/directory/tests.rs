@@ -3,7 +3,7 @@ use super::*;
 /// Servers 1 to 3 of `dc2`, 5, 50 and 51 milliseconds away, and server 4 of `dc3`, 20 away.
 fn directory(seed: u64) -> ServerDirectory {
     let mut rng = Rng::new(seed);
-    let mut directory = ServerDirectory::new(Instant::START, &mut rng);
+    let mut directory = ServerDirectory::new("dc1", Instant::START, &mut rng);
     for (id, datacenter) in [(1, "dc2"), (2, "dc2"), (3, "dc2"), (4, "dc3")] {
         insert(&mut directory, id, &format!("n{id}.{datacenter}"), datacenter, &mut rng);
     }
@@ -34,7 +34,7 @@ fn at(address: &str) -> ServerTags {
 fn order(directory: &ServerDirectory, now: Instant) -> Vec<u128> {
     let mut tried = BTreeSet::new();
     let next = || {
-        let (id, _) = directory.pick(now, "dc2", &tried)?;
+        let (id, _) = directory.pick_in(now, "dc2", &tried)?;
         tried.insert(id);
         Some(id.0)
     };
@@ -112,7 +112,7 @@ fn a_dead_server_that_is_called_first_is_noticed() {
 fn the_distance_of_a_datacenter_is_that_of_its_middle_server() {
     let mut directory = directory(1);
     let names = |directory: &ServerDirectory| -> Vec<String> {
-        directory.other_datacenters("dc1").iter().map(ToString::to_string).collect()
+        directory.other_datacenters().iter().map(ToString::to_string).collect()
     };
     assert_eq!(names(&directory), ["dc3", "dc2"], "the nearest server is in dc2");
     directory.set_distances(|name| name.ends_with("dc2").then_some(Duration::from_secs(1)));
@@ -138,7 +138,7 @@ fn a_server_replaces_the_ones_with_its_name_or_address() {
 #[test]
 fn a_client_agent_stays_with_one_of_two_clusters_while_a_server_of_it_is_alive() {
     let mut rng = Rng::new(1);
-    let mut directory = ServerDirectory::new(Instant::START, &mut rng);
+    let mut directory = ServerDirectory::new("dc1", Instant::START, &mut rng);
     for (id, cluster) in [(1, 7), (2, 5), (3, 7)] {
         let tags =
             ServerTags { cluster: Some(ClusterId(cluster)), ..at(&format!("10.0.0.{id}:8300")) };

@@ -1,4 +1,4 @@
-//! The changes of nodes, services and checks, from which clients follow the catalog.
+//! The newest changes of nodes, services and checks, for clients that request all changes after an index.
 
 use std::collections::BTreeSet;
 use std::ptr;
@@ -13,7 +13,7 @@ use crate::change_log::{BeforeAfter, Change, ChangeLog};
 use crate::reader::Reader;
 use crate::table::Snapshot;
 
-/// The newest changes of the catalog. They keep up to 16 MiB of memory from being released.
+/// The newest changes of the catalog. They use up to 16 MiB of memory.
 pub type Changes = ChangeLog<NodeState, { 16 << 20 }>;
 
 /// A node with its services and checks, before or after a change of any of these.
@@ -26,7 +26,7 @@ pub struct NodeState(pub(super) Arc<Entry>);
 pub(crate) struct FormerNodes(Vec<(Name, Option<Arc<Entry>>)>);
 
 impl FormerNodes {
-    /// Remembers the state of a node before its first change. Call this before each change.
+    /// Stores the state of a node before its first change. Call this before each change.
     pub(super) fn add(&mut self, name: &Name, catalog: &Table) {
         if let Err(at) = self.0.binary_search_by(|it| it.0.cmp(name)) {
             self.0.insert(at, (Arc::clone(name), catalog.nodes.get(name).cloned()));
@@ -35,7 +35,7 @@ impl FormerNodes {
 }
 
 impl Table {
-    /// Remembers the changes of a log entry.
+    /// Adds the changes of a log entry to the change log.
     pub(crate) fn record_changes(&mut self, at: Index, former: FormerNodes) {
         for (name, old) in former.0 {
             let new = self.nodes.get(&name).cloned();

@@ -1,6 +1,6 @@
 //! How to run a check, for monitors of nodes without an agent.
 //!
-//! Agents keep the definitions of their checks themselves. A monitor stores them in the catalog, and
+//! Agents store the definitions of their checks locally. A monitor stores its definitions in the catalog, and
 //! reads them back.
 
 use std::collections::BTreeMap;

@@ -10,10 +10,10 @@ use super::{Entry, Table, write};
 impl Table {
     pub(super) fn check_invariants(&self, applied: Index) -> Result<(), &'static str> {
         let newest = &self.newest;
-        let tables = [newest.nodes, newest.services, newest.checks, newest.extinction];
+        let tables = [newest.nodes, newest.services, newest.checks, newest.service_removal];
         ensure(tables.iter().all(|it| *it <= applied), "a table is newer than the state")?;
         ensure(
-            newest.extinction <= newest.services,
+            newest.service_removal <= newest.services,
             "a service lost its last instance after all changes of services",
         )?;
         ensure(

@@ -33,7 +33,7 @@ pub enum Row {
     Check(#[cbor(n(0), with = "cbor::shared")] Arc<Check>),
 }
 
-/// What identifies a row of the catalog. Names of nodes may be in any case.
+/// The key of a row of the catalog. Names of nodes may be in any case.
 #[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
 #[cbor(flat)]
 #[allow(missing_docs)]
@@ -63,7 +63,7 @@ pub enum RowName {
 }
 
 impl Row {
-    /// What identifies the row.
+    /// The key of the row.
     pub fn name(&self) -> RowName {
         match self {
             Self::Node(it) => RowName::Node { name: it.name.clone(), id: None },

@@ -224,7 +224,7 @@ impl Table {
     }
 
     /// Whether a check exists and is not critical.
-    pub(crate) fn is_well(&self, node: &Name, id: &str) -> bool {
+    pub(crate) fn is_healthy(&self, node: &Name, id: &str) -> bool {
         self.check_status(node, id).is_some_and(|it| it != Status::Critical)
     }
 
@@ -232,7 +232,7 @@ impl Table {
     fn group_index(&self, name: &Name, of: impl Fn(&Group) -> Index) -> Index {
         match self.groups.get(name) {
             Some(group) => of(group),
-            None if self.newest.extinction != Index(0) => self.newest.extinction,
+            None if self.newest.service_removal != Index(0) => self.newest.service_removal,
             None => self.newest.services,
         }
     }

@@ -23,7 +23,7 @@ impl Table {
         self.refuse_checks(&key, registration)?;
         self.refuse_name(&key, registration)?;
 
-        // An agent with a new name loses the node with its old one.
+        // An agent has changed its name. Remove the node with the old one.
         let before = registration.id.and_then(|id| self.ids.get(&id)).cloned();
         if let Some(before) = before.filter(|it| *it != key) {
             self.remove_node(&before, effects);
@@ -80,8 +80,8 @@ impl Table {
         Ok(())
     }
 
-    /// A node keeps its name while its agent is alive. Otherwise, two agents with the same name by
-    /// mistake would replace each other all the time.
+    /// Refuses a name that belongs to another node whose agent is alive. Otherwise, two agents that have the
+    /// same name by mistake would replace each other again and again.
     fn refuse_name(&self, key: &Name, registration: &Registration) -> Result<(), Refusal> {
         let Some(id) = registration.id else { return Ok(()) };
         let Some(owner) = self.nodes.get(key).filter(|it| it.node.id != Some(id)) else {
@@ -91,7 +91,7 @@ impl Table {
         let renamed = self.ids.contains_key(&id);
         let free = match health {
             Some(status) => status == Status::Critical,
-            // The owner has no agent. A new agent may take its name, but not one with another name.
+            // The owner has no agent. Only an agent that is new to the catalog may take its name.
             None => !renamed,
         };
         if free || owner.node.id.is_none() && !renamed {

@@ -1,4 +1,4 @@
-//! The catalog in snapshots.
+//! Saves the catalog in snapshots, and restores it.
 
 use std::sync::Arc;
 
@@ -86,14 +86,14 @@ impl Table {
                 let key = self.last_node()?;
                 let id = Name::from(check.id.as_str());
                 self.index_check(&key, &id, None, Some(&check));
-                let entry = self.entry_mut(&key).ok_or("a check without a node")?;
+                let entry = self.entry_mut(&key).ok_or("a check has no node")?;
                 if entry.checks.insert(id, check).is_some() {
-                    return Err("a check twice");
+                    return Err("two checks have the same id");
                 }
             }
             Record::Group { name, newest, newest_health, newest_check } => {
                 let group = self.groups.get_mut(&name).map(Arc::make_mut);
-                let group = group.ok_or("a group without instances")?;
+                let group = group.ok_or("a group has no instance")?;
                 (group.newest, group.newest_health) = (newest, newest_health);
                 group.newest_check = newest_check;
             }
@@ -105,9 +105,9 @@ impl Table {
         let key = self.last_node()?;
         let (id, name) = (Name::from(service.id.as_str()), fold(&service.name));
         self.index_service(&key, &id, None, Some(&service));
-        let entry = self.entry_mut(&key).ok_or("a service without a node")?;
+        let entry = self.entry_mut(&key).ok_or("a service has no node")?;
         if entry.services.insert(Arc::clone(&id), service).is_some() {
-            return Err("a service twice");
+            return Err("two services have the same id");
         }
         if !self.groups.contains_key(&name) {
             self.groups.insert(Arc::clone(&name), Arc::default());
@@ -120,6 +120,6 @@ impl Table {
 
     /// The node that the next services and checks belong to.
     fn last_node(&self) -> Result<Name, &'static str> {
-        self.nodes.last().map(|(key, _)| Arc::clone(key)).ok_or("a service or check without a node")
+        self.nodes.last().map(|(key, _)| Arc::clone(key)).ok_or("a service or check has no node")
     }
 }

@@ -23,11 +23,11 @@ pub fn fold(name: &str) -> Name {
     }
 }
 
-/// A machine, or something that clients treat as one.
+/// A machine, or another host of services.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
 #[allow(missing_docs)] // The fields are those of the API, `/v1/catalog/nodes`.
 pub struct Node {
-    /// Absent for nodes that no agent runs on.
+    /// Absent for nodes without an agent.
     #[n(0)]
     pub id: Option<NodeId>,
     #[n(1)]
@@ -63,7 +63,7 @@ pub struct Service {
     pub tagged_addresses: Option<BTreeMap<String, ServiceAddress>>,
     #[n(5)]
     pub meta: Option<BTreeMap<String, String>>,
-    /// Wider than a port, because the API is.
+    /// Not a `u16`, because the API accepts other numbers.
     #[n(6)]
     pub port: i64,
     #[n(7)]
@@ -106,7 +106,7 @@ impl Default for Weights {
     }
 }
 
-/// The health of a node or a service in one respect.
+/// A health check of a node or a service, with its result.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
 #[allow(missing_docs)] // The fields are those of the API, `/v1/health/node/:node`.
 pub struct Check {
@@ -136,7 +136,7 @@ pub struct Check {
     /// How it is checked: `ttl`, `http`, …, or empty.
     #[n(9)]
     pub kind: String,
-    /// Kept for monitors that read it back. Agents store none.
+    /// Stored for monitors, which read it back. Agents store none.
     #[n(10)]
     pub definition: Option<Box<Definition>>,
     /// Ignored in a registration.
@@ -147,7 +147,7 @@ pub struct Check {
     pub modify: Index,
 }
 
-/// The state of a check, or of several; ordered from best to worst.
+/// The status of a check, or the aggregate of several; ordered from best to worst.
 #[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
 #[cbor(index_only)]
 #[allow(missing_docs)] // The words are those of the API.
@@ -160,7 +160,7 @@ pub enum Status {
     #[default]
     #[n(2)]
     Critical,
-    /// The status of an aggregate only: an operator has switched the node or service off.
+    /// An operator has put the node or service into maintenance. Only an aggregate has this status.
     #[n(3)]
     Maintenance,
 }
@@ -233,7 +233,7 @@ impl fmt::Display for Status {
     }
 }
 
-/// A word that is not the state of a check.
+/// A word is not the status of a check.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("not a status of a check")]
 pub struct StatusError;

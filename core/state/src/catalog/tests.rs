@@ -41,7 +41,7 @@ fn id(n: u128) -> Option<NodeId> {
 }
 
 /// `n1` runs `web` and `db`, with a check each and one of its own; `n2` runs another `web`.
-fn town() -> Store {
+fn sample_store() -> Store {
     let mut store = Store::default();
     let n1 = Registration {
         services: vec![service("web-1", "web"), service("db-1", "db")],
@@ -59,7 +59,7 @@ fn town() -> Store {
 
 #[test]
 fn absent_services_have_the_index_of_the_last_lost_instance() {
-    let mut store = town(); // At 2.
+    let mut store = sample_store(); // At 2.
     let index = |store: &Store| store.view().all().service("none").0.0;
     assert_eq!(index(&store), 2, "no service was ever removed: the newest service");
     store.next(Command::from(with_service("n3", service("x", "other"))));
@@ -78,7 +78,7 @@ fn absent_services_have_the_index_of_the_last_lost_instance() {
 
 #[test]
 fn refusals_have_the_texts_of_the_original() {
-    let mut store = town();
+    let mut store = sample_store();
     let serf = |status| check(SERF_HEALTH, "", status);
     let owner =
         |name: &str, n, status| Registration { id: id(n), ..with_check(name, serf(status)) };
@@ -146,8 +146,8 @@ fn a_node_without_an_id_keeps_the_one_it_has() {
 }
 
 #[test]
-fn a_check_follows_its_service() {
-    let mut store = town();
+fn a_check_gets_the_new_name_and_tags_of_its_service() {
+    let mut store = sample_store();
     let tags = vec!["blue".to_owned()];
     let renamed = Service { tags: tags.clone(), ..service("web-1", "shop") };
     store.next(Command::from(with_service("n1", renamed)));
@@ -159,8 +159,8 @@ fn a_check_follows_its_service() {
 }
 
 #[test]
-fn a_check_that_leaves_a_renamed_service_never_has_its_new_name() {
-    let mut store = town();
+fn a_check_that_moves_from_a_renamed_service_to_the_node_never_gets_the_new_name() {
+    let mut store = sample_store();
     let rename = Registration {
         services: vec![service("db-1", "shop")],
         checks: vec![check("db", "", Status::Passing)],
@@ -172,25 +172,29 @@ fn a_check_that_leaves_a_renamed_service_never_has_its_new_name() {
 }
 
 #[test]
-fn a_deregistration_removes_the_most_specific_thing_it_names() {
-    let left = |command| {
-        let mut store = town();
+fn a_deregistration_removes_a_service_or_else_a_check_or_else_the_node() {
+    let remaining = |command| {
+        let mut store = sample_store();
         assert_eq!(store.next(&command).outcomes, [Ok(Reply::Done)]);
         let state = store.view();
         let services = state.all().node_services("n1").1.map(|it| it.services.len());
         (services, state.all().node_checks("n1").1.len())
     };
-    assert_eq!(left(deregister("n1", "web-1", "")), (Some(1), 2), "a service and its checks");
-    assert_eq!(left(deregister("n1", "web-1", "alive")), (Some(1), 2), "the service wins");
-    assert_eq!(left(deregister("n1", "", "alive")), (Some(2), 2), "a check");
-    assert_eq!(left(deregister("N1", "", "")), (None, 0), "everything, in any case");
-    assert_eq!(left(deregister("absent", "", "")), (Some(2), 3), "an absent node needs no removal");
-    assert_eq!(left(deregister("n1", "WEB-1", "")), (Some(2), 3), "ids are exact");
+    assert_eq!(remaining(deregister("n1", "web-1", "")), (Some(1), 2), "a service and its checks");
+    assert_eq!(remaining(deregister("n1", "web-1", "alive")), (Some(1), 2), "the service wins");
+    assert_eq!(remaining(deregister("n1", "", "alive")), (Some(2), 2), "a check");
+    assert_eq!(remaining(deregister("N1", "", "")), (None, 0), "everything, in any case");
+    assert_eq!(
+        remaining(deregister("absent", "", "")),
+        (Some(2), 3),
+        "an absent node needs no removal"
+    );
+    assert_eq!(remaining(deregister("n1", "WEB-1", "")), (Some(2), 3), "ids are exact");
 }
 
 #[test]
 fn a_new_node_is_written_even_if_node_updates_are_skipped() {
-    let mut store = town();
+    let mut store = sample_store();
     let moved = |name| Registration {
         address: "10.9.9.9".into(),
         skip_node_update: true,

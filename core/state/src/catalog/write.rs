@@ -1,6 +1,6 @@
-//! Changes of rows, and what follows from them: indexes, groups and touched topics.
+//! Changes of rows, which also update indexes and groups, and touch topics.
 //!
-//! Each function changes one row with its indexes, or nothing if the row is equal already.
+//! Each function changes one row with its indexes, or nothing if the new row equals the old one.
 //! [`register`](super::register) decides which registrations are valid.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use super::row::{Check, Name, Node, Service, Status, fold};
 use super::{Change, Entry, Group, Table, Topic};
 use crate::table::Effects;
 
-/// What changed about a service.
+/// The kind of change that affects a service.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Aspect {
     /// An instance, or its node's row.
@@ -51,7 +51,7 @@ impl Table {
             self.node_changed(&key, effects);
         }
         if renamed {
-            // Checks carry the name of their node in its own spelling.
+            // Each check contains the name of its node, in the same spelling.
             for check in self.checks_on(&key, |_| true) {
                 self.put_check(&key, Check { node: node.name.clone(), ..check }, effects);
             }
@@ -102,10 +102,10 @@ impl Table {
 
         let Some(old) = old else { return };
         if old.name != service.name || old.tags != service.tags {
-            let follows = |it: &Check| {
+            let is_outdated = |it: &Check| {
                 it.service_id == service.id && rewritten.iter().all(|other| other.id != it.id)
             };
-            for check in self.checks_on(key, follows) {
+            for check in self.checks_on(key, is_outdated) {
                 let (service_name, service_tags) = (service.name.clone(), service.tags.clone());
                 self.put_check(key, Check { service_name, service_tags, ..check }, effects);
             }
@@ -177,7 +177,7 @@ impl Table {
     }
 }
 
-/// The newest indexes and the touched topics that follow from a change.
+/// Updates the newest indexes and touches topics after a change.
 impl Table {
     fn node_changed(&mut self, key: &Name, effects: &mut Effects) {
         self.newest.nodes = effects.at;
@@ -216,7 +216,7 @@ impl Table {
             effects.change(Change::CheckFailed { node, id });
         }
         let (old_status, new_status) = (old.map(|it| it.status), new.map(|it| it.status));
-        // A check that passes when it appears or disappears changes the health of nothing.
+        // Adding or removing a passing check does not change any health.
         if old_status.unwrap_or(Status::Passing) != new_status.unwrap_or(Status::Passing)
             && let Some(check) = new.or(old).cloned()
         {
@@ -281,13 +281,13 @@ impl Table {
             group.instances.remove(&instance);
             if group.instances.is_empty() {
                 self.groups.remove(name);
-                self.newest.extinction = effects.at;
+                self.newest.service_removal = effects.at;
             }
             self.group_changed(name, Aspect::Rows, effects);
         }
         let Some(name) = new else { return };
         if !self.groups.contains_key(&name) {
-            // Until now the service did not exist. Its list of checks changes from absent to empty.
+            // The service is new. Its list of checks changes from absent to empty.
             let group = Group { newest_check: effects.at, ..Group::default() };
             self.groups.insert(Arc::clone(&name), Arc::new(group));
         }
@@ -326,12 +326,12 @@ impl Table {
         old: Option<&Service>,
         new: Option<&Service>,
     ) {
-        let place = |ip| (ip, Arc::clone(key), Arc::clone(id));
+        let entry = |ip| (ip, Arc::clone(key), Arc::clone(id));
         if let Some(ip) = old.and_then(|it| ip(&it.address)) {
-            self.service_addresses.remove(&place(ip));
+            self.service_addresses.remove(&entry(ip));
         }
         if let Some(ip) = new.and_then(|it| ip(&it.address)) {
-            self.service_addresses.insert(place(ip), ());
+            self.service_addresses.insert(entry(ip), ());
         }
     }
 

@@ -61,7 +61,7 @@ fn changes_of_health_are_kept_by_service_up_to_the_limits() {
         store.next(at(2 + n, register("Web", status)));
     }
     let state = store.view();
-    assert_eq!(state.all().service_history("web").count(), OWN_HEALTH_MAX);
+    assert_eq!(state.all().service_history("web").count(), OWNER_HEALTH_MAX);
     let of_db: Vec<_> = state.all().service_history("db").map(|it| (it.old, it.new)).collect();
     assert_eq!(of_db, [(None, Some(Status::Critical))], "another service displaced the change");
     assert_eq!(state.all().node_history("n1").count(), 0);

@@ -21,7 +21,7 @@ use tribune_base::time::{LeaderTime, WallTime};
 ///   create:8  modify:8  key_len:4  present:1  [flags:8]  [lock_index:8]  [lock:24]  [expiry:16]  key  value
 /// ```
 ///
-/// The bits of `present` tell which of the fields in brackets exist. The others are zero.
+/// The bits of `present` show which of the fields in brackets exist. The others are zero.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Entry(Arc<[u8]>);
 
@@ -38,7 +38,7 @@ pub(super) struct Row {
 /// The first 16 bytes of a key as numbers with the same order. Shorter keys are padded with zeros.
 type Head = [u64; 2];
 
-/// What orders rows.
+/// The order of rows, which a [`SearchKey`] has too.
 pub(super) trait Keyed {
     /// The first bytes of [`key`](Self::key).
     fn head(&self) -> Head;
@@ -47,7 +47,7 @@ pub(super) trait Keyed {
 }
 
 /// A key to search for.
-pub(super) struct Wanted<'a> {
+pub(super) struct SearchKey<'a> {
     head: Head,
     key: &'a [u8],
 }
@@ -84,13 +84,13 @@ pub struct Lock {
     pub acquired: Index,
 }
 
-/// The end of a key that has a TTL.
+/// When a key with a TTL expires.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Expiry {
     /// The deadline.
     #[n(0)]
     pub due: LeaderTime,
-    /// The expected time, for people.
+    /// The expected wall-clock time, for people.
     #[n(1)]
     pub at: WallTime,
 }
@@ -124,7 +124,7 @@ impl Entry {
         Self(buf.into())
     }
 
-    /// The row of a key that does not exist, for clients that want one in any case.
+    /// An empty row for a key that does not exist.
     pub(crate) fn absent(key: &[u8]) -> Self {
         Self::new(&Parts::absent(key))
     }
@@ -175,7 +175,7 @@ impl Entry {
         self.parts().lock
     }
 
-    /// The end of the key, if it has a TTL.
+    /// When the key expires, if it has a TTL.
     pub fn expiry(&self) -> Option<Expiry> {
         self.parts().expiry
     }
@@ -282,8 +282,8 @@ impl<'a> Parts<'a> {
         Self { key, value: &[], flags: 0, create, modify, lock_index: 0, lock, expiry }
     }
 
-    /// What blocking queries return for.
-    pub(super) fn shown(&self) -> (&'a [u8], u64, u64, Option<SessionId>) {
+    /// The parts whose changes wake blocking queries.
+    pub(super) fn watched(&self) -> (&'a [u8], u64, u64, Option<SessionId>) {
         (self.value, self.flags, self.lock_index, self.lock.map(|it| it.session))
     }
 }
@@ -294,7 +294,7 @@ impl Row {
     }
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> SearchKey<'a> {
     pub(super) fn new(key: &'a [u8]) -> Self {
         Self { head: head(key), key }
     }
@@ -318,7 +318,7 @@ impl Keyed for Row {
     }
 }
 
-impl Keyed for Wanted<'_> {
+impl Keyed for SearchKey<'_> {
     fn head(&self) -> Head {
         self.head
     }
@@ -385,7 +385,7 @@ impl PartialEq for Row {
 impl Eq for Row {}
 
 #[test]
-fn an_entry_has_the_parts_that_it_was_made_of() {
+fn an_entry_has_the_parts_that_it_was_created_from() {
     let lock = Lock { session: SessionId(Uuid(u128::MAX / 3)), acquired: Index(5) };
     let expiry = Expiry { due: LeaderTime(u64::MAX), at: WallTime(9) };
     let long = [7; 2 * SMALL_LEN];

@@ -1,10 +1,10 @@
-//! Locks of keys, and what ends because time passes.
+//! Locks of keys, lock delays, and the TTLs of keys.
 //!
-//! A session holds the lock of a key until it releases it, or until the session ends. In the second case,
-//! the holder may not know it yet. Therefore other sessions get the lock only after a delay.
+//! A session holds the lock of a key until it releases the lock or ends. If it has ended, its client may not
+//! know that yet. Therefore other sessions get the lock only after a delay.
 //!
-//! Each acquisition has a fencing token: the index of its log entry. A resource that remembers the highest
-//! token it has seen, and refuses smaller ones, is safe from a holder that has lost the lock.
+//! Each acquisition has a fencing token: the index of its log entry. A resource that stores the highest token
+//! it has received, and refuses smaller ones, is protected from clients that have lost the lock.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::reader::Reader;
 use crate::session::{LOCK_DELAY_MAX, Session};
 use crate::table::{Snapshot, Tx};
 
-/// What has a deadline.
+/// A key or lock delay with a deadline.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Due {
     /// A key with a TTL.
@@ -29,19 +29,19 @@ pub(super) enum Due {
     LockDelay(Key),
 }
 
-/// Whether a session could get the lock of a key.
+/// Whether a session can acquire the lock of a key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Availability {
-    /// It could.
+    /// Any session can acquire the lock.
     Free,
     /// This session holds the lock.
     Held(SessionId),
-    /// The last holder has ended. Until this time, no session gets the lock.
+    /// The last holder has ended. Until this time, no session can acquire the lock.
     Delayed(LeaderTime),
 }
 
 impl Snapshot {
-    /// Whether a session could get the lock of a key now.
+    /// Whether a session can acquire the lock of a key now.
     pub fn lock_availability(&self, key: &[u8]) -> Availability {
         match (self.kv.lock(key), self.kv.lock_delays.get(key)) {
             (Some(lock), _) => Availability::Held(lock.session),
@@ -138,14 +138,14 @@ impl Table {
         self.put(Some(&old), new, effects);
     }
 
-    /// Sets the end of a key. Returns whether the key exists.
+    /// Sets when a key expires. Returns whether the key exists.
     pub(super) fn limit(&mut self, key: &[u8], expiry: Expiry, effects: &mut Effects) -> bool {
         let Some(old) = self.get(key).cloned() else { return false };
         self.put(Some(&old), Parts { expiry: Some(expiry), ..old.parts() }, effects);
         true
     }
 
-    /// Returns whether the key had no lock delay.
+    /// Starts a lock delay. Returns whether the key had none before.
     pub(super) fn delay_lock(&mut self, key: &[u8], until: LeaderTime) -> bool {
         let key = Key::from(key);
         let before = self.lock_delays.insert(Key::clone(&key), until);

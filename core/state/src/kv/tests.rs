@@ -62,20 +62,20 @@ impl Model {
         }
     }
 
-    /// The newest change to `key`, or to anything if there never was one.
+    /// The newest change to `key`, or to any key if `key` never changed.
     fn index_of(&self, key: &[u8]) -> Index {
         self.newest(|it, tree| it == key || tree && key.starts_with(it))
     }
 
-    /// The newest change under `prefix`, or to anything if there never was one.
+    /// The newest change under `prefix`, or to any key if there never was one.
     fn index_under(&self, prefix: &[u8]) -> Index {
         self.newest(|it, tree| it.starts_with(prefix) || tree && prefix.starts_with(it))
     }
 
     fn newest(&self, which: impl Fn(&[u8], bool) -> bool) -> Index {
-        let those = self.events.iter().filter(|(_, key, tree)| which(key, *tree)).map(|it| it.0);
+        let matching = self.events.iter().filter(|(_, key, tree)| which(key, *tree)).map(|it| it.0);
         let any = self.events.iter().map(|it| it.0);
-        those.max().or_else(|| any.max()).unwrap_or(Index(1))
+        matching.max().or_else(|| any.max()).unwrap_or(Index(1))
     }
 }
 
@@ -148,13 +148,13 @@ fn a_condition_compares_the_index_of_the_last_change() {
     let cases = [
         ("set if it is unchanged", cas("a", 10), true),
         ("set if it was changed", cas("a", 9), false),
-        ("create if it is there", cas("a", 0), false),
+        ("create if it exists", cas("a", 0), false),
         ("create if it is absent", cas("b", 0), true),
-        ("set what is absent", cas("b", 7), false),
+        ("set if it is absent", cas("b", 7), false),
         ("delete if it is unchanged", delete_cas("a", 10), true),
         ("delete if it was changed", delete_cas("a", 9), false),
         ("delete at zero", delete_cas("a", 0), false),
-        ("delete what is absent", delete_cas("b", 7), true),
+        ("delete if it is absent", delete_cas("b", 7), true),
     ];
     for (name, command, want) in cases {
         let outcomes = store(&[set("a", "x")]).next(command).outcomes;
@@ -210,7 +210,7 @@ fn an_empty_table_has_an_index() {
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[allow(clippy::print_stdout, reason = "a table is made of it")]
+#[allow(clippy::print_stdout, reason = "`sim` collects the output in a table")]
 fn planted_bugs_are_caught() {
     use tribune_base::bug::{self, Bug};
 

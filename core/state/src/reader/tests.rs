@@ -51,12 +51,12 @@ fn store() -> Store {
     store
 }
 
-/// What all look-ups return for a caller, in words.
-fn seen(reader: Reader<'_>) -> Vec<String> {
+/// The results of all look-ups for a caller, as text.
+fn results(reader: Reader<'_>) -> Vec<String> {
     let (nodes, services) = (["n1", "n2"], ["web", "db"]);
-    let mut seen = Vec::new();
+    let mut results = Vec::new();
     let mut note =
-        |what: &str, found: Vec<String>| seen.push(format!("{what}: {}", found.join(" ")));
+        |what: &str, found: Vec<String>| results.push(format!("{what}: {}", found.join(" ")));
     let checks = |it: Vec<&Check>| {
         it.iter().map(|it| format!("{}/{}", it.node, it.id.replace("check of ", ""))).collect()
     };
@@ -68,8 +68,8 @@ fn seen(reader: Reader<'_>) -> Vec<String> {
     note("resolve_node", nodes.iter().filter_map(|it| reader.resolve_node(it)).map(node).collect());
     note("node_by_address", reader.node_by_address("10.0.0.1").into_iter().map(node).collect());
     note("coordinates", reader.coordinates().map(|it| it.0.to_owned()).collect());
-    let placed = nodes.iter().filter(|it| reader.coordinate(it).is_some());
-    note("coordinate", placed.map(|it| (*it).to_owned()).collect());
+    let located = nodes.iter().filter(|it| reader.coordinate(it).is_some());
+    note("coordinate", located.map(|it| (*it).to_owned()).collect());
     let tags = reader.services().1.into_iter().map(|(name, tags)| format!("{name}{tags:?}"));
     note("services", tags.collect());
     note("service_sizes", reader.service_sizes().map(|it| format!("{}={}", it.0, it.1)).collect());
@@ -107,15 +107,15 @@ fn seen(reader: Reader<'_>) -> Vec<String> {
     let found = (1..3).filter_map(|it| reader.session(SessionId(Uuid(it))).1);
     note("session", found.map(|it| it.node.clone()).collect());
     note("autopilot", reader.autopilot().1.iter().map(|it| it.create.to_string()).collect());
-    seen
+    results
 }
 
 #[test]
 fn a_reader_finds_only_rows_that_its_caller_may_see() {
     let store = store();
-    let seen_with = |policy: &str| {
+    let results_with = |policy: &str| {
         let permissions = Permissions::new(&Rules::parse(policy).unwrap(), Access::Deny);
-        seen(store.view().reader(&Visibility::Filtered(permissions)))
+        results(store.view().reader(&Visibility::Filtered(permissions)))
     };
     let policy = r#"
         node "N1" { policy = "read" }
@@ -126,7 +126,7 @@ fn a_reader_finds_only_rows_that_its_caller_may_see() {
         session "n2" { policy = "read" }
     "#;
     assert_eq!(
-        seen_with(policy),
+        results_with(policy),
         [
             "nodes: n1",
             "node: n1",
@@ -163,7 +163,7 @@ fn a_reader_finds_only_rows_that_its_caller_may_see() {
         operator = "read"
         acl = "write"
     "#;
-    assert_eq!(seen_with(everything), seen(store.view().all()));
-    let nothing: Vec<_> = seen_with("").into_iter().filter(|it| !it.ends_with(": ")).collect();
+    assert_eq!(results_with(everything), results(store.view().all()));
+    let nothing: Vec<_> = results_with("").into_iter().filter(|it| !it.ends_with(": ")).collect();
     assert_eq!(nothing, ["prepared_query: 3"], "the id of a query without a name is sufficient");
 }

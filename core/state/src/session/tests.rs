@@ -50,8 +50,8 @@ fn count(store: &Store) -> usize {
 fn a_session_needs_a_node_and_checks_that_are_not_critical() {
     let mut store = store();
     let with = |check: &str| Session { node_checks: vec![check.into()], ..session(1) };
-    let nowhere = Session { node: "n2".into(), ..session(1) };
-    assert_eq!(create(&mut store, nowhere), Err("Missing node registration".into()));
+    let on_unknown_node = Session { node: "n2".into(), ..session(1) };
+    assert_eq!(create(&mut store, on_unknown_node), Err("Missing node registration".into()));
     assert_eq!(create(&mut store, with("x")), Err("Missing check 'x' registration".into()));
     store.next(set_checks(Status::Critical, Status::Warning));
     let refused = Err("Check 'serfHealth' is in critical state".into());
@@ -64,8 +64,9 @@ fn a_session_needs_a_node_and_checks_that_are_not_critical() {
 fn a_session_ends_with_its_checks_and_its_node() {
     let deregister = |check_id: &str, keep_sessions| {
         let (node, check_id) = ("n1".into(), check_id.into());
-        let gone = Deregistration { node, check_id, keep_sessions, ..Deregistration::default() };
-        catalog::Command::Deregister(gone)
+        let deregistration =
+            Deregistration { node, check_id, keep_sessions, ..Deregistration::default() };
+        catalog::Command::Deregister(deregistration)
     };
     let cases = [
         ("another check is critical", set_checks(Status::Passing, Status::Critical), [1, 3]),

@@ -26,7 +26,7 @@ proptest! {
         prop_assert_eq!(&restored, &store);
         prop_assert_eq!(restored.view().digest(), store.view().digest());
 
-        // Both also apply further entries alike.
+        // Further entries have the same effects on both.
         for entry in &entries {
             prop_assert_eq!(restored.next(entry), store.next(entry));
         }

@@ -22,7 +22,7 @@ fn woken(topics: &[Topic], touched: &[ChangedTopic]) -> BTreeSet<Topic> {
 /// The value of a key, its numbers and its holder.
 type Key = (Vec<u8>, [u64; 4], Option<SessionId>);
 
-/// What the changes of a key tell. A renewed TTL is no change.
+/// The parts of a key whose changes are recorded. A renewed TTL is not recorded.
 fn content(entry: &kv::Entry) -> Key {
     let numbers = [entry.flags(), entry.lock_index(), entry.create().0, entry.modify().0];
     (entry.value().to_vec(), numbers, entry.session())
@@ -45,21 +45,21 @@ fn instance(it: &HealthInstance<'_>) -> ((Name, String), String) {
 }
 
 proptest! {
-    /// Blocking queries rely on this.
+    /// Blocking queries depend on this.
     #[test]
-    fn exactly_the_topics_with_another_answer_are_touched(
+    fn exactly_the_topics_whose_answer_changed_are_touched(
         entries in prop::collection::vec(entry(), 1..15)
     ) {
         let topics = topics();
         let mut store = Store::default();
-        let ask = |state: &Snapshot| -> Vec<_> {
+        let answers = |state: &Snapshot| -> Vec<_> {
             topics.iter().map(|it| (state.index_of(it), answer(state, it))).collect()
         };
-        let mut before = ask(store.view());
+        let mut before = answers(store.view());
         for entry in entries {
             let applied = store.next(&entry);
             let woken = woken(&topics, &applied.touched);
-            let after = ask(store.view());
+            let after = answers(store.view());
             for (topic, (old, new)) in topics.iter().zip(before.iter().zip(&after)) {
                 prop_assert!(old.0 <= new.0, "{topic:?} went back from {} to {}", old.0, new.0);
                 prop_assert!(Index(1) <= new.0);
@@ -68,8 +68,8 @@ proptest! {
                     prop_assert_eq!(new.0, store.index(), "{:?}", topic);
                 } else {
                     // The commands of an entry may undo each other.
-                    let excused = 1 < entry.commands.len();
-                    prop_assert!(excused || !woken.contains(topic), "{topic:?}: {entry:?}");
+                    let may_cancel_out = 1 < entry.commands.len();
+                    prop_assert!(may_cancel_out || !woken.contains(topic), "{topic:?}: {entry:?}");
                 }
             }
             before = after;
@@ -77,9 +77,9 @@ proptest! {
         }
     }
 
-    /// Clients that follow a table rely on this.
+    /// Clients that request all changes after an index depend on this.
     #[test]
-    fn the_changes_since_an_index_turn_the_rows_of_then_into_those_of_now(
+    fn the_changes_since_an_index_turn_its_rows_into_the_current_rows(
         entries in prop::collection::vec(entry(), 1..20), then: prop::sample::Index,
     ) {
         let mut store = Store::default();
@@ -229,25 +229,25 @@ fn a_snapshot_counts_its_keys_and_tombstones() {
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[allow(clippy::print_stdout, reason = "a table is made of it")]
+#[allow(clippy::print_stdout, reason = "`sim` collects the output in a table")]
 fn planted_bugs_are_caught() {
     use tribune_base::bug::{self, Bug};
 
-    let grown = || {
+    let with_deleted_tree = || {
         let mut store = Store::default();
         let (key, value) = (bytes::Bytes::from("a/b"), bytes::Bytes::from("x"));
         store.next(Command::from(kv::Command::Set { key: key.clone(), value, flags: 0 }));
         let deleted = store.next(Command::from(kv::Command::DeleteTree { prefix: key }));
         (store, deleted.touched.len())
     };
-    let kept = || {
-        let (store, _) = grown();
+    let is_restored = || {
+        let (store, _) = with_deleted_tree();
         Store::restore(store.view().to_chunks()).as_ref() == Ok(&store)
     };
-    assert_eq!((grown().1, kept()), (1, true));
-    assert_eq!(bug::with(Bug::K08, grown).1, 0, "the deletion of a tree wakes a query");
+    assert_eq!((with_deleted_tree().1, is_restored()), (1, true));
+    assert_eq!(bug::with(Bug::K08, with_deleted_tree).1, 0, "the deletion of a tree wakes a query");
     println!("planted K08 | a deleted tree wakes");
-    assert!(!bug::with(Bug::S07, kept), "the snapshot has the tombstones");
+    assert!(!bug::with(Bug::S07, is_restored), "the snapshot has the tombstones");
     println!("planted S07 | a snapshot holds everything");
     assert!(
         bug::with(Bug::K14, || std::panic::catch_unwind(

@@ -106,7 +106,7 @@ proptest! {
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[allow(clippy::print_stdout, reason = "a table is made of it")]
+#[allow(clippy::print_stdout, reason = "`sim` collects the output in a table")]
 fn planted_bugs_are_caught() {
     use tribune_base::bug::{self, Bug};
 

@@ -21,8 +21,8 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::config::Wan;
 use tribune_core::rpc::{self, Forward, IncomingId, Recipient};
 use tribune_core::{
-    Agent, Answer, Call, Client, Config, Event, Input, Node, Output, PoolKind, Rendered, Reply,
-    RequestId, Restored, Step, Uncached, request,
+    Agent, Answer, Call, Config, Event, Input, Output, PoolKind, Rendered, Reply, RequestId,
+    Restored, Step, Uncached, request,
 };
 use tribune_raft as raft;
 use tribune_state::{Command, Store};
@@ -163,11 +163,8 @@ impl World {
         self.servers.keys().cloned().collect()
     }
 
-    pub fn node(&self, name: &str) -> &Node {
-        match self.servers[name].node.as_ref().expect("it is up") {
-            Agent::Server(node) => node,
-            Agent::Client(_) => panic!("{name} is no server"),
-        }
+    pub fn node(&self, name: &str) -> &Agent {
+        self.servers[name].node.as_ref().expect("the agent is running")
     }
 
     /// A client agent called `c<number>`. It knows nobody: have it join.
@@ -322,7 +319,7 @@ impl World {
     }
 
     pub fn configuration(&self, name: &str) -> raft::Configuration {
-        self.node(name).configuration().clone()
+        self.node(name).raft().configuration().clone()
     }
 
     /// The node's `serfHealth`, as `at` shows it.
@@ -348,11 +345,7 @@ impl World {
         let number = server.number + 1_000 * u128::from(server.datacenter - 1);
         let seed = u64::try_from(number).unwrap() << 32 | server.incarnation;
         server.stopped = false;
-        server.node = Some(if server.client {
-            Client::new(config, restored, seed, now).into()
-        } else {
-            Node::new(config, restored, seed, now).into()
-        });
+        server.node = Some(Agent::new(config, restored, seed, now));
         self.drain(name);
     }
 
@@ -676,6 +669,7 @@ impl World {
         let expect = if many { here.filter(|it| !it.client).count() as u64 } else { self.expect };
         Config {
             id,
+            server: !server.client,
             encryption: tribune_core::Encryption::Off,
             name: name.into(),
             address: address.clone(),

@@ -1,4 +1,4 @@
-//! What a page shows if its object does not exist.
+//! The page about an object that does not exist.
 
 use maud::{Markup, html};
 
@@ -6,10 +6,10 @@ use crate::Page;
 use crate::component::live;
 use crate::frame::Frame;
 
-/// A page about an object that does not exist, or that the reader may not see.
+/// A page about an object that does not exist, or that the user may not see.
 #[derive(Clone, Debug)]
 pub struct Absent<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// A sentence without its end: `No service has the name web`.
     pub title: String,

@@ -1,4 +1,4 @@
-//! The servers of a datacenter, and what they know about its agents and about other datacenters.
+//! The servers of a datacenter, its agents, and the other datacenters.
 
 use maud::{Markup, html};
 use tribune_base::id::{Index, Term};
@@ -13,7 +13,7 @@ use crate::list::Counts;
 /// The state of a cluster, as its leader sees it.
 #[derive(Clone, Debug)]
 pub struct Cluster<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// Whether all servers are healthy.
     pub is_healthy: bool,

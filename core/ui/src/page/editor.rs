@@ -14,11 +14,11 @@ pub struct Editor<'a> {
     pub text: &'a str,
     /// The value in the state. `None`: the key does not exist.
     pub stored: Option<&'a str>,
-    /// The index of the value that the user has started with. Zero: the key did not exist.
+    /// The index of the value when the user opened the editor. Zero: the key did not exist.
     pub index: Index,
     /// The index of the value in the state. Zero: the key does not exist.
     pub stored_index: Index,
-    /// The number that clients can store with the value. It stays.
+    /// The number that clients can store with the value. The editor does not change it.
     pub flags: u64,
     /// The syntax of the text.
     pub syntax: Syntax,
@@ -33,7 +33,7 @@ impl Editor<'_> {
             form method="post" action=(links.key(page.key)) data-editor {
                 input type="hidden" name="cas" value=(self.index);
                 input type="hidden" name="flags" value=(self.flags);
-                // Forms send all ends of lines as `\r\n`.
+                // Browsers send all line ends of a form as `\r\n`.
                 @if self.text.contains("\r\n") { input type="hidden" name="newline" value="crlf"; }
                 div.head {
                     label for="text" { "Value" }
@@ -50,7 +50,7 @@ impl Editor<'_> {
                     pre.lines.script aria-hidden="true" data-lines {}
                     div {
                         pre.value.script aria-hidden="true" data-paint {}
-                        // HTML ignores the first end of line in a text area.
+                        // HTML ignores a line end at the start of a text area.
                         textarea #text name="value" spellcheck="false" autocapitalize="off"
                             autocomplete="off" aria-describedby="verdict" autofocus { "\n" (self.text) }
                     }
@@ -68,7 +68,7 @@ impl Editor<'_> {
         }
     }
 
-    /// The part that follows the input.
+    /// The part that the script updates after each input: errors and changed lines.
     fn review(&self) -> Markup {
         let changes = difference(self.stored.unwrap_or_default(), self.text);
         html! {

@@ -1,4 +1,4 @@
-//! What a page shows if it cannot be rendered.
+//! The page for a request that has failed.
 
 use maud::{Markup, html};
 
@@ -9,7 +9,7 @@ use crate::frame::{Frame, Section};
 /// An error instead of a page.
 #[derive(Clone, Debug)]
 pub struct Failure<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// The HTTP status.
     pub status: u16,

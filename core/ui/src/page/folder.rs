@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use super::keys::{Keys, Size, TreeRow, last_name};
-use crate::component::{question, time};
+use crate::component::{confirmation, time};
 use crate::list::List;
 
 /// The content of a folder.
@@ -23,9 +23,9 @@ pub struct Folder {
 /// The keys whose names match a search.
 #[derive(Clone, Debug)]
 pub struct Found<'a> {
-    /// What the reader searches for.
+    /// The text that the user searches for.
     pub text: &'a str,
-    /// The keys, and whether there are more.
+    /// The keys that were found.
     pub rows: Vec<TreeRow>,
     /// Whether the search ended early.
     pub is_incomplete: bool,
@@ -46,7 +46,7 @@ impl Folder {
             }
             @if !page.key.is_empty() && !self.rows.is_empty() {
                 button.danger type="button" popovertarget="gone" { "Delete…" }
-                (question(
+                (confirmation(
                     "gone",
                     &format!("Delete {}?", page.name),
                     &format!("All {} keys in this folder are deleted, for all users.", self.size.text()),

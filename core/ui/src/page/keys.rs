@@ -1,4 +1,4 @@
-//! The frame of all pages about keys: the way to the key, and the tree of folders.
+//! Pages about keys: the breadcrumbs, the tree of folders, and a pane for the selected key or folder.
 
 use std::borrow::Cow;
 
@@ -6,13 +6,13 @@ use maud::{Markup, html};
 
 use super::{Editor, Folder, Found, Value};
 use crate::Page;
-use crate::component::{bytes, live, live_every, note, terminal, top};
+use crate::component::{bytes, heading, live, live_every, note, terminal};
 use crate::frame::{Frame, Section};
 
 /// A folder, a key, or the editor of a key.
 #[derive(Clone, Debug)]
 pub struct Keys<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// The key. A folder ends with a slash or is empty.
     pub key: &'a [u8],
@@ -20,9 +20,9 @@ pub struct Keys<'a> {
     pub name: Cow<'a, str>,
     /// The number of all keys.
     pub count: usize,
-    /// The folders around the key, and what else is in them.
+    /// The folders that contain the key, and the other rows of these folders.
     pub tree: Vec<TreeRow>,
-    /// What the reader has just done.
+    /// The result of the form that the user has just sent.
     pub done: Option<Done>,
     /// The main part of the page.
     pub pane: Pane<'a>,
@@ -45,7 +45,7 @@ pub enum Pane<'a> {
 pub struct TreeRow {
     /// The whole key. A folder ends with a slash.
     pub key: Vec<u8>,
-    /// The number of folders around it that the tree shows.
+    /// The number of its parent folders in the tree.
     pub depth: usize,
     /// The size.
     pub size: Size,
@@ -62,7 +62,7 @@ pub enum Size {
 
 /// The result of a form.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[allow(missing_docs)] // The texts below say what has happened.
+#[allow(missing_docs)] // See the texts below.
 pub enum Done {
     Saved,
     Deleted,
@@ -132,7 +132,7 @@ impl Page for Keys<'_> {
             }
         };
         html! {
-            (top(&self.way(), &html! { (title) }, &end))
+            (heading(&self.breadcrumbs(), &html! { (title) }, &end))
             @if let Some(done) = self.done { (done.note()) }
             div.kv.leaf {
                 (self.tree())
@@ -152,8 +152,8 @@ impl Page for Keys<'_> {
 }
 
 impl Keys<'_> {
-    /// Links to the folders around the key.
-    fn way(&self) -> Markup {
+    /// Links to the folders that contain the key.
+    fn breadcrumbs(&self) -> Markup {
         let inner = self.key.strip_suffix(b"/").unwrap_or(self.key);
         let ends = inner.iter().enumerate().filter(|(_, it)| **it == b'/').map(|(at, _)| at + 1);
         html! {

@@ -4,14 +4,14 @@ use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use crate::Page;
-use crate::component::{copy, live_every, question, terminal, time};
+use crate::component::{confirmation, copy, live_every, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::list::List;
 
 /// The locks and sessions of a datacenter.
 #[derive(Clone, Debug)]
 pub struct Locks<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// Locked keys.
     pub locks: Vec<Lock<'a>>,
@@ -157,7 +157,7 @@ impl Locks<'_> {
             _ if session.deletes_keys => format!("These keys are deleted: {}.", keys.join(", ")),
             _ => format!("These keys are unlocked: {}.", keys.join(", ")),
         };
-        let dialog = format!("end-{}", session.id);
+        let (dialog, title) = (format!("end-{}", session.id), format!("End the session {name}?"));
         html! {
             tbody {
                 tr {
@@ -174,7 +174,7 @@ impl Locks<'_> {
                     }
                     td.r {
                         button.plain.danger type="button" popovertarget=(dialog) { "End…" }
-                        (question(&dialog, &format!("End the session {name}?"), &effect, &html! {
+                        (confirmation(&dialog, &title, &effect, &html! {
                             form method="post" action=(links.section(Section::Locks)) {
                                 input type="hidden" name="session" value=(session.id);
                                 button.danger name="do" value="end" { "End" }

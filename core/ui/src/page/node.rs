@@ -5,7 +5,7 @@ use tribune_base::time::{Duration, WallTime};
 
 use super::nodes::Role;
 use crate::Page;
-use crate::component::{copy, live, milliseconds, terminal, time, top};
+use crate::component::{copy, heading, live, milliseconds, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, log};
@@ -14,15 +14,15 @@ use crate::link::segment;
 /// One node.
 #[derive(Clone, Debug)]
 pub struct Node<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// The name.
     pub name: &'a str,
-    /// The id, if an agent runs there.
+    /// The id, if the node has an agent.
     pub id: Option<String>,
     /// The address.
     pub address: &'a str,
-    /// What runs there.
+    /// The kind of agent.
     pub role: Role,
     /// The round-trip time from the server that renders the page.
     pub distance: Option<Duration>,
@@ -60,7 +60,7 @@ pub struct CheckRow<'a> {
     pub kind: &'a str,
     /// The health.
     pub health: Health,
-    /// What the check has returned. For maintenance, what the operator wrote.
+    /// The output of the check. For maintenance, the reason that the operator gave.
     pub output: &'a str,
     /// When the status or the output last changed.
     pub changed: Option<WallTime>,
@@ -86,11 +86,12 @@ impl Page for Node<'_> {
     }
 
     fn content(&self) -> Markup {
-        let way = html! { a href=(self.frame.links.section(Section::Nodes)) { "Nodes" } " /" };
+        let breadcrumbs =
+            html! { a href=(self.frame.links.section(Section::Nodes)) { "Nodes" } " /" };
         let title = html! { (self.health.symbol()) (self.name) };
         let name = segment(self.name);
         html! {
-            (top(&way, &title, &live()))
+            (heading(&breadcrumbs, &title, &live()))
             (self.facts())
             div.cols {
                 div { (self.services()) (self.own_checks()) }

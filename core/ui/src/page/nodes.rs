@@ -12,7 +12,7 @@ use crate::list::{Counts, List, Order, invalid_filter};
 /// The list of nodes.
 #[derive(Clone, Debug)]
 pub struct Nodes<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// Which nodes are shown.
     pub list: &'a List,
@@ -31,7 +31,7 @@ pub struct NodeRow<'a> {
     pub name: &'a str,
     /// The address.
     pub address: &'a str,
-    /// What runs there.
+    /// The kind of agent.
     pub role: Role,
     /// The checks of the node and its services.
     pub checks: Counts,
@@ -43,7 +43,7 @@ pub struct NodeRow<'a> {
     pub changed: Option<WallTime>,
 }
 
-/// What runs on a node.
+/// The kind of agent on a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
     /// A server.

@@ -8,9 +8,9 @@ use crate::frame::{Frame, Section};
 /// The results of a search.
 #[derive(Clone, Debug)]
 pub struct Search<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
-    /// What the reader searches for.
+    /// The text that the user searches for.
     pub text: &'a str,
     /// The results, the best first.
     pub hits: Vec<Hit>,
@@ -53,7 +53,7 @@ impl Page for Search<'_> {
                         a href=(hit.link) {
                             i class={ "icon i-" (hit.section.icon()) } {}
                             span { (hit.name) }
-                            small { (hit.section.one()) }
+                            small { (hit.section.object()) }
                         }
                     }
                 }

@@ -5,7 +5,7 @@ use tribune_base::time::WallTime;
 
 use super::node::CheckRow;
 use crate::Page;
-use crate::component::{copy, live, terminal, time, top};
+use crate::component::{copy, heading, live, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, Period, day, log};
@@ -15,7 +15,7 @@ use crate::list::{Counts, List};
 /// One service.
 #[derive(Clone, Debug)]
 pub struct Service<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// The name.
     pub name: &'a str,
@@ -72,12 +72,12 @@ impl Page for Service<'_> {
     }
 
     fn content(&self) -> Markup {
-        let way =
+        let breadcrumbs =
             html! { a href=(self.frame.links.section(Section::Services)) { "Services" } " /" };
         let title = html! { (self.counts.worst().symbol()) (self.name) };
         let name = segment(self.name);
         html! {
-            (top(&way, &title, &live()))
+            (heading(&breadcrumbs, &title, &live()))
             (self.facts())
             table {
                 thead {

@@ -13,7 +13,7 @@ use crate::list::{Counts, List, Order, invalid_filter};
 /// The list of services.
 #[derive(Clone, Debug)]
 pub struct Services<'a> {
-    /// See there.
+    /// The part around the page.
     pub frame: Frame<'a>,
     /// Which services are shown.
     pub list: &'a List,

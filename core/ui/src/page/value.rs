@@ -5,7 +5,7 @@ use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
 use super::keys::Keys;
-use crate::component::{bytes, question, time};
+use crate::component::{bytes, confirmation, time};
 use crate::highlight::{Syntax, highlight};
 
 /// A key with its value.
@@ -33,7 +33,7 @@ impl Value<'_> {
                 }
             }
             button.danger type="button" popovertarget="gone" { "Delete…" }
-            (question(
+            (confirmation(
                 "gone",
                 &format!("Delete {}?", page.name),
                 "The key and its value are deleted for all users.",

@@ -18,7 +18,7 @@ use super::workload::{Disk, Options, World, clear};
 use crate::{Position, Recovered, Recovery, SegmentId, recover};
 
 #[test]
-#[allow(clippy::print_stdout, reason = "the figure is what a long run is for")]
+#[allow(clippy::print_stdout, reason = "the rate is the result of a long run")]
 fn crash_states_recover_what_was_confirmed() {
     let wanted = std::env::var_os("TRIBUNE_CRASH_STATES")
         .map_or(60_000, |it| it.to_str().unwrap().parse().unwrap());
@@ -33,14 +33,14 @@ fn crash_states_recover_what_was_confirmed() {
 /// bug takes.
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[allow(clippy::print_stdout, reason = "the table is what a long run is for")]
+#[allow(clippy::print_stdout, reason = "the table is the result of a long run")]
 fn planted_bugs_are_caught() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use tribune_base::bug::{self, Bug, Standing};
 
-    // `faults` finds the first two, which are not about crashes. `tribune-io` finds the others,
-    // which are mistakes of the writer.
+    // The tests in `faults` find the first two, which do not need a crash. The tests of `tribune-io` find
+    // the others, which are mistakes of the writer.
     let elsewhere = [Bug::W03, Bug::W07, Bug::W04, Bug::W05, Bug::W16];
     let ours = |it: &&Bug| it.id().starts_with('W') && it.standing() == Standing::Planted;
     for bug in Bug::ALL.iter().filter(ours).filter(|it| !elsewhere.contains(it)) {
@@ -69,7 +69,7 @@ fn enumerate(wanted: u64) -> Result<u64, String> {
     for seed in 0.. {
         let mut rng = Rng::new(seed);
         let world = World::new(Options::draw(&mut rng));
-        live(world, &mut rng, 3, wanted, &mut count)
+        run(world, &mut rng, 3, wanted, &mut count)
             .map_err(|wrong| format!("seed {seed}, state {count}: {wrong}"))?;
         if wanted <= count {
             break;
@@ -78,27 +78,27 @@ fn enumerate(wanted: u64) -> Result<u64, String> {
     Ok(count)
 }
 
-/// Runs a few flushes in `world`. Some crashed states continue as worlds of their own, `lives - 1`
-/// times.
-fn live(
+/// Runs a few flushes in `world`, and checks the crash states after each operation. Some of these states
+/// restart and run too, up to `runs_max` runs in a row.
+fn run(
     mut world: World,
     rng: &mut Rng,
-    lives: u32,
+    runs_max: u32,
     wanted: u64,
     count: &mut u64,
 ) -> Result<(), String> {
     for _ in 0..4 + rng.below(8) {
-        let mut next_lives = Vec::new();
+        let mut restarted = Vec::new();
         world.flush(rng, &mut |world, rng| {
             let crash = Crash::new(world);
             crash.all(rng, count)?;
-            if 1 < lives && rng.chance(1, 6) {
-                next_lives.push(crash.next_life(rng)?);
+            if 1 < runs_max && rng.chance(1, 6) {
+                restarted.push(crash.restart(rng)?);
             }
             Ok::<_, String>(())
         })?;
-        for next in next_lives {
-            live(next, rng, lives - 1, wanted, count)?;
+        for next in restarted {
+            run(next, rng, runs_max - 1, wanted, count)?;
         }
         if wanted <= *count {
             break;
@@ -107,7 +107,7 @@ fn live(
     Ok(())
 }
 
-/// The disk at the moment of a crash.
+/// The disk at the time of a crash.
 struct Crash<'a> {
     world: &'a World,
     /// The files before the first one with an unconfirmed write.
@@ -128,7 +128,7 @@ struct Sector<'a> {
 
 /// The content of a sector after the crash.
 #[derive(Clone, Copy)]
-enum Fate {
+enum SectorContent {
     Old,
     New,
     Zero,
@@ -167,47 +167,47 @@ impl<'a> Crash<'a> {
     /// sector is old or new, and a sample of the others.
     fn all(&self, rng: &mut Rng, count: &mut u64) -> Result<(), String> {
         if let Some(unnamed) = self.world.disk.unnamed {
-            self.check(&self.image(&self.draw_fates(rng), rng, Some(unnamed)), rng, count)?;
+            self.check(&self.image(&self.draw_contents(rng), rng, Some(unnamed)), rng, count)?;
         }
         let n = self.sectors.len() as u32;
         let (choices, n) = if n <= EXHAUSTIVE_MAX { (4_u64, n) } else { (2, n.min(10)) };
-        let mut fates = vec![Fate::New; self.sectors.len()];
+        let mut contents = vec![SectorContent::New; self.sectors.len()];
         for state in 0..choices.pow(n) {
             let mut digits = state;
-            for fate in fates.iter_mut().take(n as usize) {
-                *fate = FATES[(digits % choices) as usize];
+            for content in contents.iter_mut().take(n as usize) {
+                *content = SECTOR_CONTENTS[(digits % choices) as usize];
                 digits /= choices;
             }
-            self.check(&self.image(&fates, rng, None), rng, count)?;
+            self.check(&self.image(&contents, rng, None), rng, count)?;
         }
         if choices == 2 {
             for _ in 0..512 {
-                self.check(&self.image(&self.draw_fates(rng), rng, None), rng, count)?;
+                self.check(&self.image(&self.draw_contents(rng), rng, None), rng, count)?;
             }
         }
         Ok(())
     }
 
-    fn draw_fates(&self, rng: &mut Rng) -> Vec<Fate> {
-        self.sectors.iter().map(|_| FATES[rng.below(4) as usize]).collect()
+    fn draw_contents(&self, rng: &mut Rng) -> Vec<SectorContent> {
+        self.sectors.iter().map(|_| SECTOR_CONTENTS[rng.below(4) as usize]).collect()
     }
 
     /// The files of `base` after the crash.
     fn image(
         &self,
-        fates: &[Fate],
+        contents: &[SectorContent],
         rng: &mut Rng,
         lost: Option<SegmentId>,
     ) -> Vec<(SegmentId, Bytes)> {
         let mut files: Vec<_> = self.base.iter().map(|(id, bytes)| (*id, bytes.to_vec())).collect();
-        for (sector, fate) in self.sectors.iter().zip(fates) {
+        for (sector, content) in self.sectors.iter().zip(contents) {
             let end = sector.offset + sector.bytes.len();
             let place = &mut files[sector.file].1[sector.offset..end];
-            match fate {
-                Fate::Old => (),
-                Fate::New => place.copy_from_slice(sector.bytes),
-                Fate::Zero => place.fill(0),
-                Fate::Garbage => garble(place, sector.bytes, rng),
+            match content {
+                SectorContent::Old => (),
+                SectorContent::New => place.copy_from_slice(sector.bytes),
+                SectorContent::Zero => place.fill(0),
+                SectorContent::Garbage => garble(place, sector.bytes, rng),
             }
         }
         files.retain(|(id, _)| Some(*id) != lost);
@@ -223,7 +223,7 @@ impl<'a> Crash<'a> {
     ) -> Result<(), String> {
         *count += 1;
         let recovered = self.recover(image);
-        judge(self.world, &recovered)?;
+        check_recovered(self.world, &recovered)?;
         // The following checks are expensive, so they run for a few states.
         if rng.chance(1, 16) {
             *count += 1;
@@ -243,7 +243,7 @@ impl<'a> Crash<'a> {
             // before it used its result.
             let files = half_cleared(self.files(image), recovered.tail.position(), rng);
             let again = recover(&as_image(&files));
-            judge(self.world, &again).map_err(|wrong| {
+            check_recovered(self.world, &again).map_err(|wrong| {
                 format!("after a crash while the tail was being cleared: {wrong}")
             })?;
         }
@@ -267,20 +267,20 @@ impl<'a> Crash<'a> {
         files
     }
 
-    /// A world that continues after one of the states.
-    fn next_life(&self, rng: &mut Rng) -> Result<World, String> {
-        let image = self.image(&self.draw_fates(rng), rng, None);
+    /// The world after a restart from one of the states.
+    fn restart(&self, rng: &mut Rng) -> Result<World, String> {
+        let image = self.image(&self.draw_contents(rng), rng, None);
         let recovered = self.recover(&image);
-        let moment = judge(self.world, &recovered)?;
+        let batch = check_recovered(self.world, &recovered)?;
         let mut world = self.world.clone();
-        world.restart(self.files(&image), &recovered, moment);
+        world.restart(self.files(&image), &recovered, batch);
         Ok(world)
     }
 }
 
 /// Checks that `recovered` has all confirmed batches, no others than those written, and none in
 /// part. Returns the last recovered batch, as an index into the history.
-fn judge(world: &World, recovered: &Recovered) -> Result<usize, String> {
+fn check_recovered(world: &World, recovered: &Recovered) -> Result<usize, String> {
     if let Some(damage) = recovered.damage {
         return Err(format!("recovery reports a crash as damage: {damage}"));
     }
@@ -291,16 +291,16 @@ fn judge(world: &World, recovered: &Recovered) -> Result<usize, String> {
     if n < world.confirmed {
         return Err(format!("recovered {n} of {} confirmed batches", world.confirmed));
     }
-    let moment = &world.history[n];
-    if moment.hard_state != recovered.hard_state {
-        return Err(format!("{:?} instead of {:?}", recovered.hard_state, moment.hard_state));
+    let expected = &world.history[n];
+    if expected.hard_state != recovered.hard_state {
+        return Err(format!("{:?} instead of {:?}", recovered.hard_state, expected.hard_state));
     }
-    if world.forgotten.next() < recovered.first && moment.first < recovered.first {
+    if world.forgotten.next() < recovered.first && expected.first < recovered.first {
         return Err(format!("the log starts at entry {}, which is too late", recovered.first));
     }
-    let next = moment.first.0 + moment.entries.len() as u64;
-    let from = recovered.first.0.max(moment.first.0).min(next);
-    let kept = &moment.entries[(from - moment.first.0) as usize..];
+    let next = expected.first.0 + expected.entries.len() as u64;
+    let from = recovered.first.0.max(expected.first.0).min(next);
+    let kept = &expected.entries[(from - expected.first.0) as usize..];
     if recovered.entries != kept || recovered.tail.next().0 != next {
         return Err(format!("{:?} instead of {kept:?}", recovered.entries));
     }
@@ -335,7 +335,7 @@ fn half_cleared(
     files
 }
 
-/// An interrupted write: a part of the new bytes, or noise.
+/// Changes a sector as an interrupted write does: to a part of the new bytes, or to noise.
 fn garble(place: &mut [u8], written: &[u8], rng: &mut Rng) {
     let noise = rng.draw();
     if noise.is_multiple_of(2) && !written.is_empty() {
@@ -348,7 +348,8 @@ fn garble(place: &mut [u8], written: &[u8], rng: &mut Rng) {
     }
 }
 
-const FATES: [Fate; 4] = [Fate::Old, Fate::New, Fate::Zero, Fate::Garbage];
+const SECTOR_CONTENTS: [SectorContent; 4] =
+    [SectorContent::Old, SectorContent::New, SectorContent::Zero, SectorContent::Garbage];
 const SECTOR_LEN: usize = 512;
 /// Up to this number of sectors, the test checks all states.
 const EXHAUSTIVE_MAX: u32 = 6;

@@ -197,7 +197,7 @@ fn a_segment_that_is_passed_twice_is_read_once() {
 /// These bugs do not show in crash states. `crash_states` finds the others.
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[allow(clippy::print_stdout, reason = "a table is made of it")]
+#[allow(clippy::print_stdout, reason = "the output becomes a table")]
 fn planted_bugs_are_caught() {
     let cases: [(Bug, &str, fn()); 2] = [
         (Bug::W03, "a renamed segment is damage", a_renamed_segment_is_damage),

@@ -27,7 +27,7 @@ pub(super) struct Write {
 
 /// The correct content of the log after a batch.
 #[derive(Clone, Debug)]
-pub(super) struct Moment {
+pub(super) struct Expected {
     pub(super) end: Position,
     pub(super) hard_state: HardState,
     /// The index of the first of `entries`, or of the next entry.
@@ -55,7 +55,7 @@ pub(super) struct World {
     pub(super) disk: Disk,
     tail: Tail,
     /// The content after each batch. The first is the empty log.
-    pub(super) history: Vec<Moment>,
+    pub(super) history: Vec<Expected>,
     /// The last confirmed batch, as an index into `history`.
     pub(super) confirmed: usize,
     /// Entries up to here may be removed.
@@ -81,7 +81,7 @@ impl World {
     pub(super) fn new(options: Options) -> Self {
         let end = Position::default();
         let hard_state = HardState::default();
-        let start = Moment { end, hard_state, first: Index(1), entries: Vec::new() };
+        let start = Expected { end, hard_state, first: Index(1), entries: Vec::new() };
         Self {
             options,
             disk: Disk::default(),
@@ -94,22 +94,22 @@ impl World {
         }
     }
 
-    /// Continues after a crash that left `files`. Recovery returned `recovered`, which is correct
-    /// for `moment`. Clears the tail, as the format requires.
+    /// Continues after a crash that left `files`. Recovery returned `recovered`, which ends with
+    /// `batch`, an index into `history`. Clears the tail, as the format requires.
     pub(super) fn restart(
         &mut self,
         files: BTreeMap<SegmentId, Vec<u8>>,
         recovered: &Recovered,
-        moment: usize,
+        batch: usize,
     ) {
         self.disk = Disk { files, ..Disk::default() };
         self.tail = recovered.tail;
-        self.history.truncate(moment + 1);
+        self.history.truncate(batch + 1);
         self.begins = recovered.segments.iter().copied().collect();
         let end = self.tail.position();
         clear(&mut self.disk.files, end);
         self.tail.synced();
-        self.confirmed = moment;
+        self.confirmed = batch;
         self.confirm_without_sync();
         self.sync(&mut Vec::new());
     }
@@ -216,8 +216,8 @@ impl World {
 
     /// Removes the segments that a snapshot of confirmed entries replaces.
     fn forget(&mut self) {
-        let moment = &self.history[self.confirmed];
-        let next = moment.first.0 + moment.entries.len() as u64;
+        let expected = &self.history[self.confirmed];
+        let next = expected.first.0 + expected.entries.len() as u64;
         self.forgotten = self.forgotten.max(Index(next.saturating_sub(2)));
         while let Some((&id, _)) = self.disk.files.first_key_value()
             && let Some(begins) = self.begins.get(&id.next())
@@ -268,23 +268,23 @@ impl World {
 
     /// Updates the correct content in the simplest way.
     fn update_history(&mut self, records: &[Record]) {
-        let mut moment = self.history.last().unwrap().clone();
+        let mut expected = self.history.last().unwrap().clone();
         for record in records {
             match record {
-                Record::Entry(entry) => moment.entries.push(entry.clone()),
-                Record::HardState(hard_state) => moment.hard_state = *hard_state,
+                Record::Entry(entry) => expected.entries.push(entry.clone()),
+                Record::HardState(hard_state) => expected.hard_state = *hard_state,
                 Record::Truncate { from } => {
-                    let next = moment.first.0 + moment.entries.len() as u64;
-                    moment.entries.retain(|it| it.index < *from);
-                    if next < from.0 || *from < moment.first {
-                        moment.entries.clear();
-                        moment.first = *from;
+                    let next = expected.first.0 + expected.entries.len() as u64;
+                    expected.entries.retain(|it| it.index < *from);
+                    if next < from.0 || *from < expected.first {
+                        expected.entries.clear();
+                        expected.first = *from;
                     }
                 }
             }
         }
-        moment.end = self.tail.position();
-        self.history.push(moment);
+        expected.end = self.tail.position();
+        self.history.push(expected);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of questions that need recursors. The recursors work, fail, or are the agent itself.
+//! Tests of questions that need recursors.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -9,9 +9,10 @@ use tokio::time::{Instant, timeout};
 use tribune_api::dns::Recursors;
 
 use super::*;
-use crate::dns::recursor::UNDER_WAY_MAX;
+use crate::dns::recursor::IN_PROGRESS_MAX;
 use crate::dns::{Recursion, Settings};
 
+/// An agent that uses recursors.
 struct Agent {
     snapshot: Snapshot,
     settings: Settings,
@@ -19,20 +20,13 @@ struct Agent {
 }
 
 impl Source for Agent {
-    fn snapshot(&self) -> Option<Snapshot> {
-        Some(self.snapshot.clone())
-    }
-
-    fn coordinates(&self) -> Arc<Coordinates> {
-        Arc::default()
+    fn view(&self, _: bool) -> Option<DnsView> {
+        let snapshot = self.snapshot.clone();
+        Some(DnsView { snapshot, coordinates: Arc::default(), now_unix: 0 })
     }
 
     fn config(&self) -> Arc<Config> {
         self.settings.get()
-    }
-
-    fn now_unix(&self) -> u64 {
-        0
     }
 
     fn recursion(&self) -> Option<&Arc<Recursion>> {
@@ -40,18 +34,18 @@ impl Source for Agent {
     }
 }
 
-/// The behaviour of a recursor: returns the responses to a question.
-type Habit = fn(&Message) -> Vec<Message>;
+/// Returns the responses of a recursor to a question.
+type Behaviour = fn(&Message) -> Vec<Message>;
 
 /// A recursor that records its questions.
 struct Recursor {
     addr: SocketAddr,
-    asked: Arc<Mutex<Vec<Message>>>,
+    questions: Arc<Mutex<Vec<Message>>>,
     _tasks: JoinSet<()>,
 }
 
 impl Recursor {
-    async fn start(habit: Habit) -> Self {
+    async fn start(behaviour: Behaviour) -> Self {
         let (listener, socket) = loop {
             let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
             if let Ok(listener) = TcpListener::bind(socket.local_addr().unwrap()).await {
@@ -59,14 +53,14 @@ impl Recursor {
             }
         };
         let addr = listener.local_addr().unwrap();
-        let (asked, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
-        let answers = move |packet: &[u8], asked: &Mutex<Vec<Message>>| {
+        let (questions, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+        let answers = move |packet: &[u8], questions: &Mutex<Vec<Message>>| {
             let question = Message::from_vec(packet).unwrap();
-            let answers = habit(&question).into_iter().map(|it| it.to_vec().unwrap());
-            asked.lock().unwrap().push(question);
+            let answers = behaviour(&question).into_iter().map(|it| it.to_vec().unwrap());
+            questions.lock().unwrap().push(question);
             answers.collect::<Vec<_>>()
         };
-        let log = Arc::clone(&asked);
+        let log = Arc::clone(&questions);
         tasks.spawn(async move {
             let mut packet = [0; 512];
             loop {
@@ -76,7 +70,7 @@ impl Recursor {
                 }
             }
         });
-        let log = Arc::clone(&asked);
+        let log = Arc::clone(&questions);
         tasks.spawn(async move {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -85,11 +79,12 @@ impl Recursor {
                 }
             }
         });
-        Self { addr, asked, _tasks: tasks }
+        Self { addr, questions, _tasks: tasks }
     }
 
-    fn asked(&self) -> Vec<Message> {
-        std::mem::take(&mut self.asked.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Returns the questions since the last call.
+    fn take_questions(&self) -> Vec<Message> {
+        std::mem::take(&mut self.questions.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -104,8 +99,8 @@ async fn send(stream: &mut TcpStream, packet: &[u8]) {
     stream.write_all(packet).await.unwrap();
 }
 
-/// Answers every question. `many` has a hundred addresses, and other names have one.
-fn good(question: &Message) -> Vec<Message> {
+/// Answers every question. Names that start with `many.` have a hundred addresses, and other names have one.
+fn answering(question: &Message) -> Vec<Message> {
     let mut answer = question.clone();
     answer.metadata.message_type = MessageType::Response;
     let query = &question.queries[0];
@@ -123,7 +118,7 @@ fn good(question: &Message) -> Vec<Message> {
 }
 
 fn failing(question: &Message) -> Vec<Message> {
-    let mut answer = good(question).remove(0);
+    let mut answer = answering(question).remove(0);
     answer.metadata.response_code = ResponseCode::ServFail;
     vec![answer]
 }
@@ -133,22 +128,22 @@ fn silent(_: &Message) -> Vec<Message> {
 }
 
 /// Sends three forged responses, each with one wrong property, and then the correct one.
-fn surrounded_by_liars(question: &Message) -> Vec<Message> {
-    let good = good(question).remove(0);
-    let mut lies = [good.clone(), good.clone(), good.clone()];
-    for lie in &mut lies {
-        lie.answers[0].data = RData::A(Ipv4Addr::new(6, 6, 6, 6).into());
+fn answering_after_forged_responses(question: &Message) -> Vec<Message> {
+    let correct = answering(question).remove(0);
+    let mut forged = [correct.clone(), correct.clone(), correct.clone()];
+    for response in &mut forged {
+        response.answers[0].data = RData::A(Ipv4Addr::new(6, 6, 6, 6).into());
     }
-    lies[0].metadata.id ^= 1;
-    lies[1].queries[0].set_name(Name::from_ascii("evil.example.com.").unwrap());
-    lies[2].metadata.message_type = MessageType::Query;
-    [lies.to_vec(), vec![good]].concat()
+    forged[0].metadata.id ^= 1;
+    forged[1].queries[0].set_name(Name::from_ascii("evil.example.com.").unwrap());
+    forged[2].metadata.message_type = MessageType::Query;
+    [forged.to_vec(), vec![correct]].concat()
 }
 
 fn catalog() -> Snapshot {
     let mut store = Store::default();
-    let rows = [("web", "10.0.0.1"), ("ext", "host.example.com"), ("ext", "other.example.com.")];
-    for ((service, address), index) in rows.into_iter().zip(1..) {
+    let records = [("web", "10.0.0.1"), ("ext", "host.example.com"), ("ext", "other.example.com.")];
+    for ((service, address), index) in records.into_iter().zip(1..) {
         let service = Service { id: service.into(), name: service.into(), ..Service::default() };
         let registration = Registration {
             node: format!("n{index}"),
@@ -202,38 +197,38 @@ async fn ask(server: &Server, name: &str, kind: RecordType) -> Message {
     ask_over(server, &question(name, kind), Transport::Udp).await.0
 }
 
-fn rows(message: &Message) -> Vec<String> {
-    let mut rows: Vec<_> = message.all_sections().map(ToString::to_string).collect();
-    rows.sort();
-    rows
+fn records(message: &Message) -> Vec<String> {
+    let mut records: Vec<_> = message.all_sections().map(ToString::to_string).collect();
+    records.sort();
+    records
 }
 
 #[tokio::test]
 async fn questions_about_other_zones_go_to_recursors() {
-    let recursor = Recursor::start(good).await;
+    let recursor = Recursor::start(answering).await;
     let server = start(&[&recursor]).await;
     for transport in [Transport::Udp, Transport::Tcp] {
         for name in ["WWW.example.com.", "9.0.0.10.in-addr.arpa."] {
             let question = with_edns(question(name, RecordType::A), 1_232);
             let (answer, _) = ask_over(&server, &question, transport).await;
             assert_eq!((answer.metadata.id, &answer.queries), (0x1234, &question.queries));
-            assert_eq!(rows(&answer), [format!("{name} 30 IN A 192.0.2.1")]);
+            assert_eq!(records(&answer), [format!("{name} 30 IN A 192.0.2.1")]);
             assert!(answer.metadata.recursion_available && !answer.metadata.authoritative);
-            let asked = recursor.asked().remove(0);
-            assert_eq!((&asked.queries, &asked.edns), (&question.queries, &question.edns));
+            let forwarded = recursor.take_questions().remove(0);
+            assert_eq!((&forwarded.queries, &forwarded.edns), (&question.queries, &question.edns));
         }
     }
     let mut ids = BTreeSet::new();
     for _ in 0..10 {
         ask(&server, "example.com.", RecordType::A).await;
-        ids.insert(recursor.asked()[0].metadata.id);
+        ids.insert(recursor.take_questions()[0].metadata.id);
     }
     assert!(5 < ids.len(), "the ids are not random: {ids:?}");
 }
 
 #[tokio::test]
-async fn questions_about_the_own_zone_do_not_go_to_recursors() {
-    let recursor = Recursor::start(good).await;
+async fn questions_about_the_catalog_do_not_go_to_recursors() {
+    let recursor = Recursor::start(answering).await;
     let server = start(&[&recursor]).await;
     let cases = [
         ("web.service.consul.", ResponseCode::NoError),
@@ -245,20 +240,28 @@ async fn questions_about_the_own_zone_do_not_go_to_recursors() {
         assert_eq!(answer.metadata.response_code, want, "{name}");
         assert!(answer.metadata.recursion_available, "{name}: recursion is not available");
     }
-    assert_eq!(recursor.asked(), []);
+    assert_eq!(recursor.take_questions(), []);
 }
 
 #[tokio::test]
-async fn the_next_recursor_is_asked_when_one_fails() {
+async fn the_agent_asks_the_next_recursor_when_one_fails() {
     let (failing, silent) = (Recursor::start(failing).await, Recursor::start(silent).await);
-    let good = Recursor::start(good).await;
-    let gone = Recursor { addr: ([127, 0, 0, 1], 1).into(), ..Recursor::start(self::silent).await };
-    let server = start(&[&gone, &failing, &silent, &good]).await;
+    let answering = Recursor::start(answering).await;
+    let unreachable =
+        Recursor { addr: ([127, 0, 0, 1], 1).into(), ..Recursor::start(self::silent).await };
+    let server = start(&[&unreachable, &failing, &silent, &answering]).await;
     for transport in [Transport::Udp, Transport::Tcp] {
         let question = question("example.com.", RecordType::A);
         let (answer, _) = ask_over(&server, &question, transport).await;
-        assert_eq!(rows(&answer), ["example.com. 30 IN A 192.0.2.1"], "{transport:?}");
-        assert_eq!([failing.asked().len(), silent.asked().len(), good.asked().len()], [1; 3]);
+        assert_eq!(records(&answer), ["example.com. 30 IN A 192.0.2.1"], "{transport:?}");
+        assert_eq!(
+            [
+                failing.take_questions().len(),
+                silent.take_questions().len(),
+                answering.take_questions().len()
+            ],
+            [1; 3]
+        );
     }
 
     let server = start(&[&failing, &silent]).await;
@@ -269,28 +272,28 @@ async fn the_next_recursor_is_asked_when_one_fails() {
 }
 
 #[tokio::test]
-async fn recursors_are_asked_in_random_order_if_configured() {
-    let recursors = [Recursor::start(good).await, Recursor::start(good).await];
+async fn the_agent_asks_recursors_in_random_order_if_configured() {
+    let recursors = [Recursor::start(answering).await, Recursor::start(answering).await];
     let mut config = config(&[&recursors[0], &recursors[1]]);
     config.recursors.random = true;
     let server = start_with(&Settings::new(config)).await;
     for _ in 0..40 {
         ask(&server, "example.com.", RecordType::A).await;
     }
-    assert!(recursors.iter().all(|it| !it.asked().is_empty()));
+    assert!(recursors.iter().all(|it| !it.take_questions().is_empty()));
 }
 
 #[tokio::test]
 async fn responses_that_do_not_match_the_question_are_ignored() {
-    let recursor = Recursor::start(surrounded_by_liars).await;
+    let recursor = Recursor::start(answering_after_forged_responses).await;
     let server = start(&[&recursor]).await;
     let answer = ask(&server, "example.com.", RecordType::A).await;
-    assert_eq!(rows(&answer), ["example.com. 30 IN A 192.0.2.1"]);
+    assert_eq!(records(&answer), ["example.com. 30 IN A 192.0.2.1"]);
 }
 
 #[tokio::test]
 async fn a_long_response_is_truncated_to_the_length_that_the_client_accepts() {
-    let recursor = Recursor::start(good).await;
+    let recursor = Recursor::start(answering).await;
     let server = start(&[&recursor]).await;
     let plain = question("many.example.com.", RecordType::A);
     let cases = [
@@ -308,7 +311,7 @@ async fn a_long_response_is_truncated_to_the_length_that_the_client_accepts() {
 
 #[tokio::test]
 async fn names_are_not_compressed_if_compression_is_disabled() {
-    let recursor = Recursor::start(good).await;
+    let recursor = Recursor::start(answering).await;
     for (disable_compression, want) in [(false, 34 + 100 * 16), (true, 34 + 100 * 32)] {
         let config = Config { disable_compression, ..config(&[&recursor]) };
         let server = start_with(&Settings::new(config)).await;
@@ -320,14 +323,14 @@ async fn names_are_not_compressed_if_compression_is_disabled() {
 
 #[tokio::test]
 async fn answers_include_the_addresses_of_hosts_in_other_zones() {
-    let recursor = Recursor::start(good).await;
+    let recursor = Recursor::start(answering).await;
     let server = start(&[&recursor]).await;
     let alias = "n2.node.consul. 0 IN CNAME host.example.com.";
     let answer = ask(&server, "n2.node.consul.", RecordType::A).await;
-    assert_eq!(rows(&answer), ["host.example.com. 30 IN A 192.0.2.1", alias]);
+    assert_eq!(records(&answer), ["host.example.com. 30 IN A 192.0.2.1", alias]);
     assert!(answer.metadata.authoritative && answer.metadata.recursion_available);
     let answer = ask(&server, "n2.node.consul.", RecordType::AAAA).await;
-    assert_eq!(rows(&answer), ["host.example.com. 30 IN AAAA 2001:db8::9", alias]);
+    assert_eq!(records(&answer), ["host.example.com. 30 IN AAAA 2001:db8::9", alias]);
     let answer = ask(&server, "ext.service.consul.", RecordType::SRV).await;
     let want = [
         "ext.service.consul. 0 IN SRV 1 1 0 host.example.com.",
@@ -335,12 +338,12 @@ async fn answers_include_the_addresses_of_hosts_in_other_zones() {
         "host.example.com. 30 IN A 192.0.2.1",
         "other.example.com. 30 IN A 192.0.2.1",
     ];
-    assert_eq!(rows(&answer), want);
+    assert_eq!(records(&answer), want);
 
     let silent = Recursor::start(silent).await;
     let answer = ask(&start(&[&silent]).await, "n2.node.consul.", RecordType::A).await;
     assert_eq!(
-        (answer.metadata.response_code, rows(&answer)),
+        (answer.metadata.response_code, records(&answer)),
         (ResponseCode::NoError, vec![alias.to_owned()])
     );
 }
@@ -352,16 +355,19 @@ async fn an_agent_that_is_its_own_recursor_fails_at_once() {
     let recursors = Recursors { addrs: vec![server.local_addr(); 2], ..Recursors::default() };
     settings.set(Config { recursors, ..Config::new("dc1") });
     for transport in [Transport::Udp, Transport::Tcp] {
-        let begin = Instant::now();
+        let start_time = Instant::now();
         let question = question("example.com.", RecordType::A);
         let (answer, _) = ask_over(&server, &question, transport).await;
         assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-        assert!(begin.elapsed() < Duration::from_secs(1), "{transport:?}: it waited for a timeout");
+        assert!(
+            start_time.elapsed() < Duration::from_secs(1),
+            "{transport:?}: the agent waited for a timeout"
+        );
     }
 }
 
 #[tokio::test]
-async fn agents_that_are_each_others_recursors_do_not_ask_without_end() {
+async fn agents_that_are_each_others_recursors_do_not_ask_in_a_loop() {
     let settings = [(); 3].map(|()| Settings::new(Config::new("dc1")));
     let mut servers = Vec::new();
     for settings in &settings {
@@ -372,14 +378,14 @@ async fn agents_that_are_each_others_recursors_do_not_ask_without_end() {
         let recursors = Recursors { addrs: addrs.clone(), ..Recursors::default() };
         settings.set(Config { recursors, ..Config::new("dc1") });
     }
-    let begin = Instant::now();
+    let start_time = Instant::now();
     let answer = ask(&servers[0], "example.com.", RecordType::A).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-    assert!(begin.elapsed() < Duration::from_secs(2), "a question waited for a timeout");
+    assert!(start_time.elapsed() < Duration::from_secs(2), "an agent waited for a timeout");
 }
 
 #[tokio::test]
-async fn a_connection_does_not_wait_for_a_recursor() {
+async fn other_questions_of_a_connection_do_not_wait_for_a_recursor() {
     let recursor = Recursor::start(silent).await;
     let server = start(&[&recursor]).await;
     let mut stream = TcpStream::connect(server.local_addr()).await.unwrap();
@@ -405,14 +411,14 @@ async fn local_questions_do_not_wait_for_recursors() {
     let server = start_with(&Settings::new(config)).await;
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.connect(server.local_addr()).await.unwrap();
-    let ours = question("web.service.consul.", RecordType::A).to_vec().unwrap();
+    let local = question("web.service.consul.", RecordType::A).to_vec().unwrap();
     // The last questions exceed the limit on questions in progress, and fail at once.
     let (mut answered, mut failed) = (0, 0);
-    for count in 1..=UNDER_WAY_MAX + 9 {
-        let theirs = question(&format!("{count}.example.com."), RecordType::A);
-        socket.send(&theirs.to_vec().unwrap()).await.unwrap();
-        socket.send(&ours).await.unwrap();
-        while answered < count || failed < count.saturating_sub(UNDER_WAY_MAX) {
+    for count in 1..=IN_PROGRESS_MAX + 9 {
+        let foreign = question(&format!("{count}.example.com."), RecordType::A);
+        socket.send(&foreign.to_vec().unwrap()).await.unwrap();
+        socket.send(&local).await.unwrap();
+        while answered < count || failed < count.saturating_sub(IN_PROGRESS_MAX) {
             let mut answer = [0; 512];
             let len = timeout(Duration::from_secs(5), socket.recv(&mut answer)).await;
             match Message::from_vec(&answer[..len.unwrap().unwrap()]).unwrap().answers.len() {
@@ -421,5 +427,5 @@ async fn local_questions_do_not_wait_for_recursors() {
             }
         }
     }
-    assert_eq!((answered, failed), (UNDER_WAY_MAX + 9, 9));
+    assert_eq!((answered, failed), (IN_PROGRESS_MAX + 9, 9));
 }

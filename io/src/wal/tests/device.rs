@@ -1,4 +1,4 @@
-//! A directory that calls the test before each operation.
+//! A device that calls the test before each operation.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +16,11 @@ pub(super) enum Op {
     Sync,
 }
 
-/// Called before each [`Op`]. It may wait, and it may fail the operation.
+/// A function of the test that is called before each [`Op`]. It may wait, and its error fails the operation.
 pub(super) type Hook = Arc<dyn Fn(Op) -> io::Result<()> + Send + Sync>;
 
-pub(super) struct Hooked {
+/// A directory whose operations first call `hook`.
+pub(super) struct HookedDevice {
     pub(super) directory: Directory,
     pub(super) hook: Hook,
 }
@@ -29,20 +30,20 @@ struct HookedSegment {
     hook: Hook,
 }
 
-impl Hooked {
-    fn hooked(&self, segment: Box<dyn Segment>) -> Box<dyn Segment> {
+impl HookedDevice {
+    fn wrap(&self, segment: Box<dyn Segment>) -> Box<dyn Segment> {
         Box::new(HookedSegment { segment, hook: Arc::clone(&self.hook) })
     }
 }
 
-impl Device for Hooked {
+impl Device for HookedDevice {
     fn create(&self, id: SegmentId, len: u64) -> io::Result<Box<dyn Segment>> {
         (self.hook)(Op::Create)?;
-        self.directory.create(id, len).map(|it| self.hooked(it))
+        self.directory.create(id, len).map(|it| self.wrap(it))
     }
 
     fn open(&self, id: SegmentId) -> io::Result<Box<dyn Segment>> {
-        self.directory.open(id).map(|it| self.hooked(it))
+        self.directory.open(id).map(|it| self.wrap(it))
     }
 
     fn remove(&self, id: SegmentId) -> io::Result<()> {

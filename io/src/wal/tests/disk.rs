@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn an_opened_log_returns_all_confirmed_records() {
-    let dir = Dir::new("comes-back");
+    let dir = Dir::new("recovery");
     let mut log = dir.open().unwrap();
     assert_eq!(log.recovered, Recovered { first: Index(1), ..Recovered::default() });
     log.write(vec![Record::HardState(hard_state(3)), entry(1), entry(2)]);
@@ -23,11 +23,11 @@ fn an_opened_log_returns_all_confirmed_records() {
 }
 
 #[test]
-fn a_full_segment_is_followed_by_the_next_one() {
+fn the_log_continues_in_the_next_segment_when_one_is_full() {
     let dir = Dir::new("rotation");
-    for life in 0..5 {
+    for round in 0..5 {
         let mut log = dir.open().unwrap();
-        assert_eq!(log.recovered.entries.len(), life * 40);
+        assert_eq!(log.recovered.entries.len(), round * 40);
         for _ in 0..40 {
             log.write(vec![entry(log.recovered.entries.len() as u64 + log.seq + 1)]);
         }
@@ -64,7 +64,7 @@ fn a_batch_longer_than_a_segment_gets_a_longer_one() {
 
 #[test]
 fn an_entry_after_a_snapshot_replaces_the_log() {
-    let dir = Dir::new("anew");
+    let dir = Dir::new("snapshot");
     let mut log = dir.open().unwrap();
     log.write((1..=3).map(entry).collect());
     log.write(vec![entry(1001), entry(1002)]);
@@ -74,7 +74,7 @@ fn an_entry_after_a_snapshot_replaces_the_log() {
     assert_eq!(log.recovered.entries, plain_entries(1001..=1002));
 }
 
-/// A copy of the directory is at most as complete as what a killed process leaves.
+/// The copy simulates the directory of a killed process, which contains at least as much.
 #[test]
 fn a_copy_of_a_running_log_has_all_confirmed_entries() {
     let dir = Dir::new("copied");
@@ -109,10 +109,10 @@ fn only_segments_that_a_snapshot_replaces_are_removed() {
     drop(log);
     let mut log = dir.open().unwrap();
     let segments = log.recovered.segments.clone();
-    let (kept, begins) = segments[4];
-    log.wal.forget(begins.prev());
-    // The allocator removes segments before it creates one. So a new segment shows that the removal
-    // is complete.
+    let (kept, first) = segments[4];
+    log.wal.forget(first.prev());
+    // The allocator removes segments before it creates one. So the removal is complete when there is a new
+    // segment.
     for index in 101..=150 {
         log.write(vec![entry(index)]);
     }
@@ -120,26 +120,26 @@ fn only_segments_that_a_snapshot_replaces_are_removed() {
 
     assert_eq!(dir.names()[0], kept.to_string());
     let log = dir.open().unwrap();
-    assert_eq!(log.recovered.first, begins);
-    assert_eq!(log.recovered.entries, plain_entries(begins.0..=150));
+    assert_eq!(log.recovered.first, first);
+    assert_eq!(log.recovered.entries, plain_entries(first.0..=150));
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_cleared() {
+fn a_torn_tail_is_overwritten_with_zeros() {
     let dir = Dir::new("torn");
     let mut log = dir.open().unwrap();
     log.write(vec![entry(1)]);
     let end = log.recovered.tail.position().offset;
     drop(log);
-    let stale = 700 + end as usize;
-    dir.change(1, |it| it[stale..].fill(0xaa));
+    let old_data = 700 + end as usize;
+    dir.change(1, |it| it[old_data..].fill(0xaa));
 
     let mut log = dir.open().unwrap();
     assert!(log.recovered.torn);
     assert_eq!(log.recovered.entries, plain_entries(1..=1));
     log.write(vec![entry(2)]);
     drop(log);
-    dir.change(1, |it| assert!(it[stale..].iter().all(|byte| *byte == 0)));
+    dir.change(1, |it| assert!(it[old_data..].iter().all(|byte| *byte == 0)));
     assert_eq!(dir.open().unwrap().recovered.entries, plain_entries(1..=2));
 }
 
@@ -159,7 +159,7 @@ fn a_log_with_damaged_confirmed_data_is_not_opened() {
     for wanted in [&dir.0.display().to_string(), "0000000000000003.wal offset 2", "join again"] {
         assert!(text.contains(wanted), "{text}");
     }
-    // The log is unchanged, so the operator can still copy the directory.
+    // The failed attempt has not changed the log.
     dir.change(3, |it| it[300] ^= 1);
     assert_eq!(dir.open().unwrap().recovered.entries, plain_entries(1..=100));
 }
@@ -177,7 +177,7 @@ pub(super) fn opening_a_log_confirms_its_last_flush() {
 fn a_log_cannot_be_opened_twice() {
     let dir = Dir::new("locked");
     let _log = dir.open().unwrap();
-    let Err(error) = dir.open() else { panic!("opened twice") };
+    let Err(error) = dir.open() else { panic!("the log was opened twice") };
     assert!(matches!(error, OpenError::Lock(_)));
     assert!(error.to_string().contains(&dir.0.display().to_string()), "{error}");
 }

@@ -17,7 +17,7 @@ fn a_full_disk_is_reported_once_and_retried() {
         let (full, refused) = (Arc::clone(&full), Arc::clone(&refused));
         Arc::new(move |op| {
             if op == Op::Create && full.load(Ordering::SeqCst) {
-                // Refuse twice, to see that the log reports the full disk only once.
+                // Fail twice, because the log must report a full disk only once.
                 full.store(refused.fetch_add(1, Ordering::SeqCst) == 0, Ordering::SeqCst);
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -51,7 +51,6 @@ fn a_full_disk_is_reported_once_and_retried() {
     assert_eq!(dir.open().unwrap().recovered.entries, plain_entries(1..=60));
 }
 
-/// Nothing that was confirmed is in a file that was not opened.
 #[test]
 fn the_log_waits_while_the_process_has_too_many_files_open() {
     for failing in [Op::Create, Op::Remove] {
@@ -88,7 +87,7 @@ fn the_log_waits_while_the_process_has_too_many_files_open() {
             std::thread::yield_now();
         }
         if failing == Op::Create {
-            let advice = advice.expect("operators are told");
+            let advice = advice.expect("the log did not report the error");
             assert!(advice.contains("limit of open files"), "{advice}");
         }
         drop(log);
@@ -101,15 +100,15 @@ fn the_log_reports_nothing_after_a_failed_flush_or_write() {
     for (name, failing) in [("flush", Op::Sync), ("write", Op::Write)] {
         let dir = Dir::new(name);
         let broken = Arc::new(AtomicBool::new(false));
-        let tried = Arc::new(AtomicU32::new(0));
+        let attempts = Arc::new(AtomicU32::new(0));
         let hook: Hook = {
-            let (broken, tried) = (Arc::clone(&broken), Arc::clone(&tried));
+            let (broken, attempts) = (Arc::clone(&broken), Arc::clone(&attempts));
             Arc::new(move |op| {
                 if op == failing && broken.load(Ordering::SeqCst) {
-                    tried.fetch_add(1, Ordering::SeqCst);
-                    // The next attempt would succeed, although the data may be lost.
+                    attempts.fetch_add(1, Ordering::SeqCst);
+                    // Another attempt would succeed, although the data may be lost.
                     broken.store(false, Ordering::SeqCst);
-                    return Err(io::Error::other("the cable came out"));
+                    return Err(io::Error::other("simulated disk failure"));
                 }
                 Ok(())
             })
@@ -126,14 +125,14 @@ fn the_log_reports_nothing_after_a_failed_flush_or_write() {
             events.blocking_recv().is_none(),
             "{name}: the log sent a report after the failure"
         );
-        assert_eq!(tried.load(Ordering::SeqCst), 1, "{name}");
+        assert_eq!(attempts.load(Ordering::SeqCst), 1, "{name}");
     }
 }
 
 /// Each planted bug makes one of these tests fail.
 #[cfg(feature = "planted-bugs")]
 #[test]
-#[allow(clippy::print_stdout, reason = "the table is made of it")]
+#[allow(clippy::print_stdout, reason = "a table is made of this output")]
 fn planted_bugs_are_caught() {
     use tribune_base::bug::{self, Bug};
 
@@ -166,39 +165,40 @@ fn planted_bugs_are_caught() {
     }
 }
 
-/// The error of a process that has as many files open as it may.
+/// The error code for too many open files.
 const EMFILE: i32 = 24;
 
-/// A device that waits before each flush until the test continues.
-fn gated() -> (Hook, mpsc::Receiver<Op>, mpsc::Sender<()>) {
-    let (told, ops) = mpsc::channel();
-    let (go, gate) = mpsc::channel();
-    let gate = Mutex::new(gate);
+/// Returns a hook that waits before each flush until the test sends a message. Also returns the receiver of
+/// the writes and flushes, and the sender for those messages.
+fn flush_on_request() -> (Hook, mpsc::Receiver<Op>, mpsc::Sender<()>) {
+    let (reports, ops) = mpsc::channel();
+    let (allow_flush, allowed) = mpsc::channel();
+    let allowed = Mutex::new(allowed);
     let hook: Hook = Arc::new(move |op| {
         if matches!(op, Op::Write | Op::Sync) {
-            told.send(op).map_err(io::Error::other)?;
+            reports.send(op).map_err(io::Error::other)?;
         }
         if op == Op::Sync {
-            gate.lock().unwrap().recv().map_err(io::Error::other)?;
+            allowed.lock().unwrap().recv().map_err(io::Error::other)?;
         }
         Ok(())
     });
-    (hook, ops, go)
+    (hook, ops, allow_flush)
 }
 
 #[test]
 fn batches_that_arrive_during_a_flush_share_the_next_one() {
     let dir = Dir::new("group");
-    let (hook, ops, go) = gated();
+    let (hook, ops, allow_flush) = flush_on_request();
     let mut log = dir.open_hooked(hook);
     log.submit(vec![entry(1)]);
     assert_eq!([ops.recv().unwrap(), ops.recv().unwrap()], [Op::Write, Op::Sync]);
     for index in 2..=8 {
         log.submit(vec![entry(index)]);
     }
-    go.send(()).unwrap();
+    allow_flush.send(()).unwrap();
     assert!(matches!(log.event(), Event::Persisted(1)));
-    go.send(()).unwrap();
+    allow_flush.send(()).unwrap();
     assert!(matches!(log.event(), Event::Persisted(8)));
     assert_eq!([ops.recv().unwrap(), ops.recv().unwrap()], [Op::Write, Op::Sync]);
     assert!(ops.try_recv().is_err(), "seven batches needed more than one write");
@@ -207,13 +207,13 @@ fn batches_that_arrive_during_a_flush_share_the_next_one() {
 #[test]
 fn dropping_the_log_flushes_nothing() {
     let dir = Dir::new("drop");
-    let (hook, ops, go) = gated();
+    let (hook, ops, allow_flush) = flush_on_request();
     let mut log = dir.open_hooked(hook);
     log.submit(vec![entry(1)]);
     assert_eq!([ops.recv().unwrap(), ops.recv().unwrap()], [Op::Write, Op::Sync]);
     log.submit(vec![entry(2)]);
     log.wal.shared.close();
-    go.send(()).unwrap();
+    allow_flush.send(()).unwrap();
     drop(log);
     assert!(ops.try_recv().is_err());
     assert_eq!(dir.open().unwrap().recovered.entries, plain_entries(1..=1));
@@ -222,12 +222,12 @@ fn dropping_the_log_flushes_nothing() {
 #[test]
 fn an_idle_log_confirms_its_last_flush() {
     let dir = Dir::new("idle");
-    let (hook, ops, go) = gated();
+    let (hook, ops, allow_flush) = flush_on_request();
     let mut log = dir.open_hooked(hook);
-    go.send(()).unwrap();
+    allow_flush.send(()).unwrap();
     log.write(vec![entry(1)]);
     assert_eq!([ops.recv().unwrap(), ops.recv().unwrap()], [Op::Write, Op::Sync]);
-    assert_eq!(ops.recv().unwrap(), Op::Write, "an empty batch after a second");
+    assert_eq!(ops.recv().unwrap(), Op::Write, "the writer appends an empty batch after a second");
     drop(log);
     assert!(ops.try_recv().is_err(), "the empty batch was flushed");
 

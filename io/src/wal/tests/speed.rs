@@ -1,5 +1,5 @@
-//! Measures the log against the bare system calls. It is not a test: run it by name in a release
-//! build.
+//! Compares the speed of the log with that of bare system calls. This is not a test. Run it by name, in a
+//! release build.
 //!
 //! `cargo test --release -p tribune-io -- --ignored --nocapture durable_records_per_second`
 //!
@@ -12,10 +12,10 @@ use std::time::Instant;
 
 use super::*;
 
-/// Alternates between the measurements, so that other load on the machine affects all of them.
+/// Alternates between the measurements, so that other load on the machine affects all of them equally.
 #[test]
 #[ignore = "a measurement"]
-#[allow(clippy::print_stdout, reason = "it is what this is for")]
+#[allow(clippy::print_stdout, reason = "the output is the result")]
 fn durable_records_per_second() {
     let root = std::env::var_os("TRIBUNE_WAL_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let dir = Dir(root.join(format!("tribune-wal-speed-{}", std::process::id())));
@@ -52,7 +52,7 @@ fn durable_records_per_second() {
     println!("bare to log by p50, one 256 B record: {:.2}", rows[0].p50() / rows[3].p50());
 }
 
-/// One kind of flush with its measurements.
+/// The measurements of one kind of flush.
 struct Row {
     name: &'static str,
     /// Records per flush.
@@ -76,13 +76,13 @@ impl Row {
         self.rates.push((FLUSHES * self.count) as f64 / started.elapsed().as_secs_f64());
     }
 
-    /// The median over all rounds.
+    /// Returns the median rate of all rounds, in records per second.
     fn rate(&mut self) -> f64 {
         self.rates.sort_unstable_by(f64::total_cmp);
         self.rates[self.rates.len() / 2]
     }
 
-    /// The median in microseconds. A few slow flushes do not change it.
+    /// Returns the median time of a flush in microseconds. A few slow flushes do not change it.
     fn p50(&mut self) -> f64 {
         self.micros.sort_unstable();
         self.micros[self.micros.len() / 2] as f64

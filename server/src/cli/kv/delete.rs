@@ -55,7 +55,7 @@ impl Delete {
         } else {
             (Vec::new(), "key")
         };
-        let deleted = client.delete(&path(key), &query).and_then(|it| it.held());
+        let deleted = client.delete(&path(key), &query).and_then(|it| it.applied());
         match deleted {
             Err(error) => Err(format!("Error! Did not delete {what} {key}: {error}").into()),
             Ok(false) if self.cas => {

@@ -112,7 +112,7 @@ impl Get {
     }
 }
 
-/// The rows of a successful response. Status 404 means that there are none.
+/// Returns the rows of a successful response. Status 404 means that no key matches.
 pub(super) fn found<T: serde::de::DeserializeOwned>(reply: Reply) -> Result<Vec<T>, String> {
     if reply.status == 404 {
         return Ok(Vec::new());

@@ -54,13 +54,13 @@ impl Import {
     }
 }
 
-/// Checks the syntax first, so that a typing error is not reported as a value of the wrong type.
+/// Parses the entries. Checks the syntax first, so that a syntax error is not reported as a wrong type.
 fn read(data: &[u8]) -> Result<Vec<Entry>, String> {
     let value: Value = serde_json::from_slice(data).map_err(|error| explain(data, &error))?;
     serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
-/// Describes what is wrong with `data`, in the words of the original, which people search for.
+/// Describes a syntax error in the words of the original, because people search for these.
 fn explain(data: &[u8], error: &serde_json::Error) -> String {
     let at = data.split_inclusive(|it| *it == b'\n').take(error.line().saturating_sub(1));
     let at = at.map(<[u8]>::len).sum::<usize>() + error.column().saturating_sub(1);
@@ -79,7 +79,7 @@ fn explain(data: &[u8], error: &serde_json::Error) -> String {
 }
 
 #[test]
-fn mistakes_in_json_read_like_the_originals() {
+fn syntax_errors_are_described_like_in_the_original() {
     let cases = [
         ("bad", "invalid character 'b' looking for beginning of value"),
         ("[{bad", "invalid character 'b' looking for beginning of object key string"),

@@ -48,7 +48,7 @@ struct Pair {
     flags: u64,
     #[serde(default)]
     session: Option<String>,
-    /// In base64; `null` if empty.
+    /// Encoded as base64. `null` if empty.
     #[serde(default)]
     value: Option<String>,
 }
@@ -59,7 +59,7 @@ struct Entry {
     key: String,
     #[serde(default)]
     flags: u64,
-    /// In base64.
+    /// Encoded as base64.
     #[serde(default)]
     value: String,
 }
@@ -70,7 +70,7 @@ impl Pair {
     }
 }
 
-/// Removes the slash that people write at the start of a key: `/web/port` means `web/port`.
+/// Removes a leading slash, which users often write: `/web/port` means `web/port`.
 fn key(argument: &str) -> &str {
     argument.strip_prefix('/').unwrap_or(argument)
 }

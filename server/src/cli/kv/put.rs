@@ -53,40 +53,42 @@ impl Put {
         if 0 < self.flags {
             query.push(("flags", flags.as_str()));
         }
-        let how = if self.cas {
+        let operation = if self.cas {
             let index = index.as_deref().ok_or_else(|| Failure::new(MISSING_INDEX))?;
             query.push(("cas", index));
-            How::Cas
+            Operation::Cas
         } else if self.acquire {
             query.push(("acquire", session.unwrap_or_default()));
-            How::Acquire
+            Operation::Acquire
         } else if self.release {
             query.push(("release", session.unwrap_or_default()));
-            How::Release
+            Operation::Release
         } else {
-            How::Plain
+            Operation::Plain
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error! Failed connecting: {error}"))?;
         let reply = client.put(&path(&key), &query, data);
-        match (how, reply.and_then(|it| it.held())) {
-            (How::Cas, Err(error)) => Err(format!("Error! Did not write to {key}: {error}").into()),
+        match (operation, reply.and_then(|it| it.applied())) {
+            (Operation::Cas, Err(error)) => {
+                Err(format!("Error! Did not write to {key}: {error}").into())
+            }
             (_, Err(error)) => Err(format!("Error! Failed writing data: {error}").into()),
-            (How::Cas, Ok(false)) => {
+            (Operation::Cas, Ok(false)) => {
                 Err(format!("Error! Did not write to {key}: CAS failed").into())
             }
-            (How::Acquire, Ok(false)) => Err(Failure::new("Error! Did not acquire lock")),
-            (How::Release, Ok(false)) => Err(Failure::new("Error! Did not release lock")),
-            (How::Plain, Ok(false)) => Err(format!("Error! Did not write to {key}").into()),
-            (How::Acquire, Ok(true)) => {
+            (Operation::Acquire, Ok(false)) => Err(Failure::new("Error! Did not acquire lock")),
+            (Operation::Release, Ok(false)) => Err(Failure::new("Error! Did not release lock")),
+            (Operation::Plain, Ok(false)) => Err(format!("Error! Did not write to {key}").into()),
+            (Operation::Acquire, Ok(true)) => {
                 terminal.line(format!("Success! Lock acquired on: {key}"));
                 Ok(())
             }
-            (How::Release, Ok(true)) => {
+            (Operation::Release, Ok(true)) => {
                 terminal.line(format!("Success! Lock released on: {key}"));
                 Ok(())
             }
-            (How::Plain | How::Cas, Ok(true)) => {
+            (Operation::Plain | Operation::Cas, Ok(true)) => {
                 terminal.line(format!("Success! Data written to: {key}"));
                 Ok(())
             }
@@ -103,7 +105,8 @@ impl Put {
                 return Err(format!("Too many arguments (expected 1 or 2, got {count})"));
             }
         };
-        // Commands that read ignore the slash. A write with it would create a different key.
+        // `kv get`, `kv export` and `kv delete` ignore a leading slash. A write with it would create a
+        // different key.
         if name.starts_with('/') {
             let why = "Invalid key. Key must not begin with a '/'";
             return Err(format!("Failed writing data: {why}: {name}"));
@@ -118,7 +121,7 @@ impl Put {
 }
 
 #[derive(Clone, Copy)]
-enum How {
+enum Operation {
     Plain,
     Cas,
     Acquire,

@@ -43,7 +43,7 @@ pub(crate) struct Health {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Healths {
+struct ClusterHealth {
     healthy: bool,
     failure_tolerance: u64,
     servers: Vec<ServerHealth>,
@@ -69,11 +69,11 @@ impl Health {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let client = connect(&self.target, terminal)?;
         let health = client.get("/v1/operator/autopilot/health", &[]).and_then(|reply| {
-            // An unhealthy server is a valid answer for people, and a failure for programs.
-            let known = [200, 429].contains(&reply.status);
-            if known { Ok(serde_json::from_slice(&reply.body)?) } else { reply.json() }
+            // Status 429 means that a server is unhealthy. The body has the same form as with status 200.
+            let complete = [200, 429].contains(&reply.status);
+            if complete { Ok(serde_json::from_slice(&reply.body)?) } else { reply.json() }
         });
-        let health: Healths = health.map_err(explain)?;
+        let health: ClusterHealth = health.map_err(explain)?;
         let tolerance = health.failure_tolerance.to_string();
         let rows = [("Healthy:", health.healthy.to_string()), ("Failure Tolerance:", tolerance)];
         terminal.line(table::pairs(&rows, 1));
@@ -89,9 +89,9 @@ impl ServerHealth {
     fn row(self) -> Vec<String> {
         let [healthy, voter] = [self.healthy, self.voter].map(|it| it.to_string());
         let log = self.last_index.to_string();
-        let who = [self.name, self.id, self.address, self.serf_status, self.version];
-        let how = [voter, healthy, self.last_contact, log, self.stable_since];
-        who.into_iter().chain(how).collect()
+        let identity = [self.name, self.id, self.address, self.serf_status, self.version];
+        let condition = [voter, healthy, self.last_contact, log, self.stable_since];
+        identity.into_iter().chain(condition).collect()
     }
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct State {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct States {
+struct ClusterState {
     healthy: bool,
     failure_tolerance: u64,
     optimistic_failure_tolerance: u64,
@@ -151,13 +151,13 @@ impl State {
             terminal.line(format!("{value:#}"));
             return Ok(());
         }
-        let state: States = serde_json::from_slice(&body).map_err(|it| explain(it.into()))?;
+        let state: ClusterState = serde_json::from_slice(&body).map_err(|it| explain(it.into()))?;
         terminal.line(state.to_text());
         Ok(())
     }
 }
 
-impl States {
+impl ClusterState {
     fn to_text(&self) -> String {
         let rows = [
             ("Healthy:", self.healthy.to_string()),

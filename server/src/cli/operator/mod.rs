@@ -10,7 +10,7 @@ use super::client::Client;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
 
-/// Inspect and change the servers of the cluster. Mistakes here can cost the quorum and lose data
+/// Inspect and change the servers of the cluster. A mistake can make the cluster lose its quorum or data
 #[derive(Debug, Subcommand)]
 pub(crate) enum Operator {
     /// Show the health of the servers, and the settings of autopilot

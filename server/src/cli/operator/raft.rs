@@ -69,9 +69,9 @@ impl ListPeers {
 
 impl Peer {
     fn row(self) -> Vec<String> {
-        let part = if self.leader { "leader" } else { "follower" };
-        let [part, voter] = [part.to_owned(), self.voter.to_string()];
-        vec![self.node, self.id, self.address, part, voter, self.protocol_version]
+        let state = if self.leader { "leader" } else { "follower" };
+        let [state, voter] = [state.to_owned(), self.voter.to_string()];
+        vec![self.node, self.id, self.address, state, voter, self.protocol_version]
     }
 }
 
@@ -140,7 +140,7 @@ impl TransferLeader {
             .and_then(|it| it.json())
             .map_err(|error| format!("Error transferring leadership: {error}"))?;
         if !done.success {
-            return Err(Failure::new("Error transferring leadership: nobody took it"));
+            return Err(Failure::new("Error transferring leadership: no server took over"));
         }
         terminal.line("Success");
         Ok(())

@@ -43,7 +43,7 @@ pub(crate) struct SetConfig {
     /// Accepted and stored for compatibility. It has no effect.
     #[arg(long, num_args = 0..=1, require_equals = true, value_name = "true|false")]
     disable_upgrade_migration: Option<bool>,
-    /// A server is unhealthy if the leader has not heard from it for longer than this.
+    /// A server is unhealthy if its last contact with the leader is longer ago than this.
     #[arg(long, value_name = "200ms", value_parser = span)]
     last_contact_threshold: Option<String>,
     /// A server is unhealthy if its log is more than this number of entries behind the leader's.
@@ -73,11 +73,11 @@ impl SetConfig {
         for (name, value) in self.changes() {
             settings.insert(name.to_owned(), value);
         }
-        // Another operator may have changed the settings in the meantime.
+        // Another operator may have changed the settings since they were read.
         let cas = settings.get("ModifyIndex").and_then(Value::as_u64).unwrap_or(0).to_string();
         let body = Value::from(settings).to_string();
         let client = connect(&self.target, terminal)?;
-        let done = client.put(PATH, &[("cas", &cas)], body).and_then(|it| it.held());
+        let done = client.put(PATH, &[("cas", &cas)], body).and_then(|it| it.applied());
         if !done.map_err(|error| format!("Error setting Autopilot configuration: {error}"))? {
             let message = "Configuration could not be atomically updated, please try again";
             return Err(Failure::new(message));
@@ -104,7 +104,7 @@ impl SetConfig {
     }
 }
 
-/// All settings in the order of the response, so that unknown ones of a later release are kept.
+/// Returns all settings of the response, including those of a later release, so that a write keeps them.
 fn read(target: &Target, terminal: &Terminal<'_>) -> Result<Map<String, Value>, Failure> {
     let client = connect(target, terminal)?;
     let settings = client.get(PATH, &[]).and_then(|it| it.json());
@@ -122,7 +122,7 @@ fn number(text: &str) -> Result<u64, String> {
     Err(format!("strconv.ParseUint: parsing {text:?}: {what}"))
 }
 
-/// A duration, as the API writes it.
+/// Parses a duration and formats it like the API.
 fn span(text: &str) -> Result<String, String> {
     duration::parse(text).map(duration::format).map_err(|error| error.to_string())
 }

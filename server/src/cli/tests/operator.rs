@@ -58,14 +58,14 @@ fn wrong_arguments_are_reported_like_in_the_original() {
         ),
     ];
     for (flag, want) in cases {
-        let ran = run(&format!("operator autopilot set-config {flag}"));
-        assert_eq!(ran.err.lines().next(), Some(want), "{flag}");
-        assert_eq!(ran.code, ExitCode::FAILURE, "{flag}");
+        let outcome = run(&format!("operator autopilot set-config {flag}"));
+        assert_eq!(outcome.err.lines().next(), Some(want), "{flag}");
+        assert_eq!(outcome.code, ExitCode::FAILURE, "{flag}");
     }
 }
 
 #[test]
-fn servers_are_listed() {
+fn list_peers_prints_the_raft_configuration_as_a_table() {
     let agent = Agent::new(&[(
         "GET /v1/operator/raft/configuration?stale=",
         200,
@@ -83,14 +83,14 @@ fn servers_are_listed() {
 }
 
 #[test]
-fn servers_are_removed() {
+fn remove_peer_accepts_an_id_or_an_address() {
     let agent = Agent::new(&[("DELETE /v1/operator/raft/peer?id=a%2Fb", 200, "")]);
-    let ran = agent.run(&["operator", "raft", "remove-peer", "-id=a/b"]);
-    assert_eq!(ran, printed("Removed peer with id \"a/b\""));
+    let outcome = agent.run(&["operator", "raft", "remove-peer", "-id=a/b"]);
+    assert_eq!(outcome, printed("Removed peer with id \"a/b\""));
 
     let agent = Agent::new(&[("DELETE /v1/operator/raft/peer?address=1%3A2", 200, "")]);
-    let ran = agent.run(&["operator", "raft", "remove-peer", "-address", "1:2"]);
-    assert_eq!(ran, printed("Removed peer with address \"1:2\""));
+    let outcome = agent.run(&["operator", "raft", "remove-peer", "-address", "1:2"]);
+    assert_eq!(outcome, printed("Removed peer with address \"1:2\""));
 
     let agent = Agent::new(&[(
         "DELETE /v1/operator/raft/peer?id=x",
@@ -105,20 +105,20 @@ fn servers_are_removed() {
 }
 
 #[test]
-fn leadership_is_transferred() {
+fn transfer_leader_reports_the_result_of_the_transfer() {
     let line = ["operator", "raft", "transfer-leader"];
     let agent =
         Agent::new(&[("PUT /v1/operator/raft/transfer-leader", 200, r#"{"Success":true}"#)]);
     assert_eq!(agent.run(&line), printed("Success"));
 
     let agent = Agent::new(&[("PUT /v1/operator/raft/transfer-leader?id=x", 500, "no")]);
-    let ran = agent.run(&[&line[..], &["-id=x"]].concat());
+    let outcome = agent.run(&[&line[..], &["-id=x"]].concat());
     let want = "Error transferring leadership: Unexpected response code: 500 (no)";
-    assert_eq!(ran, failed(want));
+    assert_eq!(outcome, failed(want));
 }
 
 #[test]
-fn settings_are_shown() {
+fn get_config_prints_one_setting_per_line() {
     let agent = Agent::new(&[("GET /v1/operator/autopilot/configuration", 200, SETTINGS)]);
     let want = printed(
         "CleanupDeadServers = true\n\
@@ -134,7 +134,7 @@ fn settings_are_shown() {
 }
 
 #[test]
-fn settings_are_not_changed_after_a_concurrent_change() {
+fn set_config_writes_the_settings_unless_they_have_changed_since_they_were_read() {
     let line = ["operator", "autopilot", "set-config"];
     let agent = Agent::new(&[
         ("GET /v1/operator/autopilot/configuration", 200, SETTINGS),
@@ -152,8 +152,8 @@ fn settings_are_not_changed_after_a_concurrent_change() {
         "-redundancy-zone-tag=z",
         "-disable-upgrade-migration",
     ];
-    let ran = agent.run(&[&line[..], &flags].concat());
-    assert_eq!(ran, printed("Configuration updated!"));
+    let outcome = agent.run(&[&line[..], &flags].concat());
+    assert_eq!(outcome, printed("Configuration updated!"));
 
     let agent = Agent::new(&[
         ("GET /v1/operator/autopilot/configuration", 200, "{\"MinQuorum\":1,\"ModifyIndex\":7}"),
@@ -175,7 +175,7 @@ fn health_is_printed_as_a_table_and_sets_the_exit_code() {
         429,
         r#"{"Healthy":false,"FailureTolerance":0,"Servers":[{"ID":"i1","Name":"n1","Address":"10.0.0.1:8300","SerfStatus":"alive","Version":"1.2.3","Leader":true,"LastContact":"0s","LastTerm":2,"LastIndex":17,"Healthy":false,"Voter":true,"StableSince":"2026-01-02T03:04:05Z"}]}"#,
     )]);
-    let want = Ran {
+    let want = Outcome {
         code: ExitCode::from(2),
         ..printed(
             "Healthy:           false\n\
@@ -219,10 +219,10 @@ fn the_state_of_all_servers_is_printed() {
                Meta:\n         \
                   \"rack\": \"r1\"",
     );
-    let ran = agent.run(&line);
-    assert_eq!(ran, want);
+    let outcome = agent.run(&line);
+    assert_eq!(outcome, want);
 
     let agent = Agent::new(&[("GET /v1/operator/autopilot/state", 200, STATE)]);
-    let ran = agent.run(&[&line[..], &["-format=json"]].concat());
-    assert!(ran.out.contains("\"FailureTolerance\": 1,"), "{}", ran.out);
+    let outcome = agent.run(&[&line[..], &["-format=json"]].concat());
+    assert!(outcome.out.contains("\"FailureTolerance\": 1,"), "{}", outcome.out);
 }

@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use super::{Agent, Ran, failed, printed, run};
+use super::{Agent, Outcome, failed, printed, run};
 
 #[test]
-fn events_are_fired() {
+fn event_prints_the_id_of_the_fired_event() {
     const ALIVE: (&str, u16, &str) = ("GET /v1/agent/self", 200, "{}");
     let agent = Agent::new(&[ALIVE, ("PUT /v1/event/fire/e", 200, r#"{"ID":"78c5"}"#)]);
     assert_eq!(agent.run(&["event", "-name=e"]), printed("Event ID: 78c5"));
@@ -50,7 +50,7 @@ fn the_keyring_is_listed_and_changed() {
     assert_eq!(keyring(request, &["-use=a="]), want);
     const NO: &str = "1 error occurred:\n\t* n1: Removing the primary key is not allowed\n\n";
     let request = &[("DELETE /v1/operator/keyring {\"Key\":\"a=\"}", 500, NO)];
-    let want = Ran {
+    let want = Outcome {
         code: ExitCode::FAILURE,
         out: "==> Removing gossip encryption key...\n".to_owned(),
         err: "error: Unexpected response code: 500 (1 error occurred:\n\t* n1: Removing the \
@@ -68,27 +68,27 @@ fn join_tries_all_addresses_and_reports_each_failure() {
         ("PUT /v1/agent/join/b", 200, ""),
         ("PUT /v1/agent/join/c", 200, ""),
     ]);
-    let complaint =
+    let message =
         "Error joining address 'a:1': Unexpected response code: 500 (1 error occurred:)\n";
-    let want = Ran {
-        err: complaint.to_owned(),
+    let want = Outcome {
+        err: message.to_owned(),
         ..printed("Successfully joined cluster by contacting 2 nodes.")
     };
     assert_eq!(agent.run(&["join", "a:1", "b", "c"]), want);
     let agent = Agent::new(&[("PUT /v1/agent/join/a:1?wan=1", 500, REFUSED)]);
-    assert_eq!(agent.run(&["join", "-wan", "a:1"]), failed(complaint.trim_end()));
+    assert_eq!(agent.run(&["join", "-wan", "a:1"]), failed(message.trim_end()));
 }
 
 #[test]
 fn force_leave_removes_a_member() {
-    let silence = || Ran { code: ExitCode::SUCCESS, out: String::new(), err: String::new() };
+    let success = || Outcome { code: ExitCode::SUCCESS, out: String::new(), err: String::new() };
     let agent = Agent::new(&[("PUT /v1/agent/force-leave/n", 200, "")]);
-    assert_eq!(agent.run(&["force-leave", "n"]), silence());
+    assert_eq!(agent.run(&["force-leave", "n"]), success());
     let agent = Agent::new(&[("PUT /v1/agent/force-leave/n?prune=1", 200, "")]);
-    assert_eq!(agent.run(&["force-leave", "-prune", "n"]), silence());
+    assert_eq!(agent.run(&["force-leave", "-prune", "n"]), success());
     const UNKNOWN: &str = "agent: No node found with name 'n'";
     let agent = Agent::new(&[("PUT /v1/agent/force-leave/n.dc2?wan=1", 200, "")]);
-    assert_eq!(agent.run(&["force-leave", "-wan", "n.dc2"]), silence());
+    assert_eq!(agent.run(&["force-leave", "-wan", "n.dc2"]), success());
     let agent = Agent::new(&[("PUT /v1/agent/force-leave/n", 500, UNKNOWN)]);
     let want = "Error force leaving: Unexpected response code: 500 \
                 (agent: No node found with name 'n')";
@@ -101,13 +101,13 @@ const NODES: &str = r#"[
     {"Node":"n","Segment":"","Coord":{"Vec":[0.001,0.002,0,0,0,0,0,0],"Error":1.5,"Adjustment":-9,"Height":0.0002}},
     {"Node":"s","Segment":"x","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":0}}]"#;
 
-const ME: (&str, u16, &str) =
+const OWN_AGENT: (&str, u16, &str) =
     ("GET /v1/agent/self", 200, r#"{"Config":{"NodeName":"me","Datacenter":"dc7"}}"#);
 
 #[test]
 fn round_trip_times_are_estimated_like_in_the_original() {
-    const ASKED: &[(&str, u16, &str)] = &[("GET /v1/coordinate/nodes", 200, NODES)];
-    let rtt = |one, other| Agent::new(ASKED).run(&["rtt", one, other]);
+    const REQUEST: &[(&str, u16, &str)] = &[("GET /v1/coordinate/nodes", 200, NODES)];
+    let rtt = |one, other| Agent::new(REQUEST).run(&["rtt", one, other]);
     let lan = |text: &str| printed(&format!("Estimated {text} ms (using LAN coordinates)"));
     assert_eq!(rtt("me", "b"), lan("me <-> b rtt: 5.700"));
     // An adjustment that would make the estimate negative is ignored.
@@ -117,22 +117,22 @@ fn round_trip_times_are_estimated_like_in_the_original() {
     assert_eq!(rtt("me", "x"), unknown("x"));
     // Nodes of different segments have no common coordinate system.
     assert_eq!(rtt("me", "s"), unknown("me"));
-    let own = Agent::new(&[ME, ("GET /v1/coordinate/nodes", 200, NODES)]);
+    let own = Agent::new(&[OWN_AGENT, ("GET /v1/coordinate/nodes", 200, NODES)]);
     assert_eq!(own.run(&["rtt", "b"]), lan("b <-> me rtt: 5.700"));
 }
 
 #[test]
 fn round_trip_times_between_datacenters_use_wan_coordinates() {
-    const AREAS: &str = r#"[
+    const COORDINATES: &str = r#"[
         {"Datacenter":"dc7","AreaID":"wan","Coordinates":[{"Node":"me","Segment":"",
          "Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":0.0001}}]},
         {"Datacenter":"dc2","AreaID":"wan","Coordinates":[{"Node":"me","Segment":"",
          "Coord":{"Vec":[0.5,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":0.0001}}]}]"#;
-    const ASKED: (&str, u16, &str) = ("GET /v1/coordinate/datacenters", 200, AREAS);
-    let agent = Agent::new(&[ME, ASKED]);
+    const REQUEST: (&str, u16, &str) = ("GET /v1/coordinate/datacenters", 200, COORDINATES);
+    let agent = Agent::new(&[OWN_AGENT, REQUEST]);
     let want = "Estimated me.dc2 <-> me.dc7 rtt: 500.200 ms (using WAN coordinates)";
     assert_eq!(agent.run(&["rtt", "-wan", "me.dc2"]), printed(want));
-    let agent = Agent::new(&[ASKED]);
+    let agent = Agent::new(&[REQUEST]);
     let want = "Could not find a coordinate for node \"me.dc2\"";
     assert_eq!(agent.run(&["rtt", "-wan", "me.dc2", "me.dc9"]), failed(want));
 }
@@ -176,8 +176,8 @@ fn wrong_arguments_are_reported_before_any_request() {
         ("keyring", "Usage: tribune keyring [options]\n"),
     ];
     for (line, want) in explained {
-        let ran = run(line);
-        assert_eq!((ran.code, ran.out.as_str()), (ExitCode::FAILURE, ""), "{line}");
-        assert!(ran.err.starts_with(want), "{line}: {}", ran.err);
+        let outcome = run(line);
+        assert_eq!((outcome.code, outcome.out.as_str()), (ExitCode::FAILURE, ""), "{line}");
+        assert!(outcome.err.starts_with(want), "{line}: {}", outcome.err);
     }
 }

@@ -15,7 +15,7 @@ impl Watch {
         client: &Client,
         terminal: &mut Terminal<'_>,
     ) -> Result<(), Failure> {
-        let (path, query) = self.followed()?;
+        let (path, query) = self.changes_request()?;
         let mut events = Events::default();
         loop {
             let index = events.id.clone();
@@ -23,7 +23,7 @@ impl Watch {
             query.push(("stream", ""));
             query.extend(index.as_deref().map(|it| ("index", it)));
             let (out, mut closed) = (&mut *terminal.out, false);
-            let read = client.asker.follow(&path, &query, |bytes| {
+            let read = client.api.follow(&path, &query, |bytes| {
                 events.read(bytes, out).inspect_err(|_| closed = true)
             });
             match client.runtime.block_on(read) {
@@ -38,8 +38,8 @@ impl Watch {
         }
     }
 
-    /// The path and the parameters for the rows that the flags select.
-    fn followed(&self) -> Result<(String, Parameters<'_>), Failure> {
+    /// Returns the path and the query parameters for the rows that the flags select.
+    fn changes_request(&self) -> Result<(String, Parameters<'_>), Failure> {
         let name = |it: &Option<String>| it.clone().unwrap_or_default();
         let mut query: Vec<_> = self.tag.iter().map(|it| ("tag", it.as_str())).collect();
         query.extend(self.passingonly.as_deref().map(|it| ("passing", it)));
@@ -90,11 +90,11 @@ impl Events {
     }
 }
 
-/// The pause before another connection.
+/// The pause before the next connection.
 const RETRY: Duration = Duration::from_secs(1);
 
 #[test]
-fn events_are_printed_as_lines_however_they_arrive() {
+fn each_event_is_printed_on_one_line_even_if_it_arrives_in_pieces() {
     let text = b"id: 7\n\nid: 9\ndata: [1]\n\nevent: compacted\nid: 12\ndata: {}\n\n";
     for len in 1..text.len() {
         let (mut events, mut out) = (Events::default(), Vec::new());

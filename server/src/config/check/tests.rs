@@ -25,7 +25,7 @@ fn host() -> Host {
 fn check(cases: &[(&str, &str)]) {
     for &(text, want) in cases {
         let error = build(&["data_dir = \"/nowhere\"", text]).unwrap_err();
-        let BuildError::Senseless(problems) = &error else { panic!("{text}: {error}") };
+        let BuildError::Invalid(problems) = &error else { panic!("{text}: {error}") };
         let messages: Vec<_> = problems.iter().map(|it| it.message.as_str()).collect();
         assert_eq!(messages, [want], "{text}");
     }
@@ -183,9 +183,9 @@ fn a_definition_that_is_only_partly_supported_causes_a_warning() {
     let checks = "service {\n name = \"a\"\n checks = [{ grpc = \"a:1\", interval = \"5s\" },\
                   { http = \"https://a\", interval = \"5s\" }]\n}";
     assert_eq!(warnings(checks), [""; 0]);
-    let meshed = warnings("service {\n name = \"a\"\n connect { native = true }\n}");
+    let connected = warnings("service {\n name = \"a\"\n connect { native = true }\n}");
     let want = "service \"a\": connect is not supported yet, the service runs without it";
-    assert_eq!(meshed, [want]);
+    assert_eq!(connected, [want]);
     let orphan = warnings("check {\n name = \"a\"\n service_id = \"b\"\n ttl = \"5s\"\n}");
     assert!(orphan[0].starts_with("check \"a\" is of service \"b\", which no"), "{orphan:?}");
 }
@@ -282,7 +282,7 @@ fn a_server_stays_a_member_when_it_stops_unless_configured_to_leave() {
 }
 
 #[test]
-fn the_settings_of_a_cluster_are_read() {
+fn cluster_settings_are_read_and_a_zero_interval_means_the_default() {
     let config = build(&[
         "data_dir = \"/nowhere\"\nserver = true\nraft_protocol = 3",
         "retry_join = [\"a\", \"b\"]\nretry_interval = \"0s\"\nbootstrap_expect = 3",

@@ -10,14 +10,14 @@ use tokio::time::sleep;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-use super::at_home::AtHome;
 use super::forecast::{Dc, FaultForecast};
 use super::journal::Journal;
-use super::ledger::Ledger;
+use super::key_oracle::KeyOracle;
+use super::local_latency::LocalLatency;
 use super::verdict::Verdicts;
 use super::{DATACENTERS, Size, agent_name, dc_name, port, server_name};
 use crate::turmoil::client::{self, Answer};
-use crate::turmoil::zone;
+use crate::turmoil::dns_client;
 
 /// The data that all clients of a datacenter share.
 #[derive(Clone, Debug)]
@@ -28,12 +28,12 @@ pub(super) struct SimClients {
     pub(super) seed: u64,
     pub(super) forecast: FaultForecast,
     pub(super) verdicts: Verdicts,
-    pub(super) ledger: Ledger,
+    pub(super) key_oracle: KeyOracle,
     pub(super) journal: Journal,
     /// The number of datacenters that have completed their start.
     pub(super) ready: Rc<Cell<usize>>,
     /// The durations of requests within a datacenter.
-    pub(super) at_home: Rc<RefCell<AtHome>>,
+    pub(super) local_latency: Rc<RefCell<LocalLatency>>,
 }
 
 /// A client.
@@ -45,7 +45,7 @@ pub(super) struct SimClient {
 
 /// A request with its response.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct Exchange {
     pub(super) begin: Duration,
     took: Duration,
     host: String,
@@ -64,9 +64,9 @@ struct Expected {
 
 /// The result of a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Fate {
-    Done,
-    Outrun,
+enum WriteOutcome {
+    Acknowledged,
+    Conflict,
     Unknown,
 }
 
@@ -81,20 +81,20 @@ impl SimClients {
         self.ready.set(self.ready.get() + 1);
         for target in 0..DATACENTERS {
             let name = dc_name(target);
-            self.settle(&format!("writer {name}"), |it| it.write_for(target));
-            self.settle(&format!("waiter {name}"), |it| it.wait_for(target));
+            self.spawn(&format!("writer {name}"), |it| it.write_for(target));
+            self.spawn(&format!("waiter {name}"), |it| it.wait_for(target));
         }
-        self.settle("reader", SimClient::read_around);
-        self.settle("seeker", SimClient::look_up);
-        self.settle("inspector", SimClient::inspect);
-        self.settle("lister", SimClient::list);
-        let mut stormed = false;
+        self.spawn("reader", SimClient::read_random_keys);
+        self.spawn("seeker", SimClient::look_up);
+        self.spawn("inspector", SimClient::inspect);
+        self.spawn("lister", SimClient::list);
+        let mut burst_sent = false;
         while self.forecast.healed().is_none() {
             sleep(Duration::from_millis(100)).await;
-            if !stormed && self.forecast.storm().is_some_and(|it| it <= now()) {
-                stormed = true;
-                for number in 0..CROWD {
-                    self.settle(&format!("crowd {number}"), SimClient::ask_once);
+            if !burst_sent && self.forecast.burst().is_some_and(|it| it <= now()) {
+                burst_sent = true;
+                for number in 0..BURST_CLIENTS {
+                    self.spawn(&format!("crowd {number}"), SimClient::read_once);
                 }
             }
         }
@@ -102,12 +102,12 @@ impl SimClients {
         Ok(())
     }
 
-    fn settle<F: Future<Output = ()> + 'static>(
+    fn spawn<F: Future<Output = ()> + 'static>(
         &self,
         name: &str,
-        live: impl FnOnce(SimClient) -> F,
+        run: impl FnOnce(SimClient) -> F,
     ) {
-        spawn_local(live(self.client(name)));
+        spawn_local(run(self.client(name)));
     }
 
     fn client(&self, name: &str) -> SimClient {
@@ -142,14 +142,14 @@ impl SimClient {
                 continue;
             };
             known = match self.write(&host, &key, target, index).await {
-                Fate::Done | Fate::Outrun => None,
-                Fate::Unknown => Some(index),
+                WriteOutcome::Acknowledged | WriteOutcome::Conflict => None,
+                WriteOutcome::Unknown => Some(index),
             };
         }
     }
 
     /// Reads random keys in all datacenters.
-    async fn read_around(mut self) {
+    async fn read_random_keys(mut self) {
         while self.pause(100, 400).await {
             let (target, owner) = (self.dc(), self.dc());
             let Some(host) = self.host() else { continue };
@@ -191,16 +191,16 @@ impl SimClient {
     async fn list(mut self) {
         while self.pause(300, 900).await {
             let Some(host) = self.host() else { continue };
-            let asked = self.get("list", &host, "/v1/catalog/datacenters", PATIENCE).await;
-            if !self.all.forecast.is_fine_since(self.all.dc, asked.begin) {
+            let exchange = self.get("list", &host, "/v1/catalog/datacenters", WAIT_MAX).await;
+            if !self.all.forecast.is_working_since(self.all.dc, exchange.begin) {
                 continue;
             }
-            let whole = asked.body().is_some_and(|body| {
+            let whole = exchange.body().is_some_and(|body| {
                 (0..DATACENTERS).all(|it| body.contains(&format!("\"{}\"", dc_name(it))))
             });
-            self.check("MD-6", whole, || format!("{asked}: a datacenter is missing"));
-            self.check("MD-6", asked.took <= AT_ONCE, || {
-                format!("{asked}: the response took too long")
+            self.check("MD-6", whole, || format!("{exchange}: a datacenter is missing"));
+            self.check("MD-6", exchange.took <= LOCAL_MAX, || {
+                format!("{exchange}: the response took too long")
             });
         }
     }
@@ -211,29 +211,32 @@ impl SimClient {
         while self.pause(500, 1_500).await {
             let Some(host) = self.host() else { continue };
             let own = format!("{}-", dc_name(self.all.dc));
-            let asked = self.get("list", &host, "/v1/agent/members", PATIENCE).await;
-            for name in asked.fields("Name") {
+            let exchange = self.get("list", &host, "/v1/agent/members", WAIT_MAX).await;
+            for name in exchange.fields("Name") {
                 self.check("MD-4", name.starts_with(&own), || {
-                    format!("{asked}: {name} is of another datacenter")
+                    format!("{exchange}: {name} is of another datacenter")
                 });
             }
             let target = self.dc();
             let path = format!("/v1/catalog/nodes?dc={}", dc_name(target));
-            let asked = self.get("list", &host, &path, PATIENCE).await;
-            self.judge(&asked, Expected { target, changes: false, wait: Duration::ZERO });
-            let there = format!("{}-", dc_name(target));
-            for name in asked.fields("Node") {
-                self.check("MD-4", name.starts_with(&there), || {
-                    format!("{asked}: {name} does not belong there")
+            let exchange = self.get("list", &host, &path, WAIT_MAX).await;
+            self.check_exchange(
+                &exchange,
+                Expected { target, changes: false, wait: Duration::ZERO },
+            );
+            let prefix = format!("{}-", dc_name(target));
+            for name in exchange.fields("Node") {
+                self.check("MD-4", name.starts_with(&prefix), || {
+                    format!("{exchange}: {name} is of another datacenter")
                 });
             }
             let server = self.rng.below(self.all.size.servers as u64) as usize;
             let server = server_name(self.all.dc, server);
-            if self.all.forecast.is_there(&server) {
-                let asked = self.get("list", &server, "/v1/agent/members?wan=1", PATIENCE).await;
-                for name in asked.fields("Name") {
+            if self.all.forecast.is_available(&server) {
+                let exchange = self.get("list", &server, "/v1/agent/members?wan=1", WAIT_MAX).await;
+                for name in exchange.fields("Name") {
                     self.check("MD-5", self.is_server(&name), || {
-                        format!("{asked}: {name} does not belong there")
+                        format!("{exchange}: {name} is no server")
                     });
                 }
             }
@@ -241,108 +244,111 @@ impl SimClient {
     }
 
     /// Sends one request, at the same time as many other clients.
-    async fn ask_once(mut self) {
+    async fn read_once(mut self) {
         let target = self.dc();
         let Some(host) = self.host() else { return };
         let path = format!("/v1/kv/{}?raw&dc={}", key(target, target), dc_name(target));
-        let asked = self.get("storm", &host, &path, PATIENCE).await;
-        let answered = asked.is_success() && asked.took <= CROWD_MAX;
+        let exchange = self.get("storm", &host, &path, WAIT_MAX).await;
+        let answered = exchange.is_success() && exchange.took <= BURST_MAX;
         self.check("LV-3", answered, || {
-            format!("{asked}: failed or too slow, with many clients at once")
+            format!("{exchange}: failed or too slow, with many clients at once")
         });
     }
 
     async fn ask_health(&self, host: &str, target: Dc) {
         let path = format!("/v1/health/service/web?passing&dc={}", dc_name(target));
-        let asked = self.get("health", host, &path, PATIENCE).await;
-        self.judge(&asked, Expected { target, changes: false, wait: Duration::ZERO });
-        if !asked.is_success() {
+        let exchange = self.get("health", host, &path, WAIT_MAX).await;
+        self.check_exchange(&exchange, Expected { target, changes: false, wait: Duration::ZERO });
+        if !exchange.is_success() {
             return;
         }
-        let there = format!("{}-", dc_name(target));
-        for name in asked.fields("Node") {
-            self.check("MD-1", name.starts_with(&there), || {
-                format!("{asked}: {name} does not belong there")
+        let prefix = format!("{}-", dc_name(target));
+        for name in exchange.fields("Node") {
+            self.check("MD-1", name.starts_with(&prefix), || {
+                format!("{exchange}: {name} is of another datacenter")
             });
         }
-        let ports = asked.body().unwrap_or_default();
+        let ports = exchange.body().unwrap_or_default();
         let ports = ports.split("\"Port\":").skip(1);
         let digits = |it: &str| it.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
-        self.judge_ports(target, asked.begin, &asked.to_string(), ports.filter_map(digits));
+        self.check_ports(target, exchange.begin, &exchange.to_string(), ports.filter_map(digits));
     }
 
     async fn ask_dns(&self, host: &str, target: Dc) {
         let begin = now();
         let name = format!("web.service.{}.consul", dc_name(target));
-        let told = zone::ports(host, &name, DNS_PATIENCE).await;
+        let response = dns_client::ports(host, &name, DNS_WAIT_MAX).await;
         let (took, forecast) = (now() - begin, &self.all.forecast);
-        let told_text = match &told {
+        let result = match &response {
             Ok(ports) => format!("{ports:?}"),
             Err(error) => error.kind().to_string(),
         };
-        let what = format!("{name} at {host}: {told_text}, {} ms", took.as_millis());
+        let what = format!("{name} at {host}: {result}, {} ms", took.as_millis());
         self.note("dns", begin, what.clone());
-        if forecast.is_linked_since(self.all.dc, target, begin) {
+        if forecast.is_reachable_since(self.all.dc, target, begin) {
             let id = if target == self.all.dc { "MD-2" } else { "MD-5" };
-            self.check(id, told.is_ok(), || what.clone());
-        } else if forecast.is_severed_since(self.all.dc, target, begin) {
-            self.check("MD-2", told.is_err(), || {
+            self.check(id, response.is_ok(), || what.clone());
+        } else if forecast.is_unreachable_since(self.all.dc, target, begin) {
+            self.check("MD-2", response.is_err(), || {
                 format!("{what}: a response, although the datacenter is unreachable")
             });
         }
-        if let Ok(ports) = told {
-            self.judge_ports(target, begin, &what, ports.into_iter());
+        if let Ok(ports) = response {
+            self.check_ports(target, begin, &what, ports.into_iter());
         }
     }
 
     /// Checks the ports in a response. They must be those of the healthy instances in `target`.
-    fn judge_ports(
+    fn check_ports(
         &self,
         target: Dc,
         begin: Duration,
         what: &str,
-        named: impl Iterator<Item = u16>,
+        ports: impl Iterator<Item = u16>,
     ) {
-        let named: Vec<_> = named.filter(|it| *it != 0).collect();
-        let theirs = port(target, 0)..port(target, self.all.size.agents);
-        for port in &named {
-            self.check("MD-1", theirs.contains(port), || {
+        let listed: Vec<_> = ports.filter(|it| *it != 0).collect();
+        let target_ports = port(target, 0)..port(target, self.all.size.agents);
+        for port in &listed {
+            self.check("MD-1", target_ports.contains(port), || {
                 format!("{what}: port {port} is of another datacenter")
             });
         }
-        if !self.all.forecast.is_linked_since(self.all.dc, target, begin) {
+        if !self.all.forecast.is_reachable_since(self.all.dc, target, begin) {
             return;
         }
-        for (port, well) in self.all.forecast.well_since(begin) {
-            if theirs.contains(&port) {
-                self.check("CH-2", named.contains(&port) == well, || {
-                    format!("{what}: port {port} is {}", if well { "healthy" } else { "unhealthy" })
+        for (port, healthy) in self.all.forecast.services_since(begin) {
+            if target_ports.contains(&port) {
+                self.check("CH-2", listed.contains(&port) == healthy, || {
+                    format!(
+                        "{what}: port {port} is {}",
+                        if healthy { "healthy" } else { "unhealthy" }
+                    )
                 });
             }
         }
     }
 
     /// Writes the next value of `key`, unless the key has changed since `index`.
-    async fn write(&self, host: &str, key: &str, target: Dc, index: u64) -> Fate {
-        let (count, value) = self.all.ledger.attempt(key);
-        let path = format!("/v1/kv/{key}?cas={index}{}", self.of(target));
-        let asked = self.ask(("put", "PUT"), host, &path, value, PATIENCE).await;
-        self.judge(&asked, Expected { target, changes: true, wait: Duration::ZERO });
-        let Some(answer) = &asked.answer else { return Fate::Unknown };
+    async fn write(&self, host: &str, key: &str, target: Dc, index: u64) -> WriteOutcome {
+        let (count, value) = self.all.key_oracle.attempt(key);
+        let path = format!("/v1/kv/{key}?cas={index}{}", self.dc_parameter(target));
+        let exchange = self.ask(("put", "PUT"), host, &path, value, WAIT_MAX).await;
+        self.check_exchange(&exchange, Expected { target, changes: true, wait: Duration::ZERO });
+        let Some(answer) = &exchange.answer else { return WriteOutcome::Unknown };
         match (answer.status, &answer.body[..]) {
             (200, b"true") => {
-                self.all.ledger.acknowledge(key, count);
-                Fate::Done
+                self.all.key_oracle.acknowledge(key, count);
+                WriteOutcome::Acknowledged
             }
             (200, _) => {
-                self.all.ledger.refuse(key, count);
-                Fate::Outrun
+                self.all.key_oracle.refuse(key, count);
+                WriteOutcome::Conflict
             }
             (_, body) => {
-                if HARMLESS.iter().any(|it| it.as_bytes() == body.trim_ascii()) {
-                    self.all.ledger.refuse(key, count);
+                if NO_EFFECT.iter().any(|it| it.as_bytes() == body.trim_ascii()) {
+                    self.all.key_oracle.refuse(key, count);
                 }
-                Fate::Unknown
+                WriteOutcome::Unknown
             }
         }
     }
@@ -360,24 +366,30 @@ impl SimClient {
         target: Dc,
         (mode, wait): (&str, Duration),
     ) -> Option<u64> {
-        let path = format!("/v1/kv/{key}?raw&{mode}{}", self.of(target));
-        let floor = self.all.ledger.floor(key);
+        let path = format!("/v1/kv/{key}?raw&{mode}{}", self.dc_parameter(target));
+        let floor = self.all.key_oracle.floor(key);
         let kind = if wait.is_zero() { "get" } else { "wait" };
-        let asked = self.get(kind, host, &path, PATIENCE + wait).await;
-        self.judge(&asked, Expected { target, changes: false, wait });
-        let answer = asked.answer.as_ref()?;
+        let exchange = self.get(kind, host, &path, WAIT_MAX + wait).await;
+        self.check_exchange(&exchange, Expected { target, changes: false, wait });
+        let answer = exchange.answer.as_ref()?;
         let index = answer.index.unwrap_or_default();
         let text = match answer.status {
             200 => Some(str::from_utf8(&answer.body).ok()?),
             404 => None,
             _ => return None,
         };
-        self.all.ledger.read(key, floor, (text, index), &asked.to_string());
+        self.all.key_oracle.read(key, floor, (text, index), &exchange.to_string());
         Some(if text.is_some() { index } else { 0 })
     }
 
-    async fn get(&self, kind: &'static str, host: &str, path: &str, patience: Duration) -> Asked {
-        self.ask((kind, "GET"), host, path, String::new(), patience).await
+    async fn get(
+        &self,
+        kind: &'static str,
+        host: &str,
+        path: &str,
+        wait_max: Duration,
+    ) -> Exchange {
+        self.ask((kind, "GET"), host, path, String::new(), wait_max).await
     }
 
     async fn ask(
@@ -386,55 +398,55 @@ impl SimClient {
         host: &str,
         path: &str,
         body: String,
-        patience: Duration,
-    ) -> Asked {
+        wait_max: Duration,
+    ) -> Exchange {
         let begin = now();
         let what = if body.is_empty() { path.to_owned() } else { format!("{path} {body:?}") };
-        let answer = client::call(host, method, path, body, patience).await.ok();
-        let asked = Asked { begin, took: now() - begin, host: host.to_owned(), what, answer };
-        self.note(kind, begin, asked.to_string());
-        asked
+        let answer = client::call(host, method, path, body, wait_max).await.ok();
+        let exchange = Exchange { begin, took: now() - begin, host: host.to_owned(), what, answer };
+        self.note(kind, begin, exchange.to_string());
+        exchange
     }
 
     /// Checks the result and the duration of a request for `target` against the current faults.
-    fn judge(&self, asked: &Asked, expected: Expected) {
+    fn check_exchange(&self, exchange: &Exchange, expected: Expected) {
         let Expected { target, changes, wait } = expected;
         let (dc, forecast) = (self.all.dc, &self.all.forecast);
         let deadline = wait + wait / 16 + if changes { WRITE_MAX } else { READ_MAX };
-        if forecast.is_fine_since(dc, asked.begin) {
-            self.check("BQ-4", asked.answer.is_some(), || format!("{asked}: no response"));
-            self.check("MD-2", asked.took <= deadline, || {
-                format!("{asked}: later than the deadline")
+        if forecast.is_working_since(dc, exchange.begin) {
+            self.check("BQ-4", exchange.answer.is_some(), || format!("{exchange}: no response"));
+            self.check("MD-2", exchange.took <= deadline, || {
+                format!("{exchange}: later than the deadline")
             });
         }
-        if forecast.is_linked_since(dc, target, asked.begin) {
-            let limit = wait + wait / 16 + if target == dc { AT_ONCE } else { ACROSS_MAX };
+        if forecast.is_reachable_since(dc, target, exchange.begin) {
+            let limit = wait + wait / 16 + if target == dc { LOCAL_MAX } else { REMOTE_MAX };
             let id = if target == dc { "MD-2" } else { "MD-5" };
-            self.check(id, asked.is_success(), || {
-                format!("{asked}: failed, although the datacenter is reachable")
+            self.check(id, exchange.is_success(), || {
+                format!("{exchange}: failed, although the datacenter is reachable")
             });
-            self.check(id, asked.took <= limit, || {
-                format!("{asked}: too slow for a reachable datacenter")
+            self.check(id, exchange.took <= limit, || {
+                format!("{exchange}: too slow for a reachable datacenter")
             });
             if target == dc && wait.is_zero() {
-                self.all.at_home.borrow_mut().took(asked.took, forecast.is_foul());
+                self.all.local_latency.borrow_mut().record(exchange.took, forecast.is_faulty());
             }
-        } else if forecast.is_severed_since(dc, target, asked.begin)
-            && let Some(answer) = &asked.answer
+        } else if forecast.is_unreachable_since(dc, target, exchange.begin)
+            && let Some(answer) = &exchange.answer
         {
-            let told = str::from_utf8(&answer.body).unwrap_or_default().trim();
-            let right = told == UNREACHABLE || changes && UNKNOWN.contains(&told);
-            self.check("MD-2", answer.status == 500 && right, || {
-                format!("{asked}: not the error for an unreachable datacenter")
+            let error = str::from_utf8(&answer.body).unwrap_or_default().trim();
+            let expected = error == UNREACHABLE || changes && UNKNOWN.contains(&error);
+            self.check("MD-2", answer.status == 500 && expected, || {
+                format!("{exchange}: not the error for an unreachable datacenter")
             });
         }
     }
 
     /// Returns the query parameter for `target`. It is optional in the client's own datacenter, and
     /// omitted about half of the time.
-    fn of(&self, target: Dc) -> String {
-        let silent = target == self.all.dc && now().as_millis().is_multiple_of(2);
-        if silent { String::new() } else { format!("&dc={}", dc_name(target)) }
+    fn dc_parameter(&self, target: Dc) -> String {
+        let omitted = target == self.all.dc && now().as_millis().is_multiple_of(2);
+        if omitted { String::new() } else { format!("&dc={}", dc_name(target)) }
     }
 
     fn note(&self, kind: &'static str, begin: Duration, text: String) {
@@ -448,8 +460,8 @@ impl SimClient {
     fn is_server(&self, name: &str) -> bool {
         let servers = 0..self.all.size.servers;
         (0..DATACENTERS).any(|dc| {
-            let known = |it| format!("{}.{}", server_name(dc, it), dc_name(dc));
-            servers.clone().any(|it| known(it) == name)
+            let wan_name = |it| format!("{}.{}", server_name(dc, it), dc_name(dc));
+            servers.clone().any(|it| wan_name(it) == name)
         })
     }
 
@@ -459,11 +471,11 @@ impl SimClient {
 
     /// Returns a random agent of this datacenter that clients may ask.
     fn host(&mut self) -> Option<String> {
-        if self.all.forecast.is_dark(self.all.dc) {
+        if self.all.forecast.is_down(self.all.dc) {
             return None;
         }
         let mut hosts = self.all.hosts();
-        hosts.retain(|it| self.all.forecast.is_there(it));
+        hosts.retain(|it| self.all.forecast.is_available(it));
         let at = self.rng.below(hosts.len().max(1) as u64) as usize;
         hosts.into_iter().nth(at)
     }
@@ -490,8 +502,8 @@ impl SimClient {
             self.until(|it| {
                 let (host, body) = (host.clone(), body.clone());
                 async move {
-                    let asked = it.ask(("list", "PUT"), &host, path, body, PATIENCE).await;
-                    asked.answer.is_some_and(|it| it.status == 200)
+                    let exchange = it.ask(("list", "PUT"), &host, path, body, WAIT_MAX).await;
+                    exchange.answer.is_some_and(|it| it.status == 200)
                 }
             })
             .await;
@@ -503,9 +515,9 @@ impl SimClient {
                     async move {
                         let dc = dc_name(target);
                         let path = format!("/v1/health/service/web?passing&dc={dc}");
-                        let asked = it.get("health", &host, &path, PATIENCE).await;
-                        let body = asked.body().unwrap_or_default();
-                        asked.is_success() && body.matches("\"Service\":{").count() == agents
+                        let exchange = it.get("health", &host, &path, WAIT_MAX).await;
+                        let body = exchange.body().unwrap_or_default();
+                        exchange.is_success() && body.matches("\"Service\":{").count() == agents
                     }
                 })
                 .await;
@@ -516,7 +528,7 @@ impl SimClient {
     /// Checks that the datacenter has recovered: all its agents agree on a leader and accept writes for
     /// all datacenters, and each of its servers sees all servers in the WAN pool.
     async fn end(&mut self) {
-        let (servers, deadline) = (self.all.size.servers, now() + END_MAX);
+        let (servers, deadline) = (self.all.size.servers, now() + RECOVERY_MAX);
         for target in 0..DATACENTERS {
             let key = key(target, self.all.dc);
             for host in self.all.hosts() {
@@ -529,15 +541,15 @@ impl SimClient {
         }
         let mut leaders = Vec::new();
         for host in self.all.hosts() {
-            let asked = self.get("list", &host, "/v1/status/leader", PATIENCE).await;
-            leaders.extend(asked.body().map(|it| it.trim().to_owned()));
+            let exchange = self.get("list", &host, "/v1/status/leader", WAIT_MAX).await;
+            leaders.extend(exchange.body().map(|it| it.trim().to_owned()));
             let known =
                 leaders.last().is_some_and(|it| it.len() > 2 && Some(it) == leaders.first());
             self.check("LV-1", known, || {
-                format!("{asked}: no leader, or another than in {leaders:?}")
+                format!("{exchange}: no leader, or another than in {leaders:?}")
             });
         }
-        let deadline = now() + WHOLE_MAX;
+        let deadline = now() + WAN_POOL_MAX;
         for server in (0..servers).map(|it| server_name(self.all.dc, it)) {
             let whole = self.until_or(deadline, |it| it.sees_all(&server)).await;
             self.check("MD-5", whole, || {
@@ -548,21 +560,21 @@ impl SimClient {
 
     async fn write_through(&self, host: &str, key: &str, target: Dc) -> bool {
         let Some(index) = self.read(host, key, target, "consistent").await else { return false };
-        self.write(host, key, target, index).await == Fate::Done
+        self.write(host, key, target, index).await == WriteOutcome::Acknowledged
             && self.read(host, key, target, "").await.is_some()
     }
 
     /// Whether `server` sees all servers of all datacenters as alive in the WAN pool.
     async fn sees_all(&self, server: &str) -> bool {
-        let asked = self.get("list", server, "/v1/agent/members?wan=1", PATIENCE).await;
-        let alive = asked.body().unwrap_or_default().matches("\"Status\":1,").count();
+        let exchange = self.get("list", server, "/v1/agent/members?wan=1", WAIT_MAX).await;
+        let alive = exchange.body().unwrap_or_default().matches("\"Status\":1,").count();
         alive == DATACENTERS * self.all.size.servers
     }
 
     /// Repeats `attempt` until it succeeds.
     async fn until<F: Future<Output = bool>>(&self, attempt: impl Fn(Self) -> F) {
         while !attempt(self.all.client("again")).await {
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -579,12 +591,12 @@ impl SimClient {
             if deadline <= now() {
                 return false;
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-impl Asked {
+impl Exchange {
     fn is_success(&self) -> bool {
         self.answer.as_ref().is_some_and(|it| matches!(it.status, 200 | 404))
     }
@@ -602,7 +614,7 @@ impl Asked {
     }
 }
 
-impl std::fmt::Display for Asked {
+impl std::fmt::Display for Exchange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { host, what, took, answer, .. } = self;
         write!(f, "{} at {host}: ", what.trim_start_matches("/v1/"))?;
@@ -610,14 +622,14 @@ impl std::fmt::Display for Asked {
             None => f.write_str("no answer")?,
             Some(answer) => {
                 let (index, status) = (answer.index.unwrap_or_default(), answer.status);
-                let said = String::from_utf8_lossy(&answer.body);
-                match said.trim() {
+                let body = String::from_utf8_lossy(&answer.body);
+                match body.trim() {
                     rows if rows.starts_with("[{") || rows.starts_with("{\n") => {
                         write!(f, "{status} {} bytes index {index}", rows.len())?;
                     }
-                    said => {
-                        let said: String = said.chars().take(SAID_MAX).collect();
-                        write!(f, "{status} {said:?} index {index}")?;
+                    text => {
+                        let text: String = text.chars().take(TEXT_LEN_MAX).collect();
+                        write!(f, "{status} {text:?} index {index}")?;
                     }
                 }
             }
@@ -648,7 +660,7 @@ const UNKNOWN: &[&str] = &[
 ];
 
 /// The errors for writes that have no effect.
-const HARMLESS: &[&str] =
+const NO_EFFECT: &[&str] =
     &[UNREACHABLE, "No path to datacenter", "No cluster leader", "No known Consul servers"];
 
 /// How long requests may take: the time limits of servers and client agents, and a margin.
@@ -656,23 +668,23 @@ const READ_MAX: Duration = Duration::from_secs(13);
 const WRITE_MAX: Duration = Duration::from_secs(14);
 
 /// How long a client waits for a response. It is longer than any request may take.
-const PATIENCE: Duration = Duration::from_secs(20);
-const DNS_PATIENCE: Duration = Duration::from_secs(4);
+const WAIT_MAX: Duration = Duration::from_secs(20);
+const DNS_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// How long requests within the datacenter and to others may take without faults.
-const AT_ONCE: Duration = Duration::from_millis(500);
-const ACROSS_MAX: Duration = Duration::from_secs(4);
+const LOCAL_MAX: Duration = Duration::from_millis(500);
+const REMOTE_MAX: Duration = Duration::from_secs(4);
 
 /// How many clients send requests at once in each datacenter, and how long these may take.
-const CROWD: u64 = 60;
-const CROWD_MAX: Duration = Duration::from_secs(6);
+const BURST_CLIENTS: u64 = 60;
+const BURST_MAX: Duration = Duration::from_secs(6);
 
 /// How long it may take after the last fault until all requests work, and until all servers are seen as
 /// alive. Servers try to reach failed members twice a minute.
-const END_MAX: Duration = Duration::from_secs(20);
-const WHOLE_MAX: Duration = Duration::from_secs(90);
+const RECOVERY_MAX: Duration = Duration::from_secs(20);
+const WAN_POOL_MAX: Duration = Duration::from_secs(90);
 
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The maximum length of a response in messages.
-const SAID_MAX: usize = 72;
+const TEXT_LEN_MAX: usize = 72;

@@ -17,91 +17,91 @@ pub struct FaultForecast(Rc<RefCell<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Since when each datacenter works internally. Missing if it does not, or may not.
-    fine: BTreeMap<Dc, Duration>,
+    /// Since when each datacenter works internally. Datacenters that may not work are missing.
+    working: BTreeMap<Dc, Duration>,
     /// Since when the first datacenter can reach the second.
-    linked: BTreeMap<(Dc, Dc), Duration>,
+    reachable: BTreeMap<(Dc, Dc), Duration>,
     /// Since when the first datacenter gets no responses from the second.
-    severed: BTreeMap<(Dc, Dc), Duration>,
-    /// Agents that clients do not ask now.
-    away: BTreeSet<String>,
+    unreachable: BTreeMap<(Dc, Dc), Duration>,
+    /// Agents to which clients do not send requests now.
+    excluded: BTreeSet<String>,
     /// Datacenters in which all agents are down.
-    dark: BTreeSet<Dc>,
+    down: BTreeSet<Dc>,
     /// Whether each service is healthy, by port, and since when clients must see that.
-    well: BTreeMap<u16, (bool, Duration)>,
+    services: BTreeMap<u16, (bool, Duration)>,
     /// Whether there is a fault anywhere.
-    foul: bool,
+    faulty: bool,
     /// When many clients send requests at once.
-    storm: Option<Duration>,
+    burst: Option<Duration>,
     /// When the last fault ended.
     healed: Option<Duration>,
 }
 
 impl FaultForecast {
     /// Records that a datacenter works internally from `since` on.
-    pub fn set_fine(&self, dc: Dc, since: Duration) {
-        self.0.borrow_mut().fine.insert(dc, since);
+    pub fn set_working(&self, dc: Dc, since: Duration) {
+        self.0.borrow_mut().working.insert(dc, since);
     }
 
     /// Records that a datacenter may not work internally.
-    pub fn set_troubled(&self, dc: Dc) {
-        self.0.borrow_mut().fine.remove(&dc);
+    pub fn set_impaired(&self, dc: Dc) {
+        self.0.borrow_mut().working.remove(&dc);
     }
 
     /// Records that `from` reaches `to` from `since` on.
-    pub fn set_linked(&self, from: Dc, to: Dc, since: Duration) {
+    pub fn set_reachable(&self, from: Dc, to: Dc, since: Duration) {
         let mut state = self.0.borrow_mut();
-        state.severed.remove(&(from, to));
-        state.linked.insert((from, to), since);
+        state.unreachable.remove(&(from, to));
+        state.reachable.insert((from, to), since);
     }
 
     /// Records that it is uncertain whether `from` reaches `to`.
-    pub fn set_doubtful(&self, from: Dc, to: Dc) {
+    pub fn set_uncertain(&self, from: Dc, to: Dc) {
         let mut state = self.0.borrow_mut();
-        state.severed.remove(&(from, to));
-        state.linked.remove(&(from, to));
+        state.unreachable.remove(&(from, to));
+        state.reachable.remove(&(from, to));
     }
 
     /// Records that `from` gets no responses from `to` from `since` on.
-    pub fn set_severed(&self, from: Dc, to: Dc, since: Duration) {
+    pub fn set_unreachable(&self, from: Dc, to: Dc, since: Duration) {
         let mut state = self.0.borrow_mut();
-        state.linked.remove(&(from, to));
-        state.severed.insert((from, to), since);
+        state.reachable.remove(&(from, to));
+        state.unreachable.insert((from, to), since);
     }
 
-    /// Sets whether clients must not ask `host`.
-    pub fn set_away(&self, host: &str, away: bool) {
+    /// Sets whether clients must not send requests to `host`.
+    pub fn set_excluded(&self, host: &str, excluded: bool) {
         let mut state = self.0.borrow_mut();
-        if away {
-            state.away.insert(host.to_owned());
+        if excluded {
+            state.excluded.insert(host.to_owned());
         } else {
-            state.away.remove(host);
+            state.excluded.remove(host);
         }
     }
 
     /// Sets whether all agents of a datacenter are down.
-    pub fn set_dark(&self, dc: Dc, dark: bool) {
+    pub fn set_down(&self, dc: Dc, down: bool) {
         let mut state = self.0.borrow_mut();
-        if dark {
-            state.dark.insert(dc);
+        if down {
+            state.down.insert(dc);
         } else {
-            state.dark.remove(&dc);
+            state.down.remove(&dc);
         }
     }
 
     /// Records whether the service at `port` is healthy. Clients must see it from `since` on.
-    pub fn set_well(&self, port: u16, well: bool, since: Duration) {
-        self.0.borrow_mut().well.insert(port, (well, since));
+    pub fn set_service(&self, port: u16, healthy: bool, since: Duration) {
+        self.0.borrow_mut().services.insert(port, (healthy, since));
     }
 
     /// Sets whether there is a fault anywhere.
-    pub fn set_foul(&self, foul: bool) {
-        self.0.borrow_mut().foul = foul;
+    pub fn set_faulty(&self, faulty: bool) {
+        self.0.borrow_mut().faulty = faulty;
     }
 
     /// Sets when many clients send requests at once.
-    pub fn set_storm(&self, at: Duration) {
-        self.0.borrow_mut().storm = Some(at);
+    pub fn set_burst(&self, at: Duration) {
+        self.0.borrow_mut().burst = Some(at);
     }
 
     /// Records that the last fault has ended.
@@ -110,53 +110,56 @@ impl FaultForecast {
     }
 
     /// Whether a datacenter has worked internally since `begin`.
-    pub fn is_fine_since(&self, dc: Dc, begin: Duration) -> bool {
-        self.0.borrow().fine.get(&dc).is_some_and(|it| *it <= begin)
+    pub fn is_working_since(&self, dc: Dc, begin: Duration) -> bool {
+        self.0.borrow().working.get(&dc).is_some_and(|it| *it <= begin)
     }
 
     /// Whether `from` has reached `to` since `begin`, and both have worked internally.
-    pub fn is_linked_since(&self, from: Dc, to: Dc, begin: Duration) -> bool {
-        let linked = self.0.borrow().linked.get(&(from, to)).is_some_and(|it| *it <= begin);
-        (from == to || linked) && self.is_fine_since(from, begin) && self.is_fine_since(to, begin)
+    pub fn is_reachable_since(&self, from: Dc, to: Dc, begin: Duration) -> bool {
+        let reachable = self.0.borrow().reachable.get(&(from, to)).is_some_and(|it| *it <= begin);
+        (from == to || reachable)
+            && self.is_working_since(from, begin)
+            && self.is_working_since(to, begin)
     }
 
     /// Whether `from` has worked internally since `begin`, but could not get responses from `to`.
-    pub fn is_severed_since(&self, from: Dc, to: Dc, begin: Duration) -> bool {
-        let severed = self.0.borrow().severed.get(&(from, to)).is_some_and(|it| *it <= begin);
-        severed && self.is_fine_since(from, begin)
+    pub fn is_unreachable_since(&self, from: Dc, to: Dc, begin: Duration) -> bool {
+        let unreachable =
+            self.0.borrow().unreachable.get(&(from, to)).is_some_and(|it| *it <= begin);
+        unreachable && self.is_working_since(from, begin)
     }
 
     /// Whether there is a fault anywhere.
-    pub fn is_foul(&self) -> bool {
-        self.0.borrow().foul
+    pub fn is_faulty(&self) -> bool {
+        self.0.borrow().faulty
     }
 
-    /// Whether clients may ask `host`.
-    pub fn is_there(&self, host: &str) -> bool {
-        !self.0.borrow().away.contains(host)
+    /// Whether clients may send requests to `host`.
+    pub fn is_available(&self, host: &str) -> bool {
+        !self.0.borrow().excluded.contains(host)
     }
 
     /// Whether all agents of a datacenter are down.
-    pub fn is_dark(&self, dc: Dc) -> bool {
-        self.0.borrow().dark.contains(&dc)
+    pub fn is_down(&self, dc: Dc) -> bool {
+        self.0.borrow().down.contains(&dc)
     }
 
     /// Returns the services whose state clients must have seen since `begin`: by port, whether they are
     /// healthy.
-    pub fn well_since(&self, begin: Duration) -> BTreeMap<u16, bool> {
+    pub fn services_since(&self, begin: Duration) -> BTreeMap<u16, bool> {
         let state = self.0.borrow();
-        let certain = state.well.iter().filter(|(_, (_, since))| *since <= begin);
-        certain.map(|(port, (well, _))| (*port, *well)).collect()
+        let certain = state.services.iter().filter(|(_, (_, since))| *since <= begin);
+        certain.map(|(port, (healthy, _))| (*port, *healthy)).collect()
     }
 
     /// Returns since when clients must see the state of the service at `port`.
-    pub fn well_from(&self, port: u16) -> Duration {
-        self.0.borrow().well.get(&port).map_or(Duration::ZERO, |it| it.1)
+    pub fn service_since(&self, port: u16) -> Duration {
+        self.0.borrow().services.get(&port).map_or(Duration::ZERO, |it| it.1)
     }
 
     /// Returns when many clients send requests at once, if they do.
-    pub fn storm(&self) -> Option<Duration> {
-        self.0.borrow().storm
+    pub fn burst(&self) -> Option<Duration> {
+        self.0.borrow().burst
     }
 
     /// Returns when the last fault ended, if it has.
@@ -168,17 +171,17 @@ impl FaultForecast {
 #[test]
 fn a_request_that_began_before_a_change_is_not_judged_by_it() {
     let (forecast, at) = (FaultForecast::default(), Duration::from_secs);
-    (0..2).for_each(|dc| forecast.set_fine(dc, at(1)));
-    forecast.set_linked(0, 1, at(5));
-    assert!(!forecast.is_linked_since(0, 1, at(4)));
-    assert!(forecast.is_linked_since(0, 1, at(5)));
-    forecast.set_severed(0, 1, at(10));
-    assert!(!forecast.is_linked_since(0, 1, at(6)));
-    assert!(!forecast.is_severed_since(0, 1, at(9)));
-    assert!(forecast.is_severed_since(0, 1, at(10)));
-    forecast.set_troubled(0);
+    (0..2).for_each(|dc| forecast.set_working(dc, at(1)));
+    forecast.set_reachable(0, 1, at(5));
+    assert!(!forecast.is_reachable_since(0, 1, at(4)));
+    assert!(forecast.is_reachable_since(0, 1, at(5)));
+    forecast.set_unreachable(0, 1, at(10));
+    assert!(!forecast.is_reachable_since(0, 1, at(6)));
+    assert!(!forecast.is_unreachable_since(0, 1, at(9)));
+    assert!(forecast.is_unreachable_since(0, 1, at(10)));
+    forecast.set_impaired(0);
     assert!(
-        !forecast.is_severed_since(0, 1, at(10)),
+        !forecast.is_unreachable_since(0, 1, at(10)),
         "requests in a datacenter with faults may fail anyway"
     );
 }

@@ -3,7 +3,7 @@
 //! own datacenter and in others, during faults of the links or of a datacenter.
 //!
 //! ```text
-//!   Story ──plan──> [ World ] steps turmoil, causes faults, and records them in the [ FaultForecast ]
+//!   scenario ─────> [ World ] steps turmoil, causes faults, and records them in the [ FaultForecast ]
 //!                       |                                              |
 //!                  [ Journal ] <── events of agents, requests ── [ SimClients ] check responses by it
 //!                                                                      |
@@ -12,16 +12,16 @@
 //!
 //! # Where to start reading
 //!
-//! [`story`] defines the scenarios, `client` the clients and what they expect, and [`verdict`] lists
-//! the invariants.
+//! [`scenario`] defines the scenarios, `client` the clients and the responses that they expect, and
+//! [`verdict`] the invariants.
 
-mod at_home;
+mod agent_log;
 mod client;
 pub mod forecast;
 pub mod journal;
-pub mod ledger;
-mod news;
-pub mod story;
+pub mod key_oracle;
+mod local_latency;
+pub mod scenario;
 pub mod verdict;
 mod world;
 
@@ -29,7 +29,7 @@ use tribune_base::time::Duration;
 
 use forecast::Dc;
 pub use journal::{Event, Journal};
-pub use story::{STORIES, Story};
+pub use scenario::{STORIES, Story};
 pub use verdict::{Verdicts, Violation};
 
 /// The size of each datacenter.

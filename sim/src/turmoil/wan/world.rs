@@ -9,13 +9,13 @@ use std::rc::Rc;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-use super::at_home::AtHome;
+use super::agent_log::AgentLog;
 use super::client::SimClients;
 use super::forecast::{Dc, FaultForecast};
 use super::journal::{Event, Journal};
-use super::ledger::Ledger;
-use super::news::News;
-use super::story::{Act, Step};
+use super::key_oracle::KeyOracle;
+use super::local_latency::LocalLatency;
+use super::scenario::{Fault, Step};
 use super::verdict::{Verdicts, Violation};
 use super::{DATACENTERS, Letter, Progress, Run, Size, agent_name, dc_name, port, server_name};
 use crate::turmoil::host::{Host, RPC_PORT, WAN_PORT};
@@ -34,13 +34,13 @@ struct World<'a> {
     journal: Journal,
     rng: Rng,
     ready: Rc<Cell<usize>>,
-    at_home: Rc<RefCell<AtHome>>,
+    local_latency: Rc<RefCell<LocalLatency>>,
     /// The normal latency of each link between datacenters.
     latencies: Vec<(Dc, Dc, Duration)>,
     expected: Duration,
     steps: u64,
     /// The number of events that were reported to the caller.
-    told: usize,
+    reported: usize,
 }
 
 /// Runs `plan`. All violations are in the verdicts, and so are panics.
@@ -52,22 +52,22 @@ pub(super) fn run(
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Run {
     let (verdicts, journal) = (Verdicts::default(), Journal::default());
-    let ledger = Ledger::new(verdicts.clone());
+    let key_oracle = KeyOracle::new(verdicts.clone());
     let (elapsed, addresses) = (Cell::new(Duration::ZERO), RefCell::default());
-    let news = News::dispatch(journal.clone());
-    let live = AssertUnwindSafe(|| {
-        tracing::dispatcher::with_default(&news, || {
-            let mut world = World::build(seed, size, rng, (&verdicts, &journal, &ledger, tap));
+    let agent_log = AgentLog::dispatch(journal.clone());
+    let simulate = AssertUnwindSafe(|| {
+        tracing::dispatcher::with_default(&agent_log, || {
+            let mut world = World::build(seed, size, rng, (&verdicts, &journal, &key_oracle, tap));
             *addresses.borrow_mut() = world.addresses();
-            world.expected = START_MAX / 4 + END / 2;
-            world.expected += plan.iter().map(|it| it.lasts + AFTER).sum::<Duration>();
-            let ended = world.live(plan, progress, &elapsed);
+            world.expected = START_MAX / 4 + END_MAX / 2;
+            world.expected += plan.iter().map(|it| it.length + CALM_AFTER_FAULT).sum::<Duration>();
+            let ended = world.run_plan(plan, progress, &elapsed);
             if let Err(error) = ended {
                 verdicts.check("panic", false, || error.text);
             }
         });
     });
-    if let Err(panicked) = panic::catch_unwind(live) {
+    if let Err(panicked) = panic::catch_unwind(simulate) {
         let text = panicked.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panicked.downcast_ref::<&str>().map(|it| (*it).to_owned()));
         verdicts.check("panic", false, || text.unwrap_or_default());
@@ -80,15 +80,19 @@ pub(super) fn run(
         (dc_name(dc), servers.chain(agents).chain(clients).collect())
     };
     let places = (0..DATACENTERS).map(place).collect();
-    let letters = letters(&tap.messages(), &addresses.into_inner(), size);
-    let acknowledged = ledger.acknowledged();
+    let letters = agent_messages(&tap.messages(), &addresses.into_inner(), size);
+    let acknowledged = key_oracle.acknowledged();
     Run { verdicts, journal, places, letters, elapsed: elapsed.get(), acknowledged }
 }
 
 /// Converts recorded messages from addresses to the numbers of agents.
-fn letters(messages: &[Message], addresses: &BTreeMap<IpAddr, usize>, size: Size) -> Vec<Letter> {
+fn agent_messages(
+    messages: &[Message],
+    addresses: &BTreeMap<IpAddr, usize>,
+    size: Size,
+) -> Vec<Letter> {
     let dc = |place: usize| place / (size.servers + size.agents + 1);
-    let letter = |it: &Message| {
+    let convert = |it: &Message| {
         let (from, to) = (*addresses.get(&it.from)?, *addresses.get(&it.to.ip())?);
         let lane = match it.to.port() {
             WAN_PORT => 3,
@@ -98,7 +102,7 @@ fn letters(messages: &[Message], addresses: &BTreeMap<IpAddr, usize>, size: Size
         };
         Some(Letter { from, to, sent: it.sent, arrived: it.arrived, lane })
     };
-    messages.iter().filter_map(letter).collect()
+    messages.iter().filter_map(convert).collect()
 }
 
 impl World<'_> {
@@ -106,15 +110,16 @@ impl World<'_> {
         seed: u64,
         size: Size,
         mut rng: Rng,
-        (verdicts, journal, ledger, tap): (&Verdicts, &Journal, &Ledger, &Tap),
+        (verdicts, journal, key_oracle, tap): (&Verdicts, &Journal, &KeyOracle, &Tap),
     ) -> Self {
-        let mut sim = network(seed, LONGEST, LAN_LATENCY_MAX).tick_duration(TICK).build();
+        let mut sim = network(seed, RUN_MAX, LAN_LATENCY_MAX).tick_duration(TICK).build();
         let hosts: Vec<Vec<_>> = (0..DATACENTERS).map(|dc| hosts(dc, size, (seed, tap))).collect();
         for host in hosts.iter().flatten() {
             let running = host.clone();
             sim.host(host.name.as_str(), move || running.clone().run());
         }
-        let (forecast, ready, at_home) = (FaultForecast::default(), Rc::default(), Rc::default());
+        let (forecast, ready, local_latency) =
+            (FaultForecast::default(), Rc::default(), Rc::default());
         for dc in 0..DATACENTERS {
             let clients = SimClients {
                 dc,
@@ -122,10 +127,10 @@ impl World<'_> {
                 seed,
                 forecast: forecast.clone(),
                 verdicts: verdicts.clone(),
-                ledger: ledger.clone(),
+                key_oracle: key_oracle.clone(),
                 journal: journal.clone(),
                 ready: Rc::clone(&ready),
-                at_home: Rc::clone(&at_home),
+                local_latency: Rc::clone(&local_latency),
             };
             sim.client(format!("{}-c", dc_name(dc)), clients.run());
         }
@@ -142,11 +147,11 @@ impl World<'_> {
             journal: journal.clone(),
             rng,
             ready,
-            at_home,
+            local_latency,
             latencies,
             expected: Duration::ZERO,
             steps: 0,
-            told: 0,
+            reported: 0,
         };
         world.restore_latencies();
         world
@@ -163,7 +168,7 @@ impl World<'_> {
     }
 
     /// Starts the datacenters, runs `plan`, and waits for the final checks of the clients.
-    fn live(
+    fn run_plan(
         &mut self,
         plan: &[Step],
         progress: &mut dyn FnMut(Progress<'_>),
@@ -187,26 +192,26 @@ impl World<'_> {
         self.verdicts.check("LV-2", ready == DATACENTERS, || {
             format!("{ready} datacenters are ready after {START_MAX:?}")
         });
-        self.all_is_well(Duration::ZERO);
+        self.set_all_working(Duration::ZERO);
         for dc in 0..DATACENTERS {
             for agent in 0..self.size.agents {
-                self.forecast.set_well(port(dc, agent), true, self.sim.elapsed());
+                self.forecast.set_service(port(dc, agent), true, self.sim.elapsed());
             }
         }
-        self.note("ready", "everybody reaches everybody".into());
-        let at = self.sim.elapsed() + BEFORE;
-        let mut alive = until(self, at)?;
+        self.note("ready", "all datacenters reach each other".into());
+        let at = self.sim.elapsed() + CALM_AT_START;
+        let mut running = until(self, at)?;
         for step in plan {
-            if !alive {
+            if !running {
                 break;
             }
-            alive = self.play(step, &mut until)?;
+            running = self.run_fault(step, &mut until)?;
         }
-        if alive {
-            self.at_home.borrow_mut().judge(&self.verdicts);
-            self.note("healed", "for good".into());
+        if running {
+            self.local_latency.borrow_mut().check(&self.verdicts);
+            self.note("healed", "all faults have ended".into());
             self.forecast.set_healed(self.sim.elapsed());
-            let end = self.sim.elapsed() + END;
+            let end = self.sim.elapsed() + END_MAX;
             if until(self, end)? {
                 self.verdicts
                     .check("BQ-4", false, || "the final checks of the clients do not end".into());
@@ -227,9 +232,9 @@ impl World<'_> {
         })?;
         self.verdicts.at(self.sim.elapsed());
         self.steps += 1;
-        if self.steps.is_multiple_of(TELL_EVERY) || over {
-            let events: Vec<Event> = self.journal.events(self.told);
-            self.told += events.len();
+        if self.steps.is_multiple_of(REPORT_INTERVAL) || over {
+            let events: Vec<Event> = self.journal.events(self.reported);
+            self.reported += events.len();
             let (elapsed, expected) = (self.sim.elapsed(), self.expected);
             progress(Progress { elapsed, expected, events: &events });
         }
@@ -237,17 +242,17 @@ impl World<'_> {
     }
 
     /// Runs one step of the plan, and leaves time to recover. Returns false if the run is over.
-    fn play(
+    fn run_fault(
         &mut self,
         step: &Step,
         until: &mut impl FnMut(&mut Self, Duration) -> Result<bool, Violation>,
     ) -> Result<bool, Violation> {
-        let Step { act, lasts } = step;
-        let end = self.sim.elapsed() + *lasts;
-        self.note("strike", act.to_string());
-        self.forecast.set_foul(!matches!(act, Act::Calm | Act::Storm));
-        let struck = self.strike(act);
-        if let Act::Flap(one, other) = act {
+        let Step { fault, length } = step;
+        let end = self.sim.elapsed() + *length;
+        self.note("strike", fault.to_string());
+        self.forecast.set_faulty(!matches!(fault, Fault::Calm | Fault::Burst));
+        let affected = self.begin_fault(fault);
+        if let Fault::Flap(one, other) = fault {
             let mut up = true;
             while self.sim.elapsed() < end {
                 up = !up;
@@ -258,93 +263,93 @@ impl World<'_> {
                     return Ok(false);
                 }
             }
-        } else if matches!(act, Act::Restart(_)) {
+        } else if matches!(fault, Fault::Restart(_)) {
             let at = self.sim.elapsed() + self.rng.up_to(Duration::from_secs(2));
             if !until(self, at)? {
                 return Ok(false);
             }
         } else {
-            let half = self.sim.elapsed() + self.rng.up_to(*lasts / 2);
+            let half = self.sim.elapsed() + self.rng.up_to(*length / 2);
             if !until(self, half)? {
                 return Ok(false);
             }
-            self.turn_a_check();
+            self.toggle_service();
         }
-        if !matches!(act, Act::Restart(_)) && !until(self, end)? {
+        if !matches!(fault, Fault::Restart(_)) && !until(self, end)? {
             return Ok(false);
         }
-        self.note("heal", act.to_string());
-        self.heal(act, &struck);
-        if matches!(act, Act::Restart(_)) {
+        self.note("heal", fault.to_string());
+        self.end_fault(fault, &affected);
+        if matches!(fault, Fault::Restart(_)) {
             return until(self, end);
         }
-        self.turn_a_check();
-        let at = self.sim.elapsed() + AFTER;
-        let alive = until(self, at)?;
-        self.forecast.set_foul(false);
-        Ok(alive)
+        self.toggle_service();
+        let at = self.sim.elapsed() + CALM_AFTER_FAULT;
+        let running = until(self, at)?;
+        self.forecast.set_faulty(false);
+        Ok(running)
     }
 
-    /// Begins a fault. Returns the affected hosts, if they are not determined by `act`.
-    fn strike(&mut self, act: &Act) -> Vec<Host> {
+    /// Begins a fault. Returns the affected hosts, if they are not determined by `fault`.
+    fn begin_fault(&mut self, fault: &Fault) -> Vec<Host> {
         let now = self.sim.elapsed();
-        match act {
-            Act::Calm => {}
-            Act::Flap(one, other) => {
-                self.forecast.set_doubtful(*one, *other);
-                self.forecast.set_doubtful(*other, *one);
+        match fault {
+            Fault::Calm => {}
+            Fault::Flap(one, other) => {
+                self.forecast.set_uncertain(*one, *other);
+                self.forecast.set_uncertain(*other, *one);
             }
-            Act::Storm => self.forecast.set_storm(now),
-            Act::Cut(dc) => {
+            Fault::Burst => self.forecast.set_burst(now),
+            Fault::Isolate(dc) => {
                 others(*dc).for_each(|it| {
                     self.link(*dc, it, false);
-                    self.sever(*dc, it);
+                    self.set_pair_unreachable(*dc, it);
                 });
             }
-            Act::OneWay { dc, mute } => {
+            Fault::OneWay { dc, outgoing } => {
                 for it in others(*dc) {
-                    let (from, to) = if *mute { (*dc, it) } else { (it, *dc) };
+                    let (from, to) = if *outgoing { (*dc, it) } else { (it, *dc) };
                     for (from, to) in self.servers(from, to) {
                         self.sim.partition_oneway(from, to);
                     }
-                    self.sever(*dc, it);
+                    self.set_pair_unreachable(*dc, it);
                 }
             }
-            Act::Dark(dc) => {
-                self.forecast.set_dark(*dc, true);
-                self.forecast.set_troubled(*dc);
-                others(*dc).for_each(|it| self.sever(*dc, it));
+            Fault::PowerOff(dc) => {
+                self.forecast.set_down(*dc, true);
+                self.forecast.set_impaired(*dc);
+                others(*dc).for_each(|it| self.set_pair_unreachable(*dc, it));
                 for host in self.hosts[*dc].clone() {
                     self.note_at(&host, "off");
                     host.crash(&mut self.sim);
                 }
             }
-            Act::Behead => {
-                let leaders = self.hosts.iter().flatten().filter(|it| it.shown.leads());
+            Fault::IsolateLeaders => {
+                let leaders = self.hosts.iter().flatten().filter(|it| it.agent.leads());
                 let leaders: Vec<Host> = leaders.cloned().collect();
-                self.all_is_in_doubt();
+                self.set_all_uncertain();
                 for leader in &leaders {
                     self.note_at(leader, "isolated");
-                    self.forecast.set_away(&leader.name, true);
+                    self.forecast.set_excluded(&leader.name, true);
                     self.isolate(leader, true);
                 }
                 return leaders;
             }
-            Act::Slow(latency) => {
+            Fault::Slow(latency) => {
                 for (one, other, _) in self.latencies.clone() {
                     self.set_latency(one, other, *latency);
                 }
             }
-            Act::Split(dc) => return self.split(*dc),
-            Act::Restart(server) => {
-                self.all_is_in_doubt();
-                let struck: Vec<_> = self.hosts.iter().map(|it| it[*server].clone()).collect();
-                for host in &struck {
-                    self.forecast.set_away(&host.name, true);
+            Fault::Split(dc) => return self.split(*dc),
+            Fault::Restart(server) => {
+                self.set_all_uncertain();
+                let affected: Vec<_> = self.hosts.iter().map(|it| it[*server].clone()).collect();
+                for host in &affected {
+                    self.forecast.set_excluded(&host.name, true);
                     self.note_at(host, "off");
                     host.crash(&mut self.sim);
                 }
-                return struck;
+                return affected;
             }
         }
         Vec::new()
@@ -355,7 +360,7 @@ impl World<'_> {
         let mut servers: Vec<_> = self.hosts[dc][..self.size.servers].to_vec();
         self.rng.shuffle(&mut servers);
         servers.truncate((self.size.servers - 1) / 2);
-        self.doubt(dc);
+        self.set_dc_uncertain(dc);
         for host in &servers {
             self.note_at(host, "isolated");
             self.set_split(dc, host, &servers, false);
@@ -363,109 +368,110 @@ impl World<'_> {
         servers
     }
 
-    fn set_split(&self, dc: Dc, host: &Host, minority: &[Host], heard: bool) {
-        let with_us = |it: &&Host| minority.iter().any(|own| own.name == it.name);
-        for other in self.hosts[dc].iter().filter(|it| !with_us(it)) {
-            self.set_heard(&host.name, &other.name, heard);
+    fn set_split(&self, dc: Dc, host: &Host, minority: &[Host], connected: bool) {
+        let in_minority = |it: &&Host| minority.iter().any(|own| own.name == it.name);
+        for other in self.hosts[dc].iter().filter(|it| !in_minority(it)) {
+            self.set_connected(&host.name, &other.name, connected);
         }
     }
 
     /// Ends a fault.
-    fn heal(&mut self, act: &Act, struck: &[Host]) {
+    fn end_fault(&mut self, fault: &Fault, affected: &[Host]) {
         let now = self.sim.elapsed();
-        match act {
-            Act::Calm | Act::Storm => {}
-            Act::Slow(_) => self.restore_latencies(),
-            Act::Cut(dc) => {
+        match fault {
+            Fault::Calm | Fault::Burst => {}
+            Fault::Slow(_) => self.restore_latencies(),
+            Fault::Isolate(dc) => {
                 others(*dc).for_each(|it| self.link(*dc, it, true));
-                self.rejoin(*dc, now + LINK_BACK);
+                self.set_dc_reachable(*dc, now + RECONNECT_MAX);
             }
-            Act::OneWay { dc, mute } => {
+            Fault::OneWay { dc, outgoing } => {
                 for it in others(*dc) {
-                    let (from, to) = if *mute { (*dc, it) } else { (it, *dc) };
+                    let (from, to) = if *outgoing { (*dc, it) } else { (it, *dc) };
                     for (from, to) in self.servers(from, to) {
                         self.sim.repair_oneway(from, to);
                     }
                 }
-                self.rejoin(*dc, now + LINK_BACK);
+                self.set_dc_reachable(*dc, now + RECONNECT_MAX);
             }
-            Act::Flap(one, other) => {
+            Fault::Flap(one, other) => {
                 self.link(*one, *other, true);
-                self.forecast.set_linked(*one, *other, now + LINK_BACK);
-                self.forecast.set_linked(*other, *one, now + LINK_BACK);
+                self.forecast.set_reachable(*one, *other, now + RECONNECT_MAX);
+                self.forecast.set_reachable(*other, *one, now + RECONNECT_MAX);
             }
-            Act::Dark(dc) => {
+            Fault::PowerOff(dc) => {
                 for host in &self.hosts[*dc] {
                     self.note_at(host, "on");
                     self.sim.bounce(host.name.as_str());
                 }
-                self.forecast.set_dark(*dc, false);
-                self.forecast.set_fine(*dc, now + START_AGAIN);
-                self.rejoin(*dc, now + START_AGAIN);
+                self.forecast.set_down(*dc, false);
+                self.forecast.set_working(*dc, now + RESTART_MAX);
+                self.set_dc_reachable(*dc, now + RESTART_MAX);
                 for agent in 0..self.size.agents {
-                    let well = !self.hosts[*dc][self.size.servers + agent].checks.is_broken();
-                    self.forecast.set_well(port(*dc, agent), well, now + KNOWN_AGAIN);
+                    let healthy = !self.hosts[*dc][self.size.servers + agent].checks.is_broken();
+                    self.forecast.set_service(port(*dc, agent), healthy, now + CATALOG_MAX);
                 }
             }
-            Act::Behead => {
-                for leader in struck {
+            Fault::IsolateLeaders => {
+                for leader in affected {
                     self.note_at(leader, "heard");
                     self.isolate(leader, false);
-                    self.forecast.set_away(&leader.name, false);
+                    self.forecast.set_excluded(&leader.name, false);
                 }
-                self.all_is_well(LINK_BACK);
+                self.set_all_working(RECONNECT_MAX);
             }
-            Act::Split(dc) => {
-                for host in struck {
+            Fault::Split(dc) => {
+                for host in affected {
                     self.note_at(host, "heard");
-                    self.set_split(*dc, host, struck, true);
+                    self.set_split(*dc, host, affected, true);
                 }
-                self.forecast.set_fine(*dc, now + LINK_BACK);
-                self.rejoin(*dc, now + LINK_BACK);
+                self.forecast.set_working(*dc, now + RECONNECT_MAX);
+                self.set_dc_reachable(*dc, now + RECONNECT_MAX);
             }
-            Act::Restart(_) => {
-                for host in struck {
+            Fault::Restart(_) => {
+                for host in affected {
                     self.note_at(host, "on");
                     self.sim.bounce(host.name.as_str());
-                    self.forecast.set_away(&host.name, false);
+                    self.forecast.set_excluded(&host.name, false);
                 }
-                self.all_is_well(START_AGAIN);
+                self.set_all_working(RESTART_MAX);
             }
         }
     }
 
     /// Makes a random service fail, or pass again.
-    fn turn_a_check(&mut self) {
+    fn toggle_service(&mut self) {
         let (dc, count) = (self.rng.below(DATACENTERS as u64) as Dc, self.size.agents);
-        if count == 0 || self.forecast.is_dark(dc) {
+        if count == 0 || self.forecast.is_down(dc) {
             return;
         }
         let agent = self.rng.below(count as u64) as usize;
         let host = &self.hosts[dc][self.size.servers + agent];
-        let well = host.checks.is_broken();
-        host.checks.set_broken(!well);
-        let since = self.forecast.well_from(port(dc, agent)).max(self.sim.elapsed() + NOTICED);
-        self.forecast.set_well(port(dc, agent), well, since);
-        let text =
-            format!("{}'s service is {}", host.name, if well { "well again" } else { "ill" });
+        let healthy = host.checks.is_broken();
+        host.checks.set_broken(!healthy);
+        let since =
+            self.forecast.service_since(port(dc, agent)).max(self.sim.elapsed() + CHECK_MAX);
+        self.forecast.set_service(port(dc, agent), healthy, since);
+        let result = if healthy { "passes" } else { "fails" };
+        let text = format!("the service of {} {result} its check", host.name);
         self.note("check", text);
     }
 
     /// Connects the servers of two datacenters, or disconnects them.
-    fn link(&self, one: Dc, other: Dc, heard: bool) {
+    fn link(&self, one: Dc, other: Dc, connected: bool) {
         for (one, other) in self.servers(one, other) {
-            self.set_heard(one, other, heard);
+            self.set_connected(one, other, connected);
         }
     }
 
     fn isolate(&self, host: &Host, isolated: bool) {
         for other in self.hosts.iter().flatten().filter(|it| it.name != host.name) {
-            self.set_heard(&host.name, &other.name, !isolated);
+            self.set_connected(&host.name, &other.name, !isolated);
         }
     }
 
-    fn set_heard(&self, one: &str, other: &str, heard: bool) {
-        if heard {
+    fn set_connected(&self, one: &str, other: &str, connected: bool) {
+        if connected {
             self.sim.repair(one, other);
         } else {
             self.sim.partition(one, other);
@@ -493,37 +499,37 @@ impl World<'_> {
     }
 
     /// Records that two datacenters cannot get responses from each other.
-    fn sever(&self, one: Dc, other: Dc) {
+    fn set_pair_unreachable(&self, one: Dc, other: Dc) {
         let now = self.sim.elapsed();
-        self.forecast.set_severed(one, other, now);
-        self.forecast.set_severed(other, one, now);
+        self.forecast.set_unreachable(one, other, now);
+        self.forecast.set_unreachable(other, one, now);
     }
 
-    fn rejoin(&self, dc: Dc, since: Duration) {
+    fn set_dc_reachable(&self, dc: Dc, since: Duration) {
         for it in others(dc) {
-            self.forecast.set_linked(dc, it, since);
-            self.forecast.set_linked(it, dc, since);
+            self.forecast.set_reachable(dc, it, since);
+            self.forecast.set_reachable(it, dc, since);
         }
     }
 
-    fn doubt(&self, dc: Dc) {
-        self.forecast.set_troubled(dc);
+    fn set_dc_uncertain(&self, dc: Dc) {
+        self.forecast.set_impaired(dc);
         for it in others(dc) {
-            self.forecast.set_doubtful(dc, it);
-            self.forecast.set_doubtful(it, dc);
+            self.forecast.set_uncertain(dc, it);
+            self.forecast.set_uncertain(it, dc);
         }
     }
 
-    fn all_is_in_doubt(&self) {
-        (0..DATACENTERS).for_each(|it| self.doubt(it));
+    fn set_all_uncertain(&self) {
+        (0..DATACENTERS).for_each(|it| self.set_dc_uncertain(it));
     }
 
     /// Records that all datacenters work and reach each other after this time.
-    fn all_is_well(&self, after: Duration) {
+    fn set_all_working(&self, after: Duration) {
         let since = self.sim.elapsed() + after;
         for dc in 0..DATACENTERS {
-            self.forecast.set_fine(dc, since);
-            self.rejoin(dc, since);
+            self.forecast.set_working(dc, since);
+            self.set_dc_reachable(dc, since);
         }
     }
 
@@ -543,7 +549,7 @@ fn hosts(dc: Dc, size: Size, (seed, tap): (u64, &Tap)) -> Vec<Host> {
     let host = |(name, client): (String, bool)| Host {
         datacenter: dc_name(dc),
         servers: servers(dc).collect(),
-        elsewhere: if client { Vec::new() } else { others(dc).flat_map(servers).collect() },
+        wan_servers: if client { Vec::new() } else { others(dc).flat_map(servers).collect() },
         client,
         write_max: WRITE_MAX,
         net: TurmoilNet::tapped(tap.clone()),
@@ -573,35 +579,35 @@ const WRITE_MAX: Duration = Duration::from_secs(8);
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// The time without faults at the start, and after each fault.
-const BEFORE: Duration = Duration::from_secs(4);
-const AFTER: Duration = Duration::from_secs(14);
+const CALM_AT_START: Duration = Duration::from_secs(4);
+const CALM_AFTER_FAULT: Duration = Duration::from_secs(14);
 
 /// How long it may take after a fault until requests between datacenters work. Broken connections are
 /// detected within two seconds and redialled every second. Servers that are seen as failed are still
 /// tried, after all others.
-const LINK_BACK: Duration = Duration::from_secs(10);
+const RECONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// How long a datacenter takes to restart, and until its catalog is correct.
-const START_AGAIN: Duration = Duration::from_secs(12);
-const KNOWN_AGAIN: Duration = Duration::from_secs(40);
+const RESTART_MAX: Duration = Duration::from_secs(12);
+const CATALOG_MAX: Duration = Duration::from_secs(40);
 
 /// How long it may take until clients must see a changed service.
-const NOTICED: Duration = Duration::from_secs(5);
+const CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// How long the final checks may take.
-const END: Duration = Duration::from_secs(130);
+const END_MAX: Duration = Duration::from_secs(130);
 
 /// The limit of simulated time, which no run reaches.
-const LONGEST: Duration = Duration::from_secs(1_200);
+const RUN_MAX: Duration = Duration::from_secs(1_200);
 
 /// The number of steps between two progress reports.
-const TELL_EVERY: u64 = 20;
+const REPORT_INTERVAL: u64 = 20;
 
 #[test]
 fn servers_know_the_servers_of_other_datacenters() {
     let hosts = hosts(1, Size { servers: 2, agents: 1 }, (7, &Tap::default()));
     let names: Vec<_> = hosts.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["dc2-n1", "dc2-n2", "dc2-a1"]);
-    assert_eq!(hosts[0].elsewhere, ["dc1-n1", "dc1-n2", "dc3-n1", "dc3-n2"]);
-    assert!(hosts[2].client && hosts[2].elsewhere.is_empty());
+    assert_eq!(hosts[0].wan_servers, ["dc1-n1", "dc1-n2", "dc3-n1", "dc3-n2"]);
+    assert!(hosts[2].client && hosts[2].wan_servers.is_empty());
 }

@@ -19,7 +19,7 @@ fn template(mut query: PreparedQuery) -> PreparedQuery {
 }
 
 fn with_queries(queries: Vec<PreparedQuery>) -> Snapshot {
-    let registrations = catalog().into_iter().chain(crowd(5)).map(Command::from);
+    let registrations = catalog().into_iter().chain(web_on_nodes(5)).map(Command::from);
     let create = |it| Command::PreparedQuery(prepared_query::Command::Create(Box::new(it)));
     let commands = registrations.chain(queries.into_iter().map(create));
     let mut store = Store::default();
@@ -94,9 +94,9 @@ fn the_nearest_instances_come_first() {
     let snapshot = with_queries(vec![near, here]);
     let mut coordinates = Coordinates::default();
     for (n, name) in ["n3", "n1", "n5"].into_iter().enumerate() {
-        let mut place = NodeCoordinate::default();
-        place.coordinate.vec[0] = n as f64;
-        coordinates.nodes.insert(name.into(), place);
+        let mut node = NodeCoordinate::default();
+        node.coordinate.vec[0] = n as f64;
+        coordinates.nodes.insert(name.into(), node);
     }
     let config = Config { node: "n3".into(), ..Config::new("dc1") };
     let mut rng = Rng::new(3);

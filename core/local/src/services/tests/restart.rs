@@ -1,9 +1,9 @@
 use super::*;
 
 /// Restarts an agent with its files after `seconds`, with these services and checks in its configuration.
-fn restart(before: &World, seconds: u64, services: &[&str], checks: &[&str]) -> World {
-    let mut world = World::with(config(), Store::default());
-    world.files = before.files.clone();
+fn restart(before: &TestAgent, seconds: u64, services: &[&str], checks: &[&str]) -> TestAgent {
+    let mut agent = TestAgent::with(config(), Store::default());
+    agent.files = before.files.clone();
     let age = Duration::from_secs(seconds);
     let file = |(name, bytes): (&String, &bytes::Bytes)| PersistedFile {
         name: name.clone(),
@@ -13,18 +13,19 @@ fn restart(before: &World, seconds: u64, services: &[&str], checks: &[&str]) -> 
     let files = before.files.iter().map(file).collect();
     let services = services.iter().map(|it| ServiceDefinition::from_json(it.as_bytes()).unwrap());
     let checks = checks.iter().map(|it| CheckDefinition::from_json(it.as_bytes()).unwrap());
-    world.local.restore(world.now, files, services.collect(), checks.collect());
-    world.pump();
-    world
+    agent.local.restore(agent.now, files, services.collect(), checks.collect());
+    agent.drain_outputs();
+    agent
 }
 
 #[test]
 fn registrations_survive_a_restart() {
-    let mut before = World::new();
-    let seq = before.service(r#"{"Name":"web","Port":80,"Token":"t","Check":{"TTL":"30s"}}"#);
-    before.check(r#"{"Name":"disk","TTL":"1h"}"#);
+    let mut before = TestAgent::new();
+    let seq =
+        before.register_service(r#"{"Name":"web","Port":80,"Token":"t","Check":{"TTL":"30s"}}"#);
+    before.register_check(r#"{"Name":"disk","TTL":"1h"}"#);
     before.local.set_node_maintenance(before.now, Some("why"));
-    before.pump();
+    before.drain_outputs();
     assert!(before.local.is_settled(seq).saved);
 
     let after = restart(&before, 1, &[], &[]);
@@ -39,25 +40,25 @@ fn registrations_survive_a_restart() {
 
 #[test]
 fn deregistration_removes_all_files_of_a_service() {
-    let mut before = World::new();
-    before.service(r#"{"Name":"web","Check":{"TTL":"30s"}}"#);
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web","Check":{"TTL":"30s"}}"#);
     before.update("service:web", Status::Passing, "");
     before.local.set_service_maintenance(before.now, "web", Some("")).unwrap();
     before.local.deregister_service(before.now, "web").unwrap();
-    before.pump();
+    before.drain_outputs();
     assert!(before.files.is_empty(), "{:?}", before.files);
 }
 
 #[test]
 fn a_report_stays_valid_over_a_restart_until_its_ttl_has_passed() {
-    let mut before = World::new();
-    before.check(r#"{"Name":"c","TTL":"30s"}"#);
+    let mut before = TestAgent::new();
+    before.register_check(r#"{"Name":"c","TTL":"30s"}"#);
     before.update("c", Status::Passing, "fine");
     let mut after = restart(&before, 20, &[], &[]);
     assert_eq!((after.status("c"), after.output("c")), (Status::Passing, "fine"));
-    after.pass(9);
+    after.advance(9);
     assert_eq!(after.status("c"), Status::Passing);
-    after.pass(1);
+    after.advance(1);
     assert_eq!(after.status("c"), Status::Critical);
 
     let after = restart(&before, 30, &[], &[]);
@@ -67,9 +68,9 @@ fn a_report_stays_valid_over_a_restart_until_its_ttl_has_passed() {
 
 #[test]
 fn the_configuration_takes_precedence_over_files() {
-    let mut before = World::new();
-    before.service(r#"{"Name":"web","Port":80}"#);
-    before.check(r#"{"Name":"disk","TTL":"1h","Notes":"old"}"#);
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web","Port":80}"#);
+    before.register_check(r#"{"Name":"disk","TTL":"1h","Notes":"old"}"#);
     let check = r#"{"Name":"disk","TTL":"1h","Notes":"new"}"#;
     let script = r#"{"Name":"script","Args":["true"],"Interval":"1s"}"#;
     let after = restart(&before, 1, &[r#"{"Name":"web","Port":81}"#], &[check, script]);
@@ -83,8 +84,8 @@ fn the_configuration_takes_precedence_over_files() {
 
 #[test]
 fn an_invalid_file_is_reported_and_kept() {
-    let mut before = World::new();
-    before.service(r#"{"Name":"web"}"#);
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web"}"#);
     before.files.insert("services/junk".into(), "{".into());
     before.files.insert("services/later".into(), r#"{"Version":9,"Service":{"Name":"x"}}"#.into());
     let after = restart(&before, 1, &[], &[]);
@@ -98,8 +99,8 @@ fn an_invalid_file_is_reported_and_kept() {
 fn no_files_are_written_in_development_mode() {
     let mut config = config();
     config.persist = false;
-    let mut world = World::with(config, Store::default());
-    let seq = world.service(r#"{"Name":"web","Check":{"TTL":"30s"}}"#);
-    world.update("service:web", Status::Passing, "");
-    assert!(world.files.is_empty() && world.local.is_settled(seq).saved);
+    let mut agent = TestAgent::with(config, Store::default());
+    let seq = agent.register_service(r#"{"Name":"web","Check":{"TTL":"30s"}}"#);
+    agent.update("service:web", Status::Passing, "");
+    assert!(agent.files.is_empty() && agent.local.is_settled(seq).saved);
 }

@@ -2,79 +2,81 @@ use super::*;
 
 #[test]
 fn a_service_and_its_checks_are_sent_together() {
-    let mut world = World::new();
-    world.service(r#"{"Name":"web","Check":{"TTL":"1h"},"Checks":[{"TTL":"1h"}]}"#);
-    assert_eq!(world.writes, 2, "not one write for the node and one for the service");
-    world.assert_converged();
+    let mut agent = TestAgent::new();
+    agent.register_service(r#"{"Name":"web","Check":{"TTL":"1h"},"Checks":[{"TTL":"1h"}]}"#);
+    assert_eq!(agent.writes, 2, "not one write for the node and one for the service");
+    agent.assert_converged();
 }
 
 #[test]
 fn a_new_status_is_sent_at_once_and_a_new_output_later() {
-    let mut world = World::new();
-    world.check(r#"{"Name":"c","TTL":"1h"}"#);
-    world.update("c", Status::Passing, "1");
-    let writes = world.writes;
+    let mut agent = TestAgent::new();
+    agent.register_check(r#"{"Name":"c","TTL":"1h"}"#);
+    agent.update("c", Status::Passing, "1");
+    let writes = agent.writes;
     for n in 2..100 {
-        world.update("c", Status::Passing, &n.to_string());
+        agent.update("c", Status::Passing, &n.to_string());
     }
-    assert_eq!(world.catalog_check("c").unwrap().output, "1");
-    assert_eq!(world.writes, writes);
+    assert_eq!(agent.catalog_check("c").unwrap().output, "1");
+    assert_eq!(agent.writes, writes);
     // A full comparison does not send it earlier.
-    world.pass(149);
-    assert!(0 < world.reads);
-    assert_eq!(world.catalog_check("c").unwrap().output, "1");
-    world.pass(301);
-    assert_eq!(world.catalog_check("c").unwrap().output, "99");
-    assert_eq!(world.writes, writes + 1);
+    agent.advance(149);
+    assert!(0 < agent.reads);
+    assert_eq!(agent.catalog_check("c").unwrap().output, "1");
+    agent.advance(301);
+    assert_eq!(agent.catalog_check("c").unwrap().output, "99");
+    assert_eq!(agent.writes, writes + 1);
 }
 
 #[test]
 fn unchanged_registrations_are_not_sent() {
-    let mut world = World::new();
+    let mut agent = TestAgent::new();
     let body = r#"{"Name":"web","Check":{"TTL":"1h","Status":"passing"}}"#;
-    world.service(body);
-    let (writes, index) = (world.writes, world.index);
+    agent.register_service(body);
+    let (writes, index) = (agent.writes, agent.index);
     for _ in 0..10 {
-        world.service(body);
-        world.pass(60);
+        agent.register_service(body);
+        agent.advance(60);
     }
-    assert_eq!((world.writes, world.index), (writes, index));
-    assert!(5 <= world.reads, "{} comparisons in ten minutes", world.reads);
+    assert_eq!((agent.writes, agent.index), (writes, index));
+    assert!(5 <= agent.reads, "{} comparisons in ten minutes", agent.reads);
 }
 
 #[test]
 fn services_are_sent_when_a_leader_is_reported() {
-    let mut world = World::new();
-    world.leader = false;
-    let first = world.service(r#"{"Name":"web"}"#);
-    world.pass(5);
-    let second = world.service(r#"{"Name":"db"}"#);
-    assert!(!world.local.is_settled(second).synced);
-    world.leader = true;
-    world.local.retry_sync(world.now);
-    world.pump();
-    assert!(world.local.is_settled(first).synced && world.local.is_settled(second).synced);
-    world.assert_converged();
+    let mut agent = TestAgent::new();
+    agent.leader = false;
+    let first = agent.register_service(r#"{"Name":"web"}"#);
+    agent.advance(5);
+    let second = agent.register_service(r#"{"Name":"db"}"#);
+    assert!(!agent.local.is_settled(second).synced);
+    agent.leader = true;
+    agent.local.retry_sync(agent.now);
+    agent.drain_outputs();
+    assert!(agent.local.is_settled(first).synced && agent.local.is_settled(second).synced);
+    agent.assert_converged();
 }
 
 #[test]
 fn failed_exchanges_are_repeated_without_a_report_of_a_leader() {
-    let mut world = World::new();
-    world.leader = false;
-    world.service(r#"{"Name":"web"}"#);
-    world.pass(60);
-    let failures = world.events.iter().filter(|it| matches!(it, Event::SyncFailed { .. })).count();
+    let mut agent = TestAgent::new();
+    agent.leader = false;
+    agent.register_service(r#"{"Name":"web"}"#);
+    agent.advance(60);
+    let failures = agent.events.iter().filter(|it| matches!(it, Event::SyncFailed { .. })).count();
     assert!((2..=5).contains(&failures), "{failures} attempts in a minute");
-    world.leader = true;
-    world.pass(30);
-    world.assert_converged();
+    agent.leader = true;
+    agent.advance(30);
+    agent.assert_converged();
 }
 
 #[test]
-fn foreign_changes_of_the_agents_rows_are_undone() {
-    let mut world = World::new();
-    world.service(r#"{"Name":"web","Tags":["a"],"Check":{"TTL":"10h","Status":"passing"}}"#);
-    world.service(r#"{"Name":"db"}"#);
+fn the_agent_undoes_changes_of_its_rows_by_other_clients() {
+    let mut agent = TestAgent::new();
+    agent.register_service(
+        r#"{"Name":"web","Tags":["a"],"Check":{"TTL":"10h","Status":"passing"}}"#,
+    );
+    agent.register_service(r#"{"Name":"db"}"#);
     let node = || "n1".to_owned();
     let changes = [
         Command::from(Deregistration { node: node(), ..Deregistration::default() }),
@@ -92,34 +94,36 @@ fn foreign_changes_of_the_agents_rows_are_undone() {
         }),
     ];
     for change in changes {
-        assert!(world.apply(&change).is_ok());
-        world.pass(120);
-        world.assert_converged();
+        assert!(agent.apply(&change).is_ok());
+        agent.advance(120);
+        agent.assert_converged();
     }
-    assert!(world.events.contains(&Event::ServiceForgotten { service: "zombie".into() }));
+    assert!(agent.events.contains(&Event::ServiceForgotten { service: "zombie".into() }));
 }
 
 #[test]
 fn tags_from_the_catalog_are_kept_if_the_service_allows_it() {
-    let mut world = World::new();
-    world.service(r#"{"Name":"web","Tags":["a"],"EnableTagOverride":true,"Check":{"TTL":"1h"}}"#);
-    let mut row = world.rows("n1").services.remove(0);
+    let mut agent = TestAgent::new();
+    agent.register_service(
+        r#"{"Name":"web","Tags":["a"],"EnableTagOverride":true,"Check":{"TTL":"1h"}}"#,
+    );
+    let mut row = agent.rows("n1").services.remove(0);
     row.tags = vec!["b".into()];
     let node =
         Registration { node: "n1".into(), address: "10.0.0.1".into(), ..Registration::default() };
-    world.apply(&Command::from(Registration { services: vec![row], ..node })).unwrap();
+    agent.apply(&Command::from(Registration { services: vec![row], ..node })).unwrap();
     // An update of the check does not restore the old tags.
-    world.update("service:web", Status::Passing, "");
-    assert_eq!(world.rows("n1").services[0].tags, ["b"]);
-    world.pass(120);
-    assert_eq!(world.local.service("web").unwrap().tags, ["b"]);
-    assert_eq!(world.local.check("service:web").unwrap().service_tags, ["b"]);
-    world.assert_converged();
+    agent.update("service:web", Status::Passing, "");
+    assert_eq!(agent.rows("n1").services[0].tags, ["b"]);
+    agent.advance(120);
+    assert_eq!(agent.local.service("web").unwrap().tags, ["b"]);
+    assert_eq!(agent.local.check("service:web").unwrap().service_tags, ["b"]);
+    agent.assert_converged();
 }
 
 #[test]
 fn services_and_checks_from_servers_are_not_removed() {
-    let mut world = World::new();
+    let mut agent = TestAgent::new();
     let check = |id: &str, service: &str| Check {
         id: id.into(),
         name: id.into(),
@@ -127,7 +131,7 @@ fn services_and_checks_from_servers_are_not_removed() {
         status: Status::Passing,
         ..Check::default()
     };
-    world
+    agent
         .apply(&Command::from(Registration {
             node: "n1".into(),
             address: "10.0.0.1".into(),
@@ -140,8 +144,8 @@ fn services_and_checks_from_servers_are_not_removed() {
             ..Registration::default()
         }))
         .unwrap();
-    world.pass(120);
-    let rows = world.rows("n1");
+    agent.advance(120);
+    let rows = agent.rows("n1");
     assert_eq!(rows.services.len(), 1);
     let ids: Vec<_> = rows.checks.iter().map(|it| it.id.as_str()).collect();
     assert_eq!(ids, ["raft", "serfHealth"]);
@@ -149,7 +153,7 @@ fn services_and_checks_from_servers_are_not_removed() {
 
 #[test]
 fn the_rows_of_another_node_with_the_same_name_are_not_changed() {
-    let mut world = World::with(config(), {
+    let mut agent = TestAgent::with(config(), {
         let mut store = Store::default();
         let taken = Command::from(Registration {
             id: Some(THEIRS),
@@ -166,42 +170,42 @@ fn the_rows_of_another_node_with_the_same_name_are_not_changed() {
         store.apply(Index(1), &taken.into());
         store
     });
-    let before = world.rows("n1");
+    let before = agent.rows("n1");
     assert_eq!(before.services.len(), 1, "the first exchange has removed the service");
-    world.service(r#"{"Name":"web"}"#);
-    world.pass(600);
-    assert_eq!(world.rows("n1"), before);
-    assert!(world.events.iter().any(|it| matches!(it, Event::SyncRefused { .. })));
+    agent.register_service(r#"{"Name":"web"}"#);
+    agent.advance(600);
+    assert_eq!(agent.rows("n1"), before);
+    assert!(agent.events.iter().any(|it| matches!(it, Event::SyncRefused { .. })));
     // After the other node has left, this one gets the name.
-    world
+    agent
         .apply(&Command::from(Deregistration { node: "n1".into(), ..Deregistration::default() }))
         .unwrap();
-    world.pass(200);
-    world.assert_converged();
+    agent.advance(200);
+    agent.assert_converged();
 }
 
 #[test]
 fn many_changes_are_sent_in_several_batches() {
     let mut config = config();
     config.sync_batch_max = 3;
-    let mut world = World::with(config, Store::default());
-    world.leader = false;
-    world.pass(1);
+    let mut agent = TestAgent::with(config, Store::default());
+    agent.leader = false;
+    agent.advance(1);
     for n in 0..10 {
-        world.service(&format!(r#"{{"Name":"s{n}","Check":{{"TTL":"1h"}}}}"#));
+        agent.register_service(&format!(r#"{{"Name":"s{n}","Check":{{"TTL":"1h"}}}}"#));
     }
-    world.leader = true;
-    world.pass(120);
-    world.assert_converged();
-    world.leader = false;
+    agent.leader = true;
+    agent.advance(120);
+    agent.assert_converged();
+    agent.leader = false;
     for n in 0..10 {
-        world.local.deregister_service(world.now, &format!("s{n}")).unwrap();
-        world.pump();
+        agent.local.deregister_service(agent.now, &format!("s{n}")).unwrap();
+        agent.drain_outputs();
     }
-    world.leader = true;
-    world.pass(120);
-    world.assert_converged();
-    assert_eq!(world.rows("n1").services, []);
+    agent.leader = true;
+    agent.advance(120);
+    agent.assert_converged();
+    assert_eq!(agent.rows("n1").services, []);
 }
 
 /// A change of the agent, of the catalog or of the time.
@@ -263,15 +267,15 @@ fn any_foreign() -> impl Strategy<Value = Foreign> {
     ]
 }
 
-impl World {
-    fn take(&mut self, step: &Step) {
+impl TestAgent {
+    fn apply_step(&mut self, step: &Step) {
         let now = self.now;
         match step {
             Step::Service { id, tag, checks, tag_override } => {
                 let checks: Vec<_> = (0..*checks)
                     .map(|n| format!(r#"{{"CheckID":"c{id}{n}","TTL":"1000h"}}"#))
                     .collect();
-                self.service(&format!(
+                self.register_service(&format!(
                     r#"{{"Name":"s{id}","Tags":["{tag}"],"EnableTagOverride":{tag_override},
                         "Checks":[{}]}}"#,
                     checks.join(",")
@@ -281,7 +285,7 @@ impl World {
             Step::Check { id, service } => {
                 let service = if *service == 4 { String::new() } else { format!("s{service}") };
                 if service.is_empty() || self.local.service(&service).is_some() {
-                    self.check(&format!(
+                    self.register_check(&format!(
                         r#"{{"Name":"c{id}0","ServiceID":"{service}","TTL":"1000h"}}"#
                     ));
                 }
@@ -307,13 +311,13 @@ impl World {
                     self.local.retry_sync(now);
                 }
             }
-            Step::Pass(seconds) => self.pass(u64::from(*seconds)),
-            Step::Foreign(foreign) => self.take_foreign(foreign),
+            Step::Pass(seconds) => self.advance(u64::from(*seconds)),
+            Step::Foreign(foreign) => self.apply_foreign(foreign),
         }
-        self.pump();
+        self.drain_outputs();
     }
 
-    fn take_foreign(&mut self, foreign: &Foreign) {
+    fn apply_foreign(&mut self, foreign: &Foreign) {
         let name = |ours: bool| if ours { "n1" } else { "n2" }.to_owned();
         let registration = |ours: bool| Registration {
             node: name(ours),
@@ -355,20 +359,20 @@ proptest! {
     fn the_catalog_converges_and_other_nodes_are_not_changed(
         steps in prop::collection::vec(any_step(), 0..40),
     ) {
-        let mut world = World::new();
-        let mut witness = World::new();
+        let mut agent = TestAgent::new();
+        let mut reference = TestAgent::new();
         for step in &steps {
-            world.take(step);
+            agent.apply_step(step);
             if let Step::Foreign(foreign) = step {
-                witness.take_foreign(foreign);
+                reference.apply_foreign(foreign);
             }
         }
-        world.take(&Step::Leader(true));
-        world.pass(130);
-        world.assert_converged();
-        prop_assert!(world.local.is_settled(world.local.change).synced);
+        agent.apply_step(&Step::Leader(true));
+        agent.advance(130);
+        agent.assert_converged();
+        prop_assert!(agent.local.is_settled(agent.local.change).synced);
 
-        let (theirs, want) = (world.rows("n2"), witness.rows("n2"));
+        let (theirs, want) = (agent.rows("n2"), reference.rows("n2"));
         prop_assert_eq!(theirs.services.len(), want.services.len());
         for (row, want) in theirs.services.iter().zip(&want.services) {
             prop_assert!(row.same(want), "{:?} {:?}", row, want);

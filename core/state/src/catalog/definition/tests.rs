@@ -1,6 +1,6 @@
 use super::*;
 
-/// One with something in every field.
+/// A definition in which no field has its default value.
 fn full() -> Definition {
     Definition {
         interval: Duration::from_secs(30),
@@ -30,9 +30,9 @@ fn full() -> Definition {
 
 #[test]
 fn the_fields_of_a_definition_determine_its_kind() {
-    let every = Duration::from_secs(1);
+    let interval = Duration::from_secs(1);
     let of = |change: fn(&mut Definition)| {
-        let mut definition = Definition { interval: every, ..Definition::default() };
+        let mut definition = Definition { interval, ..Definition::default() };
         change(&mut definition);
         definition.kind()
     };

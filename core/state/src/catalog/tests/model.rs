@@ -1,4 +1,4 @@
-//! The catalog agrees with a naive model.
+//! A comparison of the catalog with a naive model.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which changes wake which queries for the catalog.
+//! Tests of the topics that changes of the catalog touch.
 
 use super::*;
 
@@ -25,10 +25,10 @@ fn on_n2(check: Check) -> Command {
     register(with_check("n2", check))
 }
 
-/// Each happens in a fresh [`town`].
+/// Executes each command in a new [`sample_store`], and checks whether it touches the topic.
 fn check_cases<const N: usize>(cases: [(&str, Topic, Command, bool); N]) {
     for (name, topic, command, want) in cases {
-        let mut store = town();
+        let mut store = sample_store();
         let topic = crate::Topic::from(topic);
         let before = store.view().index_of(&topic);
         let touched = store.next(&command).touched;

@@ -69,7 +69,7 @@ fn a_plain_write_keeps_the_lock() {
 }
 
 #[test]
-fn the_locks_of_an_ended_session_stay_closed_for_the_lock_delay() {
+fn the_locks_of_an_ended_session_cannot_be_acquired_during_the_lock_delay() {
     let mut store = store();
     for (key, session) in [("a", 1), ("b", 1), ("c", 2)] {
         store.next(acquire(key, "x", session));
@@ -84,7 +84,7 @@ fn the_locks_of_an_ended_session_stay_closed_for_the_lock_delay() {
     assert_eq!(row(&store, "c"), None, "the session deletes its keys");
     let until = LeaderTime(110_000);
     assert_eq!(store.view().lock_availability(b"c"), Availability::Delayed(until));
-    // A new leader has the delay in its state.
+    // The delay is part of the state, so a new leader enforces it too.
     let mut store = Store::restore(store.view().to_chunks()).unwrap();
     for key in ["a", "b", "c"] {
         assert_eq!(sessions::at(&mut store, 109, acquire(key, "y", 3)), Ok(Reply::Unmet), "{key}");
@@ -104,9 +104,9 @@ fn a_lock_is_returned_only_if_it_was_not_acquired_again() {
         store.index()
     };
     let (first, second) = (acquired(), acquired());
-    let back = |acquired| Command::Return { key: "a".into(), acquired };
-    assert_eq!(sessions::at(&mut store, 0, back(first)), Ok(Reply::Unmet));
-    assert_eq!(sessions::at(&mut store, 0, back(second)), Ok(Reply::Done));
+    let return_lock = |acquired| Command::Return { key: "a".into(), acquired };
+    assert_eq!(sessions::at(&mut store, 0, return_lock(first)), Ok(Reply::Unmet));
+    assert_eq!(sessions::at(&mut store, 0, return_lock(second)), Ok(Reply::Done));
     assert_eq!(row(&store, "a"), Some(("x".into(), 1, None)));
 }
 
@@ -135,7 +135,7 @@ fn a_key_with_a_ttl_is_deleted_unless_it_is_written_again() {
     );
 }
 
-/// Holders, lock indexes and delays by brute force.
+/// A naive model of the holders of locks and of lock delays.
 #[derive(Default)]
 struct Model {
     holders: BTreeMap<Bytes, (SessionId, Index)>,

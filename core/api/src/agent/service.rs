@@ -1,0 +1,38 @@
+//! `/v1/agent/service/<id>`, where clients can wait for a change of the service.
+
+use tribune_base::time::Duration;
+use tribune_local::LocalServices;
+
+use super::render;
+use crate::error::Error;
+use crate::http::Response;
+
+/// A request for one service of the agent.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ServiceLook {
+    /// The id of the service.
+    pub id: String,
+    /// Whether the client wants indented JSON.
+    pub pretty: bool,
+    /// The hash of the answer that the client has. The client waits until the hash changes.
+    pub seen: Option<String>,
+    /// How long the client waits.
+    pub wait: Duration,
+}
+
+impl ServiceLook {
+    /// The response with the service as it is now.
+    pub fn answer(&self, local: &LocalServices) -> Response {
+        let Some(service) = local.service(&self.id) else {
+            return Error::not_found(format!("unknown service ID: {}", self.id)).into();
+        };
+        let (json, hash) = render::service_with_hash(service);
+        json.response(self.pretty).with_header("X-Consul-ContentHash", hash)
+    }
+
+    /// Whether the client already has this answer.
+    pub fn is_known(&self, local: &LocalServices) -> bool {
+        let Some(seen) = &self.seen else { return false };
+        local.service(&self.id).is_some_and(|it| render::service_with_hash(it).1 == *seen)
+    }
+}

@@ -1,0 +1,204 @@
+//! The exchange of rows with the catalog.
+
+use std::collections::BTreeSet;
+
+use tribune_base::time::Instant;
+use tribune_state::{Command, Deregistration, Outcome, Reason, Registration};
+
+use super::LocalServices;
+use crate::output::{CatalogRows, Event, Output, SyncFailed, SyncId};
+use crate::sync::{self, Differences, Key, Step};
+
+impl LocalServices {
+    /// Handles the rows that [`Output::ReadCatalog`] has requested.
+    pub fn catalog_read(&mut self, now: Instant, id: SyncId, catalog: &CatalogRows) {
+        let Differences { name_taken, keys, tags } = sync::compare(&self.local_rows(), catalog);
+        self.sync.read(now, id, &self.config, !name_taken);
+        for (service, tags) in tags {
+            self.adopt_tags(&service, tags);
+        }
+        for key in keys {
+            match &key {
+                Key::Service(id) if !self.tables.services.contains_key(id) => {
+                    self.event(Event::ServiceForgotten { service: id.clone() });
+                }
+                Key::Check(id) if !self.tables.checks.contains_key(id) => {
+                    self.event(Event::CheckForgotten { check: id.clone() });
+                }
+                Key::Node | Key::Service(_) | Key::Check(_) => {}
+            }
+            self.sync.mark(key, self.change);
+        }
+        self.finish(now);
+    }
+
+    /// Handles the outcomes of an [`Output::Sync`], one for each command, or the failure of an
+    /// [`Output::Sync`] or [`Output::ReadCatalog`].
+    pub fn synced(&mut self, now: Instant, id: SyncId, result: Result<Vec<Outcome>, SyncFailed>) {
+        match result {
+            Ok(outcomes) => self.on_written(now, id, outcomes),
+            Err(SyncFailed) => {
+                let retry_after = self.sync.failed(now, id, &self.config);
+                self.event(Event::SyncFailed { retry_after });
+            }
+        }
+        self.finish(now);
+    }
+
+    /// Starts the next exchange with the catalog, if it is due and none is in progress.
+    pub(super) fn start_exchange(&mut self, now: Instant) {
+        match self.sync.next(now) {
+            None => {}
+            Some(Step::Read(id)) => self.outputs.push_back(Output::ReadCatalog { id }),
+            Some(Step::Write(id)) => {
+                let (commands, keys) = self.commands().into_iter().unzip();
+                self.sync.sending(keys);
+                self.outputs.push_back(Output::Sync { id, commands });
+            }
+        }
+    }
+
+    fn on_written(&mut self, now: Instant, id: SyncId, outcomes: Vec<Outcome>) {
+        let sent = self.sync.written(id);
+        assert!(sent.len() == outcomes.len(), "{} outcomes for {id:?}", outcomes.len());
+        for (keys, outcome) in sent.into_iter().zip(outcomes) {
+            match outcome {
+                Ok(_) => {
+                    // The name belongs to this node now. The catalog may have rows of the former owner, so
+                    // compare all rows soon.
+                    if !self.sync.owns_name() {
+                        self.sync.compare_soon(now);
+                    }
+                }
+                Err(refusal) => {
+                    if refusal.reason == Reason::NameReserved {
+                        self.sync.set_name_taken(now);
+                    }
+                    let what = keys.iter().map(name).collect::<Vec<_>>().join(", ");
+                    self.event(Event::SyncRefused { what, reason: refusal.text });
+                }
+            }
+        }
+    }
+
+    /// The commands to commit, with the keys of the rows in each.
+    ///
+    /// A service and its checks are in one command, because a service without its checks would be healthy.
+    /// Each registration contains the id of the node, so that the catalog refuses it if the name belongs to
+    /// another node.
+    fn commands(&self) -> Vec<(Command, Vec<Key>)> {
+        let dirty = self.sync.dirty();
+        if !self.sync.owns_name() {
+            return vec![(Command::from(self.registration()), vec![Key::Node])];
+        }
+        let mut commands = Vec::new();
+        if dirty.contains_key(&Key::Node) {
+            commands.push((Command::from(self.registration()), vec![Key::Node]));
+        }
+        for service in self.dirty_services() {
+            commands.push(self.register(&service));
+        }
+        // Registrations come before deregistrations, so that a service which gets another id is always in
+        // the catalog.
+        let deregistrations = dirty.keys().filter_map(|key| Some((self.deregistration(key)?, key)));
+        for (deregistration, key) in deregistrations {
+            commands.push((Command::from(deregistration), vec![key.clone()]));
+        }
+        commands.truncate(self.config.sync_batch_max);
+        commands
+    }
+
+    /// The ids of the services with rows to register. The empty id stands for the node.
+    fn dirty_services(&self) -> BTreeSet<String> {
+        let about = |key: &Key| match key {
+            Key::Node => None,
+            Key::Service(id) => self.tables.services.contains_key(id).then(|| id.clone()),
+            Key::Check(id) => self.tables.checks.get(id).map(|it| it.row.service_id.clone()),
+        };
+        self.sync.dirty().keys().filter_map(about).collect()
+    }
+
+    /// The registration of a service and its changed checks, or of the node's checks if `service` is empty.
+    fn register(&self, service: &str) -> (Command, Vec<Key>) {
+        let dirty = self.sync.dirty();
+        let mut registration = self.registration();
+        let mut keys = Vec::new();
+        if let Some(local) = self.tables.services.get(service) {
+            let key = Key::Service(service.to_owned());
+            let changed = dirty.contains_key(&key);
+            // Include an unchanged service, because the catalog may have lost it. But if the catalog may
+            // change its tags, this row may be older.
+            if changed || !local.row.enable_tag_override {
+                registration.services.push(local.row.clone());
+            }
+            if changed {
+                keys.push(key);
+            }
+        }
+        for id in self.tables.check_ids(service) {
+            let key = Key::Check(id.clone());
+            if dirty.contains_key(&key) {
+                registration.checks.push(self.tables.checks[id].row.clone());
+                keys.push(key);
+            }
+        }
+        (Command::from(registration), keys)
+    }
+
+    /// The registration of the node without services and checks.
+    fn registration(&self) -> Registration {
+        self.tables.node.clone().into()
+    }
+
+    /// The deregistration of the row of `key`, if the agent no longer has that row.
+    fn deregistration(&self, key: &Key) -> Option<Deregistration> {
+        let node = self.config.node.clone();
+        match key {
+            Key::Node => None,
+            Key::Service(id) => (!self.tables.services.contains_key(id)).then(|| Deregistration {
+                node,
+                service_id: id.clone(),
+                ..Deregistration::default()
+            }),
+            Key::Check(id) => (!self.tables.checks.contains_key(id)).then(|| Deregistration {
+                node,
+                check_id: id.clone(),
+                ..Deregistration::default()
+            }),
+        }
+    }
+
+    fn local_rows(&self) -> sync::LocalRows<'_> {
+        sync::LocalRows {
+            node: &self.tables.node,
+            services: self.tables.services.iter().map(|(id, it)| (id.as_str(), &it.row)).collect(),
+            checks: self
+                .tables
+                .checks
+                .iter()
+                .map(|(id, it)| (id.as_str(), (&it.row, it.deferred.is_some())))
+                .collect(),
+        }
+    }
+
+    fn adopt_tags(&mut self, id: &str, tags: Vec<String>) {
+        // A change of the agent that the catalog does not have yet takes precedence.
+        if self.sync.dirty().contains_key(&Key::Service(id.to_owned())) {
+            return;
+        }
+        let service =
+            self.tables.services.get_mut(id).expect("the comparison has found the service");
+        service.row.tags = tags;
+        self.tables.refresh_checks_of(id);
+        self.event(Event::TagsAdopted { service: id.to_owned() });
+    }
+}
+
+/// Describes a row, for events.
+fn name(key: &Key) -> String {
+    match key {
+        Key::Node => "node".into(),
+        Key::Service(id) => format!("service {id:?}"),
+        Key::Check(id) => format!("check {id:?}"),
+    }
+}

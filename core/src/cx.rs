@@ -1,0 +1,218 @@
+//! What all components of an agent use: configuration, time, randomness, outputs, the clients that wait for
+//! a reply, and calls to other agents.
+
+use std::collections::VecDeque;
+
+use tribune_api::error::Error;
+use tribune_base::id::ServerId;
+use tribune_base::rng::Rng;
+use tribune_base::time::{Duration, Instant, WallTime};
+
+use crate::config::Config;
+use crate::event::Event;
+use crate::output::Output;
+use crate::pending::{Pending, PendingRequests, RequestId};
+use crate::reply::Reply;
+use crate::rpc::calls::{CallResult, Calls, Origin, Target};
+use crate::rpc::directory::ServerDirectory;
+use crate::rpc::{self, Call, CallId, Forward, Recipient, Request, RpcError};
+use crate::wire::Wire;
+
+/// The context of a step of the agent.
+#[derive(Debug)]
+pub(crate) struct Cx {
+    config: Config,
+    now: Instant,
+    outputs: VecDeque<Output>,
+    /// For timers and load balancing. The edges draw ids and secrets from the operating system.
+    pub(crate) rng: Rng,
+    pub(crate) pending: PendingRequests,
+    pub(crate) directory: ServerDirectory,
+    calls: Calls,
+}
+
+impl Cx {
+    pub(crate) fn new(config: Config, rng: Rng, calls_rng: &mut Rng, now: Instant) -> Self {
+        Self {
+            directory: ServerDirectory::new(&config.datacenter, now, calls_rng),
+            calls: Calls::new(calls_rng.draw()),
+            config,
+            now,
+            outputs: VecDeque::new(),
+            rng,
+            pending: PendingRequests::default(),
+        }
+    }
+
+    pub(crate) const fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) const fn now(&self) -> Instant {
+        self.now
+    }
+
+    /// The wall-clock time: the start time plus the monotonic time since.
+    pub(crate) fn wall(&self) -> WallTime {
+        self.config.started + self.now.since_start()
+    }
+
+    /// Begins a step.
+    pub(crate) fn advance(&mut self, now: Instant) {
+        assert!(self.now <= now, "the time went back");
+        self.now = now;
+    }
+
+    pub(crate) fn push(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    pub(crate) fn event(&mut self, event: Event) {
+        self.push(Output::Event(event));
+    }
+
+    pub(crate) fn has_output(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
+    pub(crate) fn pop_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Replies to a client.
+    pub(crate) fn reply(&mut self, id: RequestId, reply: impl Into<Reply>) {
+        self.finish(id, Ok(reply));
+    }
+
+    /// Tells a client why its request failed.
+    pub(crate) fn fail(&mut self, id: RequestId, error: Error) {
+        self.push(Output::Reply { id, result: Err(error) });
+    }
+
+    /// Replies to a client with a result.
+    pub(crate) fn finish(&mut self, id: RequestId, result: Result<impl Into<Reply>, Error>) {
+        self.push(Output::Reply { id, result: result.map(Into::into) });
+    }
+
+    /// Until when a request waits for a leader. An agent that has forwarded it waits for `wait_max`. It can
+    /// then call another server, which may know a leader.
+    pub(crate) fn leader_deadline(&self, wait_max: Option<Duration>) -> Instant {
+        let hold_max = self.config.hold_max;
+        self.now + wait_max.map_or(hold_max, |it| it.min(hold_max / 2))
+    }
+
+    /// Sends a message to another server of this datacenter, if its address is known.
+    pub(crate) fn send(&mut self, to: ServerId, message: Wire) {
+        if let Some(to) = self.directory.address(to).cloned() {
+            self.push(Output::Send { to, message });
+        }
+    }
+
+    /// Calls another agent. A [`CallResult`] for `origin` follows before `deadline`, or then.
+    pub(crate) fn call(&mut self, call: Call, target: Target, origin: Origin, deadline: Instant) {
+        self.with_calls(|calls, now, servers| {
+            calls.start(now, servers, call, target, origin, deadline);
+        });
+    }
+
+    /// Has another datacenter answer a request, which may take `wait`.
+    pub(crate) fn call_datacenter(
+        &mut self,
+        name: &str,
+        request: Request,
+        wait: Duration,
+        origin: Origin,
+    ) {
+        let recipient = Recipient::Datacenter(name.to_owned());
+        let call = Call::Forward(Forward { request, recipient });
+        self.call(call, Target::Datacenter(name.into()), origin, self.now + wait + TRAVEL_MAX);
+    }
+
+    /// Has a client's request answered by another agent. It may wait there for a change for `wait`.
+    pub(crate) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
+        let (target, travel_max) = match &forward.recipient {
+            Recipient::Datacenter(name) => (Target::Datacenter(name.as_str().into()), TRAVEL_MAX),
+            Recipient::Leader => (Target::Leader, TRAVEL_MAX),
+            Recipient::AnyServer if self.directory.knows_own_server() => {
+                (Target::AnyServer, SERVER_TRAVEL_MAX)
+            }
+            Recipient::AnyServer => return self.fail(id, Error::NoServers),
+        };
+        self.pending.wait(id, Pending::Forwarded, Instant::NEVER);
+        let deadline = self.now + self.config.wait_max(&forward.request, wait) + travel_max;
+        self.call(Call::Forward(forward), target, Origin::Client(id), deadline);
+    }
+
+    /// What a client is told about a call that failed.
+    pub(crate) fn client_error(&self, target: &Target, error: RpcError) -> Error {
+        let is_unreachable = matches!(
+            error,
+            RpcError::Unsent | RpcError::NotLeader | RpcError::ShuttingDown | RpcError::Overloaded
+        );
+        match target {
+            Target::Datacenter(name) if is_unreachable && 0 < self.directory.count(name) => {
+                Error::DatacenterUnreachable
+            }
+            Target::Datacenter(_) if is_unreachable => Error::NoPathToDatacenter,
+            Target::AnyServer
+                if error == RpcError::Unsent && !self.directory.knows_own_server() =>
+            {
+                Error::NoServers
+            }
+            Target::Datacenter(_) | Target::Leader | Target::AnyServer | Target::Address(_) => {
+                error.into()
+            }
+        }
+    }
+
+    pub(crate) fn on_response(&mut self, id: CallId, result: Result<rpc::Reply, RpcError>) {
+        self.with_calls(|calls, now, servers| calls.on_response(now, servers, id, result));
+    }
+
+    /// Gossip reports that a server has failed or left, or that another one has replaced it.
+    pub(crate) fn on_server_failed(&mut self, id: ServerId) {
+        self.with_calls(|calls, now, servers| calls.on_server_failed(now, servers, id));
+    }
+
+    /// Gossip reports a new server, or a new address of a server.
+    pub(crate) fn on_server_joined(&mut self) {
+        self.with_calls(|calls, now, servers| calls.on_server_joined(now, servers));
+    }
+
+    /// Another server leads, or none.
+    pub(crate) fn on_leader_changed(&mut self, leader: Option<ServerId>) {
+        self.with_calls(|calls, now, servers| calls.on_leader_changed(now, servers, leader));
+    }
+
+    /// The client no longer needs the result of its call.
+    pub(crate) fn cancel_call(&mut self, client: RequestId) {
+        self.with_calls(|calls, _, _| calls.cancel(client));
+    }
+
+    /// The next call that has ended.
+    pub(crate) fn poll_call_result(&mut self) -> Option<CallResult> {
+        self.calls.poll_result()
+    }
+
+    pub(crate) fn handle_timeout(&mut self) {
+        self.directory.handle_timeout(self.now, &mut self.rng);
+        self.with_calls(|calls, now, servers| calls.handle_timeout(now, servers));
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        let pending = self.pending.poll_timeout().unwrap_or(Instant::NEVER);
+        self.calls.poll_timeout().min(self.directory.poll_timeout()).min(pending)
+    }
+
+    fn with_calls(&mut self, act: impl FnOnce(&mut Calls, Instant, &mut ServerDirectory)) {
+        act(&mut self.calls, self.now, &mut self.directory);
+        self.outputs.extend(self.calls.take_outputs());
+    }
+}
+
+/// How long a request and its response may travel to another datacenter and back.
+pub(crate) const TRAVEL_MAX: Duration = Duration::from_secs(2);
+
+/// The same for a client agent and its server. The server's own calls end before that, so its error arrives
+/// in time.
+const SERVER_TRAVEL_MAX: Duration = Duration::from_secs(3);

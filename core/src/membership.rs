@@ -1,0 +1,343 @@
+//! The gossip pools: the agents of this datacenter, and the servers of all datacenters.
+//!
+//! The WAN pool contains only servers. Each server brings the other servers of its datacenter into it.
+
+mod keyring;
+mod pool;
+pub(crate) mod user_event;
+
+use std::collections::BTreeMap;
+use std::iter;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tribune_api::agent::{Member as ShownMember, PoolStats};
+use tribune_api::coordinate::{Coordinates, DatacenterCoordinates};
+use tribune_api::error::Error;
+use tribune_api::keyring::KeysOrWhy;
+use tribune_base::bug;
+use tribune_base::coordinate::Coordinate;
+use tribune_base::id::ServerId;
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::{Change, ExchangeId, Member, MemberEvent, Status};
+
+use crate::cx::Cx;
+use crate::pending::RequestId;
+use crate::pool_kind::PoolKind;
+use crate::reply::Reply;
+use crate::rpc;
+use keyring::KeyringRequests;
+use pool::Gossip;
+pub(crate) use pool::{PoolEvent, ServerTags};
+
+/// The pools that this agent belongs to.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    /// The agents of this datacenter.
+    lan: Gossip,
+    /// The servers of all datacenters, if this agent is one of them.
+    wan: Option<Gossip>,
+    /// When to bring the servers of this datacenter into the WAN pool that are missing there.
+    join_servers_at: Instant,
+    /// When to update the network coordinates. They change all the time.
+    refresh_at: Instant,
+    keyring_requests: KeyringRequests,
+}
+
+impl Membership {
+    /// Begins the pools, with this agent as their only member.
+    pub(crate) fn new(cx: &Cx, (lan_seed, wan_seed): (u64, u64)) -> Self {
+        Self {
+            lan: Gossip::lan(cx.config(), lan_seed, cx.now()),
+            wan: Gossip::wan(cx.config(), wan_seed, cx.now()),
+            join_servers_at: Instant::NEVER,
+            refresh_at: cx.now(),
+            keyring_requests: KeyringRequests::default(),
+        }
+    }
+
+    /// The pool of this datacenter.
+    pub(crate) const fn lan(&self) -> &Gossip {
+        &self.lan
+    }
+
+    /// A pool, if this agent belongs to it.
+    fn pool(&self, kind: PoolKind) -> Result<&Gossip, Error> {
+        match kind {
+            PoolKind::Lan => Ok(&self.lan),
+            PoolKind::Wan => self.wan.as_ref().ok_or(Error::NoWanPool),
+        }
+    }
+
+    fn pool_mut(&mut self, kind: PoolKind) -> Option<&mut Gossip> {
+        match kind {
+            PoolKind::Lan => Some(&mut self.lan),
+            PoolKind::Wan => self.wan.as_mut(),
+        }
+    }
+
+    pub(crate) fn on_packet(
+        &mut self,
+        now: Instant,
+        pool: PoolKind,
+        from: SocketAddr,
+        packet: Bytes,
+    ) {
+        if bug!(G12)
+            && let Some(wan) = self.wan.as_mut().filter(|_| pool == PoolKind::Lan)
+        {
+            wan.on_packet(now, from, packet.clone());
+        }
+        if let Some(pool) = self.pool_mut(pool) {
+            pool.on_packet(now, from, packet);
+        }
+    }
+
+    /// The shell has executed an operation on the keys of a pool, or has failed.
+    pub(crate) fn on_keys_done(
+        &mut self,
+        now: Instant,
+        pool: PoolKind,
+        order: u64,
+        outcome: KeysOrWhy,
+    ) {
+        if let Some(pool) = self.pool_mut(pool) {
+            pool.on_keys_done(now, order, outcome);
+        }
+    }
+
+    /// Answers a message of another member that was too long for a packet.
+    pub(crate) fn on_exchange(
+        &mut self,
+        now: Instant,
+        pool: PoolKind,
+        from: SocketAddr,
+        payload: Bytes,
+    ) -> Option<rpc::Reply> {
+        self.pool_mut(pool)?.on_exchange(now, from, payload)
+    }
+
+    /// Processes the answer to such a message of this agent. `None`: the call has failed.
+    pub(crate) fn exchanged(
+        &mut self,
+        now: Instant,
+        pool: PoolKind,
+        id: ExchangeId,
+        reply: Option<rpc::Reply>,
+    ) {
+        if let Some(pool) = self.pool_mut(pool) {
+            pool.exchanged(now, id, reply);
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx) {
+        self.lan.handle_timeout(cx.now());
+        if let Some(wan) = &mut self.wan {
+            wan.handle_timeout(cx.now());
+        }
+        if self.join_servers_at <= cx.now() {
+            self.join_servers_to_wan(cx);
+        }
+        if self.refresh_at <= cx.now() {
+            self.refresh_coordinates(cx);
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        let wan = self.wan.as_ref().map_or(Instant::NEVER, Gossip::poll_timeout);
+        self.lan.poll_timeout().min(wan).min(self.join_servers_at)
+    }
+
+    /// The next event in a pool that other components handle.
+    pub(crate) fn poll(&mut self, cx: &mut Cx, pool: PoolKind) -> Option<PoolEvent> {
+        self.pool_mut(pool)?.poll(cx)
+    }
+
+    /// Joins the members of a pool at some addresses for a client.
+    pub(crate) fn join(
+        &mut self,
+        cx: &mut Cx,
+        pool: PoolKind,
+        id: RequestId,
+        addrs: Vec<SocketAddr>,
+    ) {
+        match self.pool_mut(pool) {
+            Some(pool) => pool.join(cx.now(), id, addrs),
+            None => cx.fail(id, Error::NoWanPool),
+        }
+    }
+
+    /// Joins the members of this datacenter at some addresses.
+    pub(crate) fn join_members(&mut self, now: Instant, addrs: Vec<SocketAddr>) {
+        self.lan.join_members(now, addrs);
+    }
+
+    /// Whether no other member of a pool is alive.
+    pub(crate) fn is_alone(&self, pool: PoolKind) -> Result<bool, Error> {
+        self.pool(pool).map(Gossip::is_alone)
+    }
+
+    /// The members of a pool, as the API shows them.
+    pub(crate) fn shown_members(&self, pool: PoolKind) -> Result<Vec<ShownMember>, Error> {
+        self.pool(pool).map(Gossip::shown_members)
+    }
+
+    /// The statistics of a pool. `None`: this agent does not belong to it.
+    pub(crate) fn stats(&self, pool: PoolKind) -> Option<PoolStats> {
+        self.pool(pool).ok().map(Gossip::stats)
+    }
+
+    /// The network coordinate of this agent.
+    pub(crate) const fn coordinate(&self) -> Coordinate {
+        self.lan.coordinate()
+    }
+
+    /// Declares that a failed member has left. A server that leaves the pool of its datacenter also leaves the
+    /// WAN pool.
+    pub(crate) fn force_leave(
+        &mut self,
+        cx: &Cx,
+        pool: PoolKind,
+        node: &str,
+        prune: bool,
+    ) -> Result<Reply, Error> {
+        if pool == PoolKind::Lan
+            && let Some(wan) = &mut self.wan
+        {
+            wan.force_leave(cx.now(), &cx.config().wan_name(node), prune);
+        }
+        let pool = self.pool_mut(pool).ok_or(Error::NoWanPool)?;
+        if pool.force_leave(cx.now(), node, prune) {
+            Ok(Reply::Done)
+        } else {
+            Err(Error::not_found(format!("No node found with name '{node}'")))
+        }
+    }
+
+    /// Changes the tags of this agent in the pool of its datacenter.
+    pub(crate) fn set_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
+        self.lan.set_tags(now, tags);
+    }
+
+    /// Leaves all pools, and returns them. An event follows for each.
+    pub(crate) fn leave(&mut self, now: Instant) -> Vec<PoolKind> {
+        let mut pools = vec![PoolKind::Lan];
+        if let Some(wan) = &mut self.wan {
+            pools.push(PoolKind::Wan);
+            wan.leave(now);
+        }
+        self.lan.leave(now);
+        pools
+    }
+
+    /// Forgets a client that has closed its connection.
+    pub(crate) fn cancel(&mut self, id: RequestId) {
+        self.keyring_requests.cancel(id);
+    }
+
+    /// The number of requests without a reply.
+    pub(crate) fn request_count(&self) -> usize {
+        self.keyring_requests.len()
+    }
+
+    /// Updates the network coordinates of all members, and the distances to other datacenters.
+    pub(crate) fn refresh_coordinates(&mut self, cx: &mut Cx) {
+        self.refresh_at = cx.now() + REFRESH_INTERVAL;
+        let mut datacenters = Vec::new();
+        if let Some(wan) = &self.wan {
+            cx.directory.set_distances(|name| wan.distance(name));
+            let own: Arc<str> = cx.config().datacenter.as_str().into();
+            let names = iter::once(own).chain(cx.directory.other_datacenters());
+            let mut coordinates = wan_coordinates(wan);
+            let row = |name: Arc<str>| {
+                let servers = coordinates.remove(&name).unwrap_or_default();
+                DatacenterCoordinates { name, servers }
+            };
+            datacenters = names.map(row).collect();
+        }
+        cx.directory.set_coordinates(Coordinates { nodes: self.lan.coordinates(), datacenters });
+    }
+
+    /// A member of the WAN pool has changed. The servers of this datacenter are known from the LAN pool.
+    pub(crate) fn on_wan_member(&mut self, cx: &mut Cx, event: &MemberEvent) {
+        let MemberEvent { member, change, .. } = event;
+        let id = ServerId::from(member.id);
+        let datacenter = member.tags.get("dc").filter(|it| ***it != *cx.config().datacenter);
+        if let Some(datacenter) = datacenter
+            && let Some(tags) = ServerTags::of(member)
+        {
+            match change {
+                Change::Join | Change::Update => {
+                    let location = (&member.name, &**datacenter);
+                    for replaced in cx.directory.insert(id, location, tags, &mut cx.rng) {
+                        cx.on_server_failed(replaced);
+                    }
+                }
+                Change::Failed => {
+                    cx.directory.mark_failed(cx.now(), id);
+                    cx.on_server_failed(id);
+                }
+                Change::Leave | Change::Reap => {
+                    cx.directory.remove(id);
+                    cx.on_server_failed(id);
+                }
+            }
+        }
+        self.refresh_coordinates(cx);
+    }
+
+    /// Brings the servers of this datacenter into the WAN pool that are missing there.
+    fn join_servers_to_wan(&mut self, cx: &Cx) {
+        let (now, config) = (cx.now(), cx.config());
+        let Some(wan) = &mut self.wan else { return self.join_servers_at = Instant::NEVER };
+        self.join_servers_at = now + JOIN_SERVERS_INTERVAL;
+        let own = wan.addr();
+        let servers = self.lan.members().filter(|it| ServerTags::of(it).is_some());
+        let missing = servers.filter(|it| {
+            let there = wan.member(&config.wan_name(&it.name));
+            it.status == Status::Alive && there.is_none_or(|it| it.status != Status::Alive)
+        });
+        let addrs: Vec<_> = missing.flat_map(wan_addresses).filter(|it| *it != own).collect();
+        wan.join_members(now, addrs);
+    }
+
+    /// The servers of this datacenter have changed. One of them may be missing in the WAN pool.
+    pub(crate) fn on_servers_changed(&mut self, now: Instant) {
+        if self.wan.is_some() {
+            self.join_servers_at = now;
+        }
+    }
+}
+
+/// The network coordinates in the WAN pool, by datacenter and node.
+fn wan_coordinates(wan: &Gossip) -> BTreeMap<Arc<str>, BTreeMap<Arc<str>, Coordinate>> {
+    let mut coordinates: BTreeMap<Arc<str>, BTreeMap<_, _>> = BTreeMap::new();
+    for member in wan.members().filter(|it| it.status != Status::Left) {
+        let (Some(dc), Some(coordinate)) = (member.tags.get("dc"), wan.coordinate_of(&member.name))
+        else {
+            continue;
+        };
+        let node = member.name.strip_suffix(&**dc).and_then(|it| it.strip_suffix('.'));
+        if let Some(node) = node {
+            coordinates.entry(Arc::clone(dc)).or_default().insert(node.into(), coordinate);
+        }
+    }
+    coordinates
+}
+
+/// The addresses at which a server of this datacenter may be reached in the WAN pool. In some networks, the
+/// servers of one datacenter cannot reach each other at the address for other datacenters.
+fn wan_addresses(member: &Member) -> Vec<SocketAddr> {
+    let tag = |name: &str| member.tags.get(name);
+    let Some(port) = tag("wan_join_port").and_then(|it| it.parse().ok()) else { return Vec::new() };
+    let announced = tag("wan_join_addr").and_then(|it| it.parse::<IpAddr>().ok());
+    let ips = announced.into_iter().chain([member.addr.ip()]);
+    ips.map(|ip| SocketAddr::new(ip, port)).collect()
+}
+
+/// How often a server looks for servers that are missing in the WAN pool.
+const JOIN_SERVERS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often the network coordinates are updated.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,0 +1,369 @@
+//! The encryption keys of the gossip pools: lists and changes them on all members.
+//!
+//! ```text
+//!   operator ──> query_keyring ──┬── LAN, WAN: query `keys` to all members ──────────> their shells
+//!                                └── WAN: query `keys-there` to one server of each other datacenter
+//!                                           └─> its LAN: query `keys` to all members ─> their shells
+//! ```
+//!
+//! Keys travel only in encrypted messages of a pool, also to other datacenters. The connections between
+//! agents are not used for them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tribune_api::error::Error;
+use tribune_api::http::Response;
+use tribune_api::keyring::{KeyOrder, KeyringCall, KeysOrWhy, PoolKeys};
+use tribune_base::time::{Duration, Instant};
+use tribune_base::{cbor, json};
+use tribune_gossip::{Pool, Query, QueryId, QueryOptions, Status};
+
+use super::Membership;
+use crate::config::Encryption;
+use crate::cx::Cx;
+use crate::pending::RequestId;
+use crate::pool_kind::PoolKind;
+
+/// The queries about keys in one pool.
+#[derive(Debug, Default)]
+pub(super) struct KeyringQueries {
+    /// The queries of other members that the shell executes. Invariant: at most [`QUERIES_MAX`].
+    executing: BTreeMap<u64, Query>,
+    last_order: u64,
+    /// The queries of this agent that have not ended.
+    pending: BTreeMap<QueryId, PendingKeyringQuery>,
+}
+
+#[derive(Debug)]
+struct PendingKeyringQuery {
+    request: RequestId,
+    /// The answers so far.
+    keys: PoolKeys,
+    /// Whether one server answers for its whole datacenter.
+    remote: bool,
+}
+
+/// What a query of another member requests.
+#[derive(Debug)]
+pub(super) enum Asked {
+    /// An operation on the keys of this agent, for the shell, and its number.
+    Agent(u64, KeyOrder),
+    /// An operation on the keys of all agents in this datacenter.
+    Datacenter(Query, KeyOrder),
+}
+
+/// The result of a request in one pool.
+pub(crate) type Outcome = (RequestId, PoolKeys);
+
+impl KeyringQueries {
+    /// Sends a request to all members. Returns the result if the request cannot be sent.
+    pub(super) fn start(
+        &mut self,
+        now: Instant,
+        pool: &mut Pool,
+        mut keys: PoolKeys,
+        (request, call): (RequestId, &KeyringCall),
+        encryption: Encryption,
+    ) -> Option<Outcome> {
+        let own = pool.local().name.clone();
+        if let Some(why) = refusal(&call.order, encryption) {
+            return Some((request, keys.unasked(&own, why)));
+        }
+        keys.members = pool.members().filter(|it| it.status == Status::Alive).count();
+        let options = QueryOptions { relays: call.relays, timeout: Duration::ZERO, to: Vec::new() };
+        match pool.query(now, KEYS, cbor::encode(&call.order), options) {
+            Ok(query) => {
+                self.pending.insert(query, PendingKeyringQuery { request, keys, remote: false });
+                None
+            }
+            Err(error) => Some((request, keys.unasked(&own, error.to_string()))),
+        }
+    }
+
+    /// Sends a request to a server of another datacenter, which executes it on all members there. Returns
+    /// the result if the request cannot be sent.
+    pub(super) fn start_remote(
+        &mut self,
+        now: Instant,
+        pool: &mut Pool,
+        (server, mut keys): (Arc<str>, PoolKeys),
+        (request, call): (RequestId, &KeyringCall),
+        encryption: Encryption,
+    ) -> Option<Outcome> {
+        if let Some(why) = refusal(&call.order, encryption) {
+            return Some((request, keys.unasked(&pool.local().name, why)));
+        }
+        let (to, timeout) = (vec![Arc::clone(&server)], REMOTE_MAX);
+        let options = QueryOptions { relays: call.relays, timeout, to };
+        match pool.query(now, REMOTE_KEYS, cbor::encode(&call.order), options) {
+            Ok(query) => {
+                // Without an answer, the server counts as one member that has not responded.
+                keys.members = 1;
+                self.pending.insert(query, PendingKeyringQuery { request, keys, remote: true });
+                None
+            }
+            Err(error) => Some((request, keys.unasked(&server, error.to_string()))),
+        }
+    }
+
+    /// Processes a query of another member. `None`: it is not about keys, or there are too many.
+    pub(super) fn on_query(&mut self, now: Instant, kind: PoolKind, query: Query) -> Option<Asked> {
+        let remote = match &*query.name {
+            KEYS => false,
+            REMOTE_KEYS if kind == PoolKind::Wan => true,
+            _ => return None,
+        };
+        let order = cbor::decode(&query.payload).ok()?;
+        if remote {
+            return Some(Asked::Datacenter(query, order));
+        }
+        self.executing.retain(|_, it| now < it.deadline);
+        if QUERIES_MAX <= self.executing.len() {
+            return None;
+        }
+        self.last_order += 1;
+        self.executing.insert(self.last_order, query);
+        Some(Asked::Agent(self.last_order, order))
+    }
+
+    /// Answers the query of another datacenter with the result of this one.
+    pub(super) fn answer_remote(
+        now: Instant,
+        pool: &mut Pool,
+        query: &Query,
+        keys: &PoolKeys,
+        encryption: Encryption,
+    ) {
+        let failure = |why: &str| {
+            PoolKeys { members: keys.members, ..PoolKeys::default() }.unasked("keys", why)
+        };
+        let answer = if encryption != Encryption::On && !keys.installed.is_empty() {
+            failure(NOT_ENCRYPTED)
+        } else {
+            let failures = keys.failures.iter().take(FAILURES_MAX);
+            let failures = failures.map(|(name, why)| (name.clone(), why.clone())).collect();
+            PoolKeys { failures, ..keys.clone() }
+        };
+        if pool.answer(now, query, cbor::encode(&answer)).is_err() {
+            // The answer is too long, or the query has ended. In that case, this one fails too.
+            _ = pool.answer(now, query, cbor::encode(&failure(TOO_LONG)));
+        }
+    }
+
+    /// Answers a query that the shell has executed.
+    pub(super) fn executed(
+        &mut self,
+        now: Instant,
+        pool: &mut Pool,
+        order: u64,
+        outcome: KeysOrWhy,
+        encryption: Encryption,
+    ) {
+        let Some(query) = self.executing.remove(&order) else { return };
+        let outcome = match outcome {
+            Ok(keys) if encryption != Encryption::On && !keys.is_empty() => {
+                Err(NOT_ENCRYPTED.to_owned())
+            }
+            Ok(_) | Err(_) => outcome,
+        };
+        if pool.answer(now, &query, cbor::encode(&outcome)).is_err() {
+            // The answer is too long, or the query has ended. In that case, this one fails too.
+            let failure: KeysOrWhy = Err(TOO_LONG.to_owned());
+            _ = pool.answer(now, &query, cbor::encode(&failure));
+        }
+    }
+
+    /// Processes the answer of a member. Returns the result after the last one.
+    pub(super) fn on_answer(
+        &mut self,
+        query: QueryId,
+        from: &str,
+        payload: &Bytes,
+    ) -> Option<Outcome> {
+        let pending = self.pending.get_mut(&query)?;
+        if pending.remote {
+            let answer: PoolKeys = cbor::decode(payload).ok()?;
+            let datacenter = std::mem::take(&mut pending.keys.datacenter);
+            pending.keys = PoolKeys { datacenter, ..answer };
+        } else {
+            pending.keys.hear(from, cbor::decode(payload).ok()?);
+            if pending.keys.answered < pending.keys.members {
+                return None;
+            }
+        }
+        self.end(query)
+    }
+
+    /// Ends a query, and returns the answers so far.
+    pub(super) fn end(&mut self, query: QueryId) -> Option<Outcome> {
+        self.pending.remove(&query).map(|it| (it.request, it.keys))
+    }
+}
+
+/// Why a pool cannot execute a request, if that is known before it is sent.
+fn refusal(order: &KeyOrder, encryption: Encryption) -> Option<&'static str> {
+    order.key()?;
+    match encryption {
+        Encryption::On => None,
+        Encryption::Incoming => Some(NOT_ENCRYPTED),
+        Encryption::Off => Some("No keyring to modify (encryption not enabled)"),
+    }
+}
+
+/// The requests of operators. Each concerns several pools.
+#[derive(Debug, Default)]
+pub(super) struct KeyringRequests {
+    requests: BTreeMap<RequestId, KeyringRequest>,
+    last_id: u64,
+}
+
+#[derive(Debug)]
+enum KeyringRequest {
+    /// A client's request, the number of its pools, and their results so far.
+    Client { call: KeyringCall, pools: usize, done: Vec<PoolKeys> },
+    /// A request of another datacenter for the pool of this one.
+    Remote(Query),
+}
+
+/// A request with the results of all its pools.
+enum Finished {
+    Client(RequestId, Response),
+    Remote(Query, PoolKeys),
+}
+
+impl KeyringRequests {
+    /// Returns an id for a request of another datacenter. The shell numbers those of clients from zero.
+    fn next_id(&mut self) -> RequestId {
+        self.last_id += 1;
+        RequestId(u64::MAX - self.last_id)
+    }
+
+    /// Stores the result of one pool. Returns the response after the last one.
+    fn on_outcome(&mut self, (id, keys): Outcome, own: &str) -> Option<Finished> {
+        if let KeyringRequest::Client { pools, done, .. } = self.requests.get_mut(&id)? {
+            done.push(keys.clone());
+            if done.len() < *pools {
+                return None;
+            }
+        }
+        Some(match self.requests.remove(&id)? {
+            KeyringRequest::Client { call, mut done, .. } => {
+                done.sort_by_key(|it| (!it.wan, it.datacenter != own, it.datacenter.clone()));
+                Finished::Client(id, call.answer(&done))
+            }
+            KeyringRequest::Remote(query) => Finished::Remote(query, keys),
+        })
+    }
+
+    /// Forgets a client that has closed its connection. The members may still execute its request.
+    pub(super) fn cancel(&mut self, id: RequestId) {
+        self.requests.remove(&id);
+    }
+
+    /// The number of requests without a response.
+    pub(super) fn len(&self) -> usize {
+        self.requests.len()
+    }
+}
+
+impl Membership {
+    /// Executes a request about the keys of all members, in this datacenter and all others.
+    pub(crate) fn query_keyring(&mut self, cx: &mut Cx, id: RequestId, call: KeyringCall) {
+        let own = cx.config().datacenter.clone();
+        let others = if call.local_only { Vec::new() } else { self.other_datacenters(&own) };
+        let wan = self.wan.as_mut().filter(|_| !call.local_only);
+        let mut pools: Vec<_> = wan.into_iter().chain([&mut self.lan]).collect();
+        let keys_of = |datacenter: &str| PoolKeys {
+            datacenter: datacenter.to_owned(),
+            ..PoolKeys::default()
+        };
+        if let Some(why) = invalid_key(&call.order) {
+            let pools = pools.iter().map(|it| it.no_keys(&own));
+            let pools: Vec<_> = pools.chain(others.iter().map(|it| keys_of(&it.0))).collect();
+            return cx.reply(id, call.refuse(&pools, &why));
+        }
+        for pool in &mut pools {
+            pool.query_keyring(cx.now(), id, &call, &own);
+        }
+        let pools = pools.len() + others.len();
+        let request = KeyringRequest::Client { call: call.clone(), pools, done: Vec::new() };
+        self.keyring_requests.requests.insert(id, request);
+        for (datacenter, servers) in others {
+            let keys = keys_of(&datacenter);
+            let nth = cx.rng.below(servers.len().max(1) as u64) as usize;
+            match (servers.into_iter().nth(nth), &mut self.wan) {
+                (Some(server), Some(wan)) => {
+                    wan.query_remote_keyring(cx.now(), id, &call, (server, keys));
+                }
+                _ => {
+                    let why = Error::DatacenterUnreachable.to_string();
+                    self.on_keyring_outcome(cx, (id, keys.unasked(&datacenter, why)));
+                }
+            }
+        }
+    }
+
+    /// Executes the request of another datacenter on all members of this one.
+    pub(crate) fn on_remote_keyring(&mut self, cx: &Cx, query: Query, order: KeyOrder) {
+        if QUERIES_MAX <= self.keyring_requests.len() {
+            return;
+        }
+        let id = self.keyring_requests.next_id();
+        let call = KeyringCall { order, relays: 0, local_only: true, pretty: false };
+        self.lan.query_keyring(cx.now(), id, &call, &cx.config().datacenter);
+        self.keyring_requests.requests.insert(id, KeyringRequest::Remote(query));
+    }
+
+    /// One of the pools has finished a request.
+    pub(crate) fn on_keyring_outcome(&mut self, cx: &mut Cx, outcome: Outcome) {
+        match self.keyring_requests.on_outcome(outcome, &cx.config().datacenter) {
+            Some(Finished::Client(id, response)) => cx.reply(id, response),
+            Some(Finished::Remote(query, keys)) => {
+                if let Some(wan) = &mut self.wan {
+                    wan.answer_remote_keyring(cx.now(), &query, &keys);
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// The other datacenters, and the names of their servers that are alive.
+    fn other_datacenters(&self, own: &str) -> Vec<(String, Vec<Arc<str>>)> {
+        let mut all = BTreeMap::<String, Vec<Arc<str>>>::new();
+        for member in self.wan.iter().flat_map(|it| it.members()) {
+            let Some(datacenter) = member.tags.get("dc") else { continue };
+            if **datacenter == *own || member.status == Status::Left {
+                continue;
+            }
+            let servers = all.entry(datacenter.to_string()).or_default();
+            servers.extend((member.status == Status::Alive).then(|| member.name.clone()));
+        }
+        all.into_iter().collect()
+    }
+}
+
+/// Why the text of a key is invalid.
+fn invalid_key(order: &KeyOrder) -> Option<String> {
+    json::base64_decode(order.key()?).err().map(|it| it.to_string())
+}
+
+/// The name of a query for the keys of each member.
+const KEYS: &str = "keys";
+/// The name of a query for the keys of a whole datacenter.
+const REMOTE_KEYS: &str = "keys-there";
+
+/// How long a datacenter may take. This is more than the timeout of a query in a large pool.
+const REMOTE_MAX: Duration = Duration::from_secs(20);
+
+/// How many failures the answer to another datacenter describes.
+const FAILURES_MAX: usize = 4;
+
+/// How many queries of other members this agent executes at the same time.
+const QUERIES_MAX: usize = 64;
+
+const TOO_LONG: &str = "there are too many keys for an answer";
+
+const NOT_ENCRYPTED: &str =
+    "encrypt_verify_outgoing is off: keys do not travel where everybody can read them";

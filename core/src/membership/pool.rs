@@ -1,0 +1,435 @@
+//! One gossip pool, as an agent uses it.
+//!
+//! Packets of the pool leave as [`Output::Packet`]. A message that is too long for a packet is a
+//! [`Call::Exchange`](crate::rpc::Call::Exchange).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tribune_api::agent::{Member as ShownMember, MemberStatus, PoolStats};
+use tribune_api::coordinate::NodeCoordinate;
+use tribune_api::error::Error;
+use tribune_api::keyring::{KeyOrder, KeyringCall, KeysOrWhy, PoolKeys};
+use tribune_base::coordinate::Coordinate;
+use tribune_base::id::ClusterId;
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::{
+    EventError, ExchangeId, Identity, Member, MemberEvent, Output as PoolOutput, Pool, Query,
+    Status, UserEvent,
+};
+
+use super::keyring::{Asked, KeyringQueries, Outcome};
+use crate::config::{Config, Encryption};
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::output::Output;
+use crate::pending::RequestId;
+use crate::pool_kind::PoolKind;
+use crate::rpc::{Call, Reply};
+
+/// This agent's membership in one pool.
+#[derive(Debug)]
+pub(crate) struct Gossip {
+    kind: PoolKind,
+    pool: Pool,
+    /// The address at which other members reach this one.
+    addr: SocketAddr,
+    joins: Vec<Join>,
+    queries: KeyringQueries,
+    encryption: Encryption,
+    events: VecDeque<PoolEvent>,
+}
+
+/// An event in a pool that other components of the agent handle.
+#[derive(Debug)]
+pub(crate) enum PoolEvent {
+    /// The state or the tags of a member have changed.
+    Member(MemberEvent),
+    /// A member has sent a user event.
+    User(UserEvent),
+    /// All addresses of a client's request to join have been tried.
+    Joined(RequestId, Result<(), Error>),
+    /// The members have answered a request about the keyring.
+    Keyring(Outcome),
+    /// A server of another datacenter has a request about the keyring of this one.
+    RemoteKeyring(Query, KeyOrder),
+    /// A message for a member that is too long for a packet.
+    Exchange { id: ExchangeId, to: SocketAddr, call: Call, timeout: Duration },
+    /// This agent has left the pool, and the other members know it.
+    Left,
+}
+
+/// A client's request to join some members.
+#[derive(Debug)]
+struct Join {
+    id: RequestId,
+    /// The addresses without a result.
+    waiting: Vec<SocketAddr>,
+    joined: usize,
+    errors: Vec<String>,
+}
+
+impl Gossip {
+    /// Begins the pool of a datacenter, with this agent as its only member.
+    pub(super) fn lan(config: &Config, seed: u64, now: Instant) -> Self {
+        let addr = SocketAddr::new(config.ip(), config.serf_lan_port);
+        let settings = (config.gossip.clone(), config.encryption);
+        Self::new(PoolKind::Lan, settings, (&config.name, config), addr, (seed, now))
+    }
+
+    /// Begins the WAN pool, if this agent belongs to it.
+    pub(super) fn wan(config: &Config, seed: u64, now: Instant) -> Option<Self> {
+        let wan = config.wan.as_ref()?;
+        let addr = SocketAddr::new(wan.address, wan.port);
+        let name = config.wan_name(&config.name);
+        let settings = (wan.gossip.clone(), wan.encryption);
+        Some(Self::new(PoolKind::Wan, settings, (&name, config), addr, (seed, now)))
+    }
+
+    fn new(
+        kind: PoolKind,
+        (settings, encryption): (tribune_gossip::Config, Encryption),
+        (name, config): (&str, &Config),
+        addr: SocketAddr,
+        (seed, now): (u64, Instant),
+    ) -> Self {
+        let own = Identity::new(name, config.id, addr, shared(&config.tags()));
+        Self {
+            kind,
+            pool: Pool::new(settings, own, seed, now),
+            addr,
+            joins: Vec::new(),
+            queries: KeyringQueries::default(),
+            encryption,
+            events: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn on_packet(&mut self, now: Instant, from: SocketAddr, packet: Bytes) {
+        self.pool.handle_packet(now, from, packet);
+    }
+
+    /// Processes a message of a member that was too long for a packet. Returns the answer.
+    pub(super) fn on_exchange(
+        &mut self,
+        now: Instant,
+        from: SocketAddr,
+        payload: Bytes,
+    ) -> Option<Reply> {
+        let payload = self.pool.handle_exchange(now, from, payload)?;
+        Some(Reply::Exchange { pool: self.kind, payload })
+    }
+
+    /// Processes the answer to such a message. `None`: the call has failed.
+    pub(super) fn exchanged(&mut self, now: Instant, id: ExchangeId, reply: Option<Reply>) {
+        let answer = match reply {
+            Some(Reply::Exchange { payload, .. }) => Some(payload),
+            Some(Reply::Response(_) | Reply::Committed(_) | Reply::Node(_)) | None => None,
+        };
+        self.pool.exchanged(now, id, answer);
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.pool.handle_timeout(now);
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        self.pool.poll_timeout().unwrap_or(Instant::NEVER)
+    }
+
+    /// Joins the members at some addresses for a client. [`PoolEvent::Joined`] follows.
+    pub(super) fn join(&mut self, now: Instant, id: RequestId, addrs: Vec<SocketAddr>) {
+        if addrs.is_empty() {
+            let error = Error::bad("no address to join");
+            return self.events.push_back(PoolEvent::Joined(id, Err(error)));
+        }
+        // All agents may have the same list of addresses. Each of them is a member of its own pool.
+        let (own, waiting): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|it| *it == self.addr);
+        self.pool.join(now, waiting.iter().copied());
+        self.joins.push(Join { id, waiting, joined: own.len(), errors: Vec::new() });
+        self.finish_joins();
+    }
+
+    /// Joins the members at some addresses.
+    pub(super) fn join_members(&mut self, now: Instant, addrs: Vec<SocketAddr>) {
+        if !addrs.is_empty() {
+            self.pool.join(now, addrs);
+        }
+    }
+
+    /// Whether no other member is alive.
+    pub(crate) const fn is_alone(&self) -> bool {
+        self.pool.live() <= 1
+    }
+
+    /// Changes the tags of this agent.
+    pub(super) fn set_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
+        self.pool.set_tags(now, shared(tags));
+    }
+
+    /// Leaves the pool. [`PoolEvent::Left`] follows.
+    pub(super) fn leave(&mut self, now: Instant) {
+        self.pool.leave(now);
+    }
+
+    /// Declares that a failed member has left. Returns `false` if there is no such member.
+    pub(super) fn force_leave(&mut self, now: Instant, name: &str, prune: bool) -> bool {
+        self.pool.force_leave(now, name, prune)
+    }
+
+    /// The network coordinate of this agent.
+    pub(crate) const fn coordinate(&self) -> Coordinate {
+        *self.pool.coordinate()
+    }
+
+    /// The network coordinate of a member, if it has announced one.
+    pub(super) fn coordinate_of(&self, name: &str) -> Option<Coordinate> {
+        self.pool.coordinate_of(name)
+    }
+
+    /// The estimated round-trip time to a member.
+    pub(super) fn distance(&self, name: &str) -> Option<Duration> {
+        Some(self.pool.coordinate().distance(&self.pool.coordinate_of(name)?))
+    }
+
+    /// The network coordinates of all members.
+    pub(super) fn coordinates(&self) -> BTreeMap<Arc<str>, NodeCoordinate> {
+        let row = |it: &Member| {
+            let coordinate = self.pool.coordinate_of(&it.name)?;
+            let server = ServerTags::of(it).is_some();
+            Some((Arc::clone(&it.name), NodeCoordinate { coordinate, server }))
+        };
+        self.members().filter_map(row).collect()
+    }
+
+    /// Sends a user event to all members.
+    ///
+    /// # Errors
+    ///
+    /// The event is longer than the returned maximum.
+    pub(super) fn fire(&mut self, now: Instant, name: &str, payload: Bytes) -> Result<(), usize> {
+        match self.pool.fire(now, name, payload, false) {
+            Ok(_) => Ok(()),
+            Err(EventError::TooLarge { max, .. }) => Err(max),
+            Err(EventError::Ended) => unreachable!("only queries end"),
+        }
+    }
+
+    /// Sends a request about the keyring to all members. [`PoolEvent::Keyring`] follows.
+    pub(super) fn query_keyring(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        call: &KeyringCall,
+        datacenter: &str,
+    ) {
+        let (keys, request) = (self.no_keys(datacenter), (id, call));
+        let refused = self.queries.start(now, &mut self.pool, keys, request, self.encryption);
+        self.events.extend(refused.map(PoolEvent::Keyring));
+    }
+
+    /// Sends a request about the keyring of another datacenter to one of its servers.
+    /// [`PoolEvent::Keyring`] follows.
+    pub(super) fn query_remote_keyring(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        call: &KeyringCall,
+        to: (Arc<str>, PoolKeys),
+    ) {
+        let request = (id, call);
+        let refused = self.queries.start_remote(now, &mut self.pool, to, request, self.encryption);
+        self.events.extend(refused.map(PoolEvent::Keyring));
+    }
+
+    /// Answers the request of another datacenter.
+    pub(super) fn answer_remote_keyring(&mut self, now: Instant, query: &Query, keys: &PoolKeys) {
+        KeyringQueries::answer_remote(now, &mut self.pool, query, keys, self.encryption);
+    }
+
+    /// The result for this pool before any member has answered.
+    pub(super) fn no_keys(&self, datacenter: &str) -> PoolKeys {
+        let wan = self.kind == PoolKind::Wan;
+        PoolKeys { wan, datacenter: datacenter.to_owned(), ..PoolKeys::default() }
+    }
+
+    /// The shell has executed [`Output::Keys`], or has failed.
+    pub(super) fn on_keys_done(&mut self, now: Instant, order: u64, outcome: KeysOrWhy) {
+        self.queries.executed(now, &mut self.pool, order, outcome, self.encryption);
+    }
+
+    /// Executes the outputs of the pool, up to the next event for other components.
+    pub(super) fn poll(&mut self, cx: &mut Cx) -> Option<PoolEvent> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Some(event);
+            }
+            match self.pool.poll_output()? {
+                PoolOutput::Packet { to, bytes } => {
+                    cx.push(Output::Packet { pool: self.kind, to, bytes });
+                }
+                PoolOutput::Exchange { id, to, request: payload, timeout } => {
+                    let call = Call::Exchange { pool: self.kind, from: self.addr, payload };
+                    return Some(PoolEvent::Exchange { id, to, call, timeout });
+                }
+                PoolOutput::Joined { addr, result } => {
+                    let result = result.map(drop).map_err(|it| it.to_string());
+                    self.on_joined(addr, result);
+                }
+                PoolOutput::Member(event) => return Some(PoolEvent::Member(event)),
+                PoolOutput::Event(event) => return Some(PoolEvent::User(event)),
+                PoolOutput::Conflict { name, other, reason } => {
+                    let (name, reason) = (name.to_string(), reason.to_string());
+                    cx.event(Event::Refused { name, other, reason });
+                }
+                PoolOutput::Left => return Some(PoolEvent::Left),
+                PoolOutput::Query(query) => match self.queries.on_query(cx.now(), self.kind, query)
+                {
+                    Some(Asked::Agent(order, what)) => {
+                        cx.push(Output::Keys { pool: self.kind, order, what });
+                    }
+                    Some(Asked::Datacenter(query, order)) => {
+                        return Some(PoolEvent::RemoteKeyring(query, order));
+                    }
+                    None => {}
+                },
+                PoolOutput::Answer { query, from, payload } => {
+                    let outcome = self.queries.on_answer(query, &from, &payload);
+                    self.events.extend(outcome.map(PoolEvent::Keyring));
+                }
+                PoolOutput::QueryEnded { query } => {
+                    self.events.extend(self.queries.end(query).map(PoolEvent::Keyring));
+                }
+            }
+        }
+    }
+
+    fn on_joined(&mut self, addr: SocketAddr, result: Result<(), String>) {
+        for join in &mut self.joins {
+            if join.waiting.contains(&addr) {
+                join.waiting.retain(|it| *it != addr);
+                match &result {
+                    Ok(()) => join.joined += 1,
+                    Err(why) => join.errors.push(format!("Failed to join {addr}: {why}")),
+                }
+            }
+        }
+        self.finish_joins();
+    }
+
+    /// Reports the requests to join whose addresses have all been tried.
+    fn finish_joins(&mut self) {
+        for join in self.joins.extract_if(.., |it| it.waiting.is_empty()) {
+            let failed = || Error::Join(join.errors.join("; "));
+            let result = if join.joined == 0 { Err(failed()) } else { Ok(()) };
+            self.events.push_back(PoolEvent::Joined(join.id, result));
+        }
+    }
+
+    /// The address at which other members reach this agent.
+    pub(super) const fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    /// All members, this agent included, in the order of their names.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
+        self.pool.members()
+    }
+
+    /// The member with this name.
+    pub(crate) fn member(&self, name: &str) -> Option<&Member> {
+        self.pool.member(name)
+    }
+
+    /// The number of members that are alive, this agent included.
+    pub(crate) const fn live_count(&self) -> usize {
+        self.pool.live()
+    }
+
+    /// The statistics of the pool.
+    pub(crate) fn stats(&self) -> PoolStats {
+        let count = |wanted: Status| self.members().filter(|it| it.status == wanted).count();
+        let alive = self.members().filter(|it| it.status == Status::Alive);
+        let servers = alive.filter(|it| ServerTags::of(it).is_some()).count();
+        let [intents, events, queries] = self.pool.ltimes();
+        PoolStats {
+            members: self.pool.len(),
+            failed: count(Status::Failed),
+            left: count(Status::Left),
+            servers,
+            clients: count(Status::Alive) - servers,
+            health_score: self.pool.health_score(),
+            queue_len: self.pool.broadcasts_len(),
+            event_time: events.0,
+            member_time: intents.0,
+            query_time: queries.0,
+        }
+    }
+
+    /// All members, as the API shows them.
+    pub(crate) fn shown_members(&self) -> Vec<ShownMember> {
+        let shown = |it: &Member| ShownMember {
+            name: it.name.to_string(),
+            address: it.addr.ip(),
+            port: it.addr.port(),
+            tags: it
+                .tags
+                .iter()
+                .map(|(name, value)| (name.to_string(), value.to_string()))
+                .collect(),
+            status: match it.status {
+                Status::None | Status::Failed => MemberStatus::Failed,
+                Status::Alive => MemberStatus::Alive,
+                Status::Leaving => MemberStatus::Leaving,
+                Status::Left => MemberStatus::Left,
+            },
+        };
+        self.members().map(shown).collect()
+    }
+}
+
+fn shared(tags: &BTreeMap<String, String>) -> BTreeMap<Arc<str>, Arc<str>> {
+    tags.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect()
+}
+
+/// What a server announces in its member tags.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct ServerTags {
+    /// The address for calls from other agents, as `host:port`.
+    pub(crate) address: String,
+    /// The port of `address`.
+    pub(crate) port: u16,
+    /// The release.
+    pub(crate) version: String,
+    /// How many servers begin a cluster together.
+    pub(crate) expect: u64,
+    /// Whether the server has no log.
+    pub(crate) fresh: bool,
+    /// Whether the server is leaving the cluster.
+    pub(crate) leaving: bool,
+    /// The cluster of the server.
+    pub(crate) cluster: Option<ClusterId>,
+}
+
+impl ServerTags {
+    /// Reads the tags of a member. `None`: it is a client agent.
+    pub(crate) fn of(member: &Member) -> Option<Self> {
+        let tag = |name: &str| member.tags.get(name).map(|it| &**it);
+        if tag("role") != Some("consul") {
+            return None;
+        }
+        let port: u16 = tag("port")?.parse().ok()?;
+        let build = tag("build").unwrap_or_default();
+        Some(Self {
+            address: SocketAddr::new(member.addr.ip(), port).to_string(),
+            port,
+            version: build.split(':').next().unwrap_or_default().to_owned(),
+            expect: tag("expect").and_then(|it| it.parse().ok()).unwrap_or_default(),
+            fresh: tag("fresh").is_some(),
+            leaving: tag("leaving").is_some(),
+            cluster: tag("cluster").and_then(|it| it.parse().ok()),
+        })
+    }
+}

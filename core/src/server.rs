@@ -1,0 +1,572 @@
+//! The server role of an agent: consensus, the replicated state, and what clients wait for there.
+//!
+//! ```text
+//!   requests ──> reads, writes ──> consensus ──> replica ──> reads, writes ──> replies
+//!                                     │              └─> leadership: what the leader does besides
+//!                                     └─> other servers
+//! ```
+
+pub mod bootstrap;
+pub(crate) mod consensus;
+mod discovery;
+mod failover;
+mod leadership;
+mod operator;
+mod read;
+mod replica;
+mod write;
+
+use tribune_api::operator::OperatorReply;
+use tribune_base::id::{Index, LogId, ServerId};
+use tribune_base::time::Instant;
+use tribune_gossip::{Change, MemberEvent};
+use tribune_local::SyncFailed;
+use tribune_raft::{self as raft, Configuration, Payload, Role};
+use tribune_state::{Outcome, Registration, Store};
+
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::input::Input;
+use crate::local::{LocalSync, SyncRequest};
+use crate::membership::Membership;
+use crate::output::Output;
+use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
+use crate::reply::Reply;
+use crate::rpc::calls::{CallResult, Origin};
+use crate::rpc::{self, Call, Committed, IncomingId, RpcError};
+use crate::view::{View, ViewVersion};
+use crate::wire::Wire;
+use bootstrap::Bootstrap;
+use consensus::{Consensus, LeaderClock};
+use discovery::Discovery;
+use leadership::{LeaderContext, Leadership};
+use read::Reads;
+use replica::Replica;
+use write::Writes;
+
+/// What an agent has besides if it is a server.
+#[derive(Debug)]
+pub(crate) struct Server {
+    consensus: Consensus,
+    replica: Replica,
+    reads: Reads,
+    writes: Writes,
+    discovery: Discovery,
+    bootstrap: Bootstrap,
+    /// The duties of the leader. Invariant: `Some` exactly while this server is an established leader.
+    leadership: Option<Leadership>,
+}
+
+impl Server {
+    /// A server that continues where a snapshot and a log end. `recover`: the servers that remain after a
+    /// quorum was lost for good.
+    pub(crate) fn new(
+        cx: &mut Cx,
+        (store, log): (Store, raft::Restored),
+        recover: Option<Configuration>,
+        seed: u64,
+    ) -> Self {
+        let applied = log.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
+        Self {
+            consensus: Consensus::new(cx, log, recover, seed),
+            replica: Replica::new(store, applied),
+            reads: Reads::default(),
+            writes: Writes::default(),
+            discovery: Discovery::new(cx.now()),
+            bootstrap: Bootstrap::default(),
+            leadership: None,
+        }
+    }
+
+    /// Processes an input that concerns only servers.
+    pub(crate) fn handle(&mut self, cx: &mut Cx, local: &mut LocalSync, input: Input) {
+        let Self { consensus, replica, reads, writes, .. } = self;
+        match input {
+            Input::Message { from, message } => self.on_message(cx, from, message),
+            Input::Unchanged { ids, index } => reads.on_unchanged(cx, replica, ids, index),
+            Input::Rendered(ids) => ids.into_iter().for_each(|it| _ = cx.pending.take(it)),
+            Input::CallCancelled(id) => writes.cancel(id),
+            Input::HangUp { connection } => writes.hang_up(connection),
+            Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
+            Input::SnapshotRead { to, last, offset, piece } => {
+                consensus.update(cx, |raft, now| raft.snapshot_read(now, to, last, offset, piece));
+            }
+            Input::SnapshotWritten { last, end } => {
+                consensus.update(cx, |raft, now| raft.snapshot_written(now, last, end));
+            }
+            Input::SnapshotInstalled { last, store } => self.on_installed(cx, local, last, *store),
+            Input::SnapshotDamaged { last } => {
+                consensus.update(cx, |raft, now| raft.snapshot_damaged(now, last));
+            }
+            Input::SnapshotSaved { meta, len } => consensus.on_snapshot_saved(cx, meta, len),
+            Input::NoSpace(advice) => consensus.on_disk_full(cx, advice),
+            Input::Space => {
+                consensus.on_disk_space(cx);
+                local.retry_sync(cx.now());
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.compare_members_at(cx.now());
+                }
+            }
+            Input::Request { .. }
+            | Input::Cancel(_)
+            | Input::Packet { .. }
+            | Input::KeysDone { .. }
+            | Input::Response { .. }
+            | Input::Call { .. }
+            | Input::Checked { .. }
+            | Input::Saved(_)
+            | Input::Stop => unreachable!("all agents handle {input:?} in the same way"),
+        }
+    }
+
+    /// Processes a message of another server.
+    fn on_message(&mut self, cx: &mut Cx, from: ServerId, message: Wire) {
+        let consensus = &mut self.consensus;
+        match message {
+            Wire::Raft(cluster, message) if consensus.cluster() == Some(cluster) => {
+                consensus.update(cx, |raft, now| raft.step(now, from, message));
+            }
+            // The logs of two clusters have nothing in common. A server without a log may have lost one: it
+            // has no cluster until a leader admits it.
+            Wire::Raft(..) => {}
+            Wire::Bootstrap(message) => self.bootstrap.on_message(cx, consensus, from, message),
+        }
+    }
+
+    pub(crate) fn handle_raft_timeout(&mut self, cx: &mut Cx) {
+        self.consensus.update(cx, raft::Node::handle_timeout);
+    }
+
+    /// Executes what is due. `is_leaving`: the agent leaves or stops.
+    pub(crate) fn handle_timeout(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        is_leaving: bool,
+    ) {
+        self.reads.handle_timeout(cx, &self.replica);
+        if self.consensus.is_retry_due(cx.now()) {
+            self.release(cx, membership);
+        }
+        if self.discovery.is_due(cx.now()) {
+            self.discovery.look(cx, membership, &self.consensus, is_leaving);
+            self.bootstrap.propose(cx, &mut self.consensus);
+            self.lead(cx, membership, Leadership::update_configuration);
+        }
+        self.lead(cx, membership, Leadership::handle_timeout);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        let leadership = self.leadership.as_ref().map_or(Instant::NEVER, Leadership::poll_timeout);
+        let discovery = self.discovery.poll_timeout();
+        self.consensus.poll_timeout().min(self.reads.poll_timeout()).min(leadership).min(discovery)
+    }
+
+    /// Lets the duties of the leader act, if this server leads.
+    fn lead(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        act: impl FnOnce(&mut Leadership, &mut LeaderContext<'_>),
+    ) {
+        let Self { consensus, replica, writes, leadership, .. } = self;
+        if let Some(leadership) = leadership {
+            act(leadership, &mut LeaderContext { cx, membership, consensus, replica, writes });
+        }
+    }
+
+    /// Executes a client's request, or has it wait for a leader.
+    pub(crate) fn start(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        id: RequestId,
+        request: ServerRequest,
+    ) {
+        let Self { consensus, replica, reads, writes, .. } = self;
+        match request {
+            ServerRequest::Write(write, leader_deadline) => {
+                writes.start(cx, consensus, id, write, leader_deadline);
+            }
+            ServerRequest::Read(read) => reads.start(cx, consensus, replica, id, read),
+            ServerRequest::OperatorCall(call) => self.operate(cx, membership, id, call),
+        }
+    }
+
+    /// Has a request wait for a leader.
+    pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
+        self.consensus.hold(cx, id, request);
+    }
+
+    /// Starts the requests again that wait for a leader.
+    fn release(&mut self, cx: &mut Cx, membership: &mut Membership) {
+        for (id, request) in self.consensus.release(cx) {
+            self.start(cx, membership, id, request);
+        }
+    }
+
+    /// Forgets a client that has closed its connection.
+    pub(crate) fn cancel(&mut self, id: RequestId) {
+        self.reads.cancel(id);
+    }
+
+    /// Executes a call of another agent.
+    pub(crate) fn on_call(&mut self, cx: &mut Cx, id: IncomingId, call: Call) {
+        let Self { consensus, writes, .. } = self;
+        match call {
+            Call::Propose(entries) => writes.on_propose(cx, consensus, id, &entries),
+            Call::Sync { command, .. } => writes.on_sync(cx, consensus, id, command),
+            Call::ReadNode(name) => {
+                let result = self.read_node(&name).map(|it| rpc::Reply::Node(Box::new(it)));
+                cx.push(Output::Respond { to: id, result });
+            }
+            Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
+            Call::Exchange { .. } => unreachable!("the pools answer their messages"),
+        }
+    }
+
+    /// A call that only servers make has ended.
+    pub(crate) fn on_call_result(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+        CallResult { origin, target, result }: CallResult,
+    ) {
+        let Self { consensus, replica, writes, .. } = self;
+        match origin {
+            Origin::Failover(id) => {
+                let response = result.and_then(rpc::Reply::into_response).ok();
+                failover::on_response(cx, consensus, id, response.as_ref());
+            }
+            Origin::KvReplication { stream, term } if term == consensus.raft().term() => {
+                let response = result.and_then(rpc::Reply::into_response);
+                let response = response.map_err(|it| cx.client_error(&target, it).to_string());
+                self.lead(cx, membership, |leadership, leader| {
+                    leadership.on_replicated(
+                        leader,
+                        stream,
+                        response.as_ref().map_err(String::clone),
+                    );
+                });
+            }
+            // An earlier leader has made the call.
+            Origin::KvReplication { .. } => {}
+            Origin::Proposals { proposers, len } => {
+                writes.on_results(cx, consensus, local, (proposers, len), result);
+                writes.on_applied(cx, replica, local);
+            }
+            Origin::Client(_)
+            | Origin::Sync(_)
+            | Origin::ReadCatalog(_)
+            | Origin::Exchange(..)
+            | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
+        }
+    }
+
+    /// Executes a request of this agent's services and checks.
+    pub(crate) fn sync(&mut self, cx: &mut Cx, local: &mut LocalSync, request: SyncRequest) {
+        let Self { consensus, writes, .. } = self;
+        match request {
+            SyncRequest::Sync { id, commands } => {
+                writes.sync(cx, consensus, local, id, commands.into());
+            }
+            SyncRequest::ReadCatalog { id } => match self.read_node(&cx.config().name) {
+                Ok(rows) => local.compare(cx, id, rows),
+                Err(_) => local.synced(cx.now(), id, Err(SyncFailed)),
+            },
+        }
+    }
+
+    /// Returns the catalog's rows of a node, so that its agent can compare them with its own. The state of a
+    /// follower is good enough: an agent that misses a row writes it again, which changes nothing.
+    fn read_node(&self, name: &str) -> Result<Registration, RpcError> {
+        if !self.consensus.leads() && self.consensus.other_leader().is_none() {
+            return Err(RpcError::NotLeader);
+        }
+        let rows = self.replica.view().all();
+        let mut registration = Registration::default();
+        if let Some(node) = rows.node(name).1 {
+            registration.id = node.id;
+            registration.node = node.name.clone();
+            registration.address = node.address.clone();
+            registration.datacenter = node.datacenter.clone();
+            registration.tagged_addresses = node.tagged_addresses.clone();
+            registration.node_meta = node.meta.clone();
+        }
+        let services = rows.node_services(name).1;
+        registration.services = services.into_iter().flat_map(|it| it.services).cloned().collect();
+        registration.checks = rows.node_checks(name).1.into_iter().cloned().collect();
+        Ok(registration)
+    }
+
+    /// Sends the log entries for the leader that have gathered.
+    pub(crate) fn send_proposals(&mut self, cx: &mut Cx) {
+        self.writes.send(cx);
+    }
+
+    /// Announces in the member tags what has changed about this server.
+    pub(crate) fn announce(&mut self, cx: &Cx, membership: &mut Membership, is_leaving: bool) {
+        self.discovery.announce(cx, membership, &self.consensus, is_leaving);
+    }
+
+    /// Whether this server should join the pool again: it has no cluster yet, or a member of its Raft
+    /// configuration is missing.
+    pub(crate) fn misses_servers(&self, cx: &Cx) -> bool {
+        self.consensus.cluster().is_none()
+            || discovery::missing_servers(cx, &self.consensus).next().is_some()
+    }
+
+    /// A member of this datacenter has changed.
+    pub(crate) fn on_member(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        event: &MemberEvent,
+    ) {
+        let id = ServerId::from(event.member.id);
+        match event.change {
+            Change::Join | Change::Update => {
+                if self.discovery.on_member(cx, &self.consensus, &event.member) {
+                    self.bootstrap.propose(cx, &mut self.consensus);
+                    self.lead(cx, membership, Leadership::update_configuration);
+                }
+                membership.on_servers_changed(cx.now());
+            }
+            Change::Failed => cx.directory.mark_failed(cx.now(), id),
+            Change::Leave | Change::Reap => {
+                cx.directory.remove(id);
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.on_server_gone(id);
+                }
+            }
+        }
+        self.lead(cx, membership, |leadership, leader| leadership.on_member(leader, event));
+    }
+
+    /// The next output of Raft.
+    pub(crate) fn poll_raft(&mut self) -> Option<raft::Output> {
+        self.consensus.poll_output()
+    }
+
+    /// Executes an output of Raft.
+    pub(crate) fn on_raft(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+        output: raft::Output,
+    ) {
+        let Self { consensus, replica, reads, .. } = self;
+        let output = match output {
+            raft::Output::Commit(entries) => return self.apply(cx, membership, local, entries),
+            raft::Output::RoleChanged { role, term, leader } => {
+                cx.event(Event::RoleChanged { role, term, leader });
+                return self.on_role_changed(cx, membership, local, role);
+            }
+            raft::Output::Send { to, message } => {
+                let cluster = consensus.cluster().unwrap_or_default();
+                return cx.send(to, Wire::Raft(cluster, message));
+            }
+            raft::Output::ReadReady { id, index } => {
+                return reads.on_confirmed(cx, consensus, replica, RequestId(id.0), index);
+            }
+            raft::Output::ReadFailed { id } => {
+                return Reads::on_unconfirmed(cx, consensus, RequestId(id.0));
+            }
+            raft::Output::Persist(batch) => Output::Persist(batch),
+            raft::Output::TakeSnapshot(meta) => {
+                Output::SaveSnapshot { meta, snapshot: replica.snapshot() }
+            }
+            raft::Output::ForgetLog { through } => {
+                Output::ForgetLog { through: consensus.discardable(through) }
+            }
+            raft::Output::ReadSnapshot { to, last, offset, len } => {
+                Output::ReadSnapshot { to, last, offset, len }
+            }
+            raft::Output::WriteSnapshot { last, offset, data } => {
+                Output::WriteSnapshot { last, offset, data }
+            }
+            raft::Output::InstallSnapshot(meta) => Output::InstallSnapshot(meta),
+        };
+        cx.push(output);
+    }
+
+    /// Applies committed entries, in order.
+    fn apply(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+        entries: Vec<raft::Entry>,
+    ) {
+        let (mut has_configuration, mut has_new_term) = (false, false);
+        for entry in entries {
+            self.replica.advance(entry.id.index);
+            match entry.payload {
+                Payload::Command(commands) => {
+                    let applied = self.replica.apply(entry.id, &commands);
+                    for topic in &applied.touched {
+                        self.reads.on_change(cx, &self.replica, topic);
+                    }
+                    if let Some(proposer) = self.writes.committed(entry.id) {
+                        self.on_outcomes(cx, local, proposer, entry.id.index, applied.outcomes);
+                    }
+                }
+                Payload::Configuration(_) => {
+                    has_configuration = true;
+                    self.on_configuration_committed(cx, entry.id);
+                }
+                Payload::Empty => has_new_term = true,
+            }
+        }
+        if has_configuration {
+            self.consensus.update_directory(cx);
+            self.consensus.on_configuration(cx);
+        }
+        self.reads.on_applied(cx, &self.consensus, &self.replica);
+        self.writes.on_applied(cx, &self.replica, local);
+        self.establish(cx, membership, local);
+        self.lead(cx, membership, |leadership, leader| {
+            leadership.on_applied(leader, has_configuration, has_new_term);
+        });
+    }
+
+    /// Passes the outcomes of an entry to its proposer.
+    fn on_outcomes(
+        &mut self,
+        cx: &mut Cx,
+        local: &mut LocalSync,
+        proposer: Proposer,
+        index: Index,
+        outcomes: Vec<Outcome>,
+    ) {
+        match proposer {
+            Proposer::Client(id) => match cx.pending.take(id) {
+                Some(Pending::Commit { answer, pretty }) => {
+                    cx.reply(id, Reply::Committed { index, outcomes, answer, pretty });
+                }
+                Some(Pending::Renewal { session, pretty }) => {
+                    let result = self.renewed_session(cx, session);
+                    cx.finish(id, result.map(|reply| Reply::Operator { reply, pretty }));
+                }
+                // The client has cancelled its request.
+                _ => {}
+            },
+            Proposer::Sync(id) => {
+                local.synced(cx.now(), id, Ok(outcomes));
+                local.settle(cx);
+            }
+            Proposer::Peer { call, n } => {
+                self.writes.respond(cx, call, n, Ok(Committed { index, outcomes }));
+            }
+            Proposer::Duty => {}
+        }
+    }
+
+    /// Replies to the client that has changed the Raft configuration.
+    fn on_configuration_committed(&mut self, cx: &mut Cx, at: LogId) {
+        if let Some(Proposer::Client(id)) = self.writes.committed(at)
+            && let Some(Pending::ConfigurationChange) = cx.pending.take(id)
+        {
+            cx.reply(id, Reply::Operator { reply: OperatorReply::PeerRemoved, pretty: false });
+        }
+    }
+
+    /// The Raft role of this server, its term or its leader has changed.
+    fn on_role_changed(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        local: &mut LocalSync,
+        role: Role,
+    ) {
+        self.writes.on_leader_changed(cx, &mut self.consensus, local);
+        self.consensus.on_role_changed();
+        self.leadership = None;
+        if role == Role::Leader {
+            return self.establish(cx, membership, local);
+        }
+        self.writes.on_leadership_lost(cx, local);
+        if self.consensus.other_leader().is_some() {
+            Self::on_leader_transferred(cx);
+            local.retry_sync(cx.now());
+            self.release(cx, membership);
+        }
+    }
+
+    /// Begins the duties of a leader that has applied the first entry of its term. It then has all entries
+    /// that earlier leaders have committed.
+    fn establish(&mut self, cx: &mut Cx, membership: &mut Membership, local: &mut LocalSync) {
+        let (raft, applied) = (self.consensus.raft(), self.replica.applied());
+        let term = raft.term();
+        if self.leadership.is_some() || !raft.is_leader() || raft.term_at(applied) != Some(term) {
+            return;
+        }
+        let clock = LeaderClock::new(self.replica.view().clock(), cx.now());
+        self.consensus.establish(clock);
+        self.leadership = Some(Leadership::new(cx, &self.consensus, &self.replica, clock));
+        cx.event(Event::Established { term });
+        self.lead(cx, membership, Leadership::begin);
+        local.retry_sync(cx.now());
+        self.release(cx, membership);
+    }
+
+    /// A snapshot of the leader has replaced the state.
+    fn on_installed(&mut self, cx: &mut Cx, local: &mut LocalSync, last: LogId, store: Store) {
+        self.replica = Replica::new(store, last.index);
+        self.consensus.on_snapshot_installed(cx, last);
+        self.reads.recheck_parked(cx, &self.replica);
+        self.reads.on_applied(cx, &self.consensus, &self.replica);
+        self.writes.on_applied(cx, &self.replica, local);
+    }
+
+    pub(crate) const fn consensus_mut(&mut self) -> &mut Consensus {
+        &mut self.consensus
+    }
+
+    /// The Raft node, for reading.
+    pub(crate) const fn raft(&self) -> &raft::Node {
+        self.consensus.raft()
+    }
+
+    /// The replicated state, as far as this server has applied it.
+    pub(crate) const fn store(&self) -> &Store {
+        self.replica.store()
+    }
+
+    /// The version of what [`show`](Self::show) stores.
+    pub(crate) fn version(&self) -> ViewVersion {
+        let raft = self.consensus.raft();
+        ViewVersion {
+            applied: self.replica.applied(),
+            term: raft.term(),
+            leads: self.consensus.leads(),
+            leader: raft.leader(),
+            lease_until: raft.lease_until(),
+            current_as_of: raft.current_as_of(),
+            ..ViewVersion::default()
+        }
+    }
+
+    /// Stores the state of this server in a view.
+    pub(crate) fn show(&self, cx: &Cx, view: &mut View) {
+        let leader = self.consensus.raft().leader();
+        view.snapshot = self.replica.snapshot();
+        view.freshness = self.consensus.freshness();
+        view.leader_addr = leader.and_then(|it| cx.directory.member_address(it));
+        view.peers = cx.directory.voter_addresses();
+    }
+
+    pub(crate) fn check_invariants(&self, cx: &Cx) {
+        let applied = self.replica.applied();
+        assert!(applied <= self.consensus.raft().commit(), "an uncommitted entry was applied");
+        assert!(self.replica.store().index() <= applied, "the state is ahead of the log");
+        assert_eq!(
+            self.leadership.is_some(),
+            self.consensus.leads(),
+            "the duties do not fit the role"
+        );
+        debug_assert_eq!(cx.pending.count_changes(), self.reads.parked_count());
+    }
+}

@@ -1,0 +1,311 @@
+//! Beginning a cluster: servers without a log agree which of them are its first voters.
+//!
+//! With `bootstrap_expect = 3`, the first three servers that find each other in the pool begin
+//! together. Two groups with a common server must not both begin, because that server could help each
+//! to a majority. So the server with the lowest id proposes a group, and each server promises itself to
+//! one group at a time. Member tags only select the candidates: they may be old, so the agreement does
+//! not rely on them.
+//!
+//! ```text
+//!   first ── Propose ──> all    shall these servers, and no others, begin a cluster?
+//!   all ── Agree ──> first      yes, and this server joins no other group until you withdraw
+//!   first ── Begin ──> all      all of them have agreed
+//! ```
+//!
+//! All members then write the same first log entry, and Raft takes over. If a `Begin` is lost and no
+//! leader is elected without its receiver, the members that have begun propose the group again.
+//!
+//! A server without a log may have lost one, and with it its votes. It ignores Raft messages until it
+//! begins a cluster here, or until the leader of an existing one admits it.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+use tribune_base::id::{ClusterId, Index, ServerId};
+use tribune_base::time::{Duration, Instant};
+use tribune_raft::Configuration;
+
+use super::consensus::Consensus;
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::wire::Wire;
+
+/// What servers tell each other until all of them belong to a cluster.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+pub enum BootstrapMessage {
+    /// Proposes to begin a cluster of these servers.
+    #[n(1)]
+    Propose {
+        /// Never used for another proposal.
+        #[n(0)]
+        round: u64,
+        /// The first voters, in the order of their ids.
+        #[n(1)]
+        servers: Vec<ServerAddress>,
+    },
+    /// The sender promises itself to the proposed group.
+    #[n(2)]
+    Agree {
+        /// The proposal.
+        #[n(0)]
+        round: u64,
+    },
+    /// All members of the group have agreed.
+    #[n(3)]
+    Begin {
+        /// The proposal.
+        #[n(0)]
+        round: u64,
+    },
+    /// The sender has not begun a cluster with this proposal and never will.
+    #[n(4)]
+    Withdraw {
+        /// The proposal.
+        #[n(0)]
+        round: u64,
+    },
+    /// The leader accepts a server that has no log, or only one from before a recovery.
+    #[n(5)]
+    Admit {
+        /// The ids that the cluster has had. The last one is in force.
+        #[n(0)]
+        clusters: Vec<ClusterId>,
+    },
+}
+
+/// A server and where it listens.
+#[derive(Clone, Debug, Decode, Encode, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ServerAddress {
+    /// The server.
+    #[n(0)]
+    pub id: ServerId,
+    /// `ip:port`
+    #[n(1)]
+    pub address: String,
+}
+
+/// This server's part in an agreement. It is in memory only: a restarted server has promised nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Bootstrap {
+    promise: Option<Promise>,
+    proposal: Option<Proposal>,
+}
+
+/// The group that this server may begin a cluster with.
+#[derive(Debug)]
+struct Promise {
+    proposer: ServerId,
+    round: u64,
+    servers: Vec<ServerAddress>,
+}
+
+/// The group that this server has proposed.
+#[derive(Debug)]
+struct Proposal {
+    round: u64,
+    at: Instant,
+    servers: Vec<ServerAddress>,
+    agreed: BTreeSet<ServerId>,
+}
+
+impl Proposal {
+    fn is_open(&self, now: Instant) -> bool {
+        now < self.at + PROPOSAL_MAX
+    }
+}
+
+impl Bootstrap {
+    /// Proposes to begin a cluster, if this server is the one to do it.
+    pub(super) fn propose(&mut self, cx: &mut Cx, consensus: &mut Consensus) {
+        if self.proposal.as_ref().is_some_and(|it| it.is_open(cx.now())) {
+            return;
+        }
+        let own = consensus.raft().id();
+        let servers = if has_only_begun(consensus) {
+            first_voters(consensus)
+        } else {
+            match founders(cx, consensus) {
+                Some(servers) if servers[0].id == own => servers,
+                _ => return,
+            }
+        };
+        let round = cx.rng.draw();
+        if consensus.is_fresh() && !self.promise(cx, own, (own, round), &servers) {
+            return;
+        }
+        for it in servers.iter().filter(|it| it.id != own) {
+            let servers = servers.clone();
+            send(cx, it.id, BootstrapMessage::Propose { round, servers });
+        }
+        let agreed = BTreeSet::from([own]);
+        self.proposal = Some(Proposal { round, at: cx.now(), servers, agreed });
+    }
+
+    /// Promises this server, `own`, to a group. Returns `false` if it has promised itself to another one,
+    /// whose proposer then gets the chance to withdraw.
+    fn promise(
+        &mut self,
+        cx: &mut Cx,
+        own: ServerId,
+        (proposer, round): (ServerId, u64),
+        servers: &[ServerAddress],
+    ) -> bool {
+        if let Some(promise) = &self.promise
+            && promise.servers != servers
+            && promise.proposer != proposer
+        {
+            if promise.proposer != own {
+                send(cx, promise.proposer, BootstrapMessage::Agree { round: promise.round });
+                return false;
+            }
+            if self.proposal.as_ref().is_some_and(|it| it.is_open(cx.now())) {
+                return false;
+            }
+        }
+        self.promise = Some(Promise { proposer, round, servers: servers.to_vec() });
+        true
+    }
+
+    /// Processes a message of another server of this datacenter.
+    pub(super) fn on_message(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        from: ServerId,
+        message: BootstrapMessage,
+    ) {
+        match message {
+            BootstrapMessage::Propose { round, servers } => {
+                self.on_propose(cx, consensus, (from, round), &servers);
+            }
+            BootstrapMessage::Agree { round } => self.on_agree(cx, consensus, from, round),
+            BootstrapMessage::Begin { round } => {
+                let promise = self.promise.take_if(|it| it.round == round);
+                if let Some(promise) = promise {
+                    begin_cluster(cx, consensus, promise.servers);
+                }
+            }
+            BootstrapMessage::Withdraw { round } => {
+                self.promise.take_if(|it| (it.proposer, it.round) == (from, round));
+            }
+            BootstrapMessage::Admit { clusters } => on_admit(cx, consensus, &clusters),
+        }
+    }
+
+    fn on_propose(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        (from, round): (ServerId, u64),
+        servers: &[ServerAddress],
+    ) {
+        let own = consensus.raft().id();
+        let is_member = |id: ServerId| servers.iter().any(|it| it.id == id);
+        let fits = is_member(own)
+            && is_member(from)
+            && servers.len() as u64 == cx.config().bootstrap_expect;
+        let agrees = if consensus.cluster().is_none() {
+            fits && self.promise(cx, own, (from, round), servers)
+        } else {
+            has_only_begun(consensus) && first_voters(consensus) == servers
+        };
+        if agrees {
+            send(cx, from, BootstrapMessage::Agree { round });
+        }
+    }
+
+    fn on_agree(&mut self, cx: &mut Cx, consensus: &mut Consensus, from: ServerId, round: u64) {
+        let proposal = self.proposal.take_if(|it| it.round == round && it.is_open(cx.now()));
+        let Some(mut proposal) = proposal else {
+            if consensus.cluster().is_none() {
+                send(cx, from, BootstrapMessage::Withdraw { round });
+            }
+            return;
+        };
+        proposal.agreed.insert(from);
+        if proposal.agreed.len() < proposal.servers.len() {
+            self.proposal = Some(proposal);
+            return;
+        }
+        let own = consensus.raft().id();
+        for it in proposal.servers.iter().filter(|it| it.id != own) {
+            send(cx, it.id, BootstrapMessage::Begin { round });
+        }
+        begin_cluster(cx, consensus, proposal.servers);
+    }
+}
+
+/// The first voters of a new cluster: of the servers that have no log and expect as many, those with the
+/// lowest ids. `None` if there are too few, or if the pool has a server with a log, which belongs to a cluster
+/// that this server can join.
+fn founders(cx: &Cx, consensus: &Consensus) -> Option<Vec<ServerAddress>> {
+    let expect = cx.config().bootstrap_expect;
+    if expect < 2 || consensus.cluster().is_some() {
+        return None;
+    }
+    let own = ServerAddress { id: consensus.raft().id(), address: cx.config().rpc_address() };
+    let mut servers = vec![own];
+    for (id, server) in cx.directory.own_servers() {
+        if !server.tags().fresh {
+            let failed = server.failed_at().is_some_and(|at| at + FAILED_MAX <= cx.now());
+            if !failed {
+                return None;
+            }
+        } else if server.is_alive() && server.tags().expect == expect {
+            servers.push(ServerAddress { id, address: server.address().to_string() });
+        }
+    }
+    servers.sort();
+    let expect = usize::try_from(expect).unwrap_or(usize::MAX);
+    (expect <= servers.len()).then(|| {
+        servers.truncate(expect);
+        servers
+    })
+}
+
+/// Whether the cluster has begun here, and nothing has happened since. Then a majority may have missed the
+/// beginning.
+fn has_only_begun(consensus: &Consensus) -> bool {
+    let raft = consensus.raft();
+    (raft.last().index, raft.commit()) == (Index(1), Index(0))
+        && raft.leader().is_none()
+        && 1 < raft.configuration().voters.len()
+}
+
+fn first_voters(consensus: &Consensus) -> Vec<ServerAddress> {
+    let voters = consensus.raft().configuration().voters.iter();
+    voters.map(|(id, it)| ServerAddress { id: *id, address: it.clone() }).collect()
+}
+
+fn begin_cluster(cx: &mut Cx, consensus: &mut Consensus, servers: Vec<ServerAddress>) {
+    if !consensus.is_fresh() || consensus.cluster().is_some() {
+        return;
+    }
+    let count = servers.len();
+    let voters = Configuration::of_voters(servers.into_iter().map(|it| (it.id, it.address)));
+    consensus
+        .update(cx, |raft, now| raft.bootstrap(now, voters))
+        .expect("a server without a log can begin a cluster");
+    consensus.update_directory(cx);
+    cx.event(Event::Founded { servers: count });
+}
+
+fn on_admit(cx: &mut Cx, consensus: &mut Consensus, clusters: &[ClusterId]) {
+    let Some((current, former)) = clusters.split_last() else { return };
+    match consensus.cluster() {
+        None => cx.event(Event::Welcomed),
+        Some(own) if former.contains(&own) => {}
+        Some(_) => return,
+    }
+    consensus.on_admitted(*current);
+}
+
+fn send(cx: &mut Cx, to: ServerId, message: BootstrapMessage) {
+    cx.send(to, Wire::Bootstrap(message));
+}
+
+/// How long a proposal is open. After that, the server makes a new one.
+const PROPOSAL_MAX: Duration = Duration::from_secs(1);
+
+/// How long a failed server with a log keeps others from beginning a new cluster.
+const FAILED_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,284 @@
+//! Raft as this server uses it: its disk space, its snapshots, its cluster, and whether it leads.
+
+use tribune_api::plan::Consistency;
+use tribune_base::id::{ClusterId, Index, LogId, ServerId};
+use tribune_base::time::{Duration, Instant, LeaderTime};
+use tribune_raft as raft;
+use tribune_raft::{Configuration, ProposeError, SnapshotMeta};
+use tribune_state::Entry;
+
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::membership::ServerTags;
+use crate::output::Output;
+use crate::pending::{Pending, RequestId, ServerRequest};
+use crate::view::Freshness;
+
+/// The Raft node of this server, and what concerns it.
+#[derive(Debug)]
+pub(crate) struct Consensus {
+    raft: raft::Node,
+    /// The cluster that a leader has admitted this server to since its start.
+    admitted: Option<ClusterId>,
+    /// Whether an operator has replaced the servers of the cluster, and the log does not have all of that yet.
+    recovering: bool,
+    /// Whether the disk has no space for the log.
+    disk_full: bool,
+    /// The last entries of the two newest snapshots, older first. The log is kept from the older one on, because
+    /// it replaces the newer one if that is damaged.
+    snapshots: (Index, Index),
+    /// `None` unless this server is an established leader: it has applied all entries of earlier terms.
+    clock: Option<LeaderClock>,
+    /// When to try requests again that wait for a leader, although one is known.
+    retry_at: Instant,
+}
+
+/// The time of log entries that this leader proposes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaderClock {
+    time: LeaderTime,
+    at: Instant,
+}
+
+impl LeaderClock {
+    /// A clock that shows `time` at `at`.
+    pub(crate) const fn new(time: LeaderTime, at: Instant) -> Self {
+        Self { time, at }
+    }
+
+    /// The time at `now`.
+    pub(crate) fn time(&self, now: Instant) -> LeaderTime {
+        self.time + now.since(self.at)
+    }
+
+    /// When the clock shows `time`.
+    pub(crate) fn instant(&self, time: LeaderTime) -> Instant {
+        self.at + time.since(self.time)
+    }
+}
+
+impl Consensus {
+    /// Continues where `restored` ends. `recover`: the servers that remain after a quorum was lost for good.
+    pub(crate) fn new(
+        cx: &mut Cx,
+        restored: raft::Restored,
+        recover: Option<Configuration>,
+        seed: u64,
+    ) -> Self {
+        let (config, now) = (cx.config(), cx.now());
+        let is_new = restored == raft::Restored::default();
+        let snapshot = restored.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
+        let id = ServerId::from(config.id);
+        let mut raft = raft::Node::new(id, config.raft.clone(), restored, seed, now);
+        if config.bootstrap_expect == 1 && is_new {
+            raft.bootstrap(now, Configuration::of_voters([(id, config.rpc_address())]))
+                .expect("a server without a log can begin a cluster");
+        }
+        let recovering = recover.is_some();
+        if let Some(configuration) = recover {
+            raft.recover(now, configuration)
+                .expect("the shell has checked that this server can take part in a recovery");
+        }
+        let this = Self {
+            raft,
+            admitted: None,
+            recovering,
+            disk_full: false,
+            snapshots: (snapshot, snapshot),
+            clock: None,
+            retry_at: Instant::NEVER,
+        };
+        this.update_directory(cx);
+        this
+    }
+
+    /// The Raft node, for reading.
+    pub(crate) const fn raft(&self) -> &raft::Node {
+        &self.raft
+    }
+
+    /// Passes an input to Raft. The directory then knows the leader.
+    pub(crate) fn update<T>(
+        &mut self,
+        cx: &mut Cx,
+        act: impl FnOnce(&mut raft::Node, Instant) -> T,
+    ) -> T {
+        let result = act(&mut self.raft, cx.now());
+        cx.directory.set_leader(self.other_leader());
+        result
+    }
+
+    /// The next output of Raft.
+    pub(crate) fn poll_output(&mut self) -> Option<raft::Output> {
+        self.raft.poll_output()
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.raft.poll_timeout().min(self.retry_at)
+    }
+
+    /// Stores the addresses of the Raft configuration in the directory.
+    pub(crate) fn update_directory(&self, cx: &mut Cx) {
+        cx.directory.set_configuration(self.raft.configuration());
+    }
+
+    /// The leader, if it is another server.
+    pub(crate) fn other_leader(&self) -> Option<ServerId> {
+        self.raft.leader().filter(|it| *it != self.raft.id())
+    }
+
+    /// Whether this server is an established leader.
+    pub(crate) const fn leads(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    /// This leader has applied all entries of earlier terms.
+    pub(crate) fn establish(&mut self, clock: LeaderClock) {
+        assert!(self.clock.is_none(), "the leader was established twice");
+        self.clock = Some(clock);
+    }
+
+    /// The Raft role of this server has changed. If it leads, it has to be established first.
+    pub(crate) const fn on_role_changed(&mut self) {
+        self.clock = None;
+    }
+
+    /// How fresh the state of this server is.
+    pub(crate) fn freshness(&self) -> Freshness {
+        Freshness {
+            leads: self.leads(),
+            lease_until: self.raft.lease_until().filter(|_| self.leads()),
+            current_as_of: self.raft.current_as_of(),
+        }
+    }
+
+    /// Whether this server leads, and no other server can lead now.
+    pub(crate) fn has_lease(&self, now: Instant) -> bool {
+        self.freshness().satisfies(now, Consistency::Default, None)
+    }
+
+    /// Appends an entry to the log, with the current time.
+    pub(crate) fn propose(&mut self, cx: &Cx, entry: &mut Entry) -> Result<LogId, ProposeError> {
+        entry.stamp = cx.wall();
+        entry.clock = self.clock.map_or(LeaderTime(0), |it| it.time(cx.now()));
+        self.raft.propose(cx.now(), entry.encode())
+    }
+
+    /// Proposes a change of the Raft configuration.
+    pub(crate) fn change(
+        &mut self,
+        cx: &mut Cx,
+        change: raft::Change,
+    ) -> Result<LogId, raft::ChangeError> {
+        let at = self.raft.propose_configuration(cx.now(), change.clone())?;
+        self.update_directory(cx);
+        cx.event(Event::MembersChanged { change });
+        Ok(at)
+    }
+
+    /// Stores a request that waits for a leader.
+    pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
+        let deadline = request.leader_deadline();
+        cx.pending.wait(id, Pending::Leader(request), deadline);
+        // A known leader could not help. No event reports when it can.
+        if self.raft.leader().is_some() && self.retry_at == Instant::NEVER {
+            self.retry_at = cx.now() + RETRY + cx.rng.up_to(RETRY);
+        }
+    }
+
+    /// Whether the requests that wait for a leader should be tried again.
+    pub(crate) fn is_retry_due(&self, now: Instant) -> bool {
+        self.retry_at <= now
+    }
+
+    /// Returns the requests that wait for a leader.
+    pub(crate) fn release(&mut self, cx: &mut Cx) -> Vec<(RequestId, ServerRequest)> {
+        self.retry_at = Instant::NEVER;
+        let ids = cx.pending.waiting(|it| matches!(it, Pending::Leader(_)));
+        let take = |id| match cx.pending.take(id) {
+            Some(Pending::Leader(request)) => (id, request),
+            other => unreachable!("{id:?} waited for a leader, and now for {other:?}"),
+        };
+        ids.into_iter().map(take).collect()
+    }
+
+    /// Whether the disk has no space for the log.
+    pub(crate) const fn is_disk_full(&self) -> bool {
+        self.disk_full
+    }
+
+    /// The disk is full. Another server may have space, so this one stops leading if it can.
+    pub(crate) fn on_disk_full(&mut self, cx: &mut Cx, advice: String) {
+        cx.event(Event::NoSpace { advice });
+        self.disk_full = true;
+        // This fails if no other server can lead, or if a transfer is already in progress.
+        _ = self.update(cx, |raft, now| raft.transfer(now, None));
+    }
+
+    /// The disk has space again.
+    pub(crate) fn on_disk_space(&mut self, cx: &mut Cx) {
+        self.disk_full = false;
+        cx.event(Event::Space);
+    }
+
+    /// A snapshot of the state is durable.
+    pub(crate) fn on_snapshot_saved(&mut self, cx: &mut Cx, meta: SnapshotMeta, len: u64) {
+        let index = meta.last.index;
+        self.snapshots = (self.snapshots.1, index);
+        self.update(cx, |raft, now| raft.snapshot_saved(now, meta, len));
+        cx.event(Event::SnapshotSaved { index });
+    }
+
+    /// The state was replaced by a snapshot of the leader.
+    pub(crate) fn on_snapshot_installed(&mut self, cx: &mut Cx, last: LogId) {
+        self.snapshots = (last.index, last.index);
+        self.update(cx, |raft, now| raft.snapshot_installed(now, last));
+        cx.event(Event::SnapshotInstalled { index: last.index });
+        self.update_directory(cx);
+    }
+
+    /// The log before this index is not needed: two snapshots contain it.
+    pub(crate) fn discardable(&self, through: Index) -> Index {
+        through.min(self.snapshots.0)
+    }
+
+    /// The Raft configuration has changed. Reports the end of a recovery.
+    pub(crate) fn on_configuration(&mut self, cx: &mut Cx) {
+        if self.recovering && self.raft.is_configuration_settled() {
+            self.recovering = false;
+            cx.push(Output::Recovered);
+        }
+    }
+
+    /// Whether this server has no log. It may have lost one, and does not know what it voted for.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.raft.last().index == Index(0)
+    }
+
+    /// The cluster that this server belongs to. `None` until it begins one or is admitted.
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        // Entries from before a recovery still have the old id.
+        self.admitted.or_else(|| self.raft.configuration().cluster())
+    }
+
+    /// A leader has admitted this server to a cluster.
+    pub(crate) const fn on_admitted(&mut self, cluster: ClusterId) {
+        self.admitted = Some(cluster);
+    }
+
+    /// Whether a server belongs to another cluster. Its log has nothing in common with this one's.
+    pub(crate) fn is_foreign(&self, id: ServerId, tags: &ServerTags) -> bool {
+        let (Some(own), Some(theirs)) = (self.cluster(), tags.cluster) else { return false };
+        own != theirs && !self.is_behind_recovery(id, tags)
+    }
+
+    /// Whether a member of this cluster still has the id from before a recovery.
+    pub(crate) fn is_behind_recovery(&self, id: ServerId, tags: &ServerTags) -> bool {
+        let configuration = self.raft.configuration();
+        let Some((_, former)) = configuration.clusters.split_last() else { return false };
+        configuration.is_member(id) && tags.cluster.is_some_and(|it| former.contains(&it))
+    }
+}
+
+/// How long requests wait that a known leader could not help: up to twice as long.
+const RETRY: Duration = Duration::from_millis(50);

@@ -1,0 +1,177 @@
+//! The datacenter's pool → the server directory: which servers there are, and where they listen.
+//!
+//! Gossip finds the servers. Raft does not depend on it: a message goes to the address that the pool
+//! knows, or else to the one in the Raft configuration. So a cluster keeps its quorum when packets are
+//! blocked or the pool has another key.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_base::id::{ClusterId, ServerId};
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::{Member, Status};
+
+use super::consensus::Consensus;
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::membership::{Membership, ServerTags};
+use crate::rpc::directory::KnownServer;
+
+/// How a server finds the others, and what it announces to them.
+#[derive(Debug)]
+pub(super) struct Discovery {
+    /// When to look for changes again that no input reports.
+    next: Instant,
+    /// When to join the members of the Raft configuration that are missing in the pool.
+    join_at: Instant,
+    announced: Announced,
+    /// The names of members that claim the id or the address of a server that still answers.
+    disputed: BTreeSet<Arc<str>>,
+}
+
+/// The member tags that change while a server runs.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+struct Announced {
+    fresh: bool,
+    leaving: bool,
+    cluster: Option<ClusterId>,
+}
+
+impl Discovery {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { next: now, join_at: now, announced: Announced::default(), disputed: BTreeSet::new() }
+    }
+
+    pub(super) const fn poll_timeout(&self) -> Instant {
+        self.next
+    }
+
+    /// Whether it is time to [look](Self::look) for changes.
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.next <= now
+    }
+
+    /// Checks the disputed members again, and joins the servers that are missing in the pool. `is_leaving`:
+    /// this server leaves or stops, and joins no other.
+    pub(super) fn look(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        consensus: &Consensus,
+        is_leaving: bool,
+    ) {
+        let now = cx.now();
+        let has_leader = consensus.raft().leader().is_some();
+        self.next = now + if has_leader { INTERVAL } else { INTERVAL_LEADERLESS };
+        // The server whose id or address a member claims may be gone.
+        for name in self.disputed.clone() {
+            match membership.lan().member(&name).filter(|it| it.status == Status::Alive) {
+                Some(member) => _ = self.on_member(cx, consensus, member),
+                None => _ = self.disputed.remove(&name),
+            }
+        }
+        if self.join_at <= now && !is_leaving {
+            self.join_at = now + JOIN_INTERVAL;
+            let addrs = missing_servers(cx, consensus).filter_map(|it| it.parse().ok()).collect();
+            membership.join_members(now, addrs);
+        }
+    }
+
+    /// Announces in the member tags what has changed about this server. `leaving`: it leaves for good.
+    pub(super) fn announce(
+        &mut self,
+        cx: &Cx,
+        membership: &mut Membership,
+        consensus: &Consensus,
+        leaving: bool,
+    ) {
+        let (fresh, cluster) = (consensus.is_fresh(), consensus.cluster());
+        let announced = Announced { fresh, leaving, cluster };
+        if announced == self.announced {
+            return;
+        }
+        self.announced = announced;
+        let mut tags = cx.config().tags();
+        let mut tag = |name: &str, value: String| tags.insert(name.to_owned(), value);
+        if fresh {
+            tag("fresh", "1".to_owned());
+        }
+        if leaving {
+            tag("leaving", "1".to_owned());
+        }
+        if let Some(cluster) = cluster {
+            tag("cluster", cluster.to_string());
+        }
+        membership.set_tags(cx.now(), &tags);
+    }
+
+    /// A member of the pool is alive, or has other tags. If it is another server, it can be called from now
+    /// on. Returns whether it is one.
+    pub(super) fn on_member(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        member: &Member,
+    ) -> bool {
+        let id = ServerId::from(member.id);
+        let is_other = id != consensus.raft().id();
+        let Some(tags) = ServerTags::of(member).filter(|_| is_other) else { return false };
+        if let Some(known) = answering_holder(cx, consensus, id, &tags.address) {
+            if self.disputed.insert(Arc::clone(&member.name)) {
+                cx.event(Event::Conflict { known, claimed: (id, tags.address) });
+            }
+            return false;
+        }
+        self.disputed.remove(&member.name);
+        let is_new = cx.directory.get(id).is_none_or(|it| it.tags().cluster != tags.cluster);
+        if is_new && consensus.is_foreign(id, &tags) {
+            cx.event(Event::Stranger { id, address: tags.address.clone() });
+        }
+        let datacenter = cx.config().datacenter.clone();
+        cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
+        true
+    }
+}
+
+/// The server that has this id or this address, if it is another one and has answered the leader a moment
+/// ago. One of the two is a copy, or is configured with a wrong address.
+fn answering_holder(
+    cx: &Cx,
+    consensus: &Consensus,
+    id: ServerId,
+    address: &str,
+) -> Option<(ServerId, String)> {
+    let raft = consensus.raft();
+    let own_address = cx.config().rpc_address();
+    if *address == *own_address {
+        return Some((raft.id(), own_address));
+    }
+    let peers = raft.peers();
+    let answers = |id: ServerId| {
+        let contact = peers.iter().find(|it| it.id == id).and_then(|it| it.contact);
+        contact.is_some_and(|at| cx.now() < at + raft.config().election_timeout)
+    };
+    let holders = cx.directory.own_servers();
+    let mut others = holders.filter(|(it, known)| (*it == id) != (**known.address() == *address));
+    others.find(|(it, _)| answers(*it)).map(|(it, known)| (it, known.address().to_string()))
+}
+
+/// The addresses of the other members of the Raft configuration that are not alive in the pool.
+pub(super) fn missing_servers<'a>(
+    cx: &'a Cx,
+    consensus: &'a Consensus,
+) -> impl Iterator<Item = &'a str> {
+    let (own, configuration) = (consensus.raft().id(), consensus.raft().configuration());
+    let is_alive = |id| cx.directory.get(id).is_some_and(KnownServer::is_alive);
+    let missing = configuration.members().filter(move |id| *id != own && !is_alive(*id));
+    missing.filter_map(|id| configuration.address(id))
+}
+
+/// How often a server looks for changes.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often it looks while it knows no leader: a new cluster may be about to begin.
+const INTERVAL_LEADERLESS: Duration = Duration::from_millis(250);
+
+/// How often it tries to join the servers that are missing in the pool.
+const JOIN_INTERVAL: Duration = Duration::from_secs(30);

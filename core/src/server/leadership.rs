@@ -1,0 +1,212 @@
+//! What the leader does besides Raft. Each duty is a component with its own timers.
+
+mod autopilot;
+mod catalog;
+mod configuration;
+mod expiry;
+mod kv_replication;
+mod tombstone;
+
+use tribune_api::http::Response;
+use tribune_api::replication;
+use tribune_base::id::{Index, ServerId};
+use tribune_base::time::Instant;
+use tribune_gossip::MemberEvent;
+use tribune_raft::{Change, ProposeError};
+use tribune_state::{Autopilot as Settings, Entry, autopilot as settings, history};
+
+use super::consensus::{Consensus, LeaderClock};
+use super::operator;
+use super::replica::Replica;
+use super::write::Writes;
+use crate::cx::Cx;
+use crate::membership::Membership;
+use crate::pending::Proposer;
+use crate::pool_kind::PoolKind;
+pub(super) use autopilot::ServerObservation;
+use autopilot::{Autopilot, Decision};
+use catalog::CatalogSync;
+use configuration::ServerChanges;
+use expiry::Expiry;
+use kv_replication::KvReplication;
+use tombstone::Tombstones;
+
+/// The duties of an established leader.
+#[derive(Debug)]
+pub(crate) struct Leadership {
+    expiry: Expiry,
+    tombstones: Tombstones,
+    autopilot: Autopilot,
+    configuration: ServerChanges,
+    catalog: CatalogSync,
+    replication: KvReplication,
+}
+
+/// The components that the duties use.
+pub(crate) struct LeaderContext<'a> {
+    pub(super) cx: &'a mut Cx,
+    pub(super) membership: &'a mut Membership,
+    pub(super) consensus: &'a mut Consensus,
+    pub(super) replica: &'a Replica,
+    pub(super) writes: &'a mut Writes,
+}
+
+impl LeaderContext<'_> {
+    /// Proposes an entry of the leader itself. Returns its index.
+    fn propose(&mut self, entry: impl Into<Entry>) -> Result<Index, ProposeError> {
+        self.writes.propose(self.cx, self.consensus, entry, Proposer::Duty)
+    }
+
+    /// Changes the Raft configuration. If that is not possible now, a later comparison finds the same reason.
+    fn change_configuration(&mut self, change: Change) {
+        _ = self.consensus.change(self.cx, change);
+    }
+}
+
+impl Leadership {
+    pub(super) fn new(
+        cx: &Cx,
+        consensus: &Consensus,
+        replica: &Replica,
+        clock: LeaderClock,
+    ) -> Self {
+        let now = cx.now();
+        let heartbeat_interval = consensus.raft().config().heartbeat_interval;
+        Self {
+            expiry: Expiry::new(replica.view(), clock, now),
+            tombstones: Tombstones::new(now),
+            autopilot: Autopilot::new(now, heartbeat_interval),
+            configuration: ServerChanges::new(now),
+            catalog: CatalogSync::default(),
+            replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
+        }
+    }
+
+    /// Registers the members, and stores the settings of this leader that the state lacks.
+    pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
+        self.catalog.begin(leader);
+        let settings = leader.cx.config().autopilot.clone();
+        let (_, row) = leader.replica.view().all().autopilot();
+        if row.is_none() && settings != Settings::default() {
+            let command = settings::Command::Set { settings, cas: Some(Index(0)) };
+            // This fails only if the server no longer leads. The next leader then stores its own.
+            _ = leader.propose(command);
+        }
+        let config = leader.cx.config();
+        let (node, term) = (config.name.clone(), leader.consensus.raft().term());
+        let health_max = config.context.health_history_max;
+        // This fails only if the server no longer leads. The history then lacks this leader.
+        _ = leader.propose(history::Command::Lead { node, term, health_max });
+    }
+
+    /// Executes the duties that are due.
+    pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
+        self.expiry.handle_timeout(leader);
+        self.tombstones.handle_timeout(leader);
+        self.run_autopilot(leader);
+        self.catalog.handle_timeout(leader);
+        self.replication.advance(leader);
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        let duties = self.expiry.poll_timeout().min(self.tombstones.poll_timeout());
+        let duties = duties.min(self.autopilot.poll_timeout()).min(self.catalog.poll_timeout());
+        duties.min(self.replication.poll_timeout())
+    }
+
+    /// Entries were applied. Among them may be a Raft configuration, or the first entry of a term.
+    pub(super) fn on_applied(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        has_configuration: bool,
+        has_new_term: bool,
+    ) {
+        if has_configuration {
+            self.update_configuration(leader);
+            self.compare_members_at(leader.cx.now());
+        }
+        self.expiry.schedule(leader.replica.view());
+        self.replication.advance(leader);
+        if has_configuration || has_new_term {
+            ServerChanges::update_own_address(leader);
+        }
+    }
+
+    /// Compares the servers in the pool with the Raft configuration.
+    pub(super) fn update_configuration(&mut self, leader: &mut LeaderContext<'_>) {
+        self.configuration.update(leader);
+    }
+
+    /// A member of this datacenter has changed.
+    pub(super) fn on_member(&mut self, leader: &mut LeaderContext<'_>, event: &MemberEvent) {
+        self.catalog.on_member(leader, event);
+    }
+
+    /// A server has left the pool. If it returns, it is added again, even if an operator has removed it.
+    pub(super) fn on_server_gone(&mut self, id: ServerId) {
+        self.configuration.forget_removal(id);
+    }
+
+    /// An operator has removed a server, which may still run.
+    pub(super) fn on_server_removed(&mut self, now: Instant, id: ServerId) {
+        self.configuration.on_removed(now, id);
+    }
+
+    /// Compares all members with the catalog at `at`: an update that had to wait may be possible then.
+    pub(super) const fn compare_members_at(&mut self, at: Instant) {
+        self.catalog.compare_at(at);
+    }
+
+    /// The source of the key replication has answered, or the call has failed.
+    pub(super) fn on_replicated(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        stream: usize,
+        response: Result<&Response, String>,
+    ) {
+        self.replication.on_response(leader, stream, response);
+    }
+
+    /// The state of the key replication.
+    pub(super) fn replication_status(&self, now: Instant) -> replication::Status {
+        self.replication.status(now)
+    }
+
+    /// The health of the servers.
+    pub(super) const fn autopilot(&self) -> &Autopilot {
+        &self.autopilot
+    }
+
+    /// The timers of sessions.
+    pub(super) const fn expiry(&self) -> &Expiry {
+        &self.expiry
+    }
+
+    /// The same, to renew a session.
+    pub(super) const fn expiry_mut(&mut self) -> &mut Expiry {
+        &mut self.expiry
+    }
+
+    /// Checks the health of the servers, and promotes or removes one if necessary.
+    fn run_autopilot(&mut self, leader: &mut LeaderContext<'_>) {
+        let now = leader.cx.now();
+        if now < self.autopilot.poll_timeout() {
+            return;
+        }
+        let servers = operator::observe_servers(leader.cx, leader.consensus);
+        let (_, row) = leader.replica.view().all().autopilot();
+        let settings = row.map_or(&leader.cx.config().autopilot, |it| &it.settings);
+        let last = leader.consensus.raft().last();
+        match self.autopilot.check(now, settings, last, &servers) {
+            Some(Decision::Promote(id)) => leader.change_configuration(Change::Promote(id)),
+            Some(Decision::Remove(id)) => {
+                leader.change_configuration(Change::Remove(id));
+                // The members of the pool should not try to reconnect to the server.
+                if let Some(name) = leader.cx.directory.get(id).map(|it| it.name().to_owned()) {
+                    _ = leader.membership.force_leave(leader.cx, PoolKind::Lan, &name, false);
+                }
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The autopilot: the health of the servers, votes for new servers, and the removal of dead ones.
+//!
+//! The leader checks all servers every two seconds. A server is *healthy* if it is alive, has answered a
+//! moment ago, and its log is close to the leader's. A server without a vote gets one after it was healthy
+//! for long enough. A dead server is removed if enough voters remain. Otherwise it would still count for
+//! the size of the quorum, and the cluster would survive fewer failures. Each check decides on one change
+//! at most.
+
+use std::collections::BTreeMap;
+
+use tribune_base::id::{Index, LogId, ServerId};
+use tribune_base::time::{Duration, Instant};
+use tribune_state::Autopilot as Settings;
+
+/// What the leader knows about a server at one moment.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::server) struct ServerObservation {
+    /// The server.
+    pub(in crate::server) id: ServerId,
+    /// Whether it has a vote.
+    pub(in crate::server) voter: bool,
+    /// Whether the server is alive. Always true for the leader.
+    pub(in crate::server) alive: bool,
+    /// The time since its last response to the leader. Zero for the leader, `None` if there was none.
+    pub(in crate::server) last_contact: Option<Duration>,
+    /// The last entry of its log that the leader knows of.
+    pub(in crate::server) last_log: LogId,
+}
+
+/// A change of the Raft configuration for the leader to make.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::server) enum Decision {
+    /// Give the server a vote.
+    Promote(ServerId),
+    /// Remove the server.
+    Remove(ServerId),
+}
+
+/// The health of a server, and since when.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::server) struct Health {
+    /// Whether the server is healthy.
+    pub(in crate::server) healthy: bool,
+    /// When `healthy` last changed, or when this leader first checked the server.
+    pub(in crate::server) since: Instant,
+    /// When the leader found that the server is not alive. `None` if it is alive.
+    missing_since: Option<Instant>,
+}
+
+/// The health of all servers. A new leader starts without any.
+#[derive(Debug)]
+pub(in crate::server) struct Autopilot {
+    /// The time between two heartbeats of the leader. A healthy server may be silent for that long.
+    heartbeat_interval: Duration,
+    servers: BTreeMap<ServerId, Health>,
+    healthy: bool,
+    failure_tolerance: usize,
+    /// The end of the leader's log at the last check. Healthy servers may still miss later entries.
+    expected: Option<Index>,
+    next_check: Instant,
+    next_promotion: Instant,
+}
+
+impl Autopilot {
+    /// The state of a new leader. The first check is due at `now`.
+    pub(in crate::server) fn new(now: Instant, heartbeat_interval: Duration) -> Self {
+        Self {
+            heartbeat_interval,
+            servers: BTreeMap::new(),
+            healthy: false,
+            failure_tolerance: 0,
+            expected: None,
+            next_check: now,
+            next_promotion: now,
+        }
+    }
+
+    /// Checks all servers, including the leader, whose log ends at `leader`. Returns a change to make, if
+    /// any. Does nothing before the next check is due. If the caller cannot make the change, a later check
+    /// returns it again.
+    pub(in crate::server) fn check(
+        &mut self,
+        now: Instant,
+        settings: &Settings,
+        leader: LogId,
+        servers: &[ServerObservation],
+    ) -> Option<Decision> {
+        if now < self.next_check {
+            return None;
+        }
+        self.next_check = now + CHECK_INTERVAL;
+        self.servers.retain(|id, _| servers.iter().any(|it| it.id == *id));
+        for server in servers {
+            let healthy = self.is_healthy_now(settings, leader, server);
+            self.update(now, server, healthy);
+        }
+        self.expected = Some(leader.index);
+        self.summarize(servers);
+        self.server_to_remove(now, settings, servers)
+            .map(Decision::Remove)
+            .or_else(|| self.server_to_promote(now, settings, servers).map(Decision::Promote))
+    }
+
+    /// When the next check is due.
+    pub(in crate::server) const fn poll_timeout(&self) -> Instant {
+        self.next_check
+    }
+
+    /// The health of a server. `None` if it was not a member at the last check.
+    pub(in crate::server) fn server(&self, id: ServerId) -> Option<Health> {
+        self.servers.get(&id).copied()
+    }
+
+    /// Whether all servers are healthy.
+    pub(in crate::server) const fn is_healthy(&self) -> bool {
+        self.healthy
+    }
+
+    /// How many more voters may fail while the others still have a quorum.
+    pub(in crate::server) const fn failure_tolerance(&self) -> usize {
+        self.failure_tolerance
+    }
+
+    fn is_healthy_now(
+        &self,
+        settings: &Settings,
+        leader: LogId,
+        server: &ServerObservation,
+    ) -> bool {
+        let silence_max = settings.last_contact_threshold.saturating_add(self.heartbeat_interval);
+        let expected = self.expected.unwrap_or(leader.index).min(leader.index);
+        let enough = expected.0.saturating_sub(settings.max_trailing_logs);
+        server.alive
+            && server.last_contact.is_some_and(|it| it <= silence_max)
+            && server.last_log.term == leader.term
+            && enough <= server.last_log.index.0
+    }
+
+    fn update(&mut self, now: Instant, server: &ServerObservation, healthy: bool) {
+        let new = Health { healthy, since: now, missing_since: None };
+        let health = self.servers.entry(server.id).or_insert(new);
+        if health.healthy != healthy {
+            *health = Health { healthy, since: now, ..*health };
+        }
+        health.missing_since = (!server.alive).then(|| health.missing_since.unwrap_or(now));
+    }
+
+    fn summarize(&mut self, servers: &[ServerObservation]) {
+        let is_healthy = |it: &&ServerObservation| self.servers[&it.id].healthy;
+        let voters = servers.iter().filter(|it| it.voter);
+        let quorum = voters.clone().count() / 2 + 1;
+        self.failure_tolerance = voters.filter(is_healthy).count().saturating_sub(quorum);
+        self.healthy = servers.iter().all(|it| self.servers[&it.id].healthy);
+    }
+
+    /// Returns a dead server that can be removed safely.
+    fn server_to_remove(
+        &self,
+        now: Instant,
+        settings: &Settings,
+        servers: &[ServerObservation],
+    ) -> Option<ServerId> {
+        if !settings.cleanup_dead_servers {
+            return None;
+        }
+        let is_dead = |it: &&ServerObservation| {
+            let since = self.servers[&it.id].missing_since;
+            since.is_some_and(|it| it + DEAD_AFTER <= now)
+        };
+        let mut dead = servers.iter().filter(is_dead);
+        if let Some(server) = dead.clone().find(|it| !it.voter) {
+            return Some(server.id);
+        }
+        // Remove all dead voters or none. After removing only some of them, the cluster would survive fewer
+        // failures than its size suggests.
+        let voter_count = servers.iter().filter(|it| it.voter).count();
+        let dead_count = dead.clone().count();
+        let few = dead_count <= voter_count.saturating_sub(1) / 2;
+        let stay = (voter_count - dead_count) as u64;
+        dead.next().filter(|_| few && settings.min_quorum <= stay).map(|it| it.id)
+    }
+
+    /// Returns a server without a vote that was healthy for long enough.
+    fn server_to_promote(
+        &mut self,
+        now: Instant,
+        settings: &Settings,
+        servers: &[ServerObservation],
+    ) -> Option<ServerId> {
+        if now < self.next_promotion {
+            return None;
+        }
+        let is_proven = |it: &&ServerObservation| {
+            let health = self.servers[&it.id];
+            !it.voter && health.healthy && health.since + settings.server_stabilization_time <= now
+        };
+        let proven = servers.iter().find(is_proven).map(|it| it.id);
+        if proven.is_none() {
+            self.next_promotion = now + PROMOTION_INTERVAL;
+        }
+        proven
+    }
+}
+
+/// The time between two checks of the servers.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The time between two searches for a server to promote, if the last one found none.
+const PROMOTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a server must be missing to count as dead. The leader only knows that a missing server is
+/// silent, and so is one that restarts.
+const DEAD_AFTER: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,268 @@
+//! Tests with clusters written as lines. A letter is a server, in upper case if it has a vote. `a` is the
+//! leader.
+//!
+//! | mark | meaning |
+//! | --- | --- |
+//! | none | alive, has just answered, and has all entries |
+//! | `!` | not alive |
+//! | `~` | alive, but silent for a second |
+//! | `-` | alive, but its log is far behind |
+//! | `<` | alive, but its log ends in an older term |
+
+use tribune_base::id::Term;
+
+use super::*;
+
+/// An autopilot that checks one line after the other.
+struct Watch {
+    autopilot: Autopilot,
+    settings: Settings,
+    now: Instant,
+    leader: LogId,
+}
+
+impl Default for Watch {
+    fn default() -> Self {
+        let autopilot = Autopilot::new(Instant::START, Duration::from_millis(500));
+        let leader = LogId::new(Term(3), Index(1_000));
+        Self { autopilot, settings: Settings::default(), now: Instant::START, leader }
+    }
+}
+
+impl Watch {
+    fn with(settings: Settings) -> Self {
+        Self { settings, ..Self::default() }
+    }
+
+    /// Returns the decision for a line, and moves the time to the next check.
+    fn check(&mut self, line: &str) -> String {
+        let servers = servers(line, self.leader);
+        let decision = self.autopilot.check(self.now, &self.settings, self.leader, &servers);
+        self.now = self.autopilot.poll_timeout();
+        match decision {
+            None => String::new(),
+            Some(Decision::Promote(id)) => format!("promote {}", letter(id)),
+            Some(Decision::Remove(id)) => format!("remove {}", letter(id)),
+        }
+    }
+
+    /// Repeats a line until there is a decision. Returns it, and the seconds until then.
+    fn wait(&mut self, line: &str) -> Option<(u64, String)> {
+        let start = self.now;
+        for _ in 0..60 {
+            let at = self.now.since(start).as_secs();
+            let decision = self.check(line);
+            if !decision.is_empty() {
+                return Some((at, decision));
+            }
+        }
+        None
+    }
+}
+
+fn servers(line: &str, leader: LogId) -> Vec<ServerObservation> {
+    let server = |word: &str| {
+        let (name, mark) = word.split_at(1);
+        let older = LogId::new(Term(leader.term.0 - 1), leader.index);
+        let behind = LogId::new(leader.term, Index(leader.index.0 - 251));
+        let millis = if mark == "~" { 1_000 } else { 100 };
+        ServerObservation {
+            id: id(name),
+            voter: name.to_uppercase() == name,
+            alive: mark != "!",
+            last_contact: (mark != "!").then(|| Duration::from_millis(millis)),
+            last_log: match mark {
+                "<" => older,
+                "-" => behind,
+                _ => leader,
+            },
+        }
+    };
+    line.split_whitespace().map(server).collect()
+}
+
+fn id(name: &str) -> ServerId {
+    ServerId(u128::from(name.to_lowercase().as_bytes()[0] - b'a' + 1))
+}
+
+fn letter(id: ServerId) -> char {
+    char::from(b'a' + id.0 as u8 - 1)
+}
+
+#[test]
+fn the_failure_tolerance_counts_healthy_voters_beyond_a_quorum() {
+    let cases = [
+        ("A", true, 0),
+        ("A B", true, 0),
+        ("A B C", true, 1),
+        ("A B C D", true, 1),
+        ("A B C D E", true, 2),
+        // Servers without a vote do not change the tolerance, but their health counts.
+        ("A B C d e", true, 1),
+        ("A B C d!", false, 1),
+        ("A B C!", false, 0),
+        ("A B C~", false, 0),
+        ("A B C-", false, 0),
+        ("A B C<", false, 0),
+        ("A B C D E!", false, 1),
+        // Fewer than a quorum are healthy.
+        ("A B! C!", false, 0),
+        ("A B! C! D! E", false, 0),
+    ];
+    for (line, healthy, tolerance) in cases {
+        let mut watch = Watch::default();
+        watch.check(line);
+        let got = (watch.autopilot.is_healthy(), watch.autopilot.failure_tolerance());
+        assert_eq!(got, (healthy, tolerance), "{line}");
+    }
+}
+
+#[test]
+fn a_dead_server_is_removed_if_enough_voters_remain() {
+    let remove = |secs, name| Some((secs, format!("remove {name}")));
+    let cases = [
+        ("A", None),
+        ("A B", None),
+        ("A B C", None),
+        // Only the leader would remain.
+        ("A B!", None),
+        ("A B C!", remove(10, 'c')),
+        ("A B C D!", remove(10, 'd')),
+        ("A B C! D!", None),
+        ("A B C D! E!", remove(10, 'd')),
+        ("A B C! D! E!", None),
+        // These servers are unhealthy, but alive.
+        ("A B C~", None),
+        ("A B C-", None),
+        ("A B C<", None),
+        // Dead servers without a vote are always removed, and before dead voters.
+        ("A B c!", remove(10, 'c')),
+        ("A b! c! d!", remove(10, 'b')),
+        ("A B! c!", remove(10, 'c')),
+        ("A B C! d!", remove(10, 'd')),
+    ];
+    for (line, want) in cases {
+        assert_eq!(Watch::default().wait(line), want, "{line}");
+    }
+}
+
+#[test]
+fn the_settings_limit_which_servers_are_removed() {
+    let cases = [
+        ("A B C!", true, 2, Some("remove c")),
+        ("A B C!", true, 3, None),
+        ("A B C D! E!", true, 3, Some("remove d")),
+        ("A B C D! E!", true, 4, None),
+        // The limit applies to voters only.
+        ("A B c!", true, 3, Some("remove c")),
+        ("A B C!", false, 0, None),
+        ("A B c!", false, 0, None),
+    ];
+    for (line, cleanup_dead_servers, min_quorum, want) in cases {
+        let settings = Settings { cleanup_dead_servers, min_quorum, ..Settings::default() };
+        let decision = Watch::with(settings).wait(line).map(|it| it.1);
+        assert_eq!(decision.as_deref(), want, "{line} {cleanup_dead_servers} {min_quorum}");
+    }
+}
+
+#[test]
+fn a_server_that_returns_is_not_dead() {
+    let mut watch = Watch::default();
+    for _ in 0..5 {
+        assert_eq!(watch.check("A B C!"), "");
+    }
+    assert_eq!(watch.check("A B C"), "");
+    assert_eq!(watch.wait("A B C!"), Some((10, "remove c".to_owned())));
+}
+
+#[test]
+fn a_decision_is_repeated_until_it_is_carried_out() {
+    let mut watch = Watch::default();
+    assert_eq!(watch.wait("A B C D! E!"), Some((10, "remove d".to_owned())));
+    // The leader could not remove the server yet.
+    assert_eq!(watch.check("A B C D! E!"), "remove d");
+    assert_eq!(watch.check("A B C E!"), "remove e");
+    assert_eq!(watch.check("A B C"), "");
+
+    let mut watch = Watch::default();
+    assert_eq!(watch.wait("A B C d e"), Some((10, "promote d".to_owned())));
+    assert_eq!(watch.check("A B C d e"), "promote d");
+    assert_eq!(watch.check("A B C D e"), "promote e");
+    assert_eq!(watch.check("A B C D E"), "");
+}
+
+#[test]
+fn dead_servers_are_removed_before_new_ones_are_promoted() {
+    let mut watch = Watch::default();
+    assert_eq!(watch.wait("A B C! d"), Some((10, "remove c".to_owned())));
+    assert_eq!(watch.check("A B d"), "promote d");
+}
+
+#[test]
+fn a_server_gets_a_vote_after_it_was_healthy_without_interruption() {
+    let mut watch = Watch::default();
+    for mark in ["~", "-", "<"] {
+        assert_eq!(watch.wait(&format!("A B C d{mark}")), None, "{mark}");
+    }
+    for _ in 0..5 {
+        assert_eq!(watch.check("A B C d"), "");
+    }
+    assert_eq!(watch.check("A B C d~"), "");
+    let (secs, decision) = watch.wait("A B C d").unwrap();
+    assert_eq!(decision, "promote d");
+    // Ten seconds of health, and up to ten more until the next search for a server to promote.
+    assert!((10..=20).contains(&secs), "{secs}");
+}
+
+#[test]
+fn a_server_gets_a_vote_at_once_if_the_stabilization_time_is_zero() {
+    let settings = Settings { server_stabilization_time: Duration::ZERO, ..Settings::default() };
+    assert_eq!(Watch::with(settings).check("A b"), "promote b");
+}
+
+#[test]
+fn a_healthy_server_may_miss_entries_from_after_the_last_check() {
+    let mut watch = Watch::default();
+    watch.check("A B C");
+    let before = watch.leader;
+    watch.leader.index = Index(100_000);
+    // At the last check, the servers had all entries.
+    let mut seen = servers("A B C", watch.leader);
+    seen[1].last_log = before;
+    seen[2].last_log = LogId::new(before.term, Index(before.index.0 - 251));
+    watch.autopilot.check(watch.now, &watch.settings, watch.leader, &seen);
+    let healthy = |name| watch.autopilot.server(id(name)).unwrap().healthy;
+    assert_eq!(["a", "b", "c"].map(healthy), [true, true, false]);
+}
+
+#[test]
+fn the_health_of_a_server_has_the_time_of_its_last_change() {
+    let mut watch = Watch::default();
+    let mut since = |line| {
+        watch.check(line);
+        let health = watch.autopilot.server(id("b"))?;
+        Some((health.healthy, health.since.since_start().as_secs()))
+    };
+    assert_eq!(since("A B"), Some((true, 0)));
+    assert_eq!(since("A B"), Some((true, 0)));
+    assert_eq!(since("A B~"), Some((false, 4)));
+    assert_eq!(since("A B!"), Some((false, 4)));
+    assert_eq!(since("A B"), Some((true, 8)));
+    assert_eq!(since("A"), None);
+    // The server was removed, so its health starts again.
+    assert_eq!(since("A B"), Some((true, 12)));
+}
+
+#[test]
+fn the_autopilot_decides_nothing_between_two_checks() {
+    let mut autopilot = Autopilot::new(Instant::START, Duration::from_millis(500));
+    let leader = LogId::new(Term(1), Index(500));
+    let settings = Settings { server_stabilization_time: Duration::ZERO, ..Settings::default() };
+    let mut check = |millis| {
+        let now = Instant::from_start(Duration::from_millis(millis));
+        autopilot.check(now, &settings, leader, &servers("A b", leader))
+    };
+    assert_eq!(check(0), Some(Decision::Promote(id("b"))));
+    assert_eq!(check(1_999), None);
+    assert_eq!(check(2_000), Some(Decision::Promote(id("b"))));
+}

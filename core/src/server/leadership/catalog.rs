@@ -1,0 +1,316 @@
+//! The members of the pool → the catalog: the leader registers the nodes that are in the pool.
+//!
+//! | a member | in the catalog |
+//! | --- | --- |
+//! | is alive | its node, with `serfHealth` passing; for a server also the service `consul` |
+//! | has failed | its node, with `serfHealth` critical |
+//! | has left, or is forgotten by the pool | nothing |
+//! | is a server of another cluster | nothing |
+//!
+//! The leader proposes only the differences, so a comparison that finds none writes no log entry and wakes
+//! no blocking query. Nodes without `serfHealth` were registered by API clients, and the leader does not
+//! change them.
+
+use std::collections::BTreeMap;
+
+use tribune_base::bug;
+use tribune_base::id::{Index, ServerId};
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::{Change, Member, MemberEvent, Status as MemberStatus};
+use tribune_state::catalog::SERF_HEALTH;
+use tribune_state::{
+    Check, Command, Deregistration, Entry, Node, Reader, Registration, Service, Status,
+};
+
+use super::LeaderContext;
+use crate::config::Config;
+use crate::membership::ServerTags;
+
+/// What the leader remembers for its comparisons.
+#[derive(Debug, Default)]
+pub(super) struct CatalogSync {
+    /// Nodes of the catalog that are not in the pool, and when the leader found that.
+    unknown: BTreeMap<String, Instant>,
+    /// When to compare all members with the catalog again.
+    next: Instant,
+    /// The last entry in which this leader has proposed a change of the catalog.
+    written: Index,
+}
+
+impl CatalogSync {
+    /// Registers this server, and compares all other members with the catalog.
+    pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
+        // If the catalog has the same registration, nothing changes and no blocking query wakes up.
+        self.propose(leader, Command::from(own_registration(leader.cx.config())));
+        if bug!(C05) {
+            for member in other_members(leader) {
+                let command = failure_registration(leader, &member);
+                command.into_iter().for_each(|it| self.propose(leader, it));
+            }
+        }
+        self.compare_all(leader);
+    }
+
+    /// Compares all members with the catalog, and proposes the differences.
+    fn compare_all(&mut self, leader: &mut LeaderContext<'_>) {
+        self.next = leader.cx.now() + INTERVAL;
+        let own = leader.membership.lan().member(&leader.cx.config().name);
+        if own.is_some_and(|it| registration(leader, it).is_some()) {
+            self.propose(leader, Command::from(own_registration(leader.cx.config())));
+        }
+        for member in other_members(leader) {
+            self.compare(leader, &member, false);
+        }
+        self.compare_unknown(leader);
+    }
+
+    /// Proposes a change of the catalog. If the log is full, the leader soon compares all members again. If
+    /// this server no longer leads, the next leader does.
+    fn propose(&mut self, leader: &mut LeaderContext<'_>, entry: impl Into<Entry>) {
+        match leader.propose(entry) {
+            Ok(index) => self.written = index,
+            Err(_) => self.compare_soon(leader.cx.now()),
+        }
+    }
+
+    fn compare_soon(&mut self, now: Instant) {
+        self.next = self.next.min(now + RETRY);
+    }
+
+    /// Compares all members at `at`.
+    pub(super) const fn compare_at(&mut self, at: Instant) {
+        self.next = at;
+    }
+
+    pub(super) const fn poll_timeout(&self) -> Instant {
+        self.next
+    }
+
+    /// Compares all members with the catalog, if it is time.
+    pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
+        let now = leader.cx.now();
+        if now < self.next {
+            return;
+        }
+        if leader.replica.applied() < self.written {
+            self.next = now + RETRY;
+        } else {
+            self.compare_all(leader);
+        }
+    }
+
+    /// Updates the catalog after the change of a member.
+    pub(super) fn on_member(&mut self, leader: &mut LeaderContext<'_>, event: &MemberEvent) {
+        // A member may rejoin while its deregistration is uncommitted. Compare it with the catalog again
+        // later.
+        if leader.replica.applied() < self.written {
+            self.compare_soon(leader.cx.now());
+        }
+        // The leader does not deregister itself.
+        if *event.member.name != *leader.cx.config().name {
+            self.compare(leader, &event.member, event.change == Change::Reap);
+        }
+    }
+
+    /// Compares another member with the catalog. `is_forgotten`: the pool no longer has it.
+    fn compare(&mut self, leader: &mut LeaderContext<'_>, member: &Member, is_forgotten: bool) {
+        if leader.consensus.is_disk_full() {
+            return;
+        }
+        let entry = match member.status {
+            _ if is_forgotten || is_foreign(leader, member) => deregistration(leader, member),
+            MemberStatus::Alive | MemberStatus::Leaving => registration(leader, member),
+            MemberStatus::Failed => failure_registration(leader, member),
+            MemberStatus::Left => deregistration(leader, member),
+            MemberStatus::None => None,
+        };
+        if let Some(entry) = entry {
+            self.propose(leader, entry);
+        }
+    }
+
+    /// Marks nodes as failed, and later deregisters them, if they were members but are not in the pool.
+    /// After a restart of the whole pool, its members return one by one. Therefore each gets some time
+    /// first.
+    fn compare_unknown(&mut self, leader: &mut LeaderContext<'_>) {
+        let now = leader.cx.now();
+        let reconnect = leader.cx.config().gossip.reconnect_timeout;
+        let rows = leader.replica.view().all();
+        let unknown =
+            rows.nodes().1.filter(|it| leader.membership.lan().member(&it.name).is_none());
+        let unknown: BTreeMap<_, _> = unknown
+            .filter_map(|it| {
+                let check = serf_health_of(rows, &it.name)?;
+                Some((it.name.clone(), check.status))
+            })
+            .collect();
+        self.unknown.retain(|name, _| unknown.contains_key(name));
+        for (name, status) in unknown {
+            let since = *self.unknown.entry(name.clone()).or_insert(now);
+            if since + reconnect <= now {
+                self.propose(leader, deregister(name));
+            } else if since + UNKNOWN_MAX <= now && status == Status::Passing {
+                let checks = vec![serf_health(&name, false)];
+                let datacenter = leader.cx.config().datacenter.clone();
+                let (node, skip_node_update) = (name, true);
+                let failure = Registration {
+                    node,
+                    datacenter,
+                    checks,
+                    skip_node_update,
+                    ..Registration::default()
+                };
+                self.propose(leader, Command::from(failure));
+            }
+        }
+    }
+}
+
+/// All members but the leader itself.
+fn other_members(leader: &LeaderContext<'_>) -> Vec<Member> {
+    let own = &*leader.cx.config().name;
+    leader.membership.lan().members().filter(|it| *it.name != *own).cloned().collect()
+}
+
+/// Whether a member is a server of another cluster in the same pool. That cluster has a catalog of its own.
+fn is_foreign(leader: &LeaderContext<'_>, member: &Member) -> bool {
+    let id = ServerId::from(member.id);
+    ServerTags::of(member).is_some_and(|it| leader.consensus.is_foreign(id, &it))
+}
+
+/// The registration of a member that is alive. `None` if the catalog has it.
+fn registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
+    let rows = leader.replica.view().all();
+    let address = member.addr.ip().to_string();
+    let known = rows.node(&member.name).1;
+    let same_node = known.is_some_and(|it| it.address == address && it.id == Some(member.id));
+    let check = serf_health_of(rows, &member.name);
+    let same_check = check.is_some_and(|it| it.status == Status::Passing);
+    let service = ServerTags::of(member).map(|it| consul_service(it.port, it.version));
+    let same_service = service.as_ref().is_none_or(|ours| {
+        let (_, services) = rows.node_services(&member.name);
+        let services = services.map(|it| it.services).unwrap_or_default();
+        services.iter().any(|it| it.id == ours.id && it.port == ours.port && it.meta == ours.meta)
+    });
+    if same_node && same_check && same_service {
+        return None;
+    }
+    let owner = known.filter(|it| it.id.is_some_and(|id| id != member.id) && same_check);
+    let datacenter = &leader.cx.config().datacenter;
+    let registration = Command::from(Registration {
+        id: Some(member.id),
+        node: member.name.to_string(),
+        address,
+        datacenter: datacenter.clone(),
+        services: service.into_iter().collect(),
+        checks: vec![serf_health(&member.name, true)],
+        // The agent of the node registers its metadata and tagged addresses itself.
+        skip_node_update: same_node,
+        ..Registration::default()
+    });
+    // The catalog refuses a node name that belongs to another node with passing `serfHealth`. The pool has
+    // given the name to this member, so the other node has failed. Record that first.
+    Some(match owner {
+        Some(owner) => vec![failure(owner, datacenter), registration].into(),
+        None => registration.into(),
+    })
+}
+
+/// The registration that marks a node's agent as failed.
+fn failure(node: &Node, datacenter: &str) -> Command {
+    Command::from(Registration {
+        id: node.id,
+        node: node.name.clone(),
+        address: node.address.clone(),
+        datacenter: datacenter.to_owned(),
+        checks: vec![serf_health(&node.name, false)],
+        skip_node_update: true,
+        ..Registration::default()
+    })
+}
+
+/// The registration of a member that has failed. `None` if the catalog has it, or does not have the node.
+fn failure_registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
+    let rows = leader.replica.view().all();
+    let node = rows.node(&member.name).1?;
+    let check = serf_health_of(rows, &member.name);
+    if node.id != Some(member.id) || check.is_some_and(|it| it.status == Status::Critical) {
+        return None;
+    }
+    Some(failure(node, &leader.cx.config().datacenter).into())
+}
+
+/// The deregistration of a member that is gone. `None` if the catalog does not have it, or while it is a
+/// server in the Raft configuration, which has to change first.
+fn deregistration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
+    let rows = leader.replica.view().all();
+    let node = rows.node(&member.name).1?;
+    let was_member = serf_health_of(rows, &member.name).is_some();
+    let same = node.id.is_none_or(|it| it == member.id);
+    let configuration = leader.consensus.raft().configuration();
+    let votes = configuration.is_member(ServerId::from(member.id));
+    (was_member && same && !votes).then(|| deregister(node.name.clone()).into())
+}
+
+/// The check that shows whether the agent of a node is alive.
+fn serf_health_of<'a>(rows: Reader<'a>, node: &str) -> Option<&'a Check> {
+    rows.node_checks(node).1.into_iter().find(|it| it.id == SERF_HEALTH)
+}
+
+fn own_registration(config: &Config) -> Registration {
+    Registration {
+        id: Some(config.id),
+        node: config.name.clone(),
+        address: config.address.clone(),
+        datacenter: config.datacenter.clone(),
+        tagged_addresses: Some(config.agent.tagged_addresses.clone()),
+        node_meta: Some(config.agent.meta.clone()),
+        services: vec![consul_service(config.server_port, config.version.clone())],
+        checks: vec![serf_health(&config.name, true)],
+        skip_node_update: false,
+    }
+}
+
+fn deregister(node: String) -> Command {
+    // Sessions that only have a TTL do not depend on the agent.
+    Command::from(Deregistration { node, keep_sessions: true, ..Deregistration::default() })
+}
+
+fn consul_service(port: u16, version: String) -> Service {
+    let meta = BTreeMap::from([
+        ("version".to_owned(), version),
+        ("raft_version".to_owned(), "3".to_owned()),
+    ]);
+    Service {
+        id: "consul".to_owned(),
+        name: "consul".to_owned(),
+        port: i64::from(port),
+        meta: Some(meta),
+        ..Service::default()
+    }
+}
+
+fn serf_health(node: &str, alive: bool) -> Check {
+    let (status, output) = if alive {
+        (Status::Passing, "Agent alive and reachable")
+    } else {
+        (Status::Critical, "Agent not live or unreachable")
+    };
+    Check {
+        node: node.to_owned(),
+        id: SERF_HEALTH.to_owned(),
+        name: "Serf Health Status".to_owned(),
+        status,
+        output: output.to_owned(),
+        ..Check::default()
+    }
+}
+
+/// The time between two comparisons of all members with the catalog.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// The time until the next comparison if a change could not be proposed or is not applied yet.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// How long a node may be missing in the pool before it counts as failed.
+const UNKNOWN_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,121 @@
+//! Servers in the pool → Raft configuration: the leader adds servers that have joined, and removes
+//! those that have lost their logs.
+
+use std::collections::BTreeMap;
+
+use tribune_base::id::ServerId;
+use tribune_base::time::{Duration, Instant};
+use tribune_raft::Change;
+
+use super::LeaderContext;
+use crate::server::bootstrap::BootstrapMessage;
+use crate::wire::Wire;
+
+/// What the leader remembers for its changes of the Raft configuration.
+#[derive(Debug)]
+pub(super) struct ServerChanges {
+    established_at: Instant,
+    /// Servers that an operator has removed, and when.
+    removed: BTreeMap<ServerId, Instant>,
+}
+
+impl ServerChanges {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { established_at: now, removed: BTreeMap::new() }
+    }
+
+    /// An operator has removed a server. It must not be added again because it still runs.
+    pub(super) fn on_removed(&mut self, now: Instant, id: ServerId) {
+        self.removed.insert(id, now);
+    }
+
+    /// A server that was removed may be added again.
+    pub(super) fn forget_removal(&mut self, id: ServerId) {
+        self.removed.remove(&id);
+    }
+
+    /// Compares the servers in the pool with the Raft configuration. A change that has to wait for an earlier
+    /// one is found again.
+    pub(super) fn update(&self, leader: &mut LeaderContext<'_>) {
+        let servers = leader.cx.directory.own_servers();
+        for id in servers.map(|(id, _)| id).collect::<Vec<_>>() {
+            match self.change_for(leader, id) {
+                Some(change) => leader.change_configuration(change),
+                None if needs_admission(leader, id) => {
+                    let clusters = leader.consensus.raft().configuration().clusters.clone();
+                    leader.cx.send(id, Wire::Bootstrap(BootstrapMessage::Admit { clusters }));
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// The change of the Raft configuration that a server in the pool requires.
+    fn change_for(&self, leader: &LeaderContext<'_>, id: ServerId) -> Option<Change> {
+        let LeaderContext { cx, consensus, .. } = leader;
+        let server = cx.directory.get(id).filter(|it| it.is_alive())?;
+        let is_removed =
+            self.removed.get(&id).is_some_and(|at| cx.now() < *at + REMOVED_SERVER_HOLD);
+        if server.tags().leaving || is_removed || consensus.is_foreign(id, server.tags()) {
+            return None;
+        }
+        let address = server.address().to_string();
+        let configuration = consensus.raft().configuration();
+        // The server that was at this address before is gone.
+        let at_address = |it: &ServerId| configuration.address(*it) == Some(address.as_str());
+        let predecessor = configuration.members().find(|it| *it != id && at_address(it));
+        if let Some(predecessor) = predecessor {
+            return Some(Change::Remove(predecessor));
+        }
+        if !configuration.is_member(id) {
+            return Some(Change::AddNonVoter { id, address });
+        }
+        // A voter without its log has forgotten its vote and the entries that it confirmed. It must not
+        // count for a majority, so it leaves, and joins again as a server that has promised nothing.
+        if server.tags().fresh && !has_promised_nothing(leader, id) {
+            return self.is_silent(leader, id).then_some(Change::Remove(id));
+        }
+        let moved = configuration.address(id).is_some_and(|it| *it != address);
+        let voter = configuration.voters.contains_key(&id);
+        match (moved, voter) {
+            (false, _) => None,
+            (true, true) => Some(Change::AddVoter { id, address }),
+            (true, false) => Some(Change::AddNonVoter { id, address }),
+        }
+    }
+
+    /// Whether a member has not answered this leader for an election timeout. One that does answer has a
+    /// log, and its tags are old.
+    fn is_silent(&self, leader: &LeaderContext<'_>, id: ServerId) -> bool {
+        let raft = leader.consensus.raft();
+        let peer = raft.peers().into_iter().find(|it| it.id == id);
+        let contact = peer.and_then(|it| it.contact).unwrap_or_default().max(self.established_at);
+        contact + raft.config().election_timeout <= leader.cx.now()
+    }
+
+    /// Updates this server's own address in the Raft configuration: it may have started at another one.
+    pub(super) fn update_own_address(leader: &mut LeaderContext<'_>) {
+        let (id, address) = (leader.consensus.raft().id(), leader.cx.config().rpc_address());
+        let known = leader.consensus.raft().configuration().address(id);
+        if known.is_some_and(|it| *it != address) {
+            leader.change_configuration(Change::AddVoter { id, address });
+        }
+    }
+}
+
+/// Whether a member ignores this leader until it is admitted: it has no log, or only entries from before a
+/// recovery.
+fn needs_admission(leader: &LeaderContext<'_>, id: ServerId) -> bool {
+    let Some(server) = leader.cx.directory.get(id) else { return false };
+    server.tags().fresh && has_promised_nothing(leader, id)
+        || leader.consensus.is_behind_recovery(id, server.tags())
+}
+
+/// Whether a member has no vote and has never confirmed an entry. It has nothing to forget.
+fn has_promised_nothing(leader: &LeaderContext<'_>, id: ServerId) -> bool {
+    let peer = leader.consensus.raft().peers().into_iter().find(|it| it.id == id);
+    peer.is_some_and(|it| !it.voter && it.matched.0 == 0)
+}
+
+/// How long a server that was removed is not added again, unless it leaves the pool and returns.
+const REMOVED_SERVER_HOLD: Duration = Duration::from_secs(60);

@@ -1,0 +1,216 @@
+//! What ends because time passes: sessions, lock delays, and keys with a TTL.
+//!
+//! The state contains their deadlines, and the leader commits a command when one has come. The deadlines
+//! are [`LeaderTime`]s, which every log entry carries. If no client writes anything, this duty writes an
+//! entry now and then, so that the next leader knows how far the countdowns are.
+//!
+//! The countdowns of sessions that are renewed in time are not in the state. They are here, and begin anew
+//! with each leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_api::operator::OperatorReply;
+use tribune_api::session::{Status, unknown};
+use tribune_base::bug;
+use tribune_base::id::{Index, SessionId};
+use tribune_base::time::{Duration, Instant, LeaderTime};
+use tribune_state::session::Command;
+use tribune_state::{Session, Snapshot};
+
+use super::LeaderContext;
+use crate::pending::{Pending, Proposer, RequestId};
+use crate::reply::Reply;
+use crate::server::consensus::LeaderClock;
+
+/// The timers of a leader.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    clock: LeaderClock,
+    /// The sessions whose countdown is not in the state.
+    renewals: BTreeMap<SessionId, Renewal>,
+    /// Invariant: for each of `renewals`, when the session is late.
+    late: BTreeSet<(Instant, SessionId)>,
+    /// When the next deadline of the state comes, or an entry must carry the time.
+    next: Instant,
+    /// The last entry of this duty. The next one follows after it was applied.
+    proposed: Index,
+    is_proposing: bool,
+}
+
+/// The last renewal of a session.
+#[derive(Clone, Copy, Debug)]
+struct Renewal {
+    at: Instant,
+    late_at: Instant,
+    /// The entry that ended the countdown in the state. Until it is applied, each renewal needs one.
+    logged: Index,
+}
+
+impl Expiry {
+    /// The timers of a new leader. The sessions that are not counted down in the state may have been renewed
+    /// until the last moment of the earlier leader.
+    pub(super) fn new(state: &Snapshot, clock: LeaderClock, now: Instant) -> Self {
+        let mut this = Self {
+            clock,
+            renewals: BTreeMap::new(),
+            late: BTreeSet::new(),
+            next: now,
+            proposed: Index(0),
+            is_proposing: false,
+        };
+        let sessions = state.all().sessions().1.filter(|it| state.session_due(it.id).is_none());
+        for session in sessions.filter(|_| !bug!(K02)) {
+            if let Some(late_after) = session.late_after() {
+                this.renewed(session.id, now, late_after.min(FIRST_LATE_MAX), Index(0));
+            }
+        }
+        this.schedule(state);
+        this
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        if self.is_proposing {
+            return Instant::NEVER;
+        }
+        self.late.first().map_or(self.next, |(at, _)| self.next.min(*at))
+    }
+
+    /// Finds the next deadline, after the state has changed.
+    pub(super) fn schedule(&mut self, state: &Snapshot) {
+        self.is_proposing = state.index() < self.proposed;
+        let due = state.expiries().map(|(at, _)| at).min();
+        self.next = due.map_or(Instant::NEVER, |due| {
+            let saved = state.clock();
+            let save_at = saved + (due.since(saved) / 8).max(SAVE_INTERVAL_MIN);
+            self.clock.instant(due.min(save_at))
+        });
+    }
+
+    /// Commits what is due.
+    pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
+        let now = leader.cx.now();
+        if now < self.poll_timeout() {
+            return;
+        }
+        let time = self.clock.time(now);
+        let due = leader.replica.view().expiries().filter(|(at, _)| *at <= time);
+        let mut commands: Vec<_> = due.map(|(_, it)| it).collect();
+        let late = self.late_sessions(now);
+        if !late.is_empty() {
+            commands.push(Command::CountDown(late.clone()).into());
+        }
+        // Without commands, the entry carries the time.
+        let proposed =
+            if leader.consensus.is_disk_full() { None } else { leader.propose(commands).ok() };
+        match proposed {
+            Some(index) => {
+                (self.proposed, self.is_proposing) = (index, true);
+                late.into_iter().for_each(|(id, _)| self.forget(id));
+            }
+            None => self.postpone(now),
+        }
+    }
+
+    /// The log takes no entry now.
+    fn postpone(&mut self, now: Instant) {
+        self.next = now + RETRY;
+        // Late sessions would be due at once.
+        let late: Vec<_> = self.late.iter().take_while(|(at, _)| *at <= now).copied().collect();
+        for (at, id) in late {
+            self.late.remove(&(at, id));
+            self.late.insert((self.next, id));
+            if let Some(renewal) = self.renewals.get_mut(&id) {
+                renewal.late_at = self.next;
+            }
+        }
+    }
+
+    fn renewed(&mut self, id: SessionId, now: Instant, late_after: Duration, logged: Index) {
+        self.forget(id);
+        let late_at = now + late_after;
+        self.renewals.insert(id, Renewal { at: now, late_at, logged });
+        self.late.insert((late_at, id));
+    }
+
+    fn forget(&mut self, id: SessionId) {
+        if let Some(before) = self.renewals.remove(&id) {
+            self.late.remove(&(before.late_at, id));
+        }
+    }
+
+    /// The sessions that are late, with their last renewals.
+    fn late_sessions(&self, now: Instant) -> Vec<(SessionId, LeaderTime)> {
+        let late = self.late.iter().take_while(|(at, _)| *at <= now).take(LATE_MAX);
+        let renewed = |it: &(Instant, SessionId)| {
+            let renewal = self.renewals.get(&it.1)?;
+            Some((it.1, self.clock.time(renewal.at)))
+        };
+        late.filter_map(renewed).collect()
+    }
+
+    /// How long a session lives without a renewal.
+    fn remaining(&self, now: Instant, state: &Snapshot, session: &Session) -> Option<Duration> {
+        let lifetime = session.lifetime()?;
+        Some(match (state.session_due(session.id), self.renewals.get(&session.id)) {
+            (Some(due), _) => due.since(self.clock.time(now)),
+            (None, Some(renewal)) => (renewal.at + lifetime).since(now),
+            (None, None) => lifetime,
+        })
+    }
+
+    /// Renews a session for a client. The caller has checked the lease: the countdowns of a later leader begin
+    /// after this renewal.
+    pub(crate) fn renew(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        client: RequestId,
+        session: SessionId,
+        pretty: bool,
+    ) {
+        let (now, state) = (leader.cx.now(), leader.replica.view());
+        let Some(row) = state.all().session(session).1 else {
+            return leader.cx.fail(client, unknown(session));
+        };
+        let Some(late_after) = row.late_after() else {
+            let reply = self.describe(now, state, session);
+            return leader.cx.reply(client, Reply::Operator { reply, pretty });
+        };
+        let applied = leader.replica.applied();
+        let known = self.renewals.get(&session).filter(|it| it.logged <= applied);
+        if let Some(logged) = known.map(|it| it.logged) {
+            self.renewed(session, now, late_after, logged);
+            let reply = self.describe(now, state, session);
+            return leader.cx.reply(client, Reply::Operator { reply, pretty });
+        }
+        // The state counts this session down. Another leader would end it, so it has to know.
+        let (command, proposer) = (Command::Renew(session), Proposer::Client(client));
+        match leader.writes.propose(leader.cx, leader.consensus, command, proposer) {
+            Ok(index) => {
+                self.renewed(session, now, late_after, index);
+                let deadline = now + leader.cx.config().write_max;
+                leader.cx.pending.wait(client, Pending::Renewal { session, pretty }, deadline);
+            }
+            Err(error) => leader.cx.fail(client, error.into()),
+        }
+    }
+
+    /// Describes a session, with the time that only the leader knows.
+    pub(crate) fn describe(&self, now: Instant, state: &Snapshot, id: SessionId) -> OperatorReply {
+        let (index, session) = state.all().session(id);
+        let remaining = session.and_then(|it| self.remaining(now, state, it));
+        OperatorReply::Session(Status { session: session.cloned(), remaining, index })
+    }
+}
+
+/// How long a new leader waits at most until it counts down a session that it has not heard of. Otherwise,
+/// frequent elections could keep dead sessions with a long TTL alive.
+const FIRST_LATE_MAX: Duration = Duration::from_secs(30);
+
+/// Entries carry the time at least this often while something has a deadline soon.
+const SAVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// One entry starts at most this many countdowns.
+const LATE_MAX: usize = 1_000;
+
+/// When to try again if the log takes no entry.
+const RETRY: Duration = Duration::from_secs(1);

@@ -1,0 +1,204 @@
+use tribune_state::Store;
+
+use super::*;
+
+/// A prefix of a source that answers at once, and the keys here.
+struct Trial {
+    replication: KvReplication,
+    source: Store,
+    here: Store,
+    now: Instant,
+    rng: Rng,
+    /// How many entries the log has got.
+    entries: usize,
+}
+
+fn write(store: &mut Store, key: &str, value: &str) {
+    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    apply(store, &Command::Kv(kv::Command::Set { key, value, flags: 7 }).into());
+}
+
+fn remove(store: &mut Store, key: &str) {
+    apply(store, &Command::Kv(kv::Command::Delete { key: key.to_owned().into() }).into());
+}
+
+fn apply(store: &mut Store, entry: &Entry) {
+    store.apply(store.index().next(), entry);
+}
+
+fn keys(store: &Store) -> Vec<String> {
+    let (_, rows) = store.view().all().kv_list(b"");
+    let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
+    rows.map(|(key, it)| format!("{}={}", text(key), text(it.value()))).collect()
+}
+
+impl Trial {
+    fn new() -> Self {
+        let now = Instant::START;
+        let mut this = Self {
+            replication: KvReplication::default(),
+            source: Store::default(),
+            here: Store::default(),
+            now,
+            rng: Rng::new(1),
+            entries: 0,
+        };
+        this.elect();
+        this
+    }
+
+    /// Begins the replication of a new leader.
+    fn elect(&mut self) {
+        let config = config::KvReplication { source: "dc1".into(), prefixes: vec!["a/".into()] };
+        self.replication = KvReplication::new(Some(&config), self.now);
+    }
+
+    fn listing(&self) -> Listing {
+        let (index, rows) = self.source.view().all().kv_list(b"a/");
+        let entry = |(key, it): (&[u8], &kv::Entry)| {
+            let value = Bytes::copy_from_slice(it.value());
+            (Bytes::copy_from_slice(key), (value, it.flags()))
+        };
+        Listing { index, entries: rows.map(entry).collect() }
+    }
+
+    /// Executes all actions. `reachable`: the source answers.
+    fn settle(&mut self, reachable: bool) {
+        let applied = self.here.index();
+        while let Some((n, action)) =
+            self.replication.poll(self.now, applied.max(self.here.index()), self.here.view())
+        {
+            match action {
+                Action::Request(_) => {
+                    let listing =
+                        if reachable { Ok(self.listing()) } else { Err("unreachable".to_owned()) };
+                    self.replication.on_listing(self.now, n, listing, &mut self.rng);
+                }
+                Action::Propose(command) => {
+                    self.entries += 1;
+                    let counts = count(&command);
+                    apply(&mut self.here, &command);
+                    let at = Some(self.here.index());
+                    self.replication.streams[n].on_proposed(self.now, at, counts);
+                }
+            }
+        }
+    }
+
+    fn pass(&mut self, secs: u64, reachable: bool) {
+        for _ in 0..secs * 10 {
+            self.now = self.now + Duration::from_millis(100);
+            self.settle(reachable);
+        }
+    }
+
+    fn status(&self) -> PrefixStatus {
+        self.replication.status(self.now).prefixes.remove(0)
+    }
+}
+
+#[test]
+fn the_keys_below_the_prefix_become_those_of_the_source() {
+    let mut trial = Trial::new();
+    for key in ["a/1", "a/2", "b/1"] {
+        write(&mut trial.source, key, "there");
+    }
+    for key in ["a/2", "a/3", "c"] {
+        write(&mut trial.here, key, "here");
+    }
+    trial.settle(true);
+    assert_eq!(keys(&trial.here), ["a/1=there", "a/2=there", "c=here"]);
+    let flags = trial.here.view().all().kv_get(b"a/1").1.map(kv::Entry::flags);
+    assert_eq!(flags, Some(7));
+    let status = trial.status();
+    assert_eq!((status.written, status.removed, status.keys), (2, 1, 2));
+    assert_eq!((status.replicated, status.lag), (status.known, Duration::ZERO));
+
+    remove(&mut trial.source, "a/1");
+    write(&mut trial.source, "a/2", "again");
+    trial.pass(1, true);
+    assert_eq!(keys(&trial.here), ["a/2=again", "c=here"]);
+}
+
+#[test]
+fn a_local_change_below_the_prefix_is_undone() {
+    let mut trial = Trial::new();
+    write(&mut trial.source, "a/1", "x");
+    trial.settle(true);
+    write(&mut trial.here, "a/1", "mine");
+    write(&mut trial.here, "a/2", "mine");
+    remove(&mut trial.here, "a/1");
+    // The source may be unreachable: its last listing is enough.
+    trial.settle(false);
+    assert_eq!(keys(&trial.here), ["a/1=x"]);
+}
+
+#[test]
+fn the_next_leader_writes_only_differences() {
+    let mut trial = Trial::new();
+    for n in 0..1_000 {
+        write(&mut trial.source, &format!("a/{n}"), "x");
+    }
+    trial.settle(true);
+    assert_eq!(trial.here.view().key_count(), 1_000);
+    assert_eq!(trial.entries, 1_000_usize.div_ceil(BATCH_MAX), "batches have a limit");
+    let before = trial.entries;
+    trial.elect();
+    assert_eq!(trial.status().replicated, Index(0));
+    trial.pass(1, true);
+    assert_eq!(trial.entries, before);
+    assert_eq!(trial.status().replicated, trial.status().known);
+    write(&mut trial.source, "a/5", "y");
+    trial.pass(1, true);
+    assert_eq!(trial.entries, before + 1);
+}
+
+#[test]
+fn a_source_with_a_lower_index_is_listed_again() {
+    let mut trial = Trial::new();
+    for key in ["a/1", "a/2", "a/3"] {
+        write(&mut trial.source, key, "x");
+    }
+    trial.settle(true);
+    trial.source = Store::default();
+    write(&mut trial.source, "a/2", "old");
+    trial.pass(1, true);
+    assert_eq!(keys(&trial.here), ["a/2=old"]);
+    let status = trial.status();
+    assert_eq!((status.resyncs, status.known, status.replicated), (1, Index(1), Index(1)));
+}
+
+#[test]
+fn retries_become_rarer_while_the_source_is_unreachable() {
+    let mut trial = Trial::new();
+    write(&mut trial.source, "a/1", "x");
+    trial.settle(true);
+    trial.pass(200, false);
+    let status = trial.status();
+    assert!((15..50).contains(&status.errors), "{status:?}");
+    assert_eq!(status.last_error, "unreachable");
+    assert!(Duration::from_secs(190) < status.lag, "{status:?}");
+    assert!(trial.replication.poll_timeout() <= trial.now + RETRY_MAX);
+    assert_eq!(keys(&trial.here), ["a/1=x"], "the local keys remain");
+    write(&mut trial.source, "a/2", "y");
+    trial.pass(31, true);
+    assert_eq!(keys(&trial.here), ["a/1=x", "a/2=y"]);
+    assert_eq!(trial.status().lag, Duration::ZERO);
+}
+
+#[test]
+fn a_rejected_proposal_is_repeated() {
+    let mut trial = Trial::new();
+    write(&mut trial.source, "a/1", "x");
+    let listing = Ok(trial.listing());
+    trial.replication.poll(trial.now, Index(0), trial.here.view());
+    trial.replication.on_listing(trial.now, 0, listing, &mut trial.rng);
+    let next = trial.replication.poll(trial.now, Index(0), trial.here.view());
+    assert!(matches!(next, Some((0, Action::Propose(_)))));
+    trial.replication.streams[0].on_proposed(trial.now, None, (1, 0));
+    trial.settle(false);
+    assert_eq!((trial.entries, trial.status().written), (0, 0), "the retry waits");
+    trial.pass(1, false);
+    assert_eq!((trial.entries, trial.status().written), (1, 1));
+    assert_eq!(keys(&trial.here), ["a/1=x"]);
+}

@@ -1,0 +1,253 @@
+//! Requests of operators: the servers and their health, and changes of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribune_api::agent::ServerStats;
+use tribune_api::error::Error;
+use tribune_api::operator::{
+    Health, OperatorCall, OperatorReply, PeerName, SerfStatus, Server as ShownServer, ServerHealth,
+};
+use tribune_api::session::unknown;
+use tribune_api::ui::ClusterView;
+use tribune_base::id::{LogId, ServerId, SessionId};
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_raft::Change;
+
+use super::Server;
+use super::consensus::Consensus;
+use super::leadership::{Leadership, ServerObservation};
+use crate::cx::Cx;
+use crate::membership::Membership;
+use crate::pending::{Pending, PendingOperatorCall, Proposer, RequestId, ServerRequest};
+use crate::reply::Reply;
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::directory::KnownServer;
+use crate::rpc::{Call, Forward, Recipient, Request};
+
+impl Server {
+    /// Executes a call of an operator here, or has the leader execute it.
+    pub(super) fn operate(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        id: RequestId,
+        call: PendingOperatorCall,
+    ) {
+        let needs = &call.call;
+        let is_able =
+            self.consensus.leads() && (!needs.needs_lease() || self.consensus.has_lease(cx.now()));
+        if !needs.needs_leader() || is_able {
+            self.execute(cx, membership, id, call.call, call.pretty);
+        } else if self.consensus.other_leader().is_some() {
+            forward(cx, id, call);
+        } else {
+            self.consensus.hold(cx, id, ServerRequest::OperatorCall(call));
+        }
+    }
+
+    fn execute(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        id: RequestId,
+        call: OperatorCall,
+        pretty: bool,
+    ) {
+        let now = cx.now();
+        let reply = match call {
+            OperatorCall::RaftConfiguration { .. } => OperatorReply::Servers(self.servers(cx)),
+            OperatorCall::AutopilotHealth => OperatorReply::Health(self.health(cx)),
+            OperatorCall::AutopilotState => OperatorReply::State(self.health(cx)),
+            OperatorCall::KvReplication => {
+                let status = self.leadership.as_ref().map(|it| it.replication_status(now));
+                OperatorReply::KvReplication(status.unwrap_or_default())
+            }
+            OperatorCall::Cluster(place) => OperatorReply::Cluster(Box::new(ClusterView {
+                place,
+                health: self.health(cx),
+                snapshot: self.replica.snapshot(),
+                coordinates: Arc::clone(cx.directory.coordinates()),
+                context: Arc::clone(&cx.config().context),
+            })),
+            OperatorCall::Session(session) => match &self.leadership {
+                Some(it) => it.expiry().describe(now, self.replica.view(), session),
+                None => unreachable!("only the leader describes sessions"),
+            },
+            OperatorCall::RenewSession(session) => {
+                return self.lead(cx, membership, |leadership, leader| {
+                    leadership.expiry_mut().renew(leader, id, session, pretty);
+                });
+            }
+            OperatorCall::RemovePeer(name) => return self.remove_server(cx, id, &name),
+            OperatorCall::TransferLeader { to } => return self.transfer(cx, id, to, pretty),
+        };
+        cx.reply(id, Reply::Operator { reply, pretty });
+    }
+
+    /// The servers of the Raft configuration, in the order of their ids.
+    fn servers(&self, cx: &Cx) -> Vec<ShownServer> {
+        let raft = self.consensus.raft();
+        let (configuration, peers, own) = (raft.configuration(), raft.peers(), raft.id());
+        let show = |id| {
+            let matched = peers.iter().find(|it| it.id == id).map(|it| it.matched);
+            let name = match cx.directory.get(id) {
+                _ if id == own => Some(cx.config().name.clone()),
+                known => known.map(|it| it.name().to_owned()),
+            };
+            ShownServer {
+                id,
+                name,
+                address: configuration.address(id).unwrap_or_default().to_owned(),
+                leader: raft.leader() == Some(id),
+                voter: configuration.is_voter(id),
+                last_index: if id == own { raft.last().index } else { matched.unwrap_or_default() },
+            }
+        };
+        configuration.members().map(show).collect()
+    }
+
+    /// The health of the servers. Only the leader knows it. Others know which servers there are.
+    fn health(&self, cx: &Cx) -> Health {
+        let autopilot = self.leadership.as_ref().map(Leadership::autopilot);
+        let observations = observe_servers(cx, &self.consensus);
+        let servers = self.servers(cx).into_iter().zip(observations).map(|(server, observed)| {
+            let known = cx.directory.get(server.id);
+            let health = autopilot.and_then(|it| it.server(server.id));
+            let own = server.id == self.consensus.raft().id();
+            ServerHealth {
+                status: match known {
+                    _ if own => SerfStatus::Alive,
+                    None => SerfStatus::None,
+                    Some(it) if it.is_alive() => SerfStatus::Alive,
+                    Some(it) if it.tags().leaving => SerfStatus::Left,
+                    Some(_) => SerfStatus::Failed,
+                },
+                version: match known {
+                    _ if own => cx.config().version.clone(),
+                    known => known.map(|it| it.tags().version.clone()).unwrap_or_default(),
+                },
+                last_contact: observed.last_contact,
+                last_log: observed.last_log,
+                healthy: health.is_some_and(|it| it.healthy),
+                stable_since: wall_at(cx, health.map_or(cx.now(), |it| it.since)),
+                meta: BTreeMap::new(),
+                server,
+            }
+        });
+        let servers = servers.collect();
+        let failure_tolerance = autopilot.map_or(0, |it| it.failure_tolerance());
+        Health { healthy: autopilot.is_some_and(|it| it.is_healthy()), failure_tolerance, servers }
+    }
+
+    fn remove_server(&mut self, cx: &mut Cx, id: RequestId, name: &PeerName) {
+        let servers = self.servers(cx);
+        let Some(server) = servers.iter().find(|it| name.is(it.id, &it.address)) else {
+            return cx.fail(id, name.unknown());
+        };
+        match self.consensus.change(cx, Change::Remove(server.id)) {
+            Ok(at) => {
+                self.writes.add(at, Proposer::Client(id));
+                let deadline = cx.now() + cx.config().write_max;
+                cx.pending.wait(id, Pending::ConfigurationChange, deadline);
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.on_server_removed(cx.now(), server.id);
+                }
+            }
+            Err(error) => cx.fail(id, error.into()),
+        }
+    }
+
+    fn transfer(&mut self, cx: &mut Cx, id: RequestId, to: Option<ServerId>, pretty: bool) {
+        match self.consensus.update(cx, |raft, now| raft.transfer(now, to)) {
+            Ok(()) => {
+                let deadline = cx.now() + cx.config().raft.election_timeout * 2;
+                cx.pending.wait(id, Pending::LeaderTransfer { pretty }, deadline);
+            }
+            Err(error) => cx.fail(id, error.into()),
+        }
+    }
+
+    /// Another server leads. Replies to the clients that have requested that.
+    pub(super) fn on_leader_transferred(cx: &mut Cx) {
+        for id in cx.pending.waiting(|it| matches!(it, Pending::LeaderTransfer { .. })) {
+            if let Some(Pending::LeaderTransfer { pretty }) = cx.pending.take(id) {
+                cx.reply(id, Reply::Operator { reply: OperatorReply::LeaderTransferred, pretty });
+            }
+        }
+    }
+
+    /// The log contains the renewal of a session, which may have ended before.
+    pub(super) fn renewed_session(&self, cx: &Cx, id: SessionId) -> Result<OperatorReply, Error> {
+        let state = self.replica.view();
+        match &self.leadership {
+            _ if state.all().session(id).1.is_none() => Err(unknown(id)),
+            Some(it) => Ok(it.expiry().describe(cx.now(), state, id)),
+            None => Err(Error::LeadershipLost),
+        }
+    }
+
+    /// The statistics of this server.
+    pub(crate) fn stats(&self, cx: &Cx) -> ServerStats {
+        let raft = self.consensus.raft();
+        let configuration = raft.configuration();
+        let leader = raft.leader().and_then(|it| configuration.address(it));
+        let autopilot = self.leadership.as_ref().map(Leadership::autopilot);
+        ServerStats {
+            bootstrap: cx.config().bootstrap_expect == 1,
+            known_datacenters: 1 + cx.directory.other_datacenters().len(),
+            leads: self.consensus.leads(),
+            leader_addr: leader.unwrap_or_default().to_owned(),
+            term: raft.term(),
+            applied: self.replica.applied(),
+            commit: raft.commit(),
+            last: raft.last(),
+            peers: configuration.members().filter(|it| *it != raft.id()).count(),
+            blocked: self.reads.parked_count(),
+            autopilot: autopilot.map(|it| (it.is_healthy(), it.failure_tolerance())),
+            state: self.replica.snapshot(),
+        }
+    }
+}
+
+/// Has the leader execute a call.
+fn forward(cx: &mut Cx, id: RequestId, call: PendingOperatorCall) {
+    let Some(request) = call.request.clone().map(Request::Http) else {
+        return cx.fail(id, Error::NoClusterLeader);
+    };
+    cx.pending.wait(id, Pending::ForwardedOperatorCall(call), Instant::NEVER);
+    let deadline = cx.now() + cx.config().hold_max;
+    let call = Call::Forward(Forward { request, recipient: Recipient::Leader });
+    cx.call(call, Target::Leader, Origin::Client(id), deadline);
+}
+
+/// What this server knows about the servers of the Raft configuration, in the order of their ids.
+pub(super) fn observe_servers(cx: &Cx, consensus: &Consensus) -> Vec<ServerObservation> {
+    let raft = consensus.raft();
+    let (configuration, peers) = (raft.configuration(), raft.peers());
+    let observe = |id| {
+        let voter = configuration.is_voter(id);
+        if id == raft.id() {
+            let (alive, last_contact) = (true, Some(Duration::ZERO));
+            return ServerObservation { id, voter, alive, last_contact, last_log: raft.last() };
+        }
+        let peer = peers.iter().find(|it| it.id == id);
+        let matched = peer.map(|it| it.matched).unwrap_or_default();
+        let term = raft.term_at(matched).unwrap_or_default();
+        let last_contact = peer.and_then(|it| it.contact).map(|it| cx.now().since(it));
+        // A server whose gossip packets are blocked may still answer.
+        let alive = cx.directory.get(id).is_some_and(KnownServer::is_alive)
+            || last_contact.is_some_and(|it| it < SILENCE_MAX);
+        ServerObservation { id, voter, alive, last_contact, last_log: LogId::new(term, matched) }
+    };
+    configuration.members().map(observe).collect()
+}
+
+/// The wall-clock time at an earlier moment.
+fn wall_at(cx: &Cx, at: Instant) -> WallTime {
+    let ago = u64::try_from(cx.now().since(at).as_millis()).unwrap_or(u64::MAX);
+    WallTime(cx.wall().0.saturating_sub(ago))
+}
+
+/// How long a server that the pool does not see may be silent before it counts as missing.
+const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,288 @@
+//! Reads: how fresh the state must be, and which clients wait for a change.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tribune_acl::Visibility;
+use tribune_api::kv;
+use tribune_api::plan::{Consistency, Query, Read};
+use tribune_base::bug;
+use tribune_base::id::Index;
+use tribune_base::time::{Duration, Instant};
+use tribune_raft::ReadId;
+use tribune_state::{ChangedTopic, Snapshot, WatchId, Watches};
+
+use super::consensus::Consensus;
+use super::failover;
+use super::replica::Replica;
+use crate::cx::{Cx, TRAVEL_MAX};
+use crate::output::Output;
+use crate::pending::{Pending, PendingRead, RequestId, ServerRequest};
+use crate::render::RenderJob;
+
+/// The clients that wait for a change of the state.
+#[derive(Debug, Default)]
+pub(crate) struct Reads {
+    /// Invariant: the requests that are [`Pending::Change`].
+    watches: Watches,
+}
+
+/// Clients whose values are equal get the same rendering.
+type Group = (Query, Visibility, bool, Consistency, Option<u64>);
+
+impl PendingRead {
+    /// A read that begins now. `wait_max`: another agent has forwarded it, and waits for so long.
+    pub(crate) fn new(
+        cx: &mut Cx,
+        read: Read,
+        seen: Option<u64>,
+        wait_max: Option<Duration>,
+    ) -> Self {
+        // The random part spreads the next requests of clients that came at the same time.
+        let mut deadline = cx.now() + read.wait + cx.rng.up_to(read.wait / 16);
+        if let Some(wait_max) = wait_max {
+            // The response must reach the other agent in time.
+            deadline = deadline.min(cx.now() + (wait_max - TRAVEL_MAX.min(wait_max / 4)));
+        }
+        Self { read, seen, deadline, leader_deadline: cx.leader_deadline(wait_max) }
+    }
+}
+
+impl Reads {
+    /// Answers a read from the state of this server, once that is known to be fresh enough.
+    pub(crate) fn start(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        replica: &Replica,
+        id: RequestId,
+        pending: PendingRead,
+    ) {
+        let PendingRead { read, leader_deadline, .. } = &pending;
+        let (consistency, deadline) = (read.consistency, *leader_deadline);
+        if consensus.freshness().satisfies(cx.now(), consistency, read.max_stale) {
+            return self.evaluate_or_park(cx, consensus, replica, id, pending);
+        }
+        if !consensus.leads() && consensus.other_leader().is_none() {
+            return consensus.hold(cx, id, ServerRequest::Read(pending));
+        }
+        // A follower asks the leader which entries the answer must include.
+        cx.pending.wait(id, Pending::Confirmation(pending), deadline);
+        consensus.update(cx, |raft, now| match consistency {
+            Consistency::Default => raft.read_leased(now, ReadId(id.0)),
+            Consistency::Consistent | Consistency::Stale => raft.read_index(now, ReadId(id.0)),
+        });
+    }
+
+    /// The leader still leads, and the answer must include the entries up to `index`.
+    pub(crate) fn on_confirmed(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        replica: &Replica,
+        id: RequestId,
+        index: Index,
+    ) {
+        let Some(Pending::Confirmation(read)) = cx.pending.take(id) else { return };
+        if index <= replica.applied() {
+            self.evaluate_or_park(cx, consensus, replica, id, read);
+        } else {
+            let deadline = read.leader_deadline;
+            cx.pending.wait(id, Pending::Apply { index, read }, deadline);
+        }
+    }
+
+    /// No quorum has confirmed the leader.
+    pub(crate) fn on_unconfirmed(cx: &mut Cx, consensus: &mut Consensus, id: RequestId) {
+        let Some(Pending::Confirmation(read)) = cx.pending.take(id) else { return };
+        consensus.hold(cx, id, ServerRequest::Read(read));
+    }
+
+    /// A snapshot of the leader has replaced the state, so every answer may be different.
+    pub(crate) fn recheck_parked(&mut self, cx: &mut Cx, replica: &Replica) {
+        let woken = self.watches.restored();
+        self.wake(cx, replica, woken, false);
+    }
+
+    /// Answers the reads whose entries are applied now.
+    pub(crate) fn on_applied(&mut self, cx: &mut Cx, consensus: &Consensus, replica: &Replica) {
+        if !cx.pending.waits_for_apply() {
+            return;
+        }
+        let applied = replica.applied();
+        let ready = |it: &Pending| matches!(it, Pending::Apply { index, .. } if *index <= applied);
+        for id in cx.pending.waiting(ready) {
+            if let Some(Pending::Apply { read, .. }) = cx.pending.take(id) {
+                self.evaluate_or_park(cx, consensus, replica, id, read);
+            }
+        }
+    }
+
+    /// Answers a read, or parks it if its client waits for a change.
+    fn evaluate_or_park(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &Consensus,
+        replica: &Replica,
+        id: RequestId,
+        pending: PendingRead,
+    ) {
+        if pending.read.waits(replica.view()) {
+            self.park(cx, id, pending);
+        } else if let Some(failover) = failover::of_read(cx, replica, &pending.read) {
+            failover::call_next(cx, consensus, id, failover);
+        } else {
+            let even_if_known = pending.read.min_index == Index(0);
+            render(cx, [(id, pending)], even_if_known);
+        }
+    }
+
+    /// A part of the state has changed.
+    pub(crate) fn on_change(&mut self, cx: &mut Cx, replica: &Replica, changed: &ChangedTopic) {
+        let woken = self.watches.touch(changed);
+        self.wake(cx, replica, woken, false);
+    }
+
+    /// Answers the clients whose wait time has passed.
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, replica: &Replica) {
+        let expired = self.watches.expire(cx.now());
+        self.wake(cx, replica, expired, true);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.watches.poll_timeout().unwrap_or(Instant::NEVER)
+    }
+
+    /// The number of clients that wait for a change.
+    pub(crate) fn parked_count(&self) -> usize {
+        self.watches.len()
+    }
+
+    fn wake(&mut self, cx: &mut Cx, replica: &Replica, ids: Vec<WatchId>, expired: bool) {
+        let mut woken = Vec::with_capacity(ids.len());
+        let mut versions = Versions::new(replica.snapshot());
+        for WatchId(id) in ids {
+            let id = RequestId(id);
+            match cx.pending.take(id) {
+                // This server catches up with changes that the client has already seen at another one.
+                Some(Pending::Change(pending)) if !expired && versions.waits(&pending.read) => {
+                    self.park(cx, id, pending);
+                }
+                Some(Pending::Change(pending)) => woken.push((id, pending)),
+                other => unreachable!("{id:?} was woken, but waits for {other:?}"),
+            }
+        }
+        render(cx, woken, expired);
+    }
+
+    fn park(&mut self, cx: &mut Cx, id: RequestId, pending: PendingRead) {
+        self.watches.park(WatchId(id.0), pending.read.query.topic(), pending.deadline);
+        cx.pending.wait(id, Pending::Change(pending), Instant::NEVER);
+    }
+
+    /// The answer at `index` equals the one that these clients have. They continue to wait, unless the state
+    /// has changed since.
+    pub(crate) fn on_unchanged(
+        &mut self,
+        cx: &mut Cx,
+        replica: &Replica,
+        ids: Vec<RequestId>,
+        index: Index,
+    ) {
+        let mut versions = Versions::new(replica.snapshot());
+        let (mut changed, mut expired) = (Vec::new(), Vec::new());
+        for id in ids {
+            let Some(Pending::Rendering(mut pending)) = cx.pending.take(id) else { continue };
+            pending.read.min_index = if bug!(K07) { replica.view().index() } else { index };
+            if pending.deadline <= cx.now() {
+                expired.push((id, pending));
+            } else if versions.waits(&pending.read) {
+                self.park(cx, id, pending);
+            } else {
+                changed.push((id, pending));
+            }
+        }
+        render(cx, expired, true);
+        render(cx, changed, false);
+    }
+
+    /// Forgets a client that has closed its connection.
+    pub(crate) fn cancel(&mut self, id: RequestId) {
+        self.watches.cancel(WatchId(id.0));
+    }
+}
+
+/// Has the shell render the answers, one for all clients with the same question. `even_if_known`: the clients
+/// get their answer even if they already have it.
+#[allow(clippy::mutable_key_type)] // A filter's regular expression has caches, but no other value.
+fn render(
+    cx: &mut Cx,
+    reads: impl IntoIterator<Item = (RequestId, PendingRead)>,
+    even_if_known: bool,
+) {
+    let mut groups: BTreeMap<Group, Vec<RequestId>> = BTreeMap::new();
+    for (id, pending) in reads {
+        let seen = pending.seen.filter(|_| !even_if_known);
+        let read = &pending.read;
+        let (query, visibility) = (read.query.clone(), read.visibility.clone());
+        let group = (query, visibility, read.pretty, read.consistency, seen);
+        groups.entry(group).or_default().push(id);
+        cx.pending.wait(id, Pending::Rendering(pending), Instant::NEVER);
+    }
+    for ((query, visibility, pretty, consistency, seen), ids) in groups {
+        let job = RenderJob { ids, query, visibility, pretty, consistency, seen };
+        cx.push(Output::Render(job));
+    }
+}
+
+/// The versions of answers in one state. That of a list of keys takes a look at every key, so it is
+/// determined once for all clients that wait for the list.
+struct Versions {
+    snapshot: Snapshot,
+    /// By prefix.
+    lists: BTreeMap<Bytes, Index>,
+}
+
+impl Versions {
+    const fn new(snapshot: Snapshot) -> Self {
+        Self { snapshot, lists: BTreeMap::new() }
+    }
+
+    /// The same as [`Read::waits`].
+    fn waits(&mut self, read: &Read) -> bool {
+        let Query::Kv(kv::Query::Prefix { prefix } | kv::Query::Names { prefix, .. }) = &read.query
+        else {
+            return read.waits(&self.snapshot);
+        };
+        let version = self.lists.entry(prefix.clone());
+        let version = *version.or_insert_with(|| read.query.index(&self.snapshot));
+        read.min_index != Index(0) && version <= read.min_index
+    }
+}
+
+#[test]
+fn a_known_version_answers_whether_a_read_waits_as_the_read_itself_does() {
+    use tribune_state::kv::Command::Set;
+    use tribune_state::{Command, Store};
+
+    let mut store = Store::default();
+    for (n, key) in ["a/1", "b/1"].into_iter().enumerate() {
+        let command = Set { key: key.into(), value: Bytes::new(), flags: 0 };
+        store.apply(Index(n as u64 + 5), &Command::Kv(command).into());
+    }
+    let mut versions = Versions::new(store.snapshot());
+    let queries = ["a/", "b/", "c/"].map(Bytes::from).into_iter().flat_map(|prefix| {
+        let names = kv::Query::Names { prefix: prefix.clone(), separator: Bytes::new() };
+        let one = kv::Query::One { key: prefix.clone(), raw: false };
+        [one, kv::Query::Prefix { prefix }, names].map(Query::from)
+    });
+    for query in queries {
+        for min_index in (0..8).map(Index) {
+            let (consistency, wait) = (Consistency::Stale, Duration::ZERO);
+            let query = query.clone();
+            let (visibility, max_stale, pretty) = (Visibility::All, None, false);
+            let read = Read { query, visibility, consistency, max_stale, min_index, wait, pretty };
+            assert_eq!(versions.waits(&read), read.waits(store.view()), "{read:?}");
+        }
+    }
+}

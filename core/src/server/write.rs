@@ -1,0 +1,339 @@
+//! Writes: from a client or another agent to the log, directly or through the leader, and back.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use tribune_api::error::Error;
+use tribune_api::plan::Write;
+use tribune_base::id::{Index, LogId};
+use tribune_base::time::Instant;
+use tribune_local::{SyncFailed, SyncId};
+use tribune_raft::ProposeError;
+use tribune_state::{Entry, Outcome};
+
+use super::consensus::Consensus;
+use super::replica::Replica;
+use crate::cx::Cx;
+use crate::local::LocalSync;
+use crate::output::Output;
+use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
+use crate::reply::Reply;
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::incoming::{CommandResult, IncomingProposals};
+use crate::rpc::{self, Call, Committed, IncomingId, RpcError};
+
+/// The log entries without a result, by where they are.
+#[derive(Debug, Default)]
+pub(crate) struct Writes {
+    /// In the log of this leader, uncommitted. Invariant: each client among the proposers is pending, or has
+    /// cancelled its request.
+    proposed: BTreeMap<LogId, Proposer>,
+    /// For the leader, but not sent yet. Those of one step share a call.
+    unsent: VecDeque<(Proposer, Bytes)>,
+    /// The length of all entries that the leader has received and not answered.
+    in_flight: usize,
+    /// Changes of this agent's services that the leader has committed and this server has not applied.
+    unapplied: BTreeMap<(Index, SyncId), Vec<Outcome>>,
+    /// The entries that other agents have sent.
+    incoming: IncomingProposals,
+}
+
+impl Writes {
+    /// Commits a client's entry, which waits for a leader until `leader_deadline`.
+    pub(crate) fn start(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        id: RequestId,
+        write: Write,
+        leader_deadline: Instant,
+    ) {
+        if consensus.raft().is_leader() {
+            self.propose_write(cx, consensus, id, write, leader_deadline);
+        } else if consensus.other_leader().is_some() {
+            self.forward(write.entry.encode(), Proposer::Client(id));
+            let deadline = cx.now() + cx.config().hold_max;
+            cx.pending.wait(id, Pending::ForwardedWrite(write, leader_deadline), deadline);
+        } else {
+            consensus.hold(cx, id, ServerRequest::Write(write, leader_deadline));
+        }
+    }
+
+    fn propose_write(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        id: RequestId,
+        mut write: Write,
+        leader_deadline: Instant,
+    ) {
+        if consensus.is_disk_full() {
+            return cx.fail(id, Error::DiskFull);
+        }
+        match consensus.propose(cx, &mut write.entry) {
+            Ok(at) => {
+                self.add(at, Proposer::Client(id));
+                let pending = Pending::Commit { answer: write.answer, pretty: write.pretty };
+                cx.pending.wait(id, pending, cx.now() + cx.config().write_max);
+            }
+            // Another server is about to lead.
+            Err(ProposeError::Transferring | ProposeError::NotLeader { .. }) => {
+                consensus.hold(cx, id, ServerRequest::Write(write, leader_deadline));
+            }
+            Err(error @ ProposeError::Overloaded { .. }) => cx.fail(id, error.into()),
+        }
+    }
+
+    /// Appends an entry to the log of this leader, and returns its index.
+    pub(crate) fn propose(
+        &mut self,
+        cx: &Cx,
+        consensus: &mut Consensus,
+        entry: impl Into<Entry>,
+        proposer: Proposer,
+    ) -> Result<Index, ProposeError> {
+        let at = consensus.propose(cx, &mut entry.into())?;
+        self.add(at, proposer);
+        Ok(at.index)
+    }
+
+    /// Stores the proposer of the entry `at`.
+    pub(crate) fn add(&mut self, at: LogId, proposer: Proposer) {
+        let before = self.proposed.insert(at, proposer);
+        assert!(before.is_none(), "{at} was proposed twice");
+    }
+
+    /// Removes and returns the proposer of the entry `at`, which is committed. `None`: another server.
+    pub(crate) fn committed(&mut self, at: LogId) -> Option<Proposer> {
+        self.proposed.remove(&at)
+    }
+
+    /// Has the leader commit an encoded entry.
+    fn forward(&mut self, entry: Bytes, proposer: Proposer) {
+        self.unsent.push_back((proposer, entry));
+    }
+
+    /// Sends entries to the leader, up to a limit: entries that the connection cannot take yet would delay
+    /// Raft's messages.
+    pub(crate) fn send(&mut self, cx: &mut Cx) {
+        while !self.unsent.is_empty() && self.in_flight < IN_FLIGHT_MAX {
+            let (mut proposers, mut entries, mut len) = (Vec::new(), Vec::new(), 0);
+            while self.in_flight + len < IN_FLIGHT_MAX
+                && let Some((proposer, entry)) = self.unsent.pop_front()
+            {
+                // The request may have timed out.
+                if matches!(proposer, Proposer::Client(id) if !cx.pending.is_waiting(id)) {
+                    continue;
+                }
+                len += entry.len();
+                proposers.push(proposer);
+                entries.push(entry);
+            }
+            if entries.is_empty() {
+                return;
+            }
+            self.in_flight += len;
+            let origin = Origin::Proposals { proposers, len };
+            let deadline = cx.now() + cx.config().hold_max;
+            cx.call(Call::Propose(entries), Target::Leader, origin, deadline);
+        }
+    }
+
+    /// Processes the results of entries that this server has sent to the leader.
+    pub(crate) fn on_results(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+        (proposers, len): (Vec<Proposer>, usize),
+        result: Result<rpc::Reply, RpcError>,
+    ) {
+        self.in_flight -= len;
+        let results = match result {
+            Ok(rpc::Reply::Committed(results)) => results,
+            Ok(_) => vec![Err(RpcError::Unsupported); proposers.len()],
+            Err(error) => vec![Err(error); proposers.len()],
+        };
+        for (proposer, result) in proposers.into_iter().zip(results) {
+            self.on_result(cx, consensus, local, proposer, result);
+        }
+    }
+
+    fn on_result(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+        proposer: Proposer,
+        result: CommandResult,
+    ) {
+        match (proposer, result) {
+            (Proposer::Client(id), result) => {
+                // The client may have cancelled its request.
+                let Some(Pending::ForwardedWrite(write, deadline)) = cx.pending.take(id) else {
+                    return;
+                };
+                match result {
+                    Ok(Committed { index, outcomes }) => {
+                        let Write { answer, pretty, .. } = write;
+                        cx.reply(id, Reply::Committed { index, outcomes, answer, pretty });
+                    }
+                    Err(RpcError::NotLeader | RpcError::NoLeader | RpcError::Unsent) => {
+                        consensus.hold(cx, id, ServerRequest::Write(write, deadline));
+                    }
+                    Err(error) => cx.fail(id, error.into()),
+                }
+            }
+            // Clients that have registered a service here look for it here.
+            (Proposer::Sync(id), Ok(it)) => {
+                self.unapplied.insert((it.index, id), it.outcomes);
+            }
+            (Proposer::Sync(id), Err(_)) => local.synced(cx.now(), id, Err(SyncFailed)),
+            (Proposer::Peer { call, n }, result) => self.respond(cx, call, n, result),
+            (Proposer::Duty, _) => unreachable!("a leader commits its own entries"),
+        }
+    }
+
+    /// This server has applied more entries. Reports changes of this agent's services that are among them.
+    pub(crate) fn on_applied(&mut self, cx: &mut Cx, replica: &Replica, local: &mut LocalSync) {
+        while let Some(first) = self.unapplied.first_entry()
+            && first.key().0 <= replica.applied()
+        {
+            let ((_, id), outcomes) = first.remove_entry();
+            local.synced(cx.now(), id, Ok(outcomes));
+        }
+        local.settle(cx);
+    }
+
+    /// Another server leads, or none. The last leader commits no entry that it has not received.
+    pub(crate) fn on_leader_changed(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+    ) {
+        for (proposer, _) in std::mem::take(&mut self.unsent) {
+            self.on_result(cx, consensus, local, proposer, Err(RpcError::NotLeader));
+        }
+        cx.on_leader_changed(consensus.raft().leader());
+    }
+
+    /// This server no longer leads. The next leader may still commit its uncommitted entries.
+    pub(crate) fn on_leadership_lost(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        for proposer in std::mem::take(&mut self.proposed).into_values() {
+            match proposer {
+                Proposer::Client(id) => {
+                    if cx.pending.take(id).is_some() {
+                        cx.fail(id, Error::LeadershipLost);
+                    }
+                }
+                Proposer::Sync(id) => local.synced(cx.now(), id, Err(SyncFailed)),
+                Proposer::Peer { call, n } => {
+                    self.respond(cx, call, n, Err(RpcError::LeadershipLost));
+                }
+                Proposer::Duty => {}
+            }
+        }
+    }
+
+    /// Commits changes of this agent's services.
+    pub(crate) fn sync(
+        &mut self,
+        cx: &Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+        id: SyncId,
+        entry: Entry,
+    ) {
+        let proposer = Proposer::Sync(id);
+        if consensus.other_leader().is_some() {
+            return self.forward(entry.encode(), proposer);
+        }
+        let proposed = consensus.leads()
+            && !consensus.is_disk_full()
+            && self.propose(cx, consensus, entry, proposer).is_ok();
+        if !proposed {
+            local.synced(cx.now(), id, Err(SyncFailed));
+        }
+    }
+
+    /// Commits entries of another server's clients. Only the leader does.
+    pub(crate) fn on_propose(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        call: IncomingId,
+        entries: &[Bytes],
+    ) {
+        self.incoming.insert(call, entries.len());
+        for (n, entry) in entries.iter().enumerate() {
+            let proposer = Proposer::Peer { call, n };
+            if let Err(error) = self.propose_encoded(cx, consensus, entry, proposer) {
+                self.respond(cx, call, n, Err(error));
+            }
+        }
+    }
+
+    /// Commits changes of a client agent's services, here or through the leader.
+    pub(crate) fn on_sync(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        call: IncomingId,
+        entry: Bytes,
+    ) {
+        if consensus.other_leader().is_none() {
+            return self.on_propose(cx, consensus, call, &[entry]);
+        }
+        self.incoming.insert(call, 1);
+        self.forward(entry, Proposer::Peer { call, n: 0 });
+    }
+
+    fn propose_encoded(
+        &mut self,
+        cx: &Cx,
+        consensus: &mut Consensus,
+        entry: &Bytes,
+        proposer: Proposer,
+    ) -> Result<Index, RpcError> {
+        if !consensus.raft().is_leader() {
+            return Err(RpcError::NotLeader);
+        }
+        if consensus.is_disk_full() {
+            return Err(RpcError::DiskFull);
+        }
+        // An entry that this release does not know must not enter the log: servers could not apply it.
+        let entry = Entry::decode(entry).map_err(|_| RpcError::Unsupported)?;
+        Ok(self.propose(cx, consensus, entry, proposer)?)
+    }
+
+    /// Stores the result of entry `n` of another agent's call, and responds after the last one.
+    pub(crate) fn respond(
+        &mut self,
+        cx: &mut Cx,
+        call: IncomingId,
+        n: usize,
+        result: CommandResult,
+    ) {
+        let Some(results) = self.incoming.committed(call, n, result) else { return };
+        // The error of a single entry is that of its call, so that the caller can retry it.
+        let result = match results[..] {
+            [Err(error)] => Err(error),
+            _ => Ok(rpc::Reply::Committed(results)),
+        };
+        cx.push(Output::Respond { to: call, result });
+    }
+
+    /// Another agent no longer needs the result of its call. The entries stay in the log.
+    pub(crate) fn cancel(&mut self, call: IncomingId) {
+        self.incoming.cancel(call);
+    }
+
+    /// A connection of another agent is closed, and with it all its calls.
+    pub(crate) fn hang_up(&mut self, connection: u64) {
+        self.incoming.hang_up(connection);
+    }
+}
+
+/// The maximum length of entries that were sent to the leader and have no result. More entries wait.
+const IN_FLIGHT_MAX: usize = 4 << 20;

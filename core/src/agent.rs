@@ -102,7 +102,19 @@ impl Agent {
             Input::Checked { run, outcome } => local.checked(now, run, outcome),
             Input::Saved(change) => local.saved(cx, change),
             Input::Stop => self.stop(),
-            input => {
+            input @ (Input::Unchanged { .. }
+            | Input::Rendered(_)
+            | Input::Message { .. }
+            | Input::CallCancelled(_)
+            | Input::HangUp { .. }
+            | Input::SnapshotRead { .. }
+            | Input::SnapshotWritten { .. }
+            | Input::SnapshotInstalled { .. }
+            | Input::SnapshotDamaged { .. }
+            | Input::Persisted(_)
+            | Input::NoSpace(_)
+            | Input::Space
+            | Input::SnapshotSaved { .. }) => {
                 if let Some(server) = server {
                     server.handle(cx, local, input);
                 }

@@ -8,6 +8,7 @@
 //! HTTP, DNS, the requests that other agents forward, and the simulators all use these functions. They are
 //! pure: equal arguments give the same step.
 
+use tribune_acl::Caller;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
@@ -51,7 +52,7 @@ pub fn step(
 ) -> Step {
     let across = matches!(from, Some(Recipient::Datacenter(_)));
     let owned = || request.to_owned(&view.context.node);
-    match plan(request, from, &view.context) {
+    match plan(request, &view.caller(request), from, &view.context) {
         Plan::Answer(response) => Step::Done(response.into()),
         Plan::Pool(PoolCall::FireEvent(fire)) if from.is_none() || across => {
             Step::Submit(Call::FireEvent(FireEvent { id: new_id(), ..fire }))
@@ -115,13 +116,18 @@ pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -
     Step::Submit(Call::Read { read, seen })
 }
 
-fn plan(request: &Request<'_>, from: Option<&Recipient>, context: &Context) -> Plan {
-    let plan = plan::plan(request, context);
+fn plan(
+    request: &Request<'_>,
+    caller: &Caller,
+    from: Option<&Recipient>,
+    context: &Context,
+) -> Plan {
+    let plan = plan::plan(request, caller, context);
     if bug!(D01)
         && let (Plan::Remote(there), Some(Recipient::AnyServer)) = (&plan, from)
     {
         let datacenter = there.datacenter.clone();
-        return plan::plan(request, &Context { datacenter, ..context.clone() });
+        return plan::plan(request, caller, &Context { datacenter, ..context.clone() });
     }
     plan
 }

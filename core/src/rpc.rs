@@ -25,7 +25,7 @@ use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, Uuid};
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
@@ -92,9 +92,9 @@ pub enum Call {
     /// Answer a client's request. The edge does this, and the agent never gets the call.
     #[n(1)]
     Forward(#[n(0)] Forward),
-    /// Commit encoded [entries](tribune_state::Entry) of this server's clients. Only the leader does.
+    /// Commit entries of this server's clients. Only the leader does.
     #[n(2)]
-    Propose(#[cbor(n(0), with = "cbor::bytes")] Vec<Bytes>),
+    Propose(#[n(0)] Vec<Proposal>),
     /// Commit changes that a client agent makes to the rows of its own node.
     #[n(3)]
     #[cbor(map)]
@@ -123,6 +123,24 @@ pub enum Call {
         #[cbor(n(3), with = "cbor::bytes")]
         payload: Bytes,
     },
+}
+
+/// A log entry on its way to the leader, which authorises it.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Encode, Decode)]
+pub struct Proposal {
+    /// The encoded [`Entry`](tribune_state::Entry).
+    #[cbor(n(0), with = "cbor::bytes")]
+    pub entry: Bytes,
+    /// The public id of the caller's token. `None`: access control is off.
+    #[n(1)]
+    pub accessor: Option<Uuid>,
+}
+
+/// The proposal of an encoded entry without a token.
+impl From<Bytes> for Proposal {
+    fn from(entry: Bytes) -> Self {
+        Self { entry, accessor: None }
+    }
 }
 
 /// A client's request on its way to an agent that can answer it.

@@ -186,7 +186,7 @@ impl Server {
         let Self { consensus, replica, reads, writes, .. } = self;
         match request {
             ServerRequest::Write(write, leader_deadline) => {
-                writes.start(cx, consensus, id, write, leader_deadline);
+                writes.start(cx, consensus, replica, id, write, leader_deadline);
             }
             ServerRequest::Read(read) => reads.start(cx, consensus, replica, id, read),
             ServerRequest::OperatorCall(call) => self.operate(cx, membership, id, call),
@@ -212,10 +212,12 @@ impl Server {
 
     /// Executes a call of another agent.
     pub(crate) fn on_call(&mut self, cx: &mut Cx, id: IncomingId, call: Call) {
-        let Self { consensus, writes, .. } = self;
+        let Self { consensus, replica, writes, .. } = self;
         match call {
-            Call::Propose(entries) => writes.on_propose(cx, consensus, id, &entries),
-            Call::Sync { command, .. } => writes.on_sync(cx, consensus, id, command),
+            Call::Propose(entries) => writes.on_propose(cx, consensus, replica, id, &entries),
+            Call::Sync { node, command } => {
+                writes.on_sync(cx, consensus, replica, id, &node, command);
+            }
             Call::ReadNode(name) => {
                 let result = self.read_node(&name).map(|it| rpc::Reply::Node(Box::new(it)));
                 cx.push(Output::Respond { to: id, result });

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use tribune_acl::Caller;
 use tribune_api::coordinate::Coordinates;
-use tribune_api::http::{Effective, ReadMeta};
+use tribune_api::http::{Effective, ReadMeta, Request};
 use tribune_api::plan::{Consistency, Context};
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId, Term};
@@ -121,6 +122,11 @@ impl View {
             peers: Arc::default(),
             coordinates: Arc::default(),
         }
+    }
+
+    /// The caller of a request. There are no tokens yet, so each caller may do everything.
+    pub fn caller(&self, request: &Request<'_>) -> Caller {
+        Caller { address: request.remote, ..Caller::UNRESTRICTED }
     }
 
     /// As [`Freshness::satisfies`].

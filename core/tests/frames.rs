@@ -11,12 +11,12 @@ use tribune_api::dns::{Config, ForwardedQuestion};
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::query::Asker;
 use tribune_base::cbor::{decode, encode};
-use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term};
+use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
 use tribune_core::rpc::{
-    Call, CallId, Committed, Forward, Frame, Recipient, Reply, Request, RpcError,
+    Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
 };
 use tribune_core::{PoolKind, Wire};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
@@ -115,7 +115,10 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("forward to the leader", forward(Recipient::Leader)),
         ("forward to a datacenter", forward(Recipient::Datacenter("dc2".into()))),
         ("forward a DNS question", question),
-        ("propose", Call::Propose(vec![command.clone()])),
+        (
+            "propose",
+            Call::Propose(vec![Proposal { entry: command.clone(), accessor: Some(Uuid(7)) }]),
+        ),
         ("sync", Call::Sync { node: "c1".into(), command }),
         ("read node", Call::ReadNode("c1".into())),
         ("exchange in the LAN pool", exchange(PoolKind::Lan)),

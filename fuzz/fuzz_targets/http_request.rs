@@ -15,7 +15,7 @@ fuzz_target!(|text: &str| {
     let context = Context::new("dc1", "n1");
     for method in [Method::Get, Method::Put, Method::Delete] {
         let request = Request::new(method, path, query, body.clone());
-        if let Plan::Read(read) = plan::plan(&request, &context) {
+        if let Plan::Read(read) = plan::plan(&request, &plan::Caller::UNRESTRICTED, &context) {
             let evaluation = read.query.evaluate(
                 Store::default().view().all(),
                 &Default::default(),

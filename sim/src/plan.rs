@@ -391,7 +391,7 @@ fn draw_network(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
     }
 }
 
-/// Clogs some links one after another, and unclogs them in a different order (FoundationDB's "swizzle
+/// Clogs some links one after another, and unclogs them in a different order (known as "swizzle
 /// clogging").
 fn swizzle(rng: &mut Rng, servers: usize, at: SimTime, length: Duration, items: &mut Vec<Item>) {
     for from in 0..servers {

@@ -19,10 +19,11 @@
 //! # Where to start reading
 //!
 //! [`Rules`] has the rules, and `policy` their text. [`Permissions`] decides, with one `trie` for each
-//! resource.
+//! resource. Each request has a [`Caller`], and lists what it [`Needs`].
 
 #![forbid(unsafe_code)]
 
+mod caller;
 mod permissions;
 mod policy;
 mod rules;
@@ -32,6 +33,7 @@ mod visibility;
 #[cfg(test)]
 mod tests;
 
+pub use caller::{Caller, Denied, Needs};
 pub use permissions::{Compiler, Permissions};
 pub use policy::PolicyError;
 pub use rules::{Access, Resource, Rules, Scope};

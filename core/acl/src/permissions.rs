@@ -44,6 +44,11 @@ impl Permissions {
         Self(Some(Arc::new(Compiled { named, unnamed })))
     }
 
+    /// Whether these are the permissions [`ALL`](Self::ALL).
+    pub const fn is_unrestricted(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// The access to the object `name`. Resources without names ignore it.
     pub fn access(&self, resource: Resource, name: &[u8]) -> Access {
         self.decide(resource, |it| it.access(name))

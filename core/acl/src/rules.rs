@@ -67,6 +67,16 @@ pub(crate) struct NameRules<'a> {
 }
 
 impl Access {
+    /// The name in policies.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Deny => "deny",
+            Self::Read => "read",
+            Self::List => "list",
+            Self::Write => "write",
+        }
+    }
+
     /// The access that two rules for the same name give together.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
@@ -93,6 +103,11 @@ impl Resource {
 
     /// How many resources have names. They come first in [`ALL`](Self::ALL).
     pub(crate) const NAMED: usize = 7;
+
+    /// The name in policies.
+    pub const fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
 
     /// Whether the objects of this resource have names.
     pub const fn is_named(self) -> bool {

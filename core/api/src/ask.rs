@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
-use tribune_acl::Visibility;
+use tribune_acl::Caller;
 use tribune_base::duration;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
@@ -22,6 +22,7 @@ use crate::wan;
 pub(crate) struct Ask<'a> {
     pub(crate) request: &'a Request<'a>,
     pub(crate) context: &'a Context,
+    pub(crate) caller: &'a Caller,
     /// The rest of the path after that of the endpoint, decoded: a key, a name, an id. It may be any
     /// bytes.
     pub(crate) rest: Cow<'a, [u8]>,
@@ -38,8 +39,13 @@ pub(crate) struct Freshness {
 
 /// Plans.
 impl<'a> Ask<'a> {
-    pub(crate) fn new(request: &'a Request<'a>, context: &'a Context, rest: Cow<'a, [u8]>) -> Self {
-        Self { request, context, rest, params: parse(request.query) }
+    pub(crate) fn new(
+        request: &'a Request<'a>,
+        caller: &'a Caller,
+        context: &'a Context,
+        rest: Cow<'a, [u8]>,
+    ) -> Self {
+        Self { request, context, caller, rest, params: parse(request.query) }
     }
 
     /// Evaluates `query`, with the consistency and the wait of the parameters.
@@ -50,7 +56,7 @@ impl<'a> Ask<'a> {
         let Freshness { consistency, max_stale } = self.freshness(query.is_discovery())?;
         let (min_index, wait) = self.waiting()?;
         let (query, pretty) = (query.into(), self.pretty());
-        let visibility = Visibility::All;
+        let visibility = self.caller.visibility();
         Ok(Plan::Read(Read { query, visibility, consistency, max_stale, min_index, wait, pretty }))
     }
 
@@ -67,7 +73,7 @@ impl<'a> Ask<'a> {
         answer: WriteAnswer,
     ) -> Plan {
         let (entry, pretty) = (entry.into(), self.pretty());
-        let write = || Plan::Write(Write { entry, answer, pretty });
+        let write = || Plan::Write(Write { entry, caller: self.caller.clone(), answer, pretty });
         self.other_datacenter(datacenter).unwrap_or_else(write)
     }
 

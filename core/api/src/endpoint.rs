@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
+use tribune_acl::Caller;
 
 use crate::ask::Ask;
 use crate::error::Error;
@@ -77,7 +78,11 @@ modules! {
 }
 
 /// The plan for `request`, or the error that answers it.
-pub(crate) fn plan(request: &Request<'_>, context: &Context) -> Result<Plan, Error> {
+pub(crate) fn plan(
+    request: &Request<'_>,
+    caller: &Caller,
+    context: &Context,
+) -> Result<Plan, Error> {
     // Load balancers use this path to check whether the agent runs.
     if request.path == "/" && matches!(request.method, Method::Get | Method::Head) {
         return Ok(Plan::Answer(Response::text(200, "Consul Agent")));
@@ -89,7 +94,7 @@ pub(crate) fn plan(request: &Request<'_>, context: &Context) -> Result<Plan, Err
     let Some(endpoint) = route.endpoint(request.method) else {
         return Ok(Plan::Answer(route.refuse(request.method)));
     };
-    let ask = Ask::new(request, context, rest);
+    let ask = Ask::new(request, caller, context, rest);
     ask.refuse_enterprise()?;
     endpoint(&ask)
 }

@@ -16,6 +16,8 @@ use crate::keyring::KeyringCall;
 use crate::operator::OperatorCall;
 use crate::{txn, wan};
 
+pub use tribune_acl::Caller;
+
 pub use crate::endpoint::Query;
 pub use crate::evaluate::{Evaluation, Selection};
 pub use crate::status::StatusCall;
@@ -118,6 +120,8 @@ pub enum PoolCall {
 pub struct Write {
     /// The leader adds the time.
     pub entry: Entry,
+    /// The leader checks that this client may make the change.
+    pub caller: Caller,
     /// The form of the response.
     pub answer: WriteAnswer,
     /// Whether the client wants indented JSON.
@@ -179,8 +183,8 @@ pub enum Consistency {
 }
 
 /// Makes the plan for `request`. For an invalid request, that is the response with the error.
-pub fn plan(request: &Request<'_>, context: &Context) -> Plan {
-    endpoint::plan(request, context).unwrap_or_else(|error| Plan::Answer(error.into()))
+pub fn plan(request: &Request<'_>, caller: &Caller, context: &Context) -> Plan {
+    endpoint::plan(request, caller, context).unwrap_or_else(|error| Plan::Answer(error.into()))
 }
 
 impl Context {

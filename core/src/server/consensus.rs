@@ -5,7 +5,7 @@ use tribune_base::id::{ClusterId, Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant, LeaderTime};
 use tribune_raft as raft;
 use tribune_raft::{Configuration, ProposeError, SnapshotMeta};
-use tribune_state::Entry;
+use tribune_state::Permit;
 
 use crate::cx::Cx;
 use crate::event::Event;
@@ -158,7 +158,8 @@ impl Consensus {
     }
 
     /// Appends an entry to the log, with the current time.
-    pub(crate) fn propose(&mut self, cx: &Cx, entry: &mut Entry) -> Result<LogId, ProposeError> {
+    pub(crate) fn propose(&mut self, cx: &Cx, permit: Permit<'_>) -> Result<LogId, ProposeError> {
+        let entry = permit.into_entry();
         entry.stamp = cx.wall();
         entry.clock = self.clock.map_or(LeaderTime(0), |it| it.time(cx.now()));
         self.raft.propose(cx.now(), entry.encode())

@@ -13,7 +13,7 @@ use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
 use tribune_gossip::MemberEvent;
 use tribune_raft::{Change, ProposeError};
-use tribune_state::{Autopilot as Settings, Entry, autopilot as settings, history};
+use tribune_state::{Autopilot as Settings, Entry, Permit, autopilot as settings, history};
 
 use super::consensus::{Consensus, LeaderClock};
 use super::operator;
@@ -54,7 +54,16 @@ pub(crate) struct LeaderContext<'a> {
 impl LeaderContext<'_> {
     /// Proposes an entry of the leader itself. Returns its index.
     fn propose(&mut self, entry: impl Into<Entry>) -> Result<Index, ProposeError> {
-        self.writes.propose(self.cx, self.consensus, entry, Proposer::Duty)
+        self.propose_for(entry, Proposer::Duty)
+    }
+
+    /// Proposes an entry of the leader itself, whose outcomes go to `proposer`.
+    fn propose_for(
+        &mut self,
+        entry: impl Into<Entry>,
+        proposer: Proposer,
+    ) -> Result<Index, ProposeError> {
+        self.writes.propose(self.cx, self.consensus, Permit::for_duty(&mut entry.into()), proposer)
     }
 
     /// Changes the Raft configuration. If that is not possible now, a later comparison finds the same reason.
@@ -195,7 +204,7 @@ impl Leadership {
         }
         let servers = operator::observe_servers(leader.cx, leader.consensus);
         let (_, row) = leader.replica.view().all().autopilot();
-        let settings = row.map_or(&leader.cx.config().autopilot, |it| &it.settings);
+        let settings = row.map_or_else(|| &leader.cx.config().autopilot, |it| &it.settings);
         let last = leader.consensus.raft().last();
         match self.autopilot.check(now, settings, last, &servers) {
             Some(Decision::Promote(id)) => leader.change_configuration(Change::Promote(id)),

@@ -130,7 +130,7 @@ impl Server {
                 last_contact: observed.last_contact,
                 last_log: observed.last_log,
                 healthy: health.is_some_and(|it| it.healthy),
-                stable_since: wall_at(cx, health.map_or(cx.now(), |it| it.since)),
+                stable_since: wall_at(cx, health.map_or_else(|| cx.now(), |it| it.since)),
                 meta: BTreeMap::new(),
                 server,
             }

@@ -1,8 +1,11 @@
 //! The replicated state of this server.
 
+use crate::rpc::RpcError;
+
 use bytes::Bytes;
-use tribune_base::id::{Index, LogId};
-use tribune_state::{Applied, Entry, Snapshot, Store};
+use tribune_acl::Permissions;
+use tribune_base::id::{Index, LogId, Uuid};
+use tribune_state::{Applied, Entry, Permit, Snapshot, Store};
 
 /// The state after the applied log entries.
 #[derive(Debug)]
@@ -32,6 +35,17 @@ impl Replica {
     pub(crate) fn apply(&mut self, at: LogId, entry: &Bytes) -> Applied {
         let entry = Entry::decode(entry).unwrap_or_else(|error| panic!("entry {at}: {error}"));
         self.store.apply(at.index, &entry)
+    }
+
+    /// Authorises the entry of the caller whose token has this public id. `None`: access control is off.
+    pub(crate) fn authorize<'a>(
+        &self,
+        entry: &'a mut Entry,
+        accessor: Option<Uuid>,
+    ) -> Result<Permit<'a>, RpcError> {
+        // The state has no tokens, so it knows no accessor.
+        let permissions = accessor.map_or(Ok(Permissions::ALL), |_| Err(RpcError::Denied))?;
+        Permit::new(entry, &permissions, self.view()).map_err(|_| RpcError::Denied)
     }
 
     /// The last applied entry.

@@ -9,7 +9,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::Instant;
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
-use tribune_state::{Entry, Outcome};
+use tribune_state::{Command, Entry, Outcome, Permit};
 
 use super::consensus::Consensus;
 use super::replica::Replica;
@@ -20,7 +20,7 @@ use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
 use crate::reply::Reply;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::incoming::{CommandResult, IncomingProposals};
-use crate::rpc::{self, Call, Committed, IncomingId, RpcError};
+use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError};
 
 /// The log entries without a result, by where they are.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Writes {
     /// cancelled its request.
     proposed: BTreeMap<LogId, Proposer>,
     /// For the leader, but not sent yet. Those of one step share a call.
-    unsent: VecDeque<(Proposer, Bytes)>,
+    unsent: VecDeque<(Proposer, Proposal)>,
     /// The length of all entries that the leader has received and not answered.
     in_flight: usize,
     /// Changes of this agent's services that the leader has committed and this server has not applied.
@@ -44,14 +44,17 @@ impl Writes {
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
+        replica: &Replica,
         id: RequestId,
         write: Write,
         leader_deadline: Instant,
     ) {
         if consensus.raft().is_leader() {
-            self.propose_write(cx, consensus, id, write, leader_deadline);
+            self.propose_write(cx, consensus, replica, id, write, leader_deadline);
         } else if consensus.other_leader().is_some() {
-            self.forward(write.entry.encode(), Proposer::Client(id));
+            let proposal =
+                Proposal { entry: write.entry.encode(), accessor: write.caller.accessor };
+            self.forward(proposal, Proposer::Client(id));
             let deadline = cx.now() + cx.config().hold_max;
             cx.pending.wait(id, Pending::ForwardedWrite(write, leader_deadline), deadline);
         } else {
@@ -63,6 +66,7 @@ impl Writes {
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
+        replica: &Replica,
         id: RequestId,
         mut write: Write,
         leader_deadline: Instant,
@@ -70,9 +74,12 @@ impl Writes {
         if consensus.is_disk_full() {
             return cx.fail(id, Error::DiskFull);
         }
-        match consensus.propose(cx, &mut write.entry) {
-            Ok(at) => {
-                self.add(at, Proposer::Client(id));
+        let permit = match replica.authorize(&mut write.entry, write.caller.accessor) {
+            Ok(permit) => permit,
+            Err(error) => return cx.fail(id, error.into()),
+        };
+        match self.propose(cx, consensus, permit, Proposer::Client(id)) {
+            Ok(_) => {
                 let pending = Pending::Commit { answer: write.answer, pretty: write.pretty };
                 cx.pending.wait(id, pending, cx.now() + cx.config().write_max);
             }
@@ -89,10 +96,10 @@ impl Writes {
         &mut self,
         cx: &Cx,
         consensus: &mut Consensus,
-        entry: impl Into<Entry>,
+        permit: Permit<'_>,
         proposer: Proposer,
     ) -> Result<Index, ProposeError> {
-        let at = consensus.propose(cx, &mut entry.into())?;
+        let at = consensus.propose(cx, permit)?;
         self.add(at, proposer);
         Ok(at.index)
     }
@@ -109,8 +116,8 @@ impl Writes {
     }
 
     /// Has the leader commit an encoded entry.
-    fn forward(&mut self, entry: Bytes, proposer: Proposer) {
-        self.unsent.push_back((proposer, entry));
+    fn forward(&mut self, proposal: Proposal, proposer: Proposer) {
+        self.unsent.push_back((proposer, proposal));
     }
 
     /// Sends entries to the leader, up to a limit: entries that the connection cannot take yet would delay
@@ -119,15 +126,15 @@ impl Writes {
         while !self.unsent.is_empty() && self.in_flight < IN_FLIGHT_MAX {
             let (mut proposers, mut entries, mut len) = (Vec::new(), Vec::new(), 0);
             while self.in_flight + len < IN_FLIGHT_MAX
-                && let Some((proposer, entry)) = self.unsent.pop_front()
+                && let Some((proposer, proposal)) = self.unsent.pop_front()
             {
                 // The request may have timed out.
                 if matches!(proposer, Proposer::Client(id) if !cx.pending.is_waiting(id)) {
                     continue;
                 }
-                len += entry.len();
+                len += proposal.entry.len();
                 proposers.push(proposer);
-                entries.push(entry);
+                entries.push(proposal);
             }
             if entries.is_empty() {
                 return;
@@ -243,15 +250,15 @@ impl Writes {
         consensus: &mut Consensus,
         local: &mut LocalSync,
         id: SyncId,
-        entry: Entry,
+        mut entry: Entry,
     ) {
         let proposer = Proposer::Sync(id);
         if consensus.other_leader().is_some() {
-            return self.forward(entry.encode(), proposer);
+            return self.forward(entry.encode().into(), proposer);
         }
         let proposed = consensus.leads()
             && !consensus.is_disk_full()
-            && self.propose(cx, consensus, entry, proposer).is_ok();
+            && self.propose(cx, consensus, Permit::for_duty(&mut entry), proposer).is_ok();
         if !proposed {
             local.synced(cx.now(), id, Err(SyncFailed));
         }
@@ -262,13 +269,14 @@ impl Writes {
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
+        replica: &Replica,
         call: IncomingId,
-        entries: &[Bytes],
+        entries: &[Proposal],
     ) {
         self.incoming.insert(call, entries.len());
         for (n, entry) in entries.iter().enumerate() {
             let proposer = Proposer::Peer { call, n };
-            if let Err(error) = self.propose_encoded(cx, consensus, entry, proposer) {
+            if let Err(error) = self.propose_encoded(cx, consensus, replica, entry, proposer) {
                 self.respond(cx, call, n, Err(error));
             }
         }
@@ -279,21 +287,27 @@ impl Writes {
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
+        replica: &Replica,
         call: IncomingId,
+        node: &str,
         entry: Bytes,
     ) {
+        if let Err(error) = check_sync(node, &entry) {
+            return cx.push(Output::Respond { to: call, result: Err(error) });
+        }
         if consensus.other_leader().is_none() {
-            return self.on_propose(cx, consensus, call, &[entry]);
+            return self.on_propose(cx, consensus, replica, call, &[entry.into()]);
         }
         self.incoming.insert(call, 1);
-        self.forward(entry, Proposer::Peer { call, n: 0 });
+        self.forward(entry.into(), Proposer::Peer { call, n: 0 });
     }
 
     fn propose_encoded(
         &mut self,
         cx: &Cx,
         consensus: &mut Consensus,
-        entry: &Bytes,
+        replica: &Replica,
+        proposal: &Proposal,
         proposer: Proposer,
     ) -> Result<Index, RpcError> {
         if !consensus.raft().is_leader() {
@@ -302,9 +316,9 @@ impl Writes {
         if consensus.is_disk_full() {
             return Err(RpcError::DiskFull);
         }
-        // An entry that this release does not know must not enter the log: servers could not apply it.
-        let entry = Entry::decode(entry).map_err(|_| RpcError::Unsupported)?;
-        Ok(self.propose(cx, consensus, entry, proposer)?)
+        let mut entry = decode(&proposal.entry)?;
+        let permit = replica.authorize(&mut entry, proposal.accessor)?;
+        Ok(self.propose(cx, consensus, permit, proposer)?)
     }
 
     /// Stores the result of entry `n` of another agent's call, and responds after the last one.
@@ -335,5 +349,29 @@ impl Writes {
     }
 }
 
+/// Decodes the entry of another agent. One that this release does not know must not enter the log, because
+/// servers could not apply it.
+fn decode(entry: &[u8]) -> Result<Entry, RpcError> {
+    Entry::decode(entry).map_err(|_| RpcError::Unsupported)
+}
+
+/// Checks that the entry of a client agent changes only the catalog's rows of its own node.
+fn check_sync(node: &str, entry: &[u8]) -> Result<(), RpcError> {
+    let is_own = |it: &Command| matches!(it, Command::Catalog(it) if it.node() == node);
+    if decode(entry)?.commands.iter().all(is_own) { Ok(()) } else { Err(RpcError::Denied) }
+}
+
 /// The maximum length of entries that were sent to the leader and have no result. More entries wait.
 const IN_FLIGHT_MAX: usize = 4 << 20;
+
+#[test]
+fn a_client_agent_may_synchronise_only_the_rows_of_its_own_node() {
+    use tribune_state::{Deregistration, kv};
+
+    let remove =
+        |node: &str| Command::from(Deregistration { node: node.into(), ..Default::default() });
+    let check = |other| check_sync("c1", &Entry::from(vec![remove("c1"), other]).encode());
+    assert_eq!(check(remove("c1")), Ok(()));
+    assert_eq!(check(remove("c2")), Err(RpcError::Denied));
+    assert_eq!(check(kv::Command::Delete { key: "a".into() }.into()), Err(RpcError::Denied));
+}

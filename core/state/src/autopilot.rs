@@ -1,7 +1,7 @@
 //! The settings of autopilot: one row, which clients replace as a whole.
 
 use minicbor::{Decode, Encode};
-use tribune_acl::Resource;
+use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 
@@ -103,6 +103,10 @@ impl table::Table for Table {
     type Record = Row;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(_: &Snapshot, _: &Command, needs: &mut Needs<'_>) {
+        needs.write(Resource::Operator, "");
+    }
 
     fn apply(tx: &mut Tx<'_>, Command::Set { settings, cas }: &Command) -> Outcome {
         let Self(row) = &mut tx.state.autopilot;

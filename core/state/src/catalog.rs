@@ -10,6 +10,7 @@ mod health;
 mod instance;
 mod integrity;
 mod item;
+pub(crate) mod needs;
 mod read;
 mod register;
 mod restore;
@@ -21,6 +22,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
+use tribune_acl::Needs;
 use tribune_base::id::{Index, NodeId};
 use tribune_base::tree::Tree;
 
@@ -50,6 +52,16 @@ pub enum Command {
     /// Removes a node, a service or a check.
     #[n(2)]
     Deregister(#[n(0)] Deregistration),
+}
+
+impl Command {
+    /// The name of the node whose rows the command changes.
+    pub fn node(&self) -> &str {
+        match self {
+            Self::Register(it) => &it.node,
+            Self::Deregister(it) => &it.node,
+        }
+    }
 }
 
 /// A node with some of its services and checks.
@@ -261,6 +273,13 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(state: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
+        match command {
+            Command::Register(it) => needs::register(state, it, needs),
+            Command::Deregister(it) => needs::deregister(state, it, needs),
+        }
+    }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         let (catalog, effects) = (&mut tx.state.catalog, &mut tx.effects);

@@ -4,7 +4,7 @@
 //! No blocking query waits for coordinates.
 
 use minicbor::{Decode, Encode};
-use tribune_acl::Resource;
+use tribune_acl::{Needs, Resource};
 use tribune_base::coordinate::{Coordinate, DIMENSIONS};
 use tribune_base::tree::Tree;
 
@@ -63,6 +63,10 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(_: &Snapshot, Command::Set { node, .. }: &Command, needs: &mut Needs<'_>) {
+        needs.write(Resource::Node, node);
+    }
 
     fn apply(tx: &mut Tx<'_>, Command::Set { node, coordinate }: &Command) -> Outcome {
         let node = fold(node);

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::Resource;
+use tribune_acl::{Needs, Resource};
 use tribune_base::id::{Index, Term};
 use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
@@ -138,6 +138,10 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(_: &Snapshot, _: &Command, needs: &mut Needs<'_>) {
+        needs.management();
+    }
 
     fn apply(tx: &mut Tx<'_>, Command::Lead { node, term, health_max }: &Command) -> Outcome {
         let (at, history) = (tx.stamp, &mut tx.state.history);

@@ -15,6 +15,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use tribune_acl::{Access, Needs, Resource};
 use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::id::{Index, SessionId};
@@ -213,6 +214,21 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(_: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
+        match command {
+            Command::Set { key, .. }
+            | Command::Cas { key, .. }
+            | Command::Delete { key }
+            | Command::DeleteCas { key, .. }
+            | Command::Acquire { key, .. }
+            | Command::Release { key, .. }
+            | Command::Return { key, .. }
+            | Command::Limit { key, .. } => needs.write(Resource::Key, key),
+            Command::DeleteTree { prefix } => needs.all_below(Resource::Key, prefix, Access::Write),
+            Command::ReapTombstones { .. } | Command::Expire => needs.management(),
+        }
+    }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         let (clock, stamp) = (tx.state.clock, tx.stamp);

@@ -46,6 +46,7 @@ pub mod entry;
 pub mod history;
 pub mod kv;
 pub mod outcome;
+mod permit;
 pub mod prepared_query;
 mod reader;
 pub mod session;
@@ -65,6 +66,7 @@ pub use catalog::{
 };
 pub use entry::{DecodeError, Entry};
 pub use outcome::{Outcome, Reason, Refusal, Reply, combine, has_failed};
+pub use permit::Permit;
 pub use prepared_query::{PreparedQuery, ServiceQuery};
 pub use reader::Reader;
 pub use session::Session;

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::Resource;
+use tribune_acl::{Needs, Resource};
 use tribune_base::cbor;
 use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::tree::Tree;
@@ -167,6 +167,20 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(state: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
+        let (id, new) = match command {
+            Command::Create(query) | Command::Update(query) => (query.id, Some(&**query)),
+            Command::Delete(id) => (*id, None),
+        };
+        let old = state.prepared_query.rows.get(&id).map(|it| &**it);
+        // A query without a name is protected by its secret id.
+        for query in old.into_iter().chain(new) {
+            if !query.name.is_empty() || query.is_template() {
+                needs.write(Resource::Query, &query.name);
+            }
+        }
+    }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         let (table, effects) = (&mut tx.state.prepared_query, &mut tx.effects);

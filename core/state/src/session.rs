@@ -20,7 +20,7 @@
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::Resource;
+use tribune_acl::{Needs, Resource};
 use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::duration;
@@ -164,6 +164,18 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(state: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
+        match command {
+            Command::Create(session) => needs.write(Resource::Session, &session.node),
+            Command::Destroy(id) | Command::Renew(id) => {
+                if let Some(session) = state.session.rows.get(id) {
+                    needs.write(Resource::Session, &session.node);
+                }
+            }
+            Command::CountDown(_) | Command::Expire => needs.management(),
+        }
+    }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         let clock = tx.state.clock;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use minicbor::{Decode, Encode};
+use tribune_acl::Needs;
 use tribune_base::id::Index;
 use tribune_base::time::{LeaderTime, WallTime};
 
@@ -25,6 +26,10 @@ pub trait Table: Clone + Default + Eq {
     type Change;
     /// A part of the table that blocking queries wait for.
     type Topic;
+
+    /// Lists the permissions that a client needs for a command. The leader checks them before it proposes the
+    /// command.
+    fn needs(state: &Snapshot, command: &Self::Command, needs: &mut Needs<'_>);
 
     /// Executes a command at the index [`Effects::at`].
     ///
@@ -186,6 +191,13 @@ macro_rules! tables {
         )*
 
         impl Snapshot {
+            /// Lists the permissions that a client needs for a command.
+            pub fn needs(&self, command: &Command, needs: &mut Needs<'_>) {
+                match command {
+                    $(Command::$Variant(it) => crate::$module::Table::needs(self, it, needs),)*
+                }
+            }
+
             /// Executes a command. Afterwards, all tables react to its changes.
             pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
                 let outcome = match command {

@@ -11,6 +11,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use tribune_acl::{Access, Needs, Resource};
 use tribune_base::cbor;
 use tribune_base::id::{Index, SessionId};
 
@@ -18,7 +19,7 @@ use crate::catalog::{self, RowName};
 use crate::kv::{self, Entry};
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
-use crate::table::{self, Tx};
+use crate::table::{self, Snapshot, Tx};
 
 /// An operation.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
@@ -125,6 +126,27 @@ impl table::Table for Table {
     type Record = Record;
     type Change = Change;
     type Topic = Topic;
+
+    fn needs(state: &Snapshot, command: &Command, needs: &mut Needs<'_>) {
+        match command {
+            Command::Read(
+                Read::Get(key)
+                | Read::GetOrEmpty(key)
+                | Read::CheckIndex { key, .. }
+                | Read::CheckSession { key, .. }
+                | Read::CheckNotExists(key),
+            ) => needs.read(Resource::Key, key),
+            Command::Read(Read::GetTree(prefix)) => {
+                needs.all_below(Resource::Key, prefix, Access::Read);
+            }
+            Command::Read(Read::Catalog(row)) => {
+                catalog::needs::stored(state, row, Access::Read, needs);
+            }
+            Command::Kv(command) => kv::Table::needs(state, command, needs),
+            Command::Put { row, .. } => catalog::needs::put(state, row, needs),
+            Command::Remove { row, .. } => catalog::needs::stored(state, row, Access::Write, needs),
+        }
+    }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         match command {

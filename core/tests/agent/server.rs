@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tribune_acl::{Access, Permissions, Resource, Rules, Scope, Visibility};
 use tribune_api::agent::{AgentCall, ServiceLook};
 use tribune_api::http::Response;
-use tribune_api::plan::{Consistency, Context, Read, Write, WriteAnswer};
+use tribune_api::plan::{Caller, Consistency, Context, Read, Write, WriteAnswer};
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::{Agent, Answer, Call, Config, Input, Output, RenderJob, RequestId, Restored};
@@ -162,7 +162,12 @@ impl Server {
     fn put(&mut self, key: &'static str, value: &'static str) -> RequestId {
         let set = kv::Command::Set { key: key.into(), value: value.into(), flags: 0 };
         let entry = Command::Kv(set).into();
-        self.ask(Call::Write(Write { entry, answer: WriteAnswer::Bool, pretty: false }))
+        self.ask(Call::Write(Write {
+            entry,
+            caller: Caller::UNRESTRICTED,
+            answer: WriteAnswer::Bool,
+            pretty: false,
+        }))
     }
 
     fn watch(&mut self, key: &'static str, min_index: Index) -> RequestId {
@@ -225,7 +230,8 @@ fn writes_that_arrive_together_share_a_batch() {
     for n in 0..64 {
         let set = kv::Command::Set { key: n.to_string().into(), value: "1".into(), flags: 0 };
         let entry = Command::Kv(set).into();
-        let write = Write { entry, answer: WriteAnswer::Bool, pretty: false };
+        let write =
+            Write { entry, caller: Caller::UNRESTRICTED, answer: WriteAnswer::Bool, pretty: false };
         let (id, call) = (RequestId(n), Call::Write(write));
         server.node.handle(server.now, Input::Request { id, call, wait_max: None });
     }

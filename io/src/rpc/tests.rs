@@ -112,7 +112,7 @@ fn request(id: u64, call: Call) -> Frame {
 
 /// A call on the control channel.
 fn propose(id: u64, len: usize) -> Frame {
-    request(id, Call::Propose(vec![vec![0; len].into()]))
+    request(id, Call::Propose(vec![Bytes::from(vec![0; len]).into()]))
 }
 
 /// A call on the bulk channel.

@@ -220,7 +220,8 @@ impl World {
     /// Checks a response that a server has made from its view.
     fn on_direct_answer(&mut self, request: &Request<'_>, view: &View, response: &Response) {
         if response.meta.is_some()
-            && let Plan::Read(read) = plan::plan(request, &view.context)
+            && let Plan::Read(read) =
+                plan::plan(request, &plan::Caller::UNRESTRICTED, &view.context)
         {
             self.oracle.on_rendered(view.snapshot.index(), &read.query, response);
         }

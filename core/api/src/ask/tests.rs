@@ -6,7 +6,7 @@ use crate::http::Method;
 /// Calls `test` with a request that has these parameters.
 fn with<T>(query: &str, context: &Context, test: impl FnOnce(&Ask<'_>) -> T) -> T {
     let request = Request::new(Method::Get, "/", query, Bytes::new());
-    test(&Ask::new(&request, context, Cow::Borrowed(b"")))
+    test(&Ask::new(&request, &Caller::UNRESTRICTED, context, Cow::Borrowed(b"")))
 }
 
 fn context() -> Context {
@@ -169,6 +169,9 @@ fn near_agent_means_the_agent_that_received_the_request_first() {
     for (agent, want) in [(None, "n1"), (Some("c1"), "c1")] {
         let request = Request::new(Method::Get, "/", "near=%5Fagent&tag=_agent", Bytes::new());
         let (request, context) = (Request { agent, ..request }, context());
-        assert_eq!(Ask::new(&request, &context, Cow::Borrowed(b"")).near(), Some(want));
+        assert_eq!(
+            Ask::new(&request, &Caller::UNRESTRICTED, &context, Cow::Borrowed(b"")).near(),
+            Some(want)
+        );
     }
 }

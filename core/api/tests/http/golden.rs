@@ -25,7 +25,7 @@ use std::path::Path;
 
 use regex::Regex;
 use tribune_api::http::{Content, Method, Response};
-use tribune_api::plan::{Plan, Query, plan};
+use tribune_api::plan::{Caller, Plan, Query, plan};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 
@@ -179,7 +179,11 @@ impl Script {
     }
 
     fn query(&self, path: &str, query: &str) -> Query {
-        match plan(&request(Method::Get, path, query, String::new()), &self.server.context) {
+        match plan(
+            &request(Method::Get, path, query, String::new()),
+            &Caller::UNRESTRICTED,
+            &self.server.context,
+        ) {
             Plan::Read(read) => read.query,
             other => panic!("{path} is not a read: {other:?}"),
         }

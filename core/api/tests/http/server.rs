@@ -12,7 +12,7 @@ use tribune_api::error::Error;
 use tribune_api::event::{FireEvent, UserEvent};
 use tribune_api::http::{Method, Request, Response};
 use tribune_api::operator::{self, Health, OperatorCall, OperatorReply, SerfStatus, ServerHealth};
-use tribune_api::plan::{Consistency, Context, Plan, PoolCall, Read, plan};
+use tribune_api::plan::{Caller, Consistency, Context, Plan, PoolCall, Read, plan};
 use tribune_api::session;
 use tribune_api::ui::ClusterView;
 use tribune_base::coordinate::Coordinate;
@@ -62,7 +62,7 @@ impl Server {
 
     /// Executes a request.
     pub(crate) fn answer(&mut self, request: &Request<'_>) -> Response {
-        match plan(request, &self.context) {
+        match plan(request, &Caller::UNRESTRICTED, &self.context) {
             Plan::Answer(response) => response,
             Plan::Write(mut write) => {
                 write.identify(|| {

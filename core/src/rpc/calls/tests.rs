@@ -131,7 +131,7 @@ fn a_call_waits_until_a_server_joins() {
 
 #[test]
 fn a_call_to_the_leader_fails_when_the_leader_cannot_be_reached() {
-    let mut setup = Setup::start(Call::Propose(vec![Bytes::new()]), Target::Leader);
+    let mut setup = Setup::start(Call::Propose(vec![Bytes::new().into()]), Target::Leader);
     setup.respond(1, Err(RpcError::Unsent));
     assert_eq!(setup.receivers(), ["1"]);
     assert_eq!(setup.result(), Some(Err(RpcError::Unsent)));
@@ -139,7 +139,7 @@ fn a_call_to_the_leader_fails_when_the_leader_cannot_be_reached() {
 
 #[test]
 fn a_proposal_fails_when_another_server_becomes_the_leader() {
-    let mut setup = Setup::start(Call::Propose(vec![Bytes::new()]), Target::Leader);
+    let mut setup = Setup::start(Call::Propose(vec![Bytes::new().into()]), Target::Leader);
     let elect = |setup: &mut Setup, id| {
         let leader = Some(ServerId(id));
         setup.with_calls(|now, calls, servers| calls.on_leader_changed(now, servers, leader));

@@ -184,7 +184,7 @@ impl Expiry {
         }
         // The state counts this session down. Another leader would end it, so it has to know.
         let (command, proposer) = (Command::Renew(session), Proposer::Client(client));
-        match leader.writes.propose(leader.cx, leader.consensus, command, proposer) {
+        match leader.propose_for(command, proposer) {
             Ok(index) => {
                 self.renewed(session, now, late_after, index);
                 let deadline = now + leader.cx.config().write_max;

@@ -119,7 +119,8 @@ impl Table {
     }
 }
 
-fn node(registration: &Registration, id: Option<NodeId>) -> Node {
+/// The row of the node in a registration.
+pub(super) fn node(registration: &Registration, id: Option<NodeId>) -> Node {
     Node {
         id,
         name: registration.node.clone(),

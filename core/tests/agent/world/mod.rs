@@ -15,7 +15,7 @@ use tribune_local::ServiceDefinition;
 use tribune_api::agent::AgentCall;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Response};
-use tribune_api::plan::{Context, Read, Write, WriteAnswer};
+use tribune_api::plan::{Caller, Context, Read, Write, WriteAnswer};
 use tribune_base::id::{Index, NodeId, ServerId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::config::Wan;
@@ -387,7 +387,8 @@ impl World {
 
     pub fn write(&mut self, name: &str, command: Command) -> (String, RequestId) {
         let entry = command.into();
-        let write = Write { entry, answer: WriteAnswer::Bool, pretty: false };
+        let write =
+            Write { entry, caller: Caller::UNRESTRICTED, answer: WriteAnswer::Bool, pretty: false };
         self.call(name, Call::Write(write))
     }
 

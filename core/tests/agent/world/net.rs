@@ -84,7 +84,7 @@ fn is_crowded(
 ) -> bool {
     let len = |it: &Sent| {
         let Sent::Call { call: Call::Propose(commands), .. } = it else { return 0 };
-        commands.iter().map(Bytes::len).sum::<usize>()
+        commands.iter().map(|it| it.entry.len()).sum::<usize>()
     };
     let waiting: usize = messages.iter().filter(|it| it.1 == to).map(|it| len(&it.3)).sum();
     waiting != 0 && len(message) != 0 && 32 << 20 < waiting + len(message)

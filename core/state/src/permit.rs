@@ -1,0 +1,40 @@
+//! Permits: the leader proposes only entries that have one.
+
+use tribune_acl::{Denied, Permissions};
+
+use crate::entry::Entry;
+use crate::table::Snapshot;
+
+/// A log entry that the leader may propose. It borrows the entry, so a request that has to wait for a leader is
+/// authorised again.
+#[derive(Debug)]
+pub struct Permit<'a>(&'a mut Entry);
+
+impl<'a> Permit<'a> {
+    /// Authorises the entry of a caller with these permissions.
+    ///
+    /// # Errors
+    ///
+    /// The first permission that the caller lacks.
+    pub fn new(
+        entry: &'a mut Entry,
+        permissions: &Permissions,
+        state: &Snapshot,
+    ) -> Result<Self, Denied> {
+        permissions.check(|needs| entry.commands.iter().for_each(|it| state.needs(it, needs)))?;
+        Ok(Self(entry))
+    }
+
+    /// Permits an entry of a server's own work, which has no caller.
+    pub const fn for_duty(entry: &'a mut Entry) -> Self {
+        Self(entry)
+    }
+
+    /// The entry.
+    pub const fn into_entry(self) -> &'a mut Entry {
+        self.0
+    }
+}
+
+#[cfg(test)]
+mod tests;

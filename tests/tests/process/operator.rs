@@ -1,7 +1,5 @@
 //! Tests of what operators see: log messages, reactions to signals, and unsupported definitions.
 
-#![allow(clippy::unwrap_used)]
-
 use tribune_tests::agent::{Agent, eventually};
 
 /// Waits until the log of `agent` contains `text`.

@@ -1,7 +1,5 @@
 //! Tests of the gossip keyring, which is changed while the agents run.
 
-#![allow(clippy::unwrap_used)]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

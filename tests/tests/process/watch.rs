@@ -1,7 +1,5 @@
 //! Tests of watches with a real agent: `tribune watch` and configured handlers.
 
-#![allow(clippy::unwrap_used)]
-
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;

@@ -1,7 +1,5 @@
 //! Tests of replicating keys between datacenters, with agents as processes.
 
-#![allow(clippy::unwrap_used)]
-
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
 

@@ -1,7 +1,5 @@
 //! Tests of the HTTP server with requests that no client library would send.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Tests of reloading the configuration of a running agent by command, request and signal.
 
-#![allow(clippy::unwrap_used)]
-
 use std::fs;
 use std::path::PathBuf;
 

@@ -1,8 +1,6 @@
 //! Tests of durability: no acknowledged write is lost, and an agent refuses a damaged or locked data
 //! directory.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;

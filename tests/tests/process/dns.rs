@@ -1,7 +1,5 @@
 //! Tests of DNS settings: each agent applies its own, even if another agent has the data.
 
-#![allow(clippy::unwrap_used)]
-
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::dns;
 

@@ -1,8 +1,6 @@
 //! Tests of three servers and two client agents as processes: every agent answers requests, and the catalog
 //! follows the gossip pool.
 
-#![allow(clippy::unwrap_used)]
-
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::dns;

@@ -1,7 +1,5 @@
 //! Tests of prepared queries over HTTP and DNS, with agents as processes.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::{Duration, Instant};
 
 use serde_json::Value;

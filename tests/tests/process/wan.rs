@@ -1,8 +1,6 @@
 //! Tests of two datacenters as processes: each can access the data of the other, and works without the
 //! other.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::{Duration, Instant};
 
 use tribune_tests::agent::{Agent, eventually};

@@ -1,8 +1,6 @@
 //! Tests of the first steps of a new user: registering a service, checking its health, finding it, and
 //! storing keys.
 
-#![allow(clippy::unwrap_used)]
-
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::dns;
 use tribune_tests::web::Web;

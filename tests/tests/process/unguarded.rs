@@ -1,7 +1,5 @@
 //! Test that an agent does not start if it does not support a protection in its configuration.
 
-#![allow(clippy::unwrap_used)]
-
 use tribune_tests::agent::Agent;
 
 #[test]

@@ -1,8 +1,6 @@
 //! Tests of three servers as processes: each of them accepts every request, and the cluster survives the
 //! failure of one.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,0 +1,18 @@
+//! Tests of the binary as a process. They are one program, so that they wait for their agents concurrently.
+
+#![allow(clippy::unwrap_used)]
+
+mod cluster;
+mod dns;
+mod durability;
+mod first_steps;
+mod http_edge;
+mod keyring;
+mod operator;
+mod pool;
+mod query;
+mod reload;
+mod replication;
+mod unguarded;
+mod wan;
+mod watch;

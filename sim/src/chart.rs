@@ -18,7 +18,7 @@ pub fn draw(outcome: &Outcome, title: &str) -> String {
     let from = outcome.lines.len().saturating_sub(LINES_MAX);
     let mut data = String::from("{\"columns\":[\"world\"");
     for server in 0..servers {
-        let _ = write!(data, ",\"{}\"", Place::Server(server));
+        let _ = write!(data, ",\"{}\"", Place::Host(server));
     }
     for client in 0..clients {
         let _ = write!(data, ",\"{}\"", Place::Client(client));
@@ -26,7 +26,7 @@ pub fn draw(outcome: &Outcome, title: &str) -> String {
     data.push_str("],\"events\":[");
     let column = |it: Place| match it {
         Place::World => 0,
-        Place::Server(n) => 1 + n,
+        Place::Host(n) => 1 + n,
         Place::Client(n) => 1 + servers + n,
     };
     for (n, line) in outcome.lines[from..].iter().enumerate() {

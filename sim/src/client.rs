@@ -8,9 +8,9 @@ use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::RequestId;
 
-use crate::oracle::{Answered, ClientRequest};
+use crate::oracle::{ClientRequest, Observation};
 use crate::time::SimTime;
-use crate::workload::{Action, Local, Look, Mode, Op, Script, WaitTime};
+use crate::workload::{Action, Local, Lookup, Mode, Op, Script, WaitTime};
 
 /// How a request ended, as seen by its client.
 #[derive(Debug)]
@@ -27,13 +27,13 @@ pub(crate) enum Reply {
 #[derive(Clone, Debug)]
 pub struct Record {
     /// The request.
-    pub asked: ClientRequest,
+    pub request: ClientRequest,
     /// When the client sent it.
     pub invoked: SimTime,
     /// When the client received the response, if it did.
     pub returned: Option<SimTime>,
     /// The content of the response.
-    pub answered: Answered,
+    pub observation: Observation,
     /// The value in the response, in base64, if the request was for a single key that exists.
     pub seen: Option<String>,
 }
@@ -57,10 +57,25 @@ pub(crate) struct Client {
 /// A request without a response so far.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    pub(crate) asked: ClientRequest,
+    pub(crate) request: ClientRequest,
     pub(crate) invoked: SimTime,
-    /// The id of the request at the server, if the server has passed it to its node.
+    /// The id of the request at the agent, if the edge has submitted it.
     pub(crate) id: Option<RequestId>,
+}
+
+/// Identifies a request of a client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    pub(crate) client: usize,
+    pub(crate) generation: u32,
+}
+
+impl Ticket {
+    /// Returns the request, if its client still waits for the response.
+    pub(crate) fn pending(self, clients: &mut [Client]) -> Option<&mut Pending> {
+        let client = &mut clients[self.client];
+        client.pending.as_mut().filter(|_| client.generation == self.generation)
+    }
 }
 
 impl Client {
@@ -82,14 +97,14 @@ impl Client {
     }
 
     /// Starts the request `op` of the client with the number `client` to the agent `server` in its
-    /// incarnation `life`. `forwarded` says whether that is a client agent, which forwards the request to a
+    /// incarnation `incarnation`. `forwarded` says whether that is a client agent, which forwards the request to a
     /// server. `floor` is the newest index that any client has seen. Returns the pending request.
     pub(crate) fn begin(
         &mut self,
         now: SimTime,
         client: usize,
         op: Op,
-        (server, life, forwarded): (usize, u32, bool),
+        (server, incarnation, forwarded): (usize, u32, bool),
         floor: Index,
     ) -> &Pending {
         self.next += 1;
@@ -103,8 +118,8 @@ impl Client {
             Action::Watch(..)
             | Action::WatchTree(..)
             | Action::WatchKeys(..)
-            | Action::Look(_, _, Some(_)) => self.seen.get(&(action.kind(), subject)),
-            Action::Create(_) | Action::Local(_) | Action::Look(_, _, None) => None,
+            | Action::Lookup(_, _, Some(_)) => self.seen.get(&(action.kind(), subject)),
+            Action::Create(_) | Action::Local(_) | Action::Lookup(_, _, None) => None,
             Action::Set(_)
             | Action::Cas(_)
             | Action::Delete(_)
@@ -115,9 +130,18 @@ impl Client {
             | Action::Keys(..) => self.known.get(subject),
         };
         let known = known.copied().unwrap_or(0);
-        let asked =
-            ClientRequest { client, server, life, forwarded, action, serial, value, known, floor };
-        self.pending.insert(Pending { asked, invoked: now, id: None })
+        let request = ClientRequest {
+            client,
+            server,
+            incarnation,
+            forwarded,
+            action,
+            serial,
+            value,
+            known,
+            floor,
+        };
+        self.pending.insert(Pending { request, invoked: now, id: None })
     }
 
     /// Records the outcome of the pending request.
@@ -125,19 +149,19 @@ impl Client {
         &mut self,
         now: SimTime,
         returned: bool,
-        answered: Answered,
+        observation: Observation,
         seen: Option<String>,
     ) {
-        let Some(Pending { asked, invoked, .. }) = self.pending.take() else { return };
-        let subject = asked.action.subject();
-        if let Some(modify) = answered.modify {
+        let Some(Pending { request, invoked, .. }) = self.pending.take() else { return };
+        let subject = request.action.subject();
+        if let Some(modify) = observation.modify {
             self.known.insert(subject, modify);
         }
-        if let Some(index) = answered.index {
-            self.seen.insert((asked.action.kind(), subject), index);
+        if let Some(index) = observation.index {
+            self.seen.insert((request.action.kind(), subject), index);
         }
         let returned = returned.then_some(now);
-        self.history.push(Record { asked, invoked, returned, answered, seen });
+        self.history.push(Record { request, invoked, returned, observation, seen });
     }
 
     /// Skips the next request of the script.
@@ -152,12 +176,12 @@ impl Client {
 }
 
 /// Returns how long a client waits for the response to `action`.
-pub(crate) fn patience(action: Action) -> Duration {
+pub(crate) fn timeout(action: Action) -> Duration {
     match action {
         Action::Watch(_, _, it)
         | Action::WatchTree(_, _, it)
         | Action::WatchKeys(_, _, it)
-        | Action::Look(_, _, Some(it)) => {
+        | Action::Lookup(_, _, Some(it)) => {
             // A server with a slow clock responds later than the client asked for.
             it.disconnects.unwrap_or_else(|| (it.wait + it.wait / 16) * 2 + Duration::from_secs(9))
         }
@@ -171,7 +195,7 @@ pub(crate) fn patience(action: Action) -> Duration {
         | Action::List(..)
         | Action::Keys(..)
         | Action::Local(_)
-        | Action::Look(_, _, None) => Duration::from_secs(8),
+        | Action::Lookup(_, _, None) => Duration::from_secs(8),
     }
 }
 
@@ -184,9 +208,9 @@ pub(crate) struct Http {
 }
 
 impl Http {
-    pub(crate) fn of(asked: &ClientRequest) -> Self {
-        let known = asked.known;
-        let (method, query) = match asked.action {
+    pub(crate) fn of(request: &ClientRequest) -> Self {
+        let known = request.known;
+        let (method, query) = match request.action {
             Action::Set(_) => (Method::Put, String::new()),
             Action::Cas(_) | Action::Create(_) => (Method::Put, format!("cas={known}")),
             Action::Delete(_) => (Method::Delete, String::new()),
@@ -204,25 +228,27 @@ impl Http {
             Action::WatchKeys(_, it, time) => {
                 (Method::Get, format!("keys&index={known}{}{}", wait(time.wait), mode(it)))
             }
-            Action::Local(it) => return Self::of_local(it, asked),
-            Action::Look(look, mode, time) => return Self::of_look(look, mode, time, known),
+            Action::Local(it) => return Self::of_local(it, request),
+            Action::Lookup(lookup, mode, time) => {
+                return Self::of_lookup(lookup, mode, time, known);
+            }
         };
-        let path = format!("/v1/kv/{}", asked.action.subject());
-        Self { method, path, query, body: asked.value.clone() }
+        let path = format!("/v1/kv/{}", request.action.subject());
+        Self { method, path, query, body: request.value.clone() }
     }
 
-    fn of_local(local: Local, asked: &ClientRequest) -> Self {
+    fn of_local(local: Local, request: &ClientRequest) -> Self {
         let method = if matches!(local, Local::Health(_)) { Method::Get } else { Method::Put };
-        let (path, query, body) = local.request(asked.server, asked.client, asked.serial);
+        let (path, query, body) = local.request(request.server, request.client, request.serial);
         Self { method, path, query, body: body.into() }
     }
 
-    fn of_look(look: Look, it: Mode, time: Option<WaitTime>, known: u64) -> Self {
-        let passing = if matches!(look, Look::Passing(_)) { "&passing" } else { "" };
+    fn of_lookup(lookup: Lookup, it: Mode, time: Option<WaitTime>, known: u64) -> Self {
+        let passing = if matches!(lookup, Lookup::Passing(_)) { "&passing" } else { "" };
         let blocking = time.map(|it| format!("&index={known}{}", wait(it.wait)));
         let query = format!("{}{passing}{}", mode(it), blocking.unwrap_or_default());
         let query = query.trim_start_matches('&').to_owned();
-        Self { method: Method::Get, path: look.path(), query, body: Bytes::new() }
+        Self { method: Method::Get, path: lookup.path(), query, body: Bytes::new() }
     }
 
     pub(crate) fn request(&self) -> Request<'_> {

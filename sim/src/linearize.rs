@@ -206,8 +206,8 @@ pub fn histories(records: &[Record], trust_leases: bool) -> BTreeMap<&'static st
             let next = values.len() as u32;
             *values.entry(value.to_owned()).or_insert(next)
         };
-        let subject = record.asked.action.subject();
-        match (record.asked.action, record.answered.outcome) {
+        let subject = record.request.action.subject();
+        match (record.request.action, record.observation.outcome) {
             (_, Outcome::Refused | Outcome::Done(false)) => {}
             (Action::Get(_, mode), Outcome::Read) => {
                 if mode == Mode::Consistent || mode == Mode::Default && trust_leases {
@@ -215,7 +215,7 @@ pub fn histories(records: &[Record], trust_leases: bool) -> BTreeMap<&'static st
                 }
             }
             (Action::Set(_) | Action::Cas(_) | Action::Create(_), outcome) => {
-                let value = crate::oracle::base64(&record.asked.value);
+                let value = crate::oracle::base64(&record.request.value);
                 let known = outcome != Outcome::Unknown;
                 if known || seen.contains(value.as_str()) {
                     let returned = returned.filter(|_| known);
@@ -240,7 +240,7 @@ pub fn histories(records: &[Record], trust_leases: bool) -> BTreeMap<&'static st
                 | Action::WatchTree(..)
                 | Action::WatchKeys(..)
                 | Action::Local(_)
-                | Action::Look(..),
+                | Action::Lookup(..),
                 _,
             ) => {}
         }

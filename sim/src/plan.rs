@@ -26,7 +26,7 @@ pub struct Plan {
     /// The number of client agents. In the numbering of agents, they follow the servers.
     pub agents: usize,
     /// Whether the last client agent has the same name as the first.
-    pub twins: bool,
+    pub duplicate_name: bool,
     /// The settings that stay the same during the run.
     pub knobs: Knobs,
     /// The faults, in the order of time.
@@ -36,7 +36,7 @@ pub struct Plan {
     /// When all faults are healed.
     pub heal_at: SimTime,
     /// Whether only the faults of a quorum of servers are healed at the end.
-    pub core_only: bool,
+    pub quorum_only: bool,
 }
 
 /// The settings that are drawn once for a run.
@@ -180,7 +180,7 @@ pub enum Fault {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Target {
     /// The agent with this number. Client agents follow the servers.
-    Server(usize),
+    Host(usize),
     /// The leader at that time, or the server with this number if there is no leader.
     Leader(usize),
 }
@@ -243,12 +243,12 @@ impl Plan {
         draw_process(rng, servers, heal_at, &mut items);
         draw_clocks(rng, servers, heal_at, &knobs, &mut items);
         let changes = draw_operators(rng, servers, heal_at, &mut items);
-        let core_only = !changes && rng.chance(1, 2);
-        let twins =
+        let quorum_only = !changes && rng.chance(1, 2);
+        let duplicate_name =
             agents != 0 && agents::draw(seed, (servers, agents), heal_at, &mut knobs, &mut items);
         items.sort_by_key(|it| it.at);
         let scripts = workload::draw(seed, length, servers, agents);
-        Self { seed, servers, agents, twins, knobs, items, scripts, heal_at, core_only }
+        Self { seed, servers, agents, duplicate_name, knobs, items, scripts, heal_at, quorum_only }
     }
 
     /// Returns a plan without faults.
@@ -262,12 +262,12 @@ impl Plan {
             seed,
             servers,
             agents,
-            twins: false,
+            duplicate_name: false,
             knobs: Knobs::calm(servers),
             items: Vec::new(),
             scripts: workload::draw(seed, length, servers, agents),
             heal_at: SimTime::default() + length,
-            core_only: false,
+            quorum_only: false,
         }
     }
 }
@@ -365,11 +365,9 @@ fn draw_network(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<Ite
         let direction = pick(rng, &[Direction::Both, Direction::From, Direction::To]);
         let what = match shape {
             0 => Fault::Split { side: rng.draw(), length },
-            1 => Fault::Isolate {
-                target: Target::Server(server),
-                direction: Direction::Both,
-                length,
-            },
+            1 => {
+                Fault::Isolate { target: Target::Host(server), direction: Direction::Both, length }
+            }
             2 => Fault::Isolate {
                 target: Target::Leader(server),
                 direction: Direction::Both,
@@ -489,7 +487,7 @@ fn draw_operators(rng: &mut Rng, servers: usize, end: SimTime, items: &mut Vec<I
 
 fn draw_target(rng: &mut Rng, servers: usize) -> Target {
     let server = rng.below(servers as u64) as usize;
-    if rng.chance(1, 2) { Target::Leader(server) } else { Target::Server(server) }
+    if rng.chance(1, 2) { Target::Leader(server) } else { Target::Host(server) }
 }
 
 /// Draws times about `gap` apart, from soon after the beginning until `end`.

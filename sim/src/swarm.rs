@@ -164,8 +164,8 @@ impl Summary {
         self.crashes += outcome.crashes;
         self.searched = (self.searched.0 + searched.0, self.searched.1 + searched.1);
         let liveness = outcome.liveness;
-        if let (Some(healed), Some(led)) = (liveness.healed, liveness.led) {
-            self.recoveries.push(led.since(healed));
+        if let (Some(healed), Some(elected)) = (liveness.healed, liveness.elected) {
+            self.recoveries.push(elected.since(healed));
         }
     }
 

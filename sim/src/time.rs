@@ -33,7 +33,7 @@ impl fmt::Display for SimTime {
     }
 }
 
-/// The clock of one server. It starts at zero with the server, and may run fast or slow.
+/// The clock of one host. It starts at zero with the agent, and may run fast or slow.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     /// A point in simulated time, and the reading of the clock at that time in nanoseconds.
@@ -46,6 +46,11 @@ impl Clock {
     /// Returns a clock that reads zero at `now`.
     pub(crate) const fn start(now: SimTime, rate: u64) -> Self {
         Self { anchor: (now, 0), rate }
+    }
+
+    /// Sets the reading of the clock to zero.
+    pub(crate) const fn restart(&mut self, now: SimTime) {
+        self.anchor = (now, 0);
     }
 
     /// Changes the speed of the clock. Its reading does not jump.

@@ -5,7 +5,7 @@
 //!      3.141592 n2    deliver    n1 heartbeat 7 round 31 commit 12
 //!      |        |     |          `- details
 //!      |        |     `- kind of event
-//!      |        `- where: a server, a client, or the world
+//!      |        `- where: a host, a client, or the world
 //!      `- when, in seconds since the run began
 //! ```
 
@@ -43,8 +43,8 @@ pub struct Line {
 /// The place of an event.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Place {
-    /// The server with this number, from zero on.
-    Server(usize),
+    /// The host with this number, from zero on. Client agents follow the servers.
+    Host(usize),
     /// The client with this number.
     Client(usize),
     /// The whole simulated world.
@@ -122,7 +122,7 @@ impl Place {
     const fn number(self) -> u64 {
         match self {
             Self::World => 0,
-            Self::Server(n) => 1 + n as u64,
+            Self::Host(n) => 1 + n as u64,
             Self::Client(n) => 1_000 + n as u64,
         }
     }
@@ -131,7 +131,7 @@ impl Place {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Server(n) => write!(f, "n{}", n + 1),
+            Self::Host(n) => write!(f, "n{}", n + 1),
             Self::Client(n) => write!(f, "c{n}"),
             Self::World => f.write_str("world"),
         }
@@ -168,8 +168,8 @@ fn the_hash_depends_on_the_order_of_events() {
 #[test]
 fn a_line_shows_time_place_kind_sender_and_text() {
     let mut trace = Trace::new(true);
-    let from = Some((Place::Server(0), SimTime(0)));
+    let from = Some((Place::Host(0), SimTime(0)));
     let at = SimTime(3_141_592_653);
-    trace.note_from(at, Place::Server(1), "deliver", from, 0, || "heartbeat 7".into());
+    trace.note_from(at, Place::Host(1), "deliver", from, 0, || "heartbeat 7".into());
     assert_eq!(trace.lines()[0].to_string(), "    3.141592 n2    deliver    n1 heartbeat 7");
 }

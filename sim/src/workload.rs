@@ -5,7 +5,9 @@ mod catalog;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-pub use self::catalog::{Local, Look, NODES, Name, OUTSIDE, SERVICES, STATES, ServiceChecks, TTL};
+pub use self::catalog::{
+    Local, Lookup, NODES, Name, OUTSIDE, SERVICES, STATES, ServiceChecks, TTL,
+};
 
 /// The requests of one client.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +60,7 @@ pub enum Action {
     /// A request about the agent that receives it, or about its services.
     Local(Local),
     /// Reads a part of the catalog, or waits until it changes.
-    Look(Look, Mode, Option<WaitTime>),
+    Lookup(Lookup, Mode, Option<WaitTime>),
 }
 
 /// The position of a key in [`KEYS`], or of a prefix in [`PREFIXES`].
@@ -107,7 +109,7 @@ impl Action {
             Self::WatchTree(..) => "watch-tree",
             Self::WatchKeys(..) => "watch-keys",
             Self::Local(it) => it.name(),
-            Self::Look(it, ..) => it.name(),
+            Self::Lookup(it, ..) => it.name(),
         }
     }
 
@@ -127,7 +129,7 @@ impl Action {
             | Self::WatchTree(key, ..)
             | Self::WatchKeys(key, ..) => PREFIXES[key as usize % PREFIXES.len()],
             Self::Local(it) => it.subject(),
-            Self::Look(it, ..) => it.subject(),
+            Self::Lookup(it, ..) => it.subject(),
         }
     }
 
@@ -145,13 +147,13 @@ impl Action {
             | Self::Get(..)
             | Self::Watch(..) => 0,
             Self::List(..) | Self::Keys(..) | Self::WatchTree(..) | Self::WatchKeys(..) => 1,
-            Self::Look(it, ..) => it.kind(),
+            Self::Lookup(it, ..) => it.kind(),
         }
     }
 
     /// Returns whether the request is about keys.
     pub const fn is_about_keys(self) -> bool {
-        !matches!(self, Self::Local(_) | Self::Look(..))
+        !matches!(self, Self::Local(_) | Self::Lookup(..))
     }
 
     /// Returns the consistency mode of a read, or `None` for a write.
@@ -163,7 +165,7 @@ impl Action {
             | Self::Watch(_, mode, _)
             | Self::WatchTree(_, mode, _)
             | Self::WatchKeys(_, mode, _)
-            | Self::Look(_, mode, _) => Some(mode),
+            | Self::Lookup(_, mode, _) => Some(mode),
             Self::Set(_)
             | Self::Cas(_)
             | Self::Create(_)

@@ -15,11 +15,11 @@ fn services_of_client_agents_are_registered_and_found() {
         let outcome = play(Plan::calm_with(seed, 3, 3, SECONDS * 15));
         assert_eq!(outcome.violation, None, "seed {seed}");
         let answered = |wanted: fn(&Action) -> bool| {
-            let asked = outcome.history.iter().filter(|it| wanted(&it.asked.action));
-            asked.filter(|it| it.answered.outcome != RequestOutcome::Unknown).count() as u64
+            let requests = outcome.history.iter().filter(|it| wanted(&it.request.action));
+            requests.filter(|it| it.observation.outcome != RequestOutcome::Unknown).count() as u64
         };
         changed += answered(|it| matches!(it, Action::Local(_)));
-        seen += answered(|it| matches!(it, Action::Look(..)));
+        seen += answered(|it| matches!(it, Action::Lookup(..)));
     }
     // The operations are random, so some seeds have few of one kind.
     assert!(5 * SEEDS < changed && 5 * SEEDS < seen, "{changed} changes, {seen} queries");
@@ -30,7 +30,7 @@ fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 20);
         let crash = |at: u64, agent: usize| {
-            let (target, down) = (Target::Server(3 + agent), Duration::from_millis(700));
+            let (target, down) = (Target::Host(3 + agent), Duration::from_millis(700));
             item(at * 1_000, Fault::Crash { target, down })
         };
         plan.items = vec![crash(4, 0), crash(7, 1), crash(11, 0), crash(15, 1)];
@@ -44,7 +44,7 @@ fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
 fn an_isolated_client_agent_becomes_critical_and_recovers() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 60);
-        let (target, direction) = (Target::Server(3), Direction::Both);
+        let (target, direction) = (Target::Host(3), Direction::Both);
         plan.items = vec![item(5_000, Fault::Isolate { target, direction, length: SECONDS * 40 })];
         let outcome = play(plan);
         assert_eq!(outcome.violation, None, "seed {seed}");
@@ -57,9 +57,9 @@ fn an_isolated_client_agent_becomes_critical_and_recovers() {
 fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm_with(seed, 3, 1, SECONDS * 50);
-        plan.core_only = true;
-        let crash = |at: u64, place: usize, down: Duration| {
-            item(at, Fault::Crash { target: Target::Server(place), down })
+        plan.quorum_only = true;
+        let crash = |at: u64, host: usize, down: Duration| {
+            item(at, Fault::Crash { target: Target::Host(host), down })
         };
         let last = last_server(seed);
         plan.items = (0..3)
@@ -78,7 +78,7 @@ fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
 fn two_agents_with_the_same_name_do_not_replace_each_other_repeatedly() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm_with(seed, 3, 3, SECONDS * 30);
-        plan.twins = true;
+        plan.duplicate_name = true;
         let outcome = play(plan);
         assert_eq!(outcome.violation, None, "seed {seed}");
     });

@@ -15,7 +15,7 @@ fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
             outcome
                 .history
                 .iter()
-                .all(|it| it.returned.is_some() || may_disconnect(it.asked.action))
+                .all(|it| it.returned.is_some() || may_disconnect(it.request.action))
         );
         let leaders = count(&outcome, |it| it.starts_with('L'));
         assert_eq!(leaders, 1, "there was an unnecessary election");
@@ -26,7 +26,7 @@ fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
 fn a_single_server_recovers_from_repeated_crashes() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm(seed, 1, SECONDS * 10);
-        let crash = Fault::Crash { target: Target::Server(0), down: Duration::from_millis(200) };
+        let crash = Fault::Crash { target: Target::Host(0), down: Duration::from_millis(200) };
         plan.items = (1..10).map(|at| item(at * 1_000, crash)).collect();
         assert_eq!(play(plan).crashes, 9);
     });
@@ -62,7 +62,7 @@ fn a_follower_that_returns_from_a_partition_causes_no_election() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm(seed, 5, SECONDS * 20);
         let leader = (0..5).find(|it| leads_first(seed, *it)).unwrap_or(0);
-        let target = Target::Server((leader + 1) % 5);
+        let target = Target::Host((leader + 1) % 5);
         let length = SECONDS * 10;
         let isolate = Fault::Isolate { target, direction: Direction::Both, length };
         plan.items = vec![item(4_000, isolate)];
@@ -80,7 +80,7 @@ fn acknowledged_writes_survive_a_crash_of_all_servers() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm(seed, 3, SECONDS * 10);
         let crash = |server| {
-            let target = Target::Server(server);
+            let target = Target::Host(server);
             Fault::Crash { target, down: Duration::from_millis(100 + 300 * server as u64) }
         };
         plan.items = (0..3).map(|it| item(5_000, crash(it))).collect();
@@ -137,7 +137,7 @@ fn count(outcome: &Outcome, wanted: impl Fn(&str) -> bool) -> usize {
 fn leads_first(seed: u64, server: usize) -> bool {
     let outcome = world::run(&Plan::calm(seed, 5, SECONDS * 3), true);
     let leads = outcome.lines.iter().find(|it| it.kind == "role" && it.text.starts_with('L'));
-    leads.is_some_and(|it| it.place == tribune_sim::trace::Place::Server(server))
+    leads.is_some_and(|it| it.place == tribune_sim::trace::Place::Host(server))
 }
 
 /// Whether the client may disconnect before it gets a response.

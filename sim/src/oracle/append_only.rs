@@ -5,9 +5,9 @@ use tribune_raft::Persist;
 use super::{After, Before, Report};
 
 pub(crate) fn check(report: &mut Report, it: &After<'_>, before: &Before, batch: &Persist) {
-    let raft = it.node.raft();
-    let led = before.leads && raft.is_leader() && before.term == raft.term();
-    report.require(!led || batch.truncate_from.is_none(), "RI-2", || {
+    let raft = it.agent.raft();
+    let elected = before.leads && raft.is_leader() && before.term == raft.term();
+    report.require(!elected || batch.truncate_from.is_none(), "RI-2", || {
         format!("{}, the leader of term {}, truncates its log: {batch:?}", it.id(), raft.term())
     });
 }

@@ -5,7 +5,7 @@
 use super::{After, Report, Truth};
 
 pub(crate) fn check(report: &mut Report, truth: &Truth, it: &After<'_>) {
-    let raft = it.node.raft();
+    let raft = it.agent.raft();
     let last = truth.last_before(raft.term()).id;
     let has = match raft.entry(last.index) {
         Some(entry) => entry.id == last,

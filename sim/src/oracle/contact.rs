@@ -22,7 +22,7 @@ impl Contact {
     }
 
     pub(crate) fn on_timer(&mut self, report: &mut Report, it: &After<'_>) {
-        let raft = it.node.raft();
+        let raft = it.agent.raft();
         if !raft.is_leader() {
             self.since[it.server] = None;
             return;

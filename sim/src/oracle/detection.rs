@@ -33,7 +33,7 @@ impl Detection {
         before: &Before,
         batch: &Persist,
     ) {
-        let raft = it.node.raft();
+        let raft = it.agent.raft();
         if !raft.is_leader() {
             return;
         }
@@ -70,7 +70,7 @@ impl Detection {
         if self.changed.get(&(it.server, name.to_owned())) == Some(&report.now) {
             return;
         }
-        let member = it.node.members().find(|it| *it.name == *name);
+        let member = it.agent.members().find(|it| *it.name == *name);
         let alive =
             member.map(|it| matches!(it.status, MemberStatus::Alive | MemberStatus::Leaving));
         let status = check.status;
@@ -83,7 +83,7 @@ impl Detection {
         });
         let unchanged = |state: &Snapshot| adds_nothing(state, registration);
         let repeated = truth.get(before.applied).is_some_and(|it| unchanged(&it.state))
-            && unchanged(it.node.store().view());
+            && unchanged(it.agent.store().view());
         report.require(!repeated, "CH-5", || {
             format!("{} registers {name} as {status}, which is already in the catalog", it.id())
         });

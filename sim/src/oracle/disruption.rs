@@ -31,7 +31,7 @@ impl Disruption {
             return;
         }
         self.newest = new.term;
-        let raft = it.node.raft();
+        let raft = it.agent.raft();
         let timeout = raft.config().election_timeout;
         let no_leader = raft.leader_contact().is_none_or(|at| timeout <= it.local.since(at));
         let requested = self.timeout_now[it.server].next() == new.term;

@@ -26,38 +26,38 @@ pub(crate) struct Entropy {
 
 impl Entropy {
     /// Records a request to an agent. Its effect is unknown until the response.
-    pub(crate) fn on_asked(&mut self, asked: &ClientRequest) {
-        if let Some((instance, _)) = registration(asked) {
-            self.registered.insert((asked.server, instance), None);
+    pub(crate) fn on_request(&mut self, request: &ClientRequest) {
+        if let Some((instance, _)) = registration(request) {
+            self.registered.insert((request.server, instance), None);
         }
     }
 
     /// Records an agent's response to a client.
-    pub(crate) fn on_response_to_client(&mut self, asked: &ClientRequest, response: &Response) {
-        let Some((instance, exists)) = registration(asked) else { return };
+    pub(crate) fn on_response_to_client(&mut self, request: &ClientRequest, response: &Response) {
+        let Some((instance, exists)) = registration(request) else { return };
         if response.status == 200 {
-            self.registered.insert((asked.server, instance), Some(exists));
+            self.registered.insert((request.server, instance), Some(exists));
         }
     }
 
-    /// Checks that the agent with the number `place` has the instances that it acknowledged.
-    pub(crate) fn on_kept(&self, report: &mut Report, place: usize, local: &LocalServices) {
-        let from = (place, String::new());
-        let here = self.registered.range(from..).take_while(|((at, _), _)| *at == place);
+    /// Checks that the agent with the number `host` has the instances that it acknowledged.
+    pub(crate) fn on_start(&self, report: &mut Report, host: usize, local: &LocalServices) {
+        let from = (host, String::new());
+        let here = self.registered.range(from..).take_while(|((at, _), _)| *at == host);
         for ((_, instance), registered) in here {
             let exists = local.service(instance).is_some();
             report.require(registered.is_none_or(|it| it == exists), "CH-4", || {
                 let has = if exists { "has the deregistered" } else { "lacks the registered" };
-                format!("agent {place} {has} service {instance}")
+                format!("agent {host} {has} service {instance}")
             });
         }
     }
 
     /// Records a server's response to a client agent. It may contain the rows of the node with the
     /// agent's name.
-    pub(crate) fn on_response(&mut self, place: usize, result: &Result<Reply, RpcError>) {
+    pub(crate) fn on_response(&mut self, host: usize, result: &Result<Reply, RpcError>) {
         if let Ok(Reply::Node(rows)) = result {
-            self.owners.insert(place, rows.id);
+            self.owners.insert(host, rows.id);
         }
     }
 
@@ -65,12 +65,12 @@ impl Entropy {
     pub(crate) fn on_call(
         &self,
         report: &mut Report,
-        place: usize,
+        host: usize,
         (name, id): (&str, NodeId),
         call: &Call,
     ) {
         let Call::Sync { command, .. } = call else { return };
-        let owner = self.owners.get(&place).copied().flatten();
+        let owner = self.owners.get(&host).copied().flatten();
         let entry = Entry::decode(command).expect("an agent's command can be decoded");
         let owns_name = owner.is_none_or(|it| it == id);
         let is_own = entry.commands.iter().all(|it| is_own(it, name, id, owns_name));
@@ -82,8 +82,8 @@ impl Entropy {
 }
 
 /// Returns the instance that a request registers or deregisters, and whether it exists afterwards.
-fn registration(asked: &ClientRequest) -> Option<(String, bool)> {
-    let Action::Local(local) = asked.action else { return None };
+fn registration(request: &ClientRequest) -> Option<(String, bool)> {
+    let Action::Local(local) = request.action else { return None };
     let exists = match local {
         Local::Register(..) => true,
         Local::Deregister(_) => false,
@@ -100,7 +100,7 @@ fn registration(asked: &ClientRequest) -> Option<(String, bool)> {
         | Local::DeregisterOutside(_)
         | Local::DeregisterOutsideNode => return None,
     };
-    Some((Local::instance(local.subject(), asked.client), exists))
+    Some((Local::instance(local.subject(), request.client), exists))
 }
 
 /// Whether a command changes only the rows of this agent. `owns_name` says whether the catalog has no other
@@ -188,10 +188,10 @@ fn the_loss_of_an_acknowledged_registration_is_detected() {
     use tribune_base::time::Instant;
 
     let action = Action::Local(Local::Register(0, crate::workload::ServiceChecks::None));
-    let asked = ClientRequest {
+    let request = ClientRequest {
         client: 0,
         server: 3,
-        life: 1,
+        incarnation: 1,
         forwarded: true,
         action,
         serial: 0,
@@ -203,14 +203,14 @@ fn the_loss_of_an_acknowledged_registration_is_detected() {
     let empty = LocalServices::new(config, 1, Instant::START);
     let violation = |entropy: &Entropy| {
         let mut report = Report::default();
-        entropy.on_kept(&mut report, 3, &empty);
+        entropy.on_start(&mut report, 3, &empty);
         report.first.map(|it| it.id)
     };
     let mut entropy = Entropy::default();
-    entropy.on_asked(&asked);
+    entropy.on_request(&request);
     assert_eq!(violation(&entropy), None, "the request has no response yet");
-    entropy.on_response_to_client(&asked, &Response::empty(500));
+    entropy.on_response_to_client(&request, &Response::empty(500));
     assert_eq!(violation(&entropy), None, "the request may have had no effect");
-    entropy.on_response_to_client(&asked, &Response::empty(200));
+    entropy.on_response_to_client(&request, &Response::empty(200));
     assert_eq!(violation(&entropy), Some("CH-4".into()), "the request was acknowledged");
 }

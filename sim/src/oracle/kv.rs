@@ -48,7 +48,7 @@ pub struct ClientRequest {
     /// The server that received the request.
     pub server: usize,
     /// The server's incarnation, which changes with each restart.
-    pub life: u32,
+    pub incarnation: u32,
     /// Whether the request went to a client agent, which may forward it to any server.
     pub forwarded: bool,
     /// The operation.
@@ -65,7 +65,7 @@ pub struct ClientRequest {
 
 /// What a client learns from a response.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Answered {
+pub struct Observation {
     /// The outcome of the request.
     pub outcome: Outcome,
     /// The key's modify index, if the key exists.
@@ -134,13 +134,13 @@ impl Kv {
     pub(crate) fn on_rendered(
         &mut self,
         report: &mut Report,
-        (server, life): (usize, u32),
+        (server, incarnation): (usize, u32),
         action: Action,
         (applied, index): (Index, Index),
     ) {
         report.require(index != Index(0), "BQ-2", || format!("{action:?} has index zero"));
         let known =
-            self.indexes.entry((server, life, action.kind(), action.subject())).or_default();
+            self.indexes.entry((server, incarnation, action.kind(), action.subject())).or_default();
         // A slow rendering may show an older state than a faster one that started later.
         if applied < known.0 {
             return;
@@ -155,11 +155,16 @@ impl Kv {
 
     /// Checks that a consistent response about services was rendered from a state that includes all
     /// entries that any client had seen when the request was sent.
-    pub(crate) fn on_shown(&self, report: &mut Report, asked: &ClientRequest, applied: Index) {
-        let Action::Look(_, mode, _) = asked.action else { return };
+    pub(crate) fn check_freshness(
+        &self,
+        report: &mut Report,
+        request: &ClientRequest,
+        applied: Index,
+    ) {
+        let Action::Lookup(_, mode, _) = request.action else { return };
         let fresh = mode == Mode::Consistent || mode == Mode::Default && !self.drift_exceeded;
-        report.require(!fresh || asked.floor <= applied, "KV-1", || {
-            format!("{asked:?} was answered from the older state after {applied}")
+        report.require(!fresh || request.floor <= applied, "KV-1", || {
+            format!("{request:?} was answered from the older state after {applied}")
         });
     }
 
@@ -168,106 +173,112 @@ impl Kv {
         &mut self,
         report: &mut Report,
         truth: &Truth,
-        asked: &ClientRequest,
+        request: &ClientRequest,
         response: &Response,
-    ) -> Answered {
+    ) -> Observation {
         let end = Index(truth.len() as u64 - 1);
-        if !asked.action.is_about_keys() {
-            return Self::on_other(report, asked, response, end);
+        if !request.action.is_about_keys() {
+            return Self::on_other(report, request, response, end);
         }
-        match (response.status, asked.action.mode()) {
-            (200, None) => self.on_written(report, asked, &response.body),
-            (200 | 404, Some(mode)) => self.on_read(report, asked, mode, response, end),
+        match (response.status, request.action.mode()) {
+            (200, None) => self.on_written(report, request, &response.body),
+            (200 | 404, Some(mode)) => self.on_read(report, request, mode, response, end),
             (429 | 503, None) => {
-                let committed = !asked.value.is_empty() && self.model.write(&asked.value).is_some();
+                let committed =
+                    !request.value.is_empty() && self.model.write(&request.value).is_some();
                 report.require(!committed, "KV-2", || {
-                    format!("{asked:?} was refused, but is committed")
+                    format!("{request:?} was refused, but is committed")
                 });
-                self.refused.insert(asked.value.clone());
-                Answered { outcome: Outcome::Refused, ..Answered::default() }
+                self.refused.insert(request.value.clone());
+                Observation { outcome: Outcome::Refused, ..Observation::default() }
             }
-            _ => Answered::default(),
+            _ => Observation::default(),
         }
     }
 
     /// Checks the index of a response that is not about keys. Other oracles check its content.
     fn on_other(
         report: &mut Report,
-        asked: &ClientRequest,
+        request: &ClientRequest,
         response: &Response,
         end: Index,
-    ) -> Answered {
+    ) -> Observation {
         let index = response.meta.map(|it| it.index);
         report.require(index.is_none_or(|it| it <= end.max(Index(1))), "KV-3", || {
-            format!("{asked:?} returned index {index:?}, but the log ends at {end}")
+            format!("{request:?} returned index {index:?}, but the log ends at {end}")
         });
-        let outcome = match (asked.action, response.status) {
-            (Action::Look(..), 200) => Outcome::Read,
+        let outcome = match (request.action, response.status) {
+            (Action::Lookup(..), 200) => Outcome::Read,
             (Action::Local(_), 200) => Outcome::Done(true),
             _ => Outcome::Unknown,
         };
-        Answered { outcome, modify: None, index: index.map(|it| it.0) }
+        Observation { outcome, modify: None, index: index.map(|it| it.0) }
     }
 
-    fn on_written(&mut self, report: &mut Report, asked: &ClientRequest, body: &[u8]) -> Answered {
+    fn on_written(
+        &mut self,
+        report: &mut Report,
+        request: &ClientRequest,
+        body: &[u8],
+    ) -> Observation {
         let success = match body {
             b"true" => true,
             b"false" => false,
             _ => {
                 report.require(false, "KV-2", || {
-                    format!("{asked:?} got the invalid response {body:?}")
+                    format!("{request:?} got the invalid response {body:?}")
                 });
-                return Answered::default();
+                return Observation::default();
             }
         };
-        let at = match deletion(asked) {
+        let at = match deletion(request) {
             Some(command) => {
-                self.model.claim(asked.floor, &command, success).map(|at| (at, success))
+                self.model.claim(request.floor, &command, success).map(|at| (at, success))
             }
-            None => self.model.write(&asked.value),
+            None => self.model.write(&request.value),
         };
         let Some((at, held)) = at else {
             report.require(false, "KV-2", || {
-                format!("{asked:?} was answered {success}, but no such write is committed")
+                format!("{request:?} was answered {success}, but no such write is committed")
             });
-            return Answered::default();
+            return Observation::default();
         };
         report.require(held == success, "KV-2", || {
-            format!("{asked:?} was answered {success}, but its result at {at} is {held}")
+            format!("{request:?} was answered {success}, but its result at {at} is {held}")
         });
-        report.require(asked.floor < at, "KV-1", || {
-            format!("{asked:?} took effect at {at}, before it was sent")
+        report.require(request.floor < at, "KV-1", || {
+            format!("{request:?} took effect at {at}, before it was sent")
         });
         self.floor = self.floor.max(at);
         self.acknowledged += 1;
-        let modify = held.then_some(at.0).filter(|_| !asked.value.is_empty());
-        Answered { outcome: Outcome::Done(success), modify, index: None }
+        let modify = held.then_some(at.0).filter(|_| !request.value.is_empty());
+        Observation { outcome: Outcome::Done(success), modify, index: None }
     }
 
     fn on_read(
         &mut self,
         report: &mut Report,
-        asked: &ClientRequest,
+        request: &ClientRequest,
         mode: Mode,
         response: &Response,
         end: Index,
-    ) -> Answered {
-        let session = (asked.client, asked.server, asked.life);
+    ) -> Observation {
+        let session = (request.client, request.server, request.incarnation);
         let fresh = mode == Mode::Consistent || mode == Mode::Default && !self.drift_exceeded;
         // A client agent may use another server for each request.
-        let seen = || self.stale.get(&session).copied().filter(|_| !asked.forwarded);
-        let floor = if fresh { asked.floor } else { seen().unwrap_or_default() };
-        let Some(at) = self.find_position(asked.action, floor, end, response) else {
+        let seen = || self.stale.get(&session).copied().filter(|_| !request.forwarded);
+        let floor = if fresh { request.floor } else { seen().unwrap_or_default() };
+        let Some(at) = self.find_position(request.action, floor, end, response) else {
             report.require(false, "KV-1", || {
                 let body = String::from_utf8_lossy(&response.body);
                 format!(
-                    "{asked:?} was answered {} {body}, which matches no state from {floor} to \
+                    "{request:?} was answered {} {body}, which matches no state from {floor} to \
                      {end}; expected at {end}: {}",
                     response.status,
-                    expected(&self.model, asked.action, end)
+                    expected(&self.model, request.action, end)
                 )
             });
-            return Answered::default();
+            return Observation::default();
         };
         if fresh {
             self.floor = self.floor.max(at);
@@ -277,15 +288,15 @@ impl Kv {
         let meta = response.meta;
         let index = meta.map(|it| it.index);
         report.require(index.is_some_and(|it| it <= end.max(Index(1))), "KV-3", || {
-            format!("{asked:?} returned index {index:?}, but the log ends at {end}")
+            format!("{request:?} returned index {index:?}, but the log ends at {end}")
         });
-        let newest = self.rows(asked.action, at).map(|(_, it)| it.modify).max();
+        let newest = self.rows(request.action, at).map(|(_, it)| it.modify).max();
         report.require(index >= newest, "KV-3", || {
-            format!("{asked:?} returned index {index:?}, but a row of index {newest:?}")
+            format!("{request:?} returned index {index:?}, but a row of index {newest:?}")
         });
         self.read += 1;
-        let modify = is_about_one(asked.action).then(|| newest.map_or(0, |it| it.0));
-        Answered { outcome: Outcome::Read, modify, index: index.map(|it| it.0) }
+        let modify = is_about_one(request.action).then(|| newest.map_or(0, |it| it.0));
+        Observation { outcome: Outcome::Read, modify, index: index.map(|it| it.0) }
     }
 
     /// Returns the first position from `floor` to `end` whose state yields this response.
@@ -316,13 +327,13 @@ impl Kv {
 }
 
 /// Returns the command of an action that deletes.
-fn deletion(asked: &ClientRequest) -> Option<kv::Command> {
-    let subject = Bytes::from_static(asked.action.subject().as_bytes());
-    match asked.action {
+fn deletion(request: &ClientRequest) -> Option<kv::Command> {
+    let subject = Bytes::from_static(request.action.subject().as_bytes());
+    match request.action {
         Action::Delete(_) => Some(kv::Command::Delete { key: subject }),
         Action::DeleteTree(_) => Some(kv::Command::DeleteTree { prefix: subject }),
         Action::DeleteCas(_) => {
-            Some(kv::Command::DeleteCas { key: subject, index: Index(asked.known) })
+            Some(kv::Command::DeleteCas { key: subject, index: Index(request.known) })
         }
         Action::Set(_)
         | Action::Cas(_)
@@ -334,7 +345,7 @@ fn deletion(asked: &ClientRequest) -> Option<kv::Command> {
         | Action::WatchTree(..)
         | Action::WatchKeys(..)
         | Action::Local(_)
-        | Action::Look(..) => None,
+        | Action::Lookup(..) => None,
     }
 }
 
@@ -419,13 +430,13 @@ mod tests {
         kv
     }
 
-    fn asked(action: Action, floor: u64) -> ClientRequest {
-        let (client, server, life, serial, known) = (0, 0, 1, 0, 0);
+    fn request(action: Action, floor: u64) -> ClientRequest {
+        let (client, server, incarnation, serial, known) = (0, 0, 1, 0, 0);
         let (value, floor) = (Bytes::new(), Index(floor));
         ClientRequest {
             client,
             server,
-            life,
+            incarnation,
             forwarded: false,
             action,
             serial,
@@ -446,7 +457,7 @@ mod tests {
             effective: None,
         };
         let response = Response { meta: Some(meta), ..Response::json(status, body) };
-        kv.on_read(&mut report, &asked(action, floor), mode, &response, Index(9));
+        kv.on_read(&mut report, &request(action, floor), mode, &response, Index(9));
         report.first.map(|it| it.id)
     }
 
@@ -486,8 +497,8 @@ mod tests {
         let write = |kv: &mut Kv, value: &'static str, floor, body: &[u8]| {
             let mut report = Report::default();
             let value = Bytes::from_static(value.as_bytes());
-            let asked = ClientRequest { value, ..asked(Action::Set(0), floor) };
-            kv.on_written(&mut report, &asked, body);
+            let request = ClientRequest { value, ..request(Action::Set(0), floor) };
+            kv.on_written(&mut report, &request, body);
             report.first.map(|it| it.id)
         };
         assert_eq!(write(kv, "c0.1", 3, b"true"), None);

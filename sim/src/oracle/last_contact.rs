@@ -49,21 +49,21 @@ impl LastContact {
     /// Checks the time of which a server claims to know all committed entries.
     pub(crate) fn on_step(&mut self, report: &mut Report, it: &After<'_>, before: &Before) {
         let contact = &mut self.servers[it.server];
-        let applied = it.shown.applied;
+        let applied = it.version.applied;
         let reached = contact.bounds.partition_point(|(_, horizon)| *horizon <= applied);
         if let Some((at, _)) = contact.bounds.drain(..reached).next_back() {
             contact.complete = contact.complete.max(Some(at));
         }
         // The server may also have stopped leading in the step that committed the first entry of its
         // term.
-        let raft = it.node.raft();
+        let raft = it.agent.raft();
         let opened = raft.term_at(raft.commit()) == Some(before.term);
-        if it.shown.leads || before.leads && opened {
+        if it.version.leads || before.leads && opened {
             (contact.complete, contact.last_received) = (Some(it.local), Some(it.local));
         }
         let complete = contact.complete;
-        report.require(it.shown.leads || it.shown.current_as_of <= complete, "KV-1", || {
-            let (server, claim) = (it.server + 1, it.shown.current_as_of);
+        report.require(it.version.leads || it.version.current_as_of <= complete, "KV-1", || {
+            let (server, claim) = (it.server + 1, it.version.current_as_of);
             format!("server {server} was up to date at {complete:?}, but claims {claim:?}")
         });
     }

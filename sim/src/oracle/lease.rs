@@ -22,7 +22,7 @@ impl Lease {
     }
 
     pub(crate) fn on_step(&mut self, report: &mut Report, it: &After<'_>, committed: usize) {
-        let until = it.shown.lease_until.filter(|at| it.local < *at);
+        let until = it.version.lease_until.filter(|at| it.local < *at);
         let until = until.map_or_else(SimTime::default, |at| it.clock.global(at));
         self.until[it.server] = until;
         if until == SimTime::default() || self.drift_exceeded {
@@ -34,7 +34,7 @@ impl Lease {
         report.require(other.is_none(), "RI-14", || {
             format!("{} and server {:?} both hold a lease", it.id(), other.map(|it| it + 1))
         });
-        let commit = it.node.raft().commit().0 as usize + 1;
+        let commit = it.agent.raft().commit().0 as usize + 1;
         report.require(committed <= commit, "RI-14", || {
             format!("{} holds a lease, but lacks entries committed after {}", it.id(), commit - 1)
         });

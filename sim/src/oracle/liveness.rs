@@ -13,7 +13,7 @@ pub struct Liveness {
     /// Whether clients have sent the test writes since.
     pub probed: bool,
     /// Since when there has been a leader. Does not change any more once all writes are acknowledged.
-    pub led: Option<SimTime>,
+    pub elected: Option<SimTime>,
     /// The number of writes acknowledged since.
     pub acknowledged: u64,
     /// When all [`WRITES`] were acknowledged.
@@ -21,7 +21,7 @@ pub struct Liveness {
     /// When all servers agreed.
     pub agreed: Option<SimTime>,
     /// When the catalog was correct for all agents.
-    pub mended: Option<SimTime>,
+    pub synced: Option<SimTime>,
 }
 
 /// The number of writes that must be acknowledged after all faults are healed.
@@ -30,7 +30,7 @@ pub const WRITES: u64 = 20;
 impl Liveness {
     /// Whether the recovery is complete.
     pub(crate) const fn is_over(&self) -> bool {
-        self.agreed.is_some() && self.mended.is_some()
+        self.agreed.is_some() && self.synced.is_some()
     }
 
     /// Returns the invariant whose time limit has passed at `now`, with a description. `leader_wait_max`
@@ -41,11 +41,11 @@ impl Liveness {
         leader_wait_max: Duration,
     ) -> Option<(&'static str, &'static str)> {
         let healed = self.healed?;
-        match (self.led, self.served) {
+        match (self.elected, self.served) {
             (None, _) if healed + leader_wait_max * 10 < now => {
                 Some(("LV-1", "there is no leader"))
             }
-            (Some(led), None) if led + SERVE_MAX < now => {
+            (Some(elected), None) if elected + SERVE_MAX < now => {
                 Some(("LV-2", "writes are not acknowledged"))
             }
             (_, Some(served)) if self.agreed.is_none() && served + AGREE_MAX < now => {
@@ -59,7 +59,7 @@ impl Liveness {
     /// for anti-entropy with this interval and retry delay.
     pub fn is_late(&self, now: SimTime, (interval, retry): (Duration, Duration)) -> bool {
         let limit = DETECT_MAX.max(SYNC_MAX + (interval + retry) * 2);
-        self.mended.is_none() && self.served.is_some_and(|it| it + limit < now)
+        self.synced.is_none() && self.served.is_some_and(|it| it + limit < now)
     }
 }
 
@@ -80,13 +80,13 @@ fn each_time_limit_is_checked() {
     let at = |secs| SimTime::default() + Duration::from_secs(secs);
     let leader_wait_max = Duration::from_secs(2);
     let healed = Liveness { healed: Some(at(10)), ..Liveness::default() };
-    let led = Liveness { led: Some(at(11)), ..healed };
-    let served = Liveness { served: Some(at(12)), ..led };
+    let elected = Liveness { elected: Some(at(11)), ..healed };
+    let served = Liveness { served: Some(at(12)), ..elected };
     let agreed = Liveness { agreed: Some(at(13)), ..served };
     let id = |it: Liveness, now| it.overdue(at(now), leader_wait_max).map(|it| it.0);
     assert_eq!(id(Liveness::default(), 999), None);
     assert_eq!([id(healed, 30), id(healed, 31)], [None, Some("LV-1")]);
-    assert_eq!([id(led, 21), id(led, 22)], [None, Some("LV-2")]);
+    assert_eq!([id(elected, 21), id(elected, 22)], [None, Some("LV-2")]);
     assert_eq!([id(served, 52), id(served, 53)], [None, Some("LV-3")]);
     assert_eq!(id(agreed, 999), None);
 }

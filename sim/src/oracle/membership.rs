@@ -31,7 +31,7 @@ impl Membership {
 /// Checks that a new leader is a voter, or was one before a change that it does not know to be
 /// committed.
 pub(crate) fn check_leader(report: &mut Report, it: &After<'_>) {
-    let raft = it.node.raft();
+    let raft = it.agent.raft();
     let at = raft.configuration_index();
     let votes = raft.configuration().is_voter(it.id())
         || raft.commit() < at && {
@@ -57,7 +57,7 @@ fn follows(current: &Configuration, next: &Configuration) -> bool {
 
 /// Checks that a leader appends a configuration only after the previous one is committed.
 pub(crate) fn check_append(report: &mut Report, it: &After<'_>, batch: &Persist) {
-    let raft = it.node.raft();
+    let raft = it.agent.raft();
     if !raft.is_leader() {
         return;
     }

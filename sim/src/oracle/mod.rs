@@ -32,12 +32,12 @@ mod truth;
 mod views;
 mod wakeup;
 
-use tribune_api::http::Response;
+use tribune_api::http::{ReadMeta, Response};
 use tribune_api::plan::Query;
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
-use tribune_core::{Agent, ViewVersion};
-use tribune_raft::{Message, Persist, Role};
+use tribune_core::{Agent, View, ViewVersion};
+use tribune_raft::{Message, Persist};
 
 use crate::plan::Knobs;
 use crate::time::{Clock, SimTime};
@@ -45,10 +45,9 @@ use crate::workload::{Action, Local};
 use crate::world::disk::Disk;
 
 pub(crate) use self::kv::base64;
-pub use self::kv::{Answered, ClientRequest, Outcome};
+pub use self::kv::{ClientRequest, Observation, Outcome};
 pub use self::liveness::{Liveness, WRITES};
 use self::truth::Truth;
-pub(crate) use self::wakeup::Blocked;
 
 /// A violated invariant or a panic.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -87,8 +86,8 @@ pub(crate) struct Before {
 }
 
 impl Before {
-    pub(crate) fn of(node: &Agent, applied: Index) -> Self {
-        let raft = node.raft();
+    pub(crate) fn of(agent: &Agent, applied: Index) -> Self {
+        let raft = agent.raft();
         Self { term: raft.term(), leads: raft.is_leader(), commit: raft.commit(), applied }
     }
 }
@@ -97,9 +96,9 @@ impl Before {
 #[derive(Clone, Copy)]
 pub(crate) struct After<'a> {
     pub(crate) server: usize,
-    pub(crate) node: &'a Agent,
+    pub(crate) agent: &'a Agent,
     /// The version of the state that clients of the server see.
-    pub(crate) shown: ViewVersion,
+    pub(crate) version: ViewVersion,
     pub(crate) clock: &'a Clock,
     /// The time by the server's clock.
     pub(crate) local: Instant,
@@ -107,7 +106,7 @@ pub(crate) struct After<'a> {
 
 impl After<'_> {
     fn id(&self) -> ServerId {
-        self.node.raft().id()
+        self.agent.raft().id()
     }
 }
 
@@ -196,7 +195,7 @@ impl Oracle {
     }
 
     /// Records a message that a server receives at `local`, by its own clock.
-    pub(crate) fn on_hear(&mut self, server: usize, message: &Message, local: Instant) {
+    pub(crate) fn on_receive(&mut self, server: usize, message: &Message, local: Instant) {
         self.disruption.on_receive(server, message);
         self.last_contact.on_receive(server, message, local);
     }
@@ -204,7 +203,7 @@ impl Oracle {
     /// Checks a server after a step. `disks` are the disks of all servers.
     pub(crate) fn on_step(&mut self, it: &After<'_>, before: &Before, disks: &[Disk]) {
         let report = &mut self.report;
-        let raft = it.node.raft();
+        let raft = it.agent.raft();
         monotone::check_step(report, it, before);
         if raft.is_leader() && !(before.leads && before.term == raft.term()) {
             self.election.on_leader(report, it.id(), raft.term());
@@ -215,7 +214,7 @@ impl Oracle {
         if before.commit < raft.commit() {
             quorum::check_term(report, it, before);
         }
-        if before.applied < it.shown.applied {
+        if before.applied < it.version.applied {
             let first_new = self.truth.len();
             safety::on_applied(report, &mut self.truth, &self.matching, it, before);
             if first_new < self.truth.len() {
@@ -244,12 +243,35 @@ impl Oracle {
         passing::on_resolved(&mut self.report, &self.truth, applied, service, ports);
     }
 
-    /// Checks an agent's response about its own services and checks.
-    pub(crate) fn on_told(&mut self, asked: &ClientRequest, response: &Response) {
-        self.entropy.on_response_to_client(asked, response);
-        if matches!(asked.action, Action::Local(Local::Health(_))) {
+    /// Checks the headers of a response that the client's own server rendered from `view`.
+    pub(crate) fn on_read_meta(
+        &mut self,
+        request: &ClientRequest,
+        (view, at): (&View, Instant),
+        meta: &ReadMeta,
+    ) {
+        let (report, applied) = (&mut self.report, view.snapshot.index());
+        self.kv.on_rendered(
+            report,
+            (request.server, request.incarnation),
+            request.action,
+            (applied, meta.index),
+        );
+        self.kv.check_freshness(report, request, applied);
+        self.last_contact.on_rendered(report, request.server, (view, at), meta);
+    }
+
+    /// Checks a response that a client receives.
+    pub(crate) fn on_response(
+        &mut self,
+        request: &ClientRequest,
+        response: &Response,
+    ) -> Observation {
+        self.entropy.on_response_to_client(request, response);
+        if matches!(request.action, Action::Local(Local::Health(_))) {
             aggregate::check_answer(&mut self.report, response);
         }
+        self.kv.on_answer(&mut self.report, &self.truth, request, response)
     }
 
     /// Checks the time limits of a leader when its server's timer fires.
@@ -266,14 +288,5 @@ impl Oracle {
     /// Records that a server was paused and may have missed deadlines.
     pub(crate) fn on_pause(&mut self, server: usize) {
         self.wakeup.on_pause(server);
-    }
-}
-
-/// Returns the letter that traces show for a role.
-pub(crate) const fn letter(role: Role) -> char {
-    match role {
-        Role::Follower => 'F',
-        Role::Candidate => 'C',
-        Role::Leader => 'L',
     }
 }

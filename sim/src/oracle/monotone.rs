@@ -40,12 +40,12 @@ impl Monotone {
 
 /// Compares the indexes of a server before and after a step.
 pub(crate) fn check_step(report: &mut Report, it: &After<'_>, before: &Before) {
-    let raft = it.node.raft();
-    let (commit, applied) = (raft.commit(), it.shown.applied);
+    let raft = it.agent.raft();
+    let (commit, applied) = (raft.commit(), it.version.applied);
     let forward =
         before.term <= raft.term() && before.commit <= commit && before.applied <= applied;
     report.require(forward, "RI-8", || {
-        format!("{} went back from {before:?} to {:?}", it.id(), it.shown)
+        format!("{} went back from {before:?} to {:?}", it.id(), it.version)
     });
     let snapshot = raft.snapshot().last.index;
     let ordered = raft.base().index <= snapshot.max(commit)

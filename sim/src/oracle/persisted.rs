@@ -52,7 +52,7 @@ pub(crate) fn check(report: &mut Report, it: &After<'_>, message: &Message, disk
 /// Checks that the entry that a follower acknowledges is on its disk, and is the same as in memory.
 fn check_acknowledged(report: &mut Report, it: &After<'_>, term: Term, index: Index, disk: &Disk) {
     // The entry in memory may have been replaced after the response was created and before it was sent.
-    let raft = it.node.raft();
+    let raft = it.agent.raft();
     let memory = raft.entry(index).map(|it| it.id).filter(|it| it.term <= term);
     let holds = memory.map_or_else(|| index <= disk.last(), |it| disk.holds(it));
     report.require(holds, "RI-7", || {

@@ -9,7 +9,7 @@ use crate::world::disk::Disk;
 /// Checks the disks when a server is the first to apply a committed entry.
 pub(crate) fn check(report: &mut Report, truth: &Truth, it: &After<'_>, disks: &[Disk]) {
     let last = truth.last().id;
-    let configuration = it.node.raft().configuration();
+    let configuration = it.agent.raft().configuration();
     let holds = |id: ServerId| {
         let disk = disks.get((id.0 as usize).wrapping_sub(1));
         u64::from(disk.is_some_and(|it| it.holds(last)))
@@ -22,7 +22,7 @@ pub(crate) fn check(report: &mut Report, truth: &Truth, it: &After<'_>, disks: &
 
 /// Checks the term of the last entry when a leader's commit index grows.
 pub(crate) fn check_term(report: &mut Report, it: &After<'_>, before: &Before) {
-    let raft = it.node.raft();
+    let raft = it.agent.raft();
     if !(before.leads && raft.is_leader() && before.term == raft.term()) {
         return;
     }

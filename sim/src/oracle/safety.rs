@@ -12,8 +12,8 @@ pub(crate) fn on_applied(
     it: &After<'_>,
     before: &Before,
 ) {
-    let raft = it.node.raft();
-    for index in before.applied.0 + 1..=it.shown.applied.0 {
+    let raft = it.agent.raft();
+    for index in before.applied.0 + 1..=it.version.applied.0 {
         let index = Index(index);
         // Entries covered by an installed snapshot are not in the log. The snapshot is compared as a
         // whole.
@@ -29,7 +29,7 @@ pub(crate) fn on_applied(
             }),
             None => match matching.chain(it.server, index) {
                 Some(chain) if truth.len() as u64 == index.0 => {
-                    truth.commit(it.node.raft().term(), entry, chain);
+                    truth.commit(it.agent.raft().term(), entry, chain);
                 }
                 Some(_) => report.require(false, "RI-5", || {
                     format!("{} applied {} before the entries before it", it.id(), entry.id)

@@ -21,7 +21,7 @@ impl Transfer {
     }
 
     pub(crate) fn on_timer(&mut self, report: &mut Report, it: &After<'_>) {
-        let raft = it.node.raft();
+        let raft = it.agent.raft();
         if raft.transferring_to().is_none() {
             self.since[it.server] = None;
             return;

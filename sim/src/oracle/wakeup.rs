@@ -2,13 +2,14 @@
 //! maximum wait time.
 
 use bytes::Bytes;
+use tribune_api::plan::Read;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::RequestId;
 
 use super::kv::answer;
 use super::model::Model;
-use super::{After, Before, Report};
+use super::{After, Before, ClientRequest, Report};
 use crate::time::SimTime;
 use crate::workload::Action;
 
@@ -22,24 +23,24 @@ pub(crate) struct Wakeup {
 
 /// An open blocking query.
 #[derive(Clone, Debug)]
-pub(crate) struct Blocked {
-    pub(crate) client: usize,
-    pub(crate) server: usize,
+struct Blocked {
+    client: usize,
+    server: usize,
     /// The server's id for the request.
-    pub(crate) id: RequestId,
-    pub(crate) action: Action,
+    id: RequestId,
+    action: Action,
     /// The index that the query waits on.
-    pub(crate) index: Index,
+    index: Index,
     /// The earliest and the latest time of a response without a change, by the server's clock.
-    pub(crate) patience: (Instant, Instant),
+    timeout: (Instant, Instant),
     /// Since when the query waits only for a change, and no longer for a leader or a quorum, by the
     /// server's clock. The server reports it, because the oracle cannot tell whether a lease covered a
     /// read that arrived in the step in which the lease ended.
-    pub(crate) parked: Option<Instant>,
+    parked: Option<Instant>,
     /// When the result first changed.
-    pub(crate) due: Option<SimTime>,
+    due: Option<SimTime>,
     /// Whether the server was paused, so that the response may be late.
-    pub(crate) excused: bool,
+    excused: bool,
 }
 
 impl Wakeup {
@@ -49,8 +50,30 @@ impl Wakeup {
         Self { blocked: Vec::new(), slack: SLACK + render_max * 2 }
     }
 
-    pub(crate) fn on_block(&mut self, blocked: Blocked) {
-        self.blocked.push(blocked);
+    /// Records a read that a server has submitted at `local`, if it is a blocking query for keys.
+    pub(crate) fn on_read(
+        &mut self,
+        request: &ClientRequest,
+        id: RequestId,
+        read: &Read,
+        local: Instant,
+    ) {
+        let &ClientRequest { client, server, action, .. } = request;
+        if read.min_index == Index(0) || !action.is_about_keys() {
+            return;
+        }
+        let until = local + read.wait;
+        self.blocked.push(Blocked {
+            client,
+            server,
+            id,
+            action,
+            index: read.min_index,
+            timeout: (until, until + read.wait / 16 + TIMER_SLACK + self.slack),
+            parked: None,
+            due: None,
+            excused: false,
+        });
     }
 
     pub(crate) fn on_crash(&mut self, server: usize) {
@@ -66,14 +89,14 @@ impl Wakeup {
     pub(crate) fn on_step(&mut self, it: &After<'_>) {
         let here = self.blocked.iter_mut().filter(|blocked| blocked.server == it.server);
         for blocked in here.filter(|it| it.parked.is_none()) {
-            blocked.parked = it.node.is_parked(blocked.id).then_some(it.local);
+            blocked.parked = it.agent.is_parked(blocked.id).then_some(it.local);
         }
     }
 
     /// Marks the blocking queries whose result changed with the newly applied entries.
     pub(crate) fn on_applied(&mut self, model: &Model, it: &After<'_>, before: &Before) {
         let now = it.clock.global(it.local);
-        let applied = it.shown.applied;
+        let applied = it.version.applied;
         let changes = model.changes(before.applied, applied);
         for blocked in self.blocked.iter_mut().filter(|blocked| blocked.server == it.server) {
             let subject = blocked.action.subject().as_bytes();
@@ -116,12 +139,12 @@ impl Wakeup {
         report.require(it.excused || it.parked.is_none() || !late, "BQ-1", || {
             format!("{it:?} had no response before {now}, long after the change")
         });
-        let early = index.is_some_and(|index| index <= it.index) && local < it.patience.0;
+        let early = index.is_some_and(|index| index <= it.index) && local < it.timeout.0;
         report
             .require(!early, "BQ-3", || format!("{it:?} was woken without a change at {local:?}"));
         // The wait time may end while the query waits for a leader. It is answered as soon as there is
         // one.
-        let overdue = it.parked.is_some_and(|since| it.patience.1.max(since + self.slack) < local);
+        let overdue = it.parked.is_some_and(|since| it.timeout.1.max(since + self.slack) < local);
         report.require(it.excused || !overdue, "BQ-4", || {
             format!("{it:?} had no response before {local:?}, after its maximum wait time")
         });
@@ -130,3 +153,6 @@ impl Wakeup {
 
 /// The allowance for other delays of a response.
 const SLACK: Duration = Duration::from_millis(25);
+
+/// The additional allowance for a response at the end of the wait time.
+const TIMER_SLACK: Duration = Duration::from_millis(75);

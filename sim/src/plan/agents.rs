@@ -25,7 +25,7 @@ pub(super) fn draw(
     let secs = Duration::from_secs;
     knobs.sync = pick(rng, &[(secs(5), secs(1)), (secs(60), secs(15)), (secs(20), secs(3))]);
     knobs.reconnect = secs(5);
-    let draw_agent = |rng: &mut Rng| Target::Server(servers + rng.below(agents as u64) as usize);
+    let draw_agent = |rng: &mut Rng| Target::Host(servers + rng.below(agents as u64) as usize);
     if rng.chance(1, 2) {
         let gap = millis(rng, &[1_000, 5_000, 20_000]);
         let down = millis(rng, &[1, 500, 5_000, 20_000]);

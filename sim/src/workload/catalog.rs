@@ -72,7 +72,7 @@ pub enum ServiceChecks {
 /// A read of the catalog.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[allow(missing_docs)] // The variants have the names of the endpoints.
-pub enum Look {
+pub enum Lookup {
     Health(Name),
     Passing(Name),
     Instances(Name),
@@ -127,7 +127,7 @@ impl Local {
     }
 }
 
-impl Look {
+impl Lookup {
     /// Returns the name of the request in a trace.
     pub const fn name(self) -> &'static str {
         match self {
@@ -275,20 +275,20 @@ fn draw_catalog_read(rng: &mut Rng, blocks: bool) -> Action {
     let (mode, wait_time) = draw_wait_time(rng);
     let name = rng.below(SERVICES.len() as u64) as Name;
     let node = rng.below(NODES.len() as u64) as Name;
-    let look = match rng.below(16) {
-        0..3 => Look::Health(name),
-        3..7 => Look::Passing(name),
-        7 => Look::Instances(name),
-        8 => Look::Checks(name),
-        9 => Look::Node(node),
-        10 => Look::NodeChecks(node),
-        11 => Look::State(rng.below(STATES.len() as u64) as Name),
-        12 => Look::Nodes,
-        13 => Look::Services,
-        _ if blocks => Look::Passing(name),
-        _ => Look::Dns(name),
+    let lookup = match rng.below(16) {
+        0..3 => Lookup::Health(name),
+        3..7 => Lookup::Passing(name),
+        7 => Lookup::Instances(name),
+        8 => Lookup::Checks(name),
+        9 => Lookup::Node(node),
+        10 => Lookup::NodeChecks(node),
+        11 => Lookup::State(rng.below(STATES.len() as u64) as Name),
+        12 => Lookup::Nodes,
+        13 => Lookup::Services,
+        _ if blocks => Lookup::Passing(name),
+        _ => Lookup::Dns(name),
     };
-    Action::Look(look, mode, blocks.then_some(wait_time))
+    Action::Lookup(lookup, mode, blocks.then_some(wait_time))
 }
 
 /// The time after which a service without a report becomes critical.

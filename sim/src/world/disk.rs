@@ -1,19 +1,19 @@
-//! The simulated disk of a server: a log that becomes durable some time after it was written, and
-//! snapshots that are saved atomically. A crash may lose everything that is not durable.
+//! The simulated disk of a host: a log that becomes durable some time after it was written, and
+//! snapshots and files that are saved atomically. A crash may lose everything that is not durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tribune_base::cbor;
 use tribune_base::id::{Index, LogId, Term};
-use tribune_raft::{
-    Configuration, Entry, HardState, Payload, Persist, PersistSeq, Restored, SnapshotMeta,
-};
-use tribune_state::Snapshot;
+use tribune_core::Restored;
+use tribune_local::PersistedFile;
+use tribune_raft::{Configuration, Entry, HardState, Payload, Persist, PersistSeq, SnapshotMeta};
+use tribune_state::Store;
 
 use crate::time::SimTime;
 
-/// The disk of one server.
+/// The disk of one host.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     hard_state: HardState,
@@ -27,15 +27,14 @@ pub(crate) struct Disk {
     snapshots: Vec<Saved>,
     /// The temporary file of a snapshot that is being received.
     incoming: Vec<u8>,
-    files: BTreeMap<String, Bytes>,
+    /// The files with registrations, and when each was written.
+    files: BTreeMap<String, (Bytes, SimTime)>,
     /// The number of flushes so far, from which their latencies are drawn.
     pub(crate) flushes: u64,
     /// The disk confirms no flush before this time.
     pub(crate) stalled_until: SimTime,
     /// Whether the disk is full. A full disk starts no flush.
     pub(crate) full: bool,
-    /// The last batch that was confirmed before it was durable. Only used with the fault `lying_disks`.
-    confirmed_early: PersistSeq,
 }
 
 /// A durable snapshot.
@@ -79,14 +78,6 @@ impl Disk {
         last
     }
 
-    /// Returns the last batch that is not durable yet, unless an earlier call returned it. A disk
-    /// with the fault `lying_disks` confirms it at once.
-    pub(crate) fn unconfirmed(&mut self) -> Option<PersistSeq> {
-        let last = self.pending.back().map(|it| it.seq).filter(|it| self.confirmed_early < *it)?;
-        self.confirmed_early = last;
-        Some(last)
-    }
-
     /// Returns the number of batches that a crash may lose.
     pub(crate) fn pending(&self) -> usize {
         self.pending.len()
@@ -99,27 +90,30 @@ impl Disk {
             apply(&mut self.hard_state, &mut self.entries, batch);
         }
         self.flushing = 0;
-        self.confirmed_early = PersistSeq::default();
         self.incoming.clear();
     }
 
-    /// Returns what a server finds when it starts. All entries are encoded and decoded on the way.
-    pub(crate) fn restored(&self) -> Restored {
+    /// Returns what an agent finds when it starts. All entries are encoded and decoded on the way.
+    pub(crate) fn restored(&self, now: SimTime) -> Restored {
         let entries = self
             .entries
             .iter()
             .map(|it| cbor::decode(&cbor::encode(it)).expect("an encoded entry can be decoded"));
-        Restored {
+        let raft = tribune_raft::Restored {
             hard_state: self.hard_state,
             snapshot: self.snapshots.last().map(|it| it.meta.clone()),
             snapshot_len: self.snapshots.last().map_or(0, |it| it.bytes.len() as u64),
             entries: entries.collect(),
-        }
-    }
-
-    /// Returns the newest snapshot.
-    pub(crate) fn snapshot(&self) -> Option<&Saved> {
-        self.snapshots.last()
+        };
+        let store = self.snapshots.last().map_or_else(Store::default, |it| {
+            Store::restore([it.bytes.clone()]).expect("snapshots are saved atomically")
+        });
+        let files = self.files.iter().map(|(name, (bytes, at))| PersistedFile {
+            name: name.clone(),
+            bytes: bytes.clone(),
+            age: now.since(*at),
+        });
+        Restored { store, raft, files: files.collect(), ..Restored::default() }
     }
 
     /// Returns all configurations in the log and in the newest snapshot.
@@ -208,18 +202,13 @@ impl Disk {
     }
 
     /// Saves or removes durable files with registrations.
-    pub(crate) fn keep(&mut self, writes: Vec<(String, Option<Bytes>)>) {
+    pub(crate) fn save_files(&mut self, now: SimTime, writes: Vec<(String, Option<Bytes>)>) {
         for (name, content) in writes {
             match content {
-                Some(content) => _ = self.files.insert(name, content),
+                Some(content) => _ = self.files.insert(name, (content, now)),
                 None => _ = self.files.remove(&name),
             }
         }
-    }
-
-    /// Returns the files with registrations, by name.
-    pub(crate) const fn files(&self) -> &BTreeMap<String, Bytes> {
-        &self.files
     }
 }
 
@@ -238,11 +227,6 @@ fn apply(hard_state: &mut HardState, entries: &mut VecDeque<Entry>, batch: Persi
         }
         entries.push_back(entry);
     }
-}
-
-/// Returns the content of a snapshot file.
-pub(crate) fn file(snapshot: &Snapshot) -> Bytes {
-    snapshot.to_chunks().concat().into()
 }
 
 /// The number of snapshots that a disk keeps.

@@ -1,9 +1,9 @@
 //! Level A: a simulation of whole clusters, driven by one queue of events that skips idle time. It has
-//! no runtime, sockets or threads. Each server is a [`Node`](tribune_core::Node) with a model of its
+//! no runtime, sockets or threads. Each host runs an [`Agent`](tribune_core::Agent) in a model of its
 //! shell.
 //!
 //! ```text
-//!   plan ──> [ heap ] ──> event ──> server: node + shell ──> outputs ──> [ net ], [ disk ], clients
+//!   plan ──> [ heap ] ──> event ──> host: agent + shell ───> outputs ──> [ net ], [ disk ], clients
 //!               ^                        │                                      │
 //!               └────────────────────────│──────────────────────────────────────┘
 //!                                        v
@@ -14,31 +14,31 @@
 //! the log before all other outputs, and publishes the view before it sends replies. Reads are evaluated
 //! by the same function as in production, and equal queries share one rendering.
 
-mod agent;
-mod call;
+mod client;
+mod describe;
 pub(crate) mod disk;
 mod fault;
 pub(crate) mod heap;
+mod host;
 mod net;
-mod node;
-mod serve;
+mod recovery;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-use bytes::Bytes;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{self, IncomingId, RpcError};
-use tribune_core::{Input, Output, Wire};
+use tribune_core::Output;
+use tribune_core::rpc::IncomingId;
 
-use self::agent::Agent;
+use self::client::ClientEvent;
 use self::disk::Disk;
 use self::heap::Heap;
+use self::host::{Arrival, Host, HostEvent};
 use self::net::Network;
-use self::node::Server;
-use crate::client::{Client, Record, Reply};
+use crate::choice::SeededChoice;
+use crate::client::{Client, Record, Ticket};
 use crate::oracle::{Liveness, Oracle, Violation};
 use crate::plan::Plan;
 use crate::time::SimTime;
@@ -87,25 +87,23 @@ pub fn run(plan: &Plan, keep: bool) -> Outcome {
     world.outcome()
 }
 
-/// A simulated cluster with its clients. Its agents are numbered: first the servers, then the client
+/// A simulated cluster with its clients. Its hosts are numbered: first the servers, then the client
 /// agents.
-pub(crate) struct World {
+struct World {
     plan: Plan,
     now: SimTime,
     heap: Heap<Event>,
     net: Network,
-    servers: Vec<Server>,
-    /// The disks of the servers, in the same order.
+    hosts: Vec<Host>,
+    /// The disks of the hosts, in the same order.
     disks: Vec<Disk>,
-    /// The client agents.
-    agents: Vec<Agent>,
     clients: Vec<Client>,
     /// Calls between agents that have no response yet, with the number of the called agent.
     calls: BTreeMap<IncomingId, usize>,
     oracle: Oracle,
     trace: Trace,
-    /// The numbers of the agents whose faults were healed at the end of the plan. Empty before that.
-    core: Vec<usize>,
+    /// The numbers of the hosts whose faults were healed at the end of the plan. Empty before that.
+    healed: Vec<usize>,
     crashes: u64,
     /// The number of consecutive events at the current time.
     events_at_now: u32,
@@ -115,52 +113,15 @@ pub(crate) struct World {
 
 /// An event in the queue.
 #[derive(Debug)]
-pub(crate) enum Event {
-    /// A message arrives.
-    Deliver { from: usize, to: usize, sent: SimTime, message: Box<Wire> },
-    /// A call arrives.
-    Call {
-        from: usize,
-        to: usize,
-        sent: SimTime,
-        id: IncomingId,
-        wait: Duration,
-        call: Box<rpc::Call>,
-    },
-    /// The result of a call arrives.
-    Response {
-        from: usize,
-        to: usize,
-        sent: SimTime,
-        id: IncomingId,
-        result: Box<Result<rpc::Reply, RpcError>>,
-    },
-    /// An agent learns that the result of a call is no longer needed.
-    CancelCall { from: usize, to: usize, id: IncomingId },
-    /// A gossip packet arrives.
-    Packet { from: usize, to: usize, packet: Bytes },
-    /// The timer of an agent fires. It is ignored if the timer was set again since.
-    Timer { server: usize, generation: u64 },
-    /// A flush of the log ends, unless it has ended before.
-    Flushed { server: usize, life: u32, flush: u64 },
-    /// A task of an agent's shell is complete.
-    Done { server: usize, life: u32, done: Box<serve::Done> },
-    /// The request of a client arrives at an agent.
-    Request { server: usize, client: usize, generation: u32 },
-    /// An agent notices that a client has closed its connection.
-    Gone { server: usize, life: u32, id: tribune_core::RequestId },
-    /// A client learns the outcome of its request.
-    Answer { client: usize, generation: u32, reply: Reply },
-    /// A client sends the next request of its script.
-    Wake { client: usize, generation: u32 },
-    /// A client stops waiting for a response.
-    Impatient { client: usize, generation: u32 },
-    /// A client agent joins the gossip pool, or checks whether it is alone there.
-    Join { place: usize, life: u32 },
-    /// A client agent that left the cluster starts again.
-    Restart { place: usize, life: u32 },
-    /// An agent gets an input about one of its connections.
-    Connection { place: usize, life: u32, input: Box<Input> },
+enum Event {
+    /// A request or traffic reaches a host.
+    Arrive { host: usize, what: Arrival },
+    /// An event for one incarnation of an agent.
+    Host { host: usize, incarnation: u32, what: HostEvent },
+    /// An event for one request of a client.
+    Client { ticket: Ticket, what: ClientEvent },
+    /// An agent that left the cluster in this incarnation starts again.
+    Restart { host: usize, incarnation: u32 },
     /// A fault of the plan begins.
     Fault { item: usize },
     /// A fault ends.
@@ -171,12 +132,27 @@ pub(crate) enum Event {
     CheckRecovery,
 }
 
+/// The subjects of random decisions. Decisions about different subjects are independent.
+#[derive(Clone, Copy, Debug)]
+enum Subject {
+    Traffic = 1,
+    Start,
+    Crash,
+    Flush,
+    Task,
+    Request,
+    Response,
+    Disconnect,
+    Stop,
+    Health,
+    BrokenCall,
+}
+
 impl World {
     fn new(plan: &Plan, keep: bool) -> Self {
-        let servers = plan.servers;
-        let agents = agent::names(plan);
-        let mut nodes: Vec<_> =
-            (1..=servers).map(|it| format!("n{it}")).chain(agents.iter().cloned()).collect();
+        let count = plan.servers + plan.agents;
+        let hosts: Vec<_> = (0..count).map(|it| Host::new(it, plan)).collect();
+        let mut nodes: Vec<_> = hosts.iter().map(|it| it.name.clone()).collect();
         nodes.push(crate::workload::OUTSIDE.to_owned());
         let mut scripts = plan.scripts.clone();
         // The last client sends requests only after the faults are healed, to test the recovery.
@@ -184,15 +160,14 @@ impl World {
         Self {
             now: SimTime::default(),
             heap: Heap::new(),
-            net: Network::new(plan.seed, servers + plan.agents),
-            servers: (0..servers).map(|it| Server::new(it, plan)).collect(),
-            disks: (0..servers).map(|_| node::first_disk(servers)).collect(),
-            agents: (servers..).zip(&agents).map(|(n, name)| Agent::new(n, name)).collect(),
+            net: Network::new(plan.seed, count),
+            hosts,
+            disks: (0..count).map(|it| host::config::first_disk(it, plan)).collect(),
             clients: scripts.into_iter().map(Client::new).collect(),
             calls: BTreeMap::new(),
-            oracle: Oracle::new(servers, &nodes, &plan.knobs),
+            oracle: Oracle::new(plan.servers, &nodes, &plan.knobs),
             trace: Trace::new(keep),
-            core: Vec::new(),
+            healed: Vec::new(),
             crashes: 0,
             events_at_now: 0,
             outputs: Vec::new(),
@@ -201,11 +176,8 @@ impl World {
     }
 
     fn run(&mut self) {
-        for server in 0..self.servers.len() {
-            self.start(server);
-        }
-        for place in self.servers.len()..self.slot_count() {
-            self.start_agent(place);
+        for host in 0..self.hosts.len() {
+            self.start(host);
         }
         for client in 0..self.clients.len() {
             self.schedule_next(client);
@@ -227,43 +199,16 @@ impl World {
     }
 
     fn dispatch(&mut self, event: Event) {
-        if let Some(place) = self.paused_receiver(&event) {
-            let servers = self.servers.len();
-            match place.checked_sub(servers) {
-                Some(agent) => self.agents[agent].held.push(event),
-                None => self.servers[place].held.push(event),
-            }
-            return;
+        if let Event::Arrive { host, .. } | Event::Host { host, .. } = event
+            && let Some(backlog) = self.hosts[host].backlog()
+        {
+            return backlog.push(event);
         }
-        let client_agent = |place: usize| self.servers.len() <= place;
         match event {
-            Event::Timer { server, generation } if client_agent(server) => {
-                self.ring_agent(server, generation);
-            }
-            Event::Done { server, life, done } if client_agent(server) => {
-                self.done_for_agent(server, life, *done);
-            }
-            Event::Gone { server, life, id } if client_agent(server) => {
-                self.gone_at_agent(server, life, id);
-            }
-            Event::Join { place, life } => self.join(place, life),
-            Event::Restart { place, life } => self.restart_agent(place, life),
-            Event::Connection { place, life, input } => {
-                self.on_connection(place, life, *input);
-            }
-            Event::Deliver { .. }
-            | Event::Call { .. }
-            | Event::Response { .. }
-            | Event::CancelCall { .. }
-            | Event::Packet { .. }
-            | Event::Request { .. } => self.arrive(event),
-            Event::Timer { server, generation } => self.ring(server, generation),
-            Event::Flushed { server, life, flush } => self.flushed(server, life, flush),
-            Event::Done { server, life, done } => self.done(server, life, *done),
-            Event::Gone { server, life, id } => self.gone(server, life, id),
-            Event::Answer { client, generation, reply } => self.answer(client, generation, reply),
-            Event::Wake { client, generation } => self.wake(client, generation),
-            Event::Impatient { client, generation } => self.lose_patience(client, generation),
+            Event::Arrive { host, what } => self.arrive(host, what),
+            Event::Host { host, incarnation, what } => self.on_host_event(host, incarnation, what),
+            Event::Client { ticket, what } => self.on_client_event(ticket, what),
+            Event::Restart { host, incarnation } => self.restart(host, incarnation),
             Event::Fault { item } => self.begin_fault(item),
             Event::End { item, what } => self.end_fault(item, what),
             Event::Heal => self.heal(),
@@ -271,36 +216,17 @@ impl World {
         }
     }
 
-    /// Returns the agent that an event is for, if that agent is paused. The event then waits until the
-    /// agent resumes.
-    fn paused_receiver(&self, event: &Event) -> Option<usize> {
-        let server = match event {
-            Event::Deliver { to: server, .. }
-            | Event::Call { to: server, .. }
-            | Event::Response { to: server, .. }
-            | Event::CancelCall { to: server, .. }
-            | Event::Packet { to: server, .. }
-            | Event::Timer { server, .. }
-            | Event::Flushed { server, .. }
-            | Event::Done { server, .. }
-            | Event::Request { server, .. }
-            | Event::Gone { server, .. }
-            | Event::Join { place: server, .. }
-            | Event::Connection { place: server, .. } => *server,
-            Event::Answer { .. }
-            | Event::Restart { .. }
-            | Event::Wake { .. }
-            | Event::Impatient { .. }
-            | Event::Fault { .. }
-            | Event::End { .. }
-            | Event::Heal
-            | Event::CheckRecovery => return None,
-        };
-        let paused = match self.agent_at(server) {
-            Some(agent) => agent.paused,
-            None => self.servers[server].paused,
-        };
-        paused.then_some(server)
+    /// Returns the random decisions about the occurrence `serial` of a subject at the host or client `n`.
+    fn choice(&self, subject: Subject, n: usize, serial: u64) -> SeededChoice {
+        SeededChoice::about(self.plan.seed, &[subject as u64, n as u64, serial])
+    }
+
+    const fn is_healed(&self) -> bool {
+        !self.healed.is_empty()
+    }
+
+    fn servers(&self) -> &[Host] {
+        &self.hosts[..self.plan.servers]
     }
 
     fn after(&mut self, delay: Duration, event: Event) {
@@ -318,15 +244,15 @@ impl World {
     }
 
     fn outcome(self) -> Outcome {
-        let slots = (self.slot_count(), self.clients.len());
+        let slots = (self.hosts.len(), self.clients.len());
         let mut history: Vec<_> = Vec::new();
         for client in self.clients {
             history.extend(client.history);
             history.extend(client.pending.map(|it| Record {
-                asked: it.asked,
+                request: it.request,
                 invoked: it.invoked,
                 returned: None,
-                answered: crate::oracle::Answered::default(),
+                observation: crate::oracle::Observation::default(),
                 seen: None,
             }));
         }

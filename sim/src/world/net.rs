@@ -2,6 +2,7 @@
 
 use tribune_base::time::Duration;
 
+use super::Subject;
 use crate::choice::SeededChoice;
 use crate::plan::Knobs;
 use crate::time::SimTime;
@@ -51,7 +52,10 @@ impl Network {
         let (seed, healed) = (self.seed, self.healed);
         let link = self.link(from, to);
         link.count += 1;
-        let mut choice = SeededChoice::about(seed, &[MESSAGE, from as u64, to as u64, link.count]);
+        let mut choice = SeededChoice::about(
+            seed,
+            &[Subject::Traffic as u64, from as u64, to as u64, link.count],
+        );
         let (lost, duplicated) = (choice.permille(knobs.loss), choice.permille(knobs.duplicate));
         let tail = if choice.permille(knobs.tail) && !healed { 20 } else { 1 };
         let latency_max =
@@ -117,9 +121,6 @@ impl Network {
 fn round_up(at: SimTime, quantum: Duration) -> SimTime {
     SimTime(at.0.next_multiple_of(quantum.as_nanos() as u64))
 }
-
-/// The subject of random decisions about messages.
-const MESSAGE: u64 = 1;
 
 /// The minimum latency.
 const LATENCY_MIN: Duration = Duration::from_micros(50);

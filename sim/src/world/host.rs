@@ -1,0 +1,407 @@
+//! A host: one agent, and a model of its shell. The same model runs servers and client agents.
+//!
+//! | module | part of the shell |
+//! | --- | --- |
+//! | this one | start, crash and pause; the loop that passes inputs and executes outputs; the timer |
+//! | `transport` | Raft messages and gossip packets |
+//! | `call` | calls between agents |
+//! | `edge` | requests of clients, also those that other agents forward |
+//! | `log` | writes and flushes of the log |
+//! | `task` | snapshots, registration files and health checks |
+//! | `join` | `retry_join` |
+
+mod call;
+pub(super) mod config;
+mod edge;
+mod join;
+mod log;
+mod task;
+mod transport;
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::Arc;
+
+use tribune_base::time::{Duration, Instant};
+use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion};
+use tribune_io::cache::AnswerCache;
+use tribune_raft::Role;
+
+use self::edge::Sender;
+use self::task::Task;
+pub(super) use self::transport::Arrival;
+use super::{Event, RESET, Subject, World};
+use crate::client::Reply;
+use crate::oracle::{After, Before};
+use crate::plan::Plan;
+use crate::time::{Clock, SimTime};
+use crate::trace::Place;
+
+/// One machine. Its disk is in [`World::disks`].
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) name: String,
+    pub(super) is_server: bool,
+    /// The third byte of the address. A client agent may restart with another one.
+    subnet: u8,
+    /// How often the agent has started.
+    pub(super) incarnation: u32,
+    pub(super) clock: Clock,
+    /// `None` while the agent is down.
+    agent: Option<Box<Agent>>,
+    shell: Shell,
+}
+
+/// The state of the shell, which a crash loses.
+#[derive(Debug, Default)]
+struct Shell {
+    /// The reading of the host's clock in the current step.
+    now: Instant,
+    /// The version of the published view. The view itself is made when a request needs it.
+    version: ViewVersion,
+    view: Option<Arc<View>>,
+    answers: AnswerCache,
+    /// The senders of the requests that the agent has not replied to.
+    senders: BTreeMap<RequestId, Sender>,
+    next_request: u64,
+    /// The number of tasks so far, from which their durations are drawn.
+    task_count: u64,
+    /// When the last read of a snapshot ends.
+    reads_until: SimTime,
+    /// When the timer fires. Timer events for other times are obsolete.
+    timer: Option<SimTime>,
+    /// The number of consecutive steps that left a deadline in the past.
+    overdue_count: u32,
+    /// While the host is paused: the events that have arrived.
+    backlog: Option<Vec<Event>>,
+    /// The last role in the trace.
+    role: Option<Role>,
+}
+
+/// An event inside a host. It is dropped if the agent has crashed since it was scheduled.
+#[derive(Debug)]
+pub(super) enum HostEvent {
+    /// The timer that was set for this time fires.
+    Timer(SimTime),
+    /// The flush of the log with this number ends, unless it has ended before.
+    Flushed(u64),
+    /// A task is complete.
+    Task(Box<Task>),
+    /// The client of this request has closed its connection.
+    Disconnected(RequestId),
+    /// The agent gets an input.
+    Input(Box<Input>),
+    /// The agent joins the LAN pool. If it has joined, it checks whether it is alone there.
+    Join { has_joined: bool },
+}
+
+impl Host {
+    pub(super) fn new(n: usize, plan: &Plan) -> Self {
+        let rate = plan.knobs.rates.get(n).copied().unwrap_or(1_000);
+        Self {
+            name: config::name(n, plan),
+            is_server: n < plan.servers,
+            subnet: 0,
+            incarnation: 0,
+            clock: Clock::start(SimTime::default(), rate),
+            agent: None,
+            shell: Shell::default(),
+        }
+    }
+
+    /// Returns the agent, unless it is down.
+    pub(super) fn agent(&self) -> Option<&Agent> {
+        self.agent.as_deref()
+    }
+
+    /// Whether the agent is up and not paused.
+    pub(super) const fn is_running(&self) -> bool {
+        self.agent.is_some() && !self.is_paused()
+    }
+
+    pub(super) const fn is_paused(&self) -> bool {
+        self.shell.backlog.is_some()
+    }
+
+    /// Returns the list of events that wait for the end of a pause.
+    pub(super) const fn backlog(&mut self) -> Option<&mut Vec<Event>> {
+        self.shell.backlog.as_mut()
+    }
+
+    /// Returns the agent and the reading of its clock. Call this only during a [step](World::step).
+    pub(super) fn stepping(&mut self) -> (&mut Agent, Instant) {
+        (self.agent.as_mut().expect("an agent is up during its step"), self.shell.now)
+    }
+
+    fn handle(&mut self, input: Input) {
+        let (agent, now) = self.stepping();
+        agent.handle(now, input);
+    }
+
+    /// Returns the published view.
+    fn view(&mut self) -> Arc<View> {
+        let agent = self.agent.as_ref().expect("an agent is up during its step");
+        Arc::clone(self.shell.view.get_or_insert_with(|| Arc::new(agent.view())))
+    }
+
+    /// Returns the state of the server with the number `server`, for the oracles.
+    fn after(&self, server: usize) -> After<'_> {
+        let agent = self.agent().expect("an agent is up during its step");
+        let Shell { version, now, .. } = self.shell;
+        After { server, agent, version, clock: &self.clock, local: now }
+    }
+}
+
+impl World {
+    /// Starts an agent from its disk, unless it is up.
+    pub(super) fn start(&mut self, n: usize) {
+        if self.hosts[n].agent.is_some() {
+            return;
+        }
+        let incarnation = self.hosts[n].incarnation + 1;
+        let mut choice = self.choice(Subject::Start, n, incarnation.into());
+        let (host, disk) = (&mut self.hosts[n], &self.disks[n]);
+        host.incarnation = incarnation;
+        host.clock.restart(self.now);
+        if host.is_server {
+            self.oracle.on_start(n, disk);
+        } else if 1 < incarnation && choice.permille(NEW_ADDRESS_PERMILLE) {
+            host.subnet ^= 1;
+        }
+        let config = config::agent(n, host, &self.plan.knobs);
+        let agent = Agent::new(config, disk.restored(self.now), choice.draw(), Instant::START);
+        self.oracle.entropy.on_start(&mut self.oracle.report, n, agent.local());
+        host.agent = Some(Box::new(agent));
+        host.shell.version.applied = disk.covered();
+        self.trace.note(self.now, Place::Host(n), "start", incarnation.into(), || {
+            format!(
+                "incarnation {incarnation} log up to {} term {}",
+                disk.last(),
+                disk.hard_state().term
+            )
+        });
+        self.step(n, |_| {});
+        self.begin_joining(n);
+    }
+
+    /// Kills an agent. It loses its memory, and the last of the log batches that were not confirmed.
+    pub(super) fn crash(&mut self, n: usize) {
+        self.hosts[n].agent = None;
+        self.crashes += 1;
+        let pending = self.disks[n].pending();
+        let mut choice = self.choice(Subject::Crash, n, self.hosts[n].incarnation.into());
+        // Half of all crashes lose all of them, which is the hardest case.
+        let survivors =
+            if choice.permille(500) { 0 } else { choice.below(pending as u64 + 1) as usize };
+        self.disks[n].crash(survivors);
+        for sender in take(&mut self.hosts[n].shell).senders.into_values() {
+            if let Sender::Client(ticket) = sender {
+                self.reply_to_client(ticket, Reply::Reset, RESET);
+            }
+        }
+        self.close_connections(n);
+        if self.hosts[n].is_server {
+            self.oracle.on_crash(n);
+            self.oracle.on_durable(n, &self.disks[n]);
+        }
+        let lost = pending - survivors;
+        self.note(Place::Host(n), "crash", lost as u64, || format!("{lost} writes are lost"));
+    }
+
+    /// Stops an agent that has left the cluster. It starts again some time later.
+    fn stop(&mut self, n: usize) {
+        self.crash(n);
+        let incarnation = self.hosts[n].incarnation;
+        let down = self.choice(Subject::Stop, n, incarnation.into()).up_to(STOPPED_MAX);
+        self.after(down, Event::Restart { host: n, incarnation });
+    }
+
+    /// Starts an agent that went down in this incarnation, unless it has started since.
+    pub(super) fn restart(&mut self, n: usize, incarnation: u32) {
+        if self.hosts[n].incarnation == incarnation {
+            self.start(n);
+        }
+    }
+
+    pub(super) fn pause(&mut self, n: usize) {
+        self.hosts[n].shell.backlog = Some(Vec::new());
+        self.oracle.on_pause(n);
+    }
+
+    /// Resumes a paused host: first its timeouts, and then the events that have arrived meanwhile.
+    pub(super) fn resume(&mut self, n: usize) {
+        let Some(backlog) = self.hosts[n].shell.backlog.take() else { return };
+        self.oracle.on_pause(n);
+        self.reset_timer(n);
+        backlog.into_iter().for_each(|it| self.heap.push(self.now, it));
+    }
+
+    /// Schedules an event for the current incarnation of an agent.
+    fn schedule(&mut self, n: usize, at: SimTime, what: HostEvent) {
+        self.heap.push(at, Event::Host { host: n, incarnation: self.hosts[n].incarnation, what });
+    }
+
+    pub(super) fn on_host_event(&mut self, n: usize, incarnation: u32, event: HostEvent) {
+        let host = &mut self.hosts[n];
+        if host.incarnation != incarnation || host.agent.is_none() {
+            return;
+        }
+        match event {
+            HostEvent::Timer(at) if host.shell.timer == Some(at) => {
+                self.note(Place::Host(n), "timer", 0, String::new);
+                self.reset_timer(n);
+            }
+            HostEvent::Timer(_) => {}
+            HostEvent::Flushed(flush) => self.end_flush(n, flush),
+            HostEvent::Task(task) => self.finish_task(n, *task),
+            HostEvent::Disconnected(id) => {
+                if host.shell.senders.remove(&id).is_some() {
+                    self.input(n, Input::Cancel(id));
+                }
+            }
+            HostEvent::Input(input) => self.input(n, *input),
+            HostEvent::Join { has_joined } => self.join(n, has_joined),
+        }
+    }
+
+    /// Runs a step with one input.
+    pub(super) fn input(&mut self, n: usize, input: Input) {
+        self.step(n, |world| {
+            if let Input::HangUp { connection } = input {
+                world.hosts[n].cancel_forwarded(|it| it.connection == connection);
+            }
+            world.hosts[n].handle(input);
+        });
+    }
+
+    /// Runs one round of the shell's loop, unless the agent is down: its timeouts, the inputs that `feed`
+    /// passes, and its outputs.
+    pub(super) fn step(&mut self, n: usize, feed: impl FnOnce(&mut Self)) {
+        let host = &mut self.hosts[n];
+        let Some(agent) = &mut host.agent else { return };
+        host.shell.now = host.clock.local(self.now);
+        let before = host.is_server.then(|| Before::of(agent, host.shell.version.applied));
+        // Timeouts come first, because a late heartbeat causes an election.
+        let is_due = agent.poll_timeout() <= host.shell.now;
+        if is_due {
+            agent.handle_timeout(host.shell.now);
+        }
+        feed(self);
+        self.finish_step(n, before, is_due);
+    }
+
+    /// Executes the outputs of a step. `before` is `None` for a client agent.
+    fn finish_step(&mut self, n: usize, before: Option<Before>, had_timeout: bool) {
+        let (host, mut outputs) = (&mut self.hosts[n], take(&mut self.outputs));
+        let (agent, _) = host.stepping();
+        outputs.extend(std::iter::from_fn(|| agent.poll_output()));
+        // Publish the view before any reply, so that a client sees its own write in its next read.
+        let version = agent.version();
+        if host.shell.version != version {
+            (host.shell.version, host.shell.view) = (version, None);
+        }
+        if let Some(before) = &before {
+            self.write_log(n, before, &outputs);
+            let after = self.hosts[n].after(n);
+            self.oracle.on_step(&after, before, &self.disks[..self.plan.servers]);
+            if had_timeout {
+                self.oracle.on_timer(&after);
+            }
+            self.note_role(n);
+        }
+        let stops = outputs.iter().any(|it| matches!(it, Output::Stop));
+        outputs.drain(..).for_each(|it| self.execute(n, it));
+        self.outputs = outputs;
+        self.set_timer(n);
+        if stops {
+            self.stop(n);
+        }
+    }
+
+    fn execute(&mut self, n: usize, output: Output) {
+        match output {
+            Output::Packet { pool: PoolKind::Lan, to, bytes } => self.send_packet(n, to, bytes),
+            Output::Call { to, id, wait, call } => self.call(n, &to, id, wait, call),
+            Output::CancelCall { id, .. } => self.cancel_call(n, id),
+            Output::Respond { to, result } => self.respond_to_call(n, to, result),
+            Output::Reply { id, result } => self.on_reply(n, id, result),
+            Output::RunCheck { run, .. } => self.start_task(n, Task::RunCheck(run)),
+            Output::Save { seq, writes } => self.start_task(n, Task::SaveFiles { seq, writes }),
+            Output::StopCheck { .. } | Output::Event(_) | Output::Stop => {}
+            _ if !self.hosts[n].is_server => panic!("a client agent has the output {output:?}"),
+            Output::Send { to, message } => self.send_message(n, &to, message),
+            Output::Render(job) => {
+                let (view, at) = (self.hosts[n].view(), self.hosts[n].shell.now);
+                self.start_task(n, Task::Render { view, at, job });
+            }
+            Output::SaveSnapshot { meta, snapshot } => {
+                self.oracle.on_snapshot(n, &meta, &snapshot);
+                let bytes = snapshot.to_chunks().concat().into();
+                self.start_task(n, Task::SaveSnapshot { meta, bytes });
+            }
+            Output::ReadSnapshot { to, last, offset, len } => {
+                self.start_task(n, Task::ReadSnapshot { to, last, offset, len });
+            }
+            Output::WriteSnapshot { last, offset, data } => {
+                self.start_task(n, Task::WriteSnapshot { last, offset, data });
+            }
+            Output::InstallSnapshot(meta) => self.start_task(n, Task::InstallSnapshot(meta)),
+            Output::ForgetLog { through } => {
+                self.oracle.on_forget(n, through, &self.disks[n]);
+                self.disks[n].forget(through);
+            }
+            // The log was written before all other outputs.
+            Output::Persist(_) => {}
+            Output::Packet { pool: PoolKind::Wan, .. }
+            | Output::Keys { .. }
+            | Output::Recovered => {
+                unreachable!("no plan causes {output:?}")
+            }
+        }
+    }
+
+    /// Adds a line to the trace if the role of a server has changed.
+    fn note_role(&mut self, n: usize) {
+        let Host { agent: Some(agent), shell, .. } = &mut self.hosts[n] else { return };
+        let (raft, role) = (agent.raft(), agent.raft().role());
+        if shell.role.replace(role) != Some(role) {
+            let (term, last, commit) = (raft.term(), raft.last(), raft.commit());
+            self.trace.note(self.now, Place::Host(n), "role", term.0 << 8 | role as u64, || {
+                format!("{role:?} term {term} last {last} commit {commit}")
+            });
+        }
+    }
+
+    /// Sets the timer if the agent's deadline is earlier. A later deadline is found when the timer fires.
+    fn set_timer(&mut self, n: usize) {
+        let Host { agent: Some(agent), shell, clock, name, .. } = &mut self.hosts[n] else {
+            return;
+        };
+        let at = clock.global(agent.poll_timeout());
+        shell.overdue_count = if at <= self.now { shell.overdue_count + 1 } else { 0 };
+        self.oracle.report.require(shell.overdue_count < OVERDUE_MAX, "DL-1", || {
+            format!("the deadline of {name} stays in the past")
+        });
+        // Time must pass even if the deadline is in the past.
+        let at = at.max(self.now + Duration::from_micros(1));
+        if at < shell.timer.unwrap_or(SimTime::NEVER) {
+            shell.timer = Some(at);
+            self.schedule(n, at, HostEvent::Timer(at));
+        }
+    }
+
+    /// Executes the timeouts that are due, and sets the timer again.
+    pub(super) fn reset_timer(&mut self, n: usize) {
+        self.hosts[n].shell.timer = None;
+        self.step(n, |_| {});
+    }
+}
+
+/// The number of consecutive steps with a deadline in the past that violates DL-1.
+const OVERDUE_MAX: u32 = 50;
+
+/// How many of a thousand client agents restart with another address.
+const NEW_ADDRESS_PERMILLE: u64 = 250;
+
+/// How long an agent that has left the cluster stays down at most.
+const STOPPED_MAX: Duration = Duration::from_secs(15);

@@ -1,0 +1,103 @@
+//! The names, ids, addresses and configurations of hosts.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tribune_api::plan::Context;
+use tribune_base::id::{Index, LogId, NodeId, ServerId, Term, Uuid};
+use tribune_base::time::{Duration, WallTime};
+use tribune_core::Config;
+use tribune_raft::{Configuration, Entry, Payload};
+
+use super::Host;
+use crate::plan::{Knobs, Plan};
+use crate::world::disk::Disk;
+
+/// Returns the configuration of the agent on the host with the number `n`.
+pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
+    let (id, name) = (node_id(n), &host.name);
+    let address = gossip_address(n, host.subnet).ip().to_string();
+    let (sync_interval, sync_retry) = knobs.sync;
+    let agent = tribune_local::Config {
+        sync_interval,
+        sync_retry,
+        ..tribune_local::Config::new(name, id, &address)
+    };
+    let reconnect_interval = knobs.reconnect;
+    Config {
+        id,
+        server: host.is_server,
+        name: name.clone(),
+        address,
+        encryption: tribune_core::Encryption::Off,
+        server_port: SERVER_PORT,
+        serf_lan_port: GOSSIP_PORT,
+        wan: None,
+        datacenter: "dc1".into(),
+        context: Arc::new(Context::new("dc1", name)),
+        autopilot: tribune_state::Autopilot::default(),
+        gossip: tribune_gossip::Config { reconnect_interval, ..tribune_gossip::Config::lan("dc1") },
+        version: "0.0.0".into(),
+        revision: String::new(),
+        build_date: String::new(),
+        shown: BTreeMap::new(),
+        bootstrap_expect: 0,
+        raft: knobs.raft.clone(),
+        agent,
+        hold_max: Duration::from_secs(7),
+        write_max: Duration::from_secs(30),
+        requests_max: 65_536,
+        settle_max: Duration::from_millis(500),
+        tombstone_ttl: Duration::from_secs(900),
+        kv_replication: None,
+        started: WallTime(1_700_000_000_000),
+    }
+}
+
+/// Returns the disk of a host before its first start. The log of a server has the first configuration.
+pub(crate) fn first_disk(n: usize, plan: &Plan) -> Disk {
+    if plan.servers <= n {
+        return Disk::default();
+    }
+    let voters = (0..plan.servers).map(|it| (server_id(it), server_address(it)));
+    let payload = Payload::Configuration(Configuration::of_voters(voters));
+    Disk::beginning(Entry { id: LogId::new(Term(1), Index(1)), payload })
+}
+
+/// Returns the node name of a host: `n1`, `n2`, … for servers, and `a1`, `a2`, … for client agents.
+pub(super) fn name(n: usize, plan: &Plan) -> String {
+    match n.checked_sub(plan.servers) {
+        None => format!("n{}", n + 1),
+        Some(agent) if plan.duplicate_name && agent + 1 == plan.agents => "a1".to_owned(),
+        Some(agent) => format!("a{}", agent + 1),
+    }
+}
+
+pub(crate) const fn node_id(n: usize) -> NodeId {
+    NodeId(Uuid(n as u128 + 1))
+}
+
+pub(crate) const fn server_id(n: usize) -> ServerId {
+    ServerId(n as u128 + 1)
+}
+
+pub(crate) fn server_address(n: usize) -> String {
+    format!("10.0.0.{}:{SERVER_PORT}", n + 1)
+}
+
+pub(super) fn gossip_address(n: usize, subnet: u8) -> SocketAddr {
+    let last = u8::try_from(n + 1).expect("a plan has few hosts");
+    SocketAddr::from(([10, 0, subnet, last], GOSSIP_PORT))
+}
+
+/// Returns the number of the host that has this IP address now.
+pub(super) fn host_at(hosts: &[Host], address: SocketAddr) -> Option<usize> {
+    let SocketAddr::V4(address) = address else { return None };
+    let [10, 0, subnet, last] = address.ip().octets() else { return None };
+    let n = usize::from(last.checked_sub(1)?);
+    (hosts.get(n)?.subnet == subnet).then_some(n)
+}
+
+const SERVER_PORT: u16 = 8_300;
+const GOSSIP_PORT: u16 = 8_301;

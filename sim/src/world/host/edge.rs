@@ -1,0 +1,207 @@
+//! The edge of an agent. It answers requests from the view, or submits them to the agent.
+
+use std::net::Ipv4Addr;
+
+use bytes::Bytes;
+use tribune_api::dns::{self, ForwardedQuestion, Question, Record, RecordData, RecordKind};
+use tribune_api::error::Error;
+use tribune_api::http::{Request, Response};
+use tribune_api::plan::{self, Plan};
+use tribune_api::query::Asker;
+use tribune_base::id::Uuid;
+use tribune_base::rng::Rng;
+use tribune_base::time::{Duration, Instant};
+use tribune_core::rpc::{self, Forward, IncomingId, Recipient};
+use tribune_core::{
+    Answer, Call, Input, RenderJob, Rendered, Reply, RequestId, Step, View, request,
+};
+
+use super::{Host, World};
+use crate::client::{Http, Ticket};
+use crate::workload::{Action, Lookup};
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Sender {
+    Client(Ticket),
+    /// Another agent that has forwarded the request, and how long it waits.
+    Agent(IncomingId, Duration),
+    /// The shell itself, which joins the LAN pool.
+    Join,
+}
+
+impl Host {
+    pub(super) fn submit(&mut self, sender: Sender, call: Call) -> RequestId {
+        let id = RequestId(self.shell.next_request);
+        self.shell.next_request += 1;
+        self.shell.senders.insert(id, sender);
+        let wait_max = if let Sender::Agent(_, wait) = sender { Some(wait) } else { None };
+        self.handle(Input::Request { id, call, wait_max });
+        id
+    }
+
+    /// Cancels the forwarded requests whose calls satisfy `which`.
+    pub(super) fn cancel_forwarded(&mut self, which: impl Fn(IncomingId) -> bool) {
+        let senders = &mut self.shell.senders;
+        let cancelled =
+            senders.extract_if(.., |_, it| matches!(it, Sender::Agent(call, _) if which(*call)));
+        for (id, _) in cancelled.collect::<Vec<_>>() {
+            self.handle(Input::Cancel(id));
+        }
+    }
+}
+
+impl World {
+    /// Serves the request of a client, unless the client has stopped waiting.
+    pub(super) fn serve_client(&mut self, n: usize, ticket: Ticket) {
+        let Some(pending) = ticket.pending(&mut self.clients) else { return };
+        // The agent may have restarted since the client sent the request.
+        pending.request.incarnation = self.hosts[n].incarnation;
+        let (action, sender) = (pending.request.action, Sender::Client(ticket));
+        if let Action::Lookup(Lookup::Dns(_), ..) = action {
+            self.serve_dns(n, sender, action.subject());
+        } else {
+            let http = Http::of(&pending.request);
+            self.serve_http(n, sender, &http.request(), None);
+        }
+    }
+
+    /// Serves a request that another agent has forwarded.
+    pub(super) fn serve_agent(
+        &mut self,
+        n: usize,
+        id: IncomingId,
+        wait: Duration,
+        forward: &Forward,
+    ) {
+        if let Err(error) = forward.recipient.check(&self.hosts[n].view()) {
+            return self.respond_to_call(n, id, Err(error));
+        }
+        let (sender, from) = (Sender::Agent(id, wait), Some(&forward.recipient));
+        match &forward.request {
+            rpc::Request::Http(it) => self.serve_http(n, sender, &it.as_request(), from),
+            rpc::Request::Dns(it) => {
+                self.serve_dns(n, sender, &String::from_utf8_lossy(&it.packet));
+            }
+            rpc::Request::Query(_) => unreachable!("there is one datacenter"),
+        }
+    }
+
+    fn serve_http(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        request: &Request<'_>,
+        from: Option<&Recipient>,
+    ) {
+        let view = self.hosts[n].view();
+        let Host { shell, incarnation, .. } = &self.hosts[n];
+        let unique =
+            (n as u128) << 96 | u128::from(*incarnation) << 32 | u128::from(shell.next_request);
+        let (now, new_id) = (shell.now, || Uuid::from_entropy(unique));
+        match request::step(request, from, &view, now, &shell.answers, new_id) {
+            Step::Done(answer) => {
+                let response = Response::from(answer);
+                if response.meta.is_some()
+                    && let Plan::Read(read) =
+                        plan::plan(request, &plan::Caller::UNRESTRICTED, &view.context)
+                {
+                    self.oracle.on_rendered(view.snapshot.index(), &read.query, &response);
+                }
+                self.respond_from_view(n, sender, (&view, now), response);
+            }
+            Step::Submit(call) => self.submit(n, sender, call),
+            step @ Step::Join { .. } => unreachable!("no request causes {step:?}"),
+        }
+    }
+
+    /// Looks up the ports of a service. The packet of a simulated question is the name of the service.
+    fn serve_dns(&mut self, n: usize, sender: Sender, service: &str) {
+        let zone = dns::Config { udp_answer_limit: 0, ..dns::Config::new("dc1") };
+        if !self.hosts[n].is_server {
+            let request = rpc::Request::Dns(Box::new(ForwardedQuestion {
+                packet: Bytes::copy_from_slice(service.as_bytes()),
+                tcp: false,
+                client: Ipv4Addr::LOCALHOST.into(),
+                node: String::new(),
+                zone: dns::Config::new(""),
+                translate_wan_addrs: false,
+            }));
+            let forward = Forward { request, recipient: Recipient::AnyServer };
+            return self.submit(n, sender, Call::Forward { forward, wait: Duration::ZERO });
+        }
+        let (name, asker) = (&format!("{service}.service.consul."), &Asker::default());
+        let question =
+            Question { name, kind: RecordKind::Srv, answers_max: usize::MAX, asker, found: None };
+        let (view, rng) = (self.hosts[n].view(), &mut Rng::new(self.now.0 ^ n as u64));
+        let answer = dns::answer(&question, view.snapshot.all(), &view.coordinates, &zone, 0, rng);
+        let port = |it: &Record| {
+            if let RecordData::Srv { port, .. } = it.data { Some(port) } else { None }
+        };
+        let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
+        self.oracle.on_resolved(view.snapshot.index(), service, &ports);
+        self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
+    }
+
+    fn submit(&mut self, n: usize, sender: Sender, call: Call) {
+        let host = &mut self.hosts[n];
+        if let Sender::Client(ticket) = sender
+            && let Some(pending) = ticket.pending(&mut self.clients)
+        {
+            let id = *pending.id.insert(RequestId(host.shell.next_request));
+            if let Call::Read { read, .. } = &call {
+                self.oracle.wakeup.on_read(&pending.request, id, read, host.shell.now);
+            }
+        }
+        host.submit(sender, call);
+    }
+
+    /// Renders one answer for all requests of a job. Returns the input that reports it to the agent.
+    pub(super) fn render(&mut self, n: usize, view: &View, at: Instant, job: RenderJob) -> Input {
+        let response = match job.run(view, at, &self.hosts[n].shell.answers) {
+            Rendered::Unchanged(index) => return Input::Unchanged { ids: job.ids, index },
+            Rendered::Answer(answer) => Response::from(answer),
+        };
+        self.oracle.on_rendered(view.snapshot.index(), &job.query, &response);
+        for id in &job.ids {
+            if let Some(sender) = self.hosts[n].shell.senders.remove(id) {
+                self.respond_from_view(n, sender, (view, at), response.clone());
+            }
+        }
+        Input::Rendered(job.ids)
+    }
+
+    pub(super) fn on_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {
+        match self.hosts[n].shell.senders.remove(&id) {
+            Some(Sender::Join) => self.on_join_reply(n, &result),
+            Some(sender) => self.respond(n, sender, result.map(|it| Answer::from(it).into())),
+            None => {}
+        }
+    }
+
+    /// Checks and sends a response that was rendered from a view at some time.
+    fn respond_from_view(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        source: (&View, Instant),
+        response: Response,
+    ) {
+        if let (Sender::Client(ticket), Some(meta)) = (sender, &response.meta)
+            && let Some(pending) = ticket.pending(&mut self.clients)
+        {
+            self.oracle.on_read_meta(&pending.request, source, meta);
+        }
+        self.respond(n, sender, Ok(response));
+    }
+
+    fn respond(&mut self, n: usize, sender: Sender, result: Result<Response, Error>) {
+        match sender {
+            Sender::Client(ticket) => {
+                self.respond_to_client(ticket, result.unwrap_or_else(Response::from));
+            }
+            Sender::Agent(call, _) => self.respond_to_call(n, call, rpc::Reply::to_forward(result)),
+            Sender::Join => unreachable!("a join has no response"),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! `retry_join`: a client agent joins the servers, and joins them again when it is alone in the pool.
+//! Servers find each other in their logs.
+
+use tribune_api::error::Error;
+use tribune_base::time::Duration;
+use tribune_core::{Call, PoolKind, Reply};
+
+use super::config::gossip_address;
+use super::{HostEvent, Sender, World};
+
+impl World {
+    pub(super) fn begin_joining(&mut self, n: usize) {
+        if !self.hosts[n].is_server {
+            self.schedule(n, self.now + FIRST_DELAY, HostEvent::Join { has_joined: false });
+        }
+    }
+
+    pub(super) fn join(&mut self, n: usize, has_joined: bool) {
+        let (pool, addrs) = (PoolKind::Lan, (0..self.plan.servers).map(|it| gossip_address(it, 0)));
+        let call = if has_joined {
+            Call::Alone { pool }
+        } else {
+            Call::Join { pool, addrs: addrs.collect() }
+        };
+        self.step(n, |world| _ = world.hosts[n].submit(Sender::Join, call));
+    }
+
+    pub(super) fn on_join_reply(&mut self, n: usize, result: &Result<Reply, Error>) {
+        let (has_joined, delay) = match result {
+            Ok(Reply::Alone(true)) => (false, Duration::ZERO),
+            Ok(_) => (true, CHECK_INTERVAL),
+            Err(_) => (false, RETRY_DELAY),
+        };
+        self.schedule(n, self.now + delay, HostEvent::Join { has_joined });
+    }
+}
+
+/// The time between the start and the first attempt.
+const FIRST_DELAY: Duration = Duration::from_millis(20);
+
+/// The time between a failed attempt and the next one.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// How often an agent checks whether it is alone: `retry_interval`.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,0 +1,186 @@
+//! Sends traffic between hosts, and passes arriving traffic to the agent.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use tribune_base::cbor;
+use tribune_base::time::Duration;
+use tribune_core::rpc::{Call, IncomingId, Reply, RpcError};
+use tribune_core::{Input, PoolKind, Wire};
+
+use super::config::{gossip_address, host_at, server_id};
+use super::{Event, RESET, World};
+use crate::client::{self, Ticket};
+use crate::time::SimTime;
+use crate::trace::Place;
+use crate::world::describe;
+
+/// Data that reaches a host.
+#[derive(Debug)]
+pub(crate) enum Arrival {
+    Request(Ticket),
+    Traffic { from: usize, sent: SimTime, traffic: Traffic },
+}
+
+/// Data that one host sends to another.
+#[derive(Clone, Debug)]
+pub(crate) enum Traffic {
+    Message(Box<Wire>),
+    Packet(Bytes),
+    Call { id: IncomingId, wait: Duration, call: Box<Call> },
+    Response { id: IncomingId, result: Box<Result<Reply, RpcError>> },
+    Cancel(IncomingId),
+}
+
+impl World {
+    pub(super) fn send_message(&mut self, n: usize, address: &str, message: Wire) {
+        if let Wire::Raft(_, message) = &message {
+            self.oracle.on_send(&self.hosts[n].after(n), message, &self.disks[n]);
+        }
+        if self.plan.knobs.through_bytes {
+            let decoded = cbor::decode(&cbor::encode(&message));
+            assert_eq!(decoded.as_ref(), Ok(&message), "encoding changes a message");
+        }
+        if let Some(to) = self.resolve(address) {
+            self.send(n, to, Traffic::Message(Box::new(message)));
+        }
+    }
+
+    pub(super) fn send_packet(&mut self, n: usize, address: SocketAddr, packet: Bytes) {
+        if let Some(to) = host_at(&self.hosts, address) {
+            self.send(n, to, Traffic::Packet(packet));
+        }
+    }
+
+    /// Returns the number of the host at `host:port`.
+    pub(super) fn resolve(&self, address: &str) -> Option<usize> {
+        host_at(&self.hosts, address.parse().ok()?)
+    }
+
+    /// Sends traffic, which may be lost or delayed. Raft messages and packets may also arrive twice.
+    pub(super) fn send(&mut self, from: usize, to: usize, traffic: Traffic) {
+        let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
+        let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
+        let may_repeat = matches!(&traffic, Traffic::Message(it) if matches!(**it, Wire::Raft(..)))
+            || matches!(traffic, Traffic::Packet(_));
+        let sent = self.now;
+        let event =
+            |traffic| Event::Arrive { host: to, what: Arrival::Traffic { from, sent, traffic } };
+        match fate.again {
+            Some(again) if may_repeat => self.heap.push(again, event(traffic.clone())),
+            Some(_) => self.net.withdraw(from, to),
+            None => {}
+        }
+        self.heap.push(first, event(traffic));
+    }
+
+    fn lose(&mut self, from: usize, to: usize, traffic: &Traffic) {
+        match traffic {
+            Traffic::Message(message) => self.note(Place::Host(from), "lost", to as u64, || {
+                format!("to {}: {}", Place::Host(to), describe::message(message))
+            }),
+            Traffic::Call { id, .. } | Traffic::Response { id, .. } => self.break_call(*id),
+            Traffic::Packet(_) | Traffic::Cancel(_) => {}
+        }
+    }
+
+    /// Passes `first` to the agent, with all that arrives at the same time. They share a step, and so a log
+    /// batch.
+    pub(crate) fn arrive(&mut self, n: usize, first: Arrival) {
+        if !self.admit(n, &first) {
+            return;
+        }
+        let mut others = Vec::new();
+        while others.len() + 1 < BATCH_MAX
+            && matches!(self.heap.peek_at(self.now), Some(Event::Arrive { host, .. }) if *host == n)
+            && let Some((_, Event::Arrive { what, .. })) = self.heap.pop()
+        {
+            if self.admit(n, &what) {
+                others.push(what);
+            }
+        }
+        self.step(n, |world| {
+            for arrival in std::iter::once(first).chain(others) {
+                match arrival {
+                    Arrival::Request(ticket) => world.serve_client(n, ticket),
+                    Arrival::Traffic { from, sent, traffic } => {
+                        world.receive(n, from, sent, traffic);
+                    }
+                }
+            }
+        });
+    }
+
+    /// Returns whether the agent receives `arrival`. Otherwise a sender with a connection gets an error.
+    fn admit(&mut self, n: usize, arrival: &Arrival) -> bool {
+        let is_up = self.hosts[n].is_running();
+        let (from, sent, traffic) = match arrival {
+            Arrival::Traffic { from, sent, traffic } => (*from, *sent, traffic),
+            Arrival::Request(ticket) => {
+                if !is_up {
+                    self.reply_to_client(*ticket, client::Reply::Refused, RESET);
+                }
+                return is_up;
+            }
+        };
+        let arrives = self.net.arrive(from, n) && !self.is_left_over(sent, traffic);
+        if let (Traffic::Call { id, .. }, false) = (traffic, is_up) {
+            self.fail_call(*id, RpcError::Unsent, RESET);
+        } else if !arrives {
+            self.lose(from, n, traffic);
+        } else if let Traffic::Response { id, .. } = traffic {
+            // The caller may have cancelled the call, or crashed.
+            return self.calls.remove(id).is_some();
+        }
+        arrives && is_up
+    }
+
+    /// Whether traffic from before the faults were healed arrives too late after that. Old heartbeats would
+    /// delay the election of a leader beyond its time limit.
+    fn is_left_over(&self, sent: SimTime, traffic: &Traffic) -> bool {
+        let is_late = |healed: SimTime| sent < healed && healed + LEFT_OVER_MAX < self.now;
+        self.oracle.liveness.healed.is_some_and(is_late)
+            && !matches!(traffic, Traffic::Packet(_) | Traffic::Cancel(_))
+    }
+
+    fn receive(&mut self, n: usize, from: usize, sent: SimTime, traffic: Traffic) {
+        let (now, place, sender) = (self.now, Place::Host(n), Some((Place::Host(from), sent)));
+        let input = match traffic {
+            Traffic::Message(message) => {
+                if let Wire::Raft(_, message) = &*message {
+                    self.oracle.on_receive(n, message, self.hosts[n].shell.now);
+                }
+                let (digest, text) = (describe::digest(&message), || describe::message(&message));
+                self.trace.note_from(now, place, "deliver", sender, digest, text);
+                Input::Message { from: server_id(from), message: *message }
+            }
+            Traffic::Packet(packet) => {
+                let from = gossip_address(from, self.hosts[from].subnet);
+                Input::Packet { pool: PoolKind::Lan, from, packet }
+            }
+            Traffic::Call { id, wait, call } => {
+                self.trace.note_from(now, place, "call", sender, 1, || format!("{call:?}"));
+                if let Call::Forward(forward) = *call {
+                    return self.serve_agent(n, id, wait, &forward);
+                }
+                Input::Call { id, call: *call }
+            }
+            Traffic::Response { id, result } => {
+                self.trace.note_from(now, place, "call", sender, 1, || format!("{result:?}"));
+                self.oracle.entropy.on_response(n, &result);
+                Input::Response { id: id.call, result: *result }
+            }
+            Traffic::Cancel(id) => {
+                self.hosts[n].cancel_forwarded(|it| it == id);
+                Input::CallCancelled(id)
+            }
+        };
+        self.hosts[n].handle(input);
+    }
+}
+
+/// How long traffic may still arrive that was in flight when the faults were healed.
+const LEFT_OVER_MAX: Duration = Duration::from_secs(1);
+
+/// The maximum number of arrivals in one step.
+const BATCH_MAX: usize = 256;

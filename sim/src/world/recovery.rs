@@ -1,0 +1,196 @@
+//! The end of a plan: all remaining faults are healed, and the cluster must recover in time.
+
+use tribune_base::time::Duration;
+use tribune_raft as raft;
+
+use super::host::config::{node_id, server_id};
+use super::{Event, Host, World};
+use crate::oracle::{Observation, Outcome, detection, entropy};
+use crate::trace::Place;
+use crate::workload::{Action, KEYS, Key, Mode, Op};
+
+impl World {
+    /// Heals all faults of the client agents, and of all servers or a quorum of them. The other servers stay
+    /// cut off.
+    pub(super) fn heal(&mut self) {
+        let servers = self.servers_to_heal();
+        self.healed = servers.iter().copied().chain(self.plan.servers..self.hosts.len()).collect();
+        self.note(Place::World, "heal", servers.len() as u64, || {
+            format!("servers {:?}", servers.iter().map(|it| it + 1).collect::<Vec<_>>())
+        });
+        self.net.heal(self.now, |it| self.healed.contains(&it));
+        self.break_calls_of_cut_hosts();
+        for n in self.healed.clone() {
+            self.heal_disk(n);
+            self.set_rate(n, 1_000);
+            self.resume(n);
+            self.start(n);
+            self.free_space(n);
+        }
+        self.clients.iter_mut().for_each(crate::client::Client::stop);
+        self.oracle.liveness.healed = Some(self.now);
+        self.heap.push(self.now, Event::CheckRecovery);
+    }
+
+    /// Returns the servers to heal: all of them, or a random majority if the plan says so. The Raft group may
+    /// be changing, and servers may know different configurations. If the majority is not a quorum in each
+    /// of them, all servers are healed.
+    fn servers_to_heal(&self) -> Vec<usize> {
+        let all: Vec<_> = (0..self.plan.servers).collect();
+        if !self.plan.quorum_only {
+            return all;
+        }
+        let mut majority = all.clone();
+        tribune_base::rng::Rng::stream(self.plan.seed, "core").shuffle(&mut majority);
+        majority.truncate(self.plan.servers / 2 + 1);
+        majority.sort_unstable();
+        let is_quorum = |group: &raft::Configuration| {
+            group.agreed(|id| u8::from(majority.iter().any(|it| server_id(*it) == id))) == 1
+        };
+        let mut agents = self.servers().iter().filter_map(Host::agent);
+        let suffices = self.disks.iter().all(|it| it.configurations().all(is_quorum))
+            && agents.all(|it| is_quorum(it.raft().configuration()));
+        if suffices { majority } else { all }
+    }
+
+    /// Checks how far the cluster has recovered, and whether it has missed a time limit.
+    pub(super) fn check_recovery(&mut self) {
+        let mut liveness = self.oracle.liveness;
+        let leads = self.leader().is_some_and(|it| self.healed.contains(&it));
+        if leads && !liveness.probed {
+            liveness.probed = true;
+            self.probe();
+        }
+        // The leader from before the heal may have lost its quorum. When it steps down, the time starts
+        // again with the next leader.
+        liveness.elected =
+            liveness.elected.or(Some(self.now)).filter(|_| leads || liveness.served.is_some());
+        if liveness.served.is_some() && liveness.agreed.is_none() && self.agrees() {
+            liveness.agreed = Some(self.now);
+        }
+        if liveness.agreed.is_some() && liveness.synced.is_none() {
+            match self.catalog_problem() {
+                None => liveness.synced = Some(self.now),
+                Some((id, text)) if liveness.is_late(self.now, self.plan.knobs.sync) => {
+                    self.oracle.report.require(false, id, || text);
+                }
+                Some(_) => {}
+            }
+        }
+        self.oracle.liveness = liveness;
+        let leader_wait_max = self.plan.knobs.raft.election_timeout * 2;
+        if let Some((id, text)) = liveness.overdue(self.now, leader_wait_max) {
+            let states = self.describe_servers();
+            self.oracle.report.require(false, id, || format!("{text}: {states}"));
+        }
+        self.after(CHECK_INTERVAL, Event::CheckRecovery);
+    }
+
+    /// Lets the last client test the recovery: it sends some writes, and then reads each key.
+    fn probe(&mut self) {
+        let client = self.clients.len() - 1;
+        let writes = (0..).map(|n| Action::Set((n % KEYS.len()) as Key));
+        let reads = (0..KEYS.len()).map(|n| Action::Get(n as Key, Mode::Consistent));
+        let script = &mut self.clients[client].script.ops;
+        let write_count = crate::oracle::WRITES as usize + 4;
+        for (serial, action) in writes.take(write_count).chain(reads).enumerate() {
+            script.push(Op { serial: serial as u32, gap: PROBE_GAP, server: None, action });
+        }
+        self.schedule_next(client);
+    }
+
+    /// Records the outcome of a request that tests the recovery.
+    pub(super) fn probed(&mut self, observation: Observation) {
+        let liveness = &mut self.oracle.liveness;
+        if matches!(observation.outcome, Outcome::Done(_)) {
+            liveness.acknowledged += 1;
+        } else if observation.outcome != Outcome::Read {
+            // The write was refused, or its outcome is unknown. Send another one.
+            let client = self.clients.len() - 1;
+            let script = &mut self.clients[client].script.ops;
+            let serial = script.len() as u32;
+            script.push(Op { serial, gap: CHECK_INTERVAL, server: None, action: Action::Set(0) });
+        }
+        if liveness.served.is_none() && crate::oracle::WRITES <= liveness.acknowledged {
+            liveness.served = Some(self.now);
+        }
+    }
+
+    /// Whether all healed servers have applied the whole log, and no client or server has a pending request.
+    fn agrees(&self) -> bool {
+        let last = self.oracle.truth.last();
+        let Some(leader) = self.leader().and_then(|it| self.hosts[it].agent()) else {
+            return false;
+        };
+        let agrees = |n: &usize| {
+            let Some(agent) = self.hosts[*n].agent().filter(|it| it.waiting() == 0) else {
+                return false;
+            };
+            if agent.version().applied == last.id.index {
+                *agent.store().view() == last.state
+            } else {
+                !leader.raft().configuration().is_member(server_id(*n))
+            }
+        };
+        self.clients.iter().all(|it| it.pending.is_none() && it.next().is_none())
+            && leader.raft().is_configuration_settled()
+            && self.healed.iter().filter(|it| **it < self.plan.servers).all(agrees)
+    }
+
+    /// Returns a difference between the catalog and the agents, with the violated invariant. A cluster
+    /// without client agents is not checked.
+    fn catalog_problem(&self) -> Option<(&'static str, String)> {
+        if self.plan.agents == 0 {
+            return None;
+        }
+        let state = &self.oracle.truth.last().state;
+        for (n, host) in self.hosts.iter().enumerate() {
+            // If two agents have the same name, the catalog has only one of them.
+            let is_shared = 1 < self.hosts.iter().filter(|it| it.name == host.name).count();
+            if is_shared && state.all().node(&host.name).1.and_then(|it| it.id) != Some(node_id(n))
+            {
+                continue;
+            }
+            let is_healed = self.healed.contains(&n);
+            if let Some(problem) = detection::problem(state, &host.name, is_healed) {
+                return Some(("CH-5", problem));
+            }
+            let problem = match host.agent() {
+                _ if !is_healed => None,
+                Some(agent) => entropy::problem(state, agent.local()),
+                None => Some(format!("{} is down", host.name)),
+            };
+            if let Some(problem) = problem {
+                return Some(("CH-4", problem));
+            }
+        }
+        None
+    }
+
+    /// Describes the state of all servers in one line.
+    fn describe_servers(&self) -> String {
+        let state = |(n, it): (usize, &Host)| {
+            let Some(agent) = it.agent() else { return format!("n{} is down", n + 1) };
+            let (raft, waiting) = (agent.raft(), agent.waiting());
+            let applied = agent.version().applied;
+            format!(
+                "n{} {:?} term {} last {} commit {} applied {applied} waiting {waiting}",
+                n + 1,
+                raft.role(),
+                raft.term(),
+                raft.last(),
+                raft.commit(),
+            )
+        };
+        let states: Vec<_> = self.servers().iter().enumerate().map(state).collect();
+        let waiting = self.clients.iter().filter(|it| it.pending.is_some()).count();
+        let last = self.oracle.truth.last().id;
+        format!("{}; {waiting} clients wait, {last} is committed", states.join("; "))
+    }
+}
+
+/// The time between two checks of the recovery.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The time between two requests that test the recovery.
+const PROBE_GAP: Duration = Duration::from_millis(20);

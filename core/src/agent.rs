@@ -199,6 +199,7 @@ impl Agent {
             }
         }
         if let Some(server) = &mut self.server {
+            any |= server.advance_locks(&mut self.cx);
             server.send_proposals(&mut self.cx);
         }
         while let Some(result) = self.cx.poll_call_result() {
@@ -237,6 +238,10 @@ impl Agent {
                 let call = PendingOperatorCall { call, pretty, request, leader_deadline };
                 return self.start(id, ServerRequest::OperatorCall(call));
             }
+            Call::Lock(call) => match server {
+                Some(server) => return server.wait_for_lock(cx, id, call, wait_max),
+                None => Err(Error::NotReady),
+            },
             Call::Agent(AgentCall::Leave) => return self.leave(id),
             Call::Agent(call) => {
                 let server = server.as_deref();

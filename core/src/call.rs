@@ -6,6 +6,7 @@ use tribune_api::agent::AgentCall;
 use tribune_api::event::{EventList, FireEvent};
 use tribune_api::http::OwnedRequest;
 use tribune_api::keyring::KeyringCall;
+use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorCall;
 use tribune_api::plan::{Read, Write};
 use tribune_base::time::Duration;
@@ -18,6 +19,8 @@ use crate::rpc::Forward;
 pub enum Call {
     /// Commit a log entry.
     Write(Write),
+    /// Wait in the queue of a lock.
+    Lock(LockWait),
     /// Answer a query that the [view](crate::View) cannot answer, because it is not fresh enough or the
     /// client waits for a change.
     Read {
@@ -83,13 +86,14 @@ pub enum Call {
 }
 
 impl Call {
-    /// Whether the call may still take effect if the agent stops before it replies.
+    /// Whether the call may still take effect if the agent stops before it replies, and must not be repeated.
     pub fn changes(&self) -> bool {
         match self {
             Self::Write(_) => true,
             Self::Operator { call, .. } => call.changes(),
             Self::Forward { forward, .. } => forward.request.changes(),
             Self::Read { .. }
+            | Self::Lock(_)
             | Self::Agent(_)
             | Self::Reload(_)
             | Self::Join { .. }

@@ -101,6 +101,12 @@ impl Cx {
         self.now + wait_max.map_or(hold_max, |it| it.min(hold_max / 2))
     }
 
+    /// When a request stops that waits for `wait`. An agent that has forwarded it waits for `wait_max`, and the
+    /// response must reach that agent in time.
+    pub(crate) fn wait_deadline(&self, wait: Duration, wait_max: Option<Duration>) -> Instant {
+        self.now + wait_max.map_or(wait, |it| wait.min(it - TRAVEL_MAX.min(it / 4)))
+    }
+
     /// Sends a message to another server of this datacenter, if its address is known.
     pub(crate) fn send(&mut self, to: ServerId, message: Wire) {
         if let Some(to) = self.directory.address(to).cloned() {

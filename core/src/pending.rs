@@ -44,6 +44,8 @@ pub(crate) enum Pending {
     Apply { index: Index, read: PendingRead },
     /// A change of the state.
     Change(PendingRead),
+    /// A lock.
+    Lock,
     /// A datacenter that has instances of a prepared query.
     Failover(Box<Failover>),
     /// The shell, which renders the answer.
@@ -73,6 +75,7 @@ impl Pending {
             | Self::ConfigurationChange
             | Self::LeaderTransfer { .. } => Err(Error::Timeout),
             Self::Change(_)
+            | Self::Lock
             | Self::Rendering(_)
             | Self::Forwarded
             | Self::ForwardedOperatorCall(_)
@@ -131,6 +134,8 @@ pub(crate) struct PendingRead {
 pub(crate) enum Proposer {
     /// A client.
     Client(RequestId),
+    /// This server, for a client that waits for a lock.
+    Lock(RequestId),
     /// This agent, for its services and checks.
     Sync(SyncId),
     /// Another agent. `n` is the position of the entry in its call.
@@ -203,6 +208,7 @@ impl PendingRequests {
             | Pending::Confirmation(_)
             | Pending::Failover(_)
             | Pending::Change(_)
+            | Pending::Lock
             | Pending::Rendering(_)
             | Pending::Forwarded => return,
         };

@@ -3,6 +3,7 @@
 use tribune_api::agent::Member;
 use tribune_api::event::UserEvent;
 use tribune_api::http::{ReadMeta, Response};
+use tribune_api::kv::lock_response;
 use tribune_api::operator::OperatorReply;
 use tribune_api::plan::WriteAnswer;
 use tribune_api::query::Failover;
@@ -21,6 +22,8 @@ pub enum Reply {
     Answer(Answer),
     /// The log entry at `index` was applied with these outcomes. `answer` is the form of the response.
     Committed { index: Index, outcomes: Vec<Outcome>, answer: WriteAnswer, pretty: bool },
+    /// A client's wait for a lock has ended. It has a fencing token if it holds the lock.
+    Lock { token: Option<Index>, pretty: bool },
     /// What a prepared query has found in other datacenters.
     FailedOver { found: Box<Failover>, meta: ReadMeta },
     /// The event that this agent has sent.
@@ -55,6 +58,7 @@ impl From<Reply> for Answer {
             Reply::Committed { index, outcomes, answer, pretty } => {
                 answer.response(index, outcomes, pretty)
             }
+            Reply::Lock { token, pretty } => lock_response(token, pretty),
             Reply::FailedOver { found, meta } => found.response(meta),
             Reply::Fired { event, pretty } => event.fired(pretty),
             Reply::Operator { reply, pretty } => reply.response(pretty),

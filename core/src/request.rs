@@ -71,13 +71,7 @@ pub fn step(
             forward(rpc::Request::Http(request), recipient, there.wait)
         }
         plan if !view.is_server => {
-            let mut wait = Duration::ZERO;
-            if let Plan::Read(read) = &plan
-                && read.min_index != Index(0)
-            {
-                wait = read.wait;
-            }
-            forward(rpc::Request::Http(owned()), Recipient::AnyServer, wait)
+            forward(rpc::Request::Http(owned()), Recipient::AnyServer, plan.wait())
         }
         Plan::Status(call) => {
             let datacenters = view.coordinates.datacenter_names(&view.context);
@@ -92,6 +86,7 @@ pub fn step(
             write.identify(new_id);
             Step::Submit(Call::Write(write))
         }
+        Plan::Lock(lock) => Step::Submit(Call::Lock(lock)),
         Plan::Read(read) => self::read(read, view, now, answers),
     }
 }

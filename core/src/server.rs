@@ -11,14 +11,16 @@ pub(crate) mod consensus;
 mod discovery;
 mod failover;
 mod leadership;
+mod lock;
 mod operator;
 mod read;
 mod replica;
 mod write;
 
+use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorReply;
 use tribune_base::id::{Index, LogId, ServerId};
-use tribune_base::time::Instant;
+use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, MemberEvent};
 use tribune_local::SyncFailed;
 use tribune_raft::{self as raft, Configuration, Payload, Role};
@@ -40,6 +42,7 @@ use bootstrap::Bootstrap;
 use consensus::{Consensus, LeaderClock};
 use discovery::Discovery;
 use leadership::{LeaderContext, Leadership};
+use lock::LockWaits;
 use read::Reads;
 use replica::Replica;
 use write::Writes;
@@ -51,6 +54,7 @@ pub(crate) struct Server {
     replica: Replica,
     reads: Reads,
     writes: Writes,
+    locks: LockWaits,
     discovery: Discovery,
     bootstrap: Bootstrap,
     /// The duties of the leader. Invariant: `Some` exactly while this server is an established leader.
@@ -72,6 +76,7 @@ impl Server {
             replica: Replica::new(store, applied),
             reads: Reads::default(),
             writes: Writes::default(),
+            locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
             bootstrap: Bootstrap::default(),
             leadership: None,
@@ -159,7 +164,8 @@ impl Server {
     pub(crate) fn poll_timeout(&self) -> Instant {
         let leadership = self.leadership.as_ref().map_or(Instant::NEVER, Leadership::poll_timeout);
         let discovery = self.discovery.poll_timeout();
-        self.consensus.poll_timeout().min(self.reads.poll_timeout()).min(leadership).min(discovery)
+        let clients = self.reads.poll_timeout().min(self.locks.poll_timeout());
+        self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
 
     /// Lets the duties of the leader act, if this server leads.
@@ -193,6 +199,22 @@ impl Server {
         }
     }
 
+    /// Has a client wait for a lock.
+    pub(crate) fn wait_for_lock(
+        &mut self,
+        cx: &mut Cx,
+        id: RequestId,
+        call: LockWait,
+        wait_max: Option<Duration>,
+    ) {
+        self.locks.start(cx, id, call, wait_max);
+    }
+
+    /// Takes the next steps for the clients that wait for locks. Returns whether there were any.
+    pub(crate) fn advance_locks(&mut self, cx: &mut Cx) -> bool {
+        self.locks.advance(cx, &mut self.consensus, &self.replica, &mut self.writes)
+    }
+
     /// Has a request wait for a leader.
     pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
         self.consensus.hold(cx, id, request);
@@ -208,6 +230,7 @@ impl Server {
     /// Forgets a client that has closed its connection.
     pub(crate) fn cancel(&mut self, id: RequestId) {
         self.reads.cancel(id);
+        self.locks.cancel(id);
     }
 
     /// Executes a call of another agent.
@@ -410,6 +433,7 @@ impl Server {
                     let applied = self.replica.apply(entry.id, &commands);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
+                        self.locks.on_change(topic);
                     }
                     if let Some(proposer) = self.writes.committed(entry.id) {
                         self.on_outcomes(cx, local, proposer, entry.id.index, applied.outcomes);
@@ -462,6 +486,7 @@ impl Server {
             Proposer::Peer { call, n } => {
                 self.writes.respond(cx, call, n, Ok(Committed { index, outcomes }));
             }
+            Proposer::Lock(id) => self.writes.on_lock_result(id, Ok(Committed { index, outcomes })),
             Proposer::Duty => {}
         }
     }
@@ -485,6 +510,7 @@ impl Server {
     ) {
         self.writes.on_leader_changed(cx, &mut self.consensus, local);
         self.consensus.on_role_changed();
+        self.locks.recheck();
         self.leadership = None;
         if role == Role::Leader {
             return self.establish(cx, membership, local);
@@ -519,6 +545,7 @@ impl Server {
         self.replica = Replica::new(store, last.index);
         self.consensus.on_snapshot_installed(cx, last);
         self.reads.recheck_parked(cx, &self.replica);
+        self.locks.recheck();
         self.reads.on_applied(cx, &self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);
     }

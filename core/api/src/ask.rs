@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::evaluate::{AGENT, Evaluate, Selection};
 use crate::filter::{Filter, Rows};
 use crate::http::Request;
+use crate::kv::waits_for_lock;
 use crate::plan::{Consistency, Context, Plan, Read, Remote, Write, WriteAnswer};
 use crate::wan;
 
@@ -86,11 +87,10 @@ impl<'a> Ask<'a> {
         }
         // The other datacenter refuses an invalid wait at once.
         let wait = match self.waiting() {
-            Ok((index, wait)) if index != Index(0) => wait,
+            Ok((index, wait)) if index != Index(0) || waits_for_lock(self.request) => wait,
             Ok(_) | Err(_) => Duration::ZERO,
         };
-        let changes = self.request.method.changes();
-        Some(Plan::Remote(Remote { datacenter: named.to_owned(), changes, wait }))
+        Some(Plan::Remote(Remote { datacenter: named.to_owned(), wait }))
     }
 }
 
@@ -249,7 +249,7 @@ impl Ask<'_> {
 }
 
 /// Decodes the parameters. Invalid escapes stand for themselves.
-fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
+pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
     // Old scripts separate parameters by semicolons, as HTML 4 recommends in appendix B.2.2.
     let pairs = query.split(['&', ';']).filter(|it| !it.is_empty());
     let decoded = pairs.map(|pair| {
@@ -288,7 +288,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 
 /// Parses a duration. `Some(None)`: it is zero or negative, which counts as not given. `None`: it
 /// is invalid.
-fn signed_duration(text: &str) -> Option<Option<Duration>> {
+pub(crate) fn signed_duration(text: &str) -> Option<Option<Duration>> {
     match text.strip_prefix('-') {
         Some(rest) => duration::parse(rest).ok().map(|_| None),
         None => duration::parse(text).ok().map(|it| Some(it).filter(|it| !it.is_zero())),

@@ -238,9 +238,11 @@ impl<'a> Request<'a> {
 }
 
 impl OwnedRequest {
-    /// Whether the request may change something. Otherwise it may be executed twice.
+    /// Whether the request may make a change that must not be made twice.
     pub fn changes(&self) -> bool {
-        self.method.changes() && !self.path.starts_with("/v1/session/renew/")
+        self.method.changes()
+            && !self.path.starts_with("/v1/session/renew/")
+            && !crate::kv::waits_for_lock(&self.as_request())
     }
 
     /// The request for the next piece of a body: [`Response::next`] contains its `parameters`.

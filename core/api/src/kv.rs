@@ -1,5 +1,6 @@
 //! `/v1/kv/*`: keys and values.
 
+mod lock;
 mod pieces;
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ use crate::json::{Base64, Json, Text, object};
 use crate::plan::{Plan, WriteAnswer};
 use crate::session;
 
+pub(crate) use lock::waits_for_lock;
+pub use lock::{LockWait, lock_response};
 pub use pieces::Pieces;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
@@ -163,6 +166,13 @@ fn put(ask: &Ask<'_>) -> Result<Plan, Error> {
     let ttl = ask.filled("ttl").map(parse_ttl).transpose()?;
     let value = ask.request.body.clone();
     check_len(ask, &value)?;
+    if let Some(session) = acquire.filter(|_| waits_for_lock(ask.request)) {
+        let (wait, ticket) = (ask.waiting()?.1, kv::Ticket::default());
+        let request = kv::LockRequest { key, value, flags, session, ticket, wait, ttl };
+        let plan =
+            Plan::Lock(LockWait { request, caller: ask.caller.clone(), pretty: ask.pretty() });
+        return Ok(ask.other_datacenter("").unwrap_or(plan));
+    }
     let limit = ttl.map(|ttl| Command::Limit { key: key.clone(), ttl });
     let command = match (cas, acquire, release) {
         (Some(index), ..) => Command::Cas { key, value, flags, index: Index(index) },

@@ -5,7 +5,7 @@
 //!                                      ├─ Read:   Query::evaluate(snapshot) ──> response
 //!                                      ├─ Write:  commit the command, then WriteAnswer::response(outcome)
 //!                                      ├─ Agent:  agent::perform(services and checks of this agent)
-//!                                      └─ Status, Pool, Operator, Remote: the core or another agent answers
+//!                                      └─ Lock, Status, Pool, Operator, Remote: the core or another agent answers
 //! ```
 //!
 //! # Where to start reading

@@ -10,9 +10,10 @@ use crate::agent::AgentCall;
 use crate::endpoint;
 use crate::error::Error;
 use crate::event::{EventList, FireEvent};
-use crate::http::{FENCING_TOKEN, OwnedRequest, Request, Response};
+use crate::http::{OwnedRequest, Request, Response};
 use crate::json::{Json, object};
 use crate::keyring::KeyringCall;
+use crate::kv::{LockWait, lock_response};
 use crate::operator::OperatorCall;
 use crate::{txn, wan};
 
@@ -57,6 +58,8 @@ pub enum Plan {
     Answer(Response),
     /// Commit a command.
     Write(Write),
+    /// Wait in the queue of a lock.
+    Lock(LockWait),
     /// Evaluate a query on the replicated state.
     Read(Read),
     /// Read or change this agent's own services and checks:
@@ -82,8 +85,6 @@ pub enum Plan {
 pub struct Remote {
     /// The datacenter.
     pub datacenter: String,
-    /// Whether the request may change something. If so, it must not be repeated.
-    pub changes: bool,
     /// How long the request may wait there for a change, before jitter.
     pub wait: Duration,
 }
@@ -187,6 +188,21 @@ pub fn plan(request: &Request<'_>, caller: &Caller, context: &Context) -> Plan {
     endpoint::plan(request, caller, context).unwrap_or_else(|error| Plan::Answer(error.into()))
 }
 
+impl Plan {
+    /// How long the request may wait for a change of the replicated state.
+    pub fn wait(&self) -> Duration {
+        if let Self::Read(read) = self
+            && read.min_index != Index(0)
+        {
+            read.wait
+        } else if let Self::Lock(lock) = self {
+            lock.request.wait
+        } else {
+            Duration::ZERO
+        }
+    }
+}
+
 impl Context {
     /// The default settings.
     pub fn new(datacenter: impl Into<String>, node: impl Into<String>) -> Self {
@@ -247,11 +263,8 @@ impl WriteAnswer {
             Err(refusal) => return Error::from(refusal).into(),
         };
         match self {
-            Self::Lock if done => {
-                let response = Json::of(&done).response(pretty);
-                response.with_header(FENCING_TOKEN, index.to_string())
-            }
-            Self::Bool | Self::Lock => Json::of(&done).response(pretty),
+            Self::Lock => lock_response(done.then_some(index), pretty),
+            Self::Bool => Json::of(&done).response(pretty),
             Self::Id(id) => Json::of(&object! { "ID": id }).response(pretty),
             Self::Empty | Self::Txn => Response::empty(200),
             Self::Form(form) => form.response(done),

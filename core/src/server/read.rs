@@ -15,7 +15,7 @@ use tribune_state::{ChangedTopic, Snapshot, WatchId, Watches};
 use super::consensus::Consensus;
 use super::failover;
 use super::replica::Replica;
-use crate::cx::{Cx, TRAVEL_MAX};
+use crate::cx::Cx;
 use crate::output::Output;
 use crate::pending::{Pending, PendingRead, RequestId, ServerRequest};
 use crate::render::RenderJob;
@@ -39,11 +39,8 @@ impl PendingRead {
         wait_max: Option<Duration>,
     ) -> Self {
         // The random part spreads the next requests of clients that came at the same time.
-        let mut deadline = cx.now() + read.wait + cx.rng.up_to(read.wait / 16);
-        if let Some(wait_max) = wait_max {
-            // The response must reach the other agent in time.
-            deadline = deadline.min(cx.now() + (wait_max - TRAVEL_MAX.min(wait_max / 4)));
-        }
+        let wait = read.wait + cx.rng.up_to(read.wait / 16);
+        let deadline = cx.wait_deadline(wait, wait_max);
         Self { read, seen, deadline, leader_deadline: cx.leader_deadline(wait_max) }
     }
 }

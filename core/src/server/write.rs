@@ -36,6 +36,8 @@ pub(crate) struct Writes {
     unapplied: BTreeMap<(Index, SyncId), Vec<Outcome>>,
     /// The entries that other agents have sent.
     incoming: IncomingProposals,
+    /// The results of [`commit_lock`](Self::commit_lock).
+    lock_results: VecDeque<(RequestId, CommandResult)>,
 }
 
 impl Writes {
@@ -197,6 +199,7 @@ impl Writes {
             }
             (Proposer::Sync(id), Err(_)) => local.synced(cx.now(), id, Err(SyncFailed)),
             (Proposer::Peer { call, n }, result) => self.respond(cx, call, n, result),
+            (Proposer::Lock(id), result) => self.on_lock_result(id, result),
             (Proposer::Duty, _) => unreachable!("a leader commits its own entries"),
         }
     }
@@ -238,6 +241,7 @@ impl Writes {
                 Proposer::Peer { call, n } => {
                     self.respond(cx, call, n, Err(RpcError::LeadershipLost));
                 }
+                Proposer::Lock(id) => self.on_lock_result(id, Err(RpcError::LeadershipLost)),
                 Proposer::Duty => {}
             }
         }
@@ -262,6 +266,32 @@ impl Writes {
         if !proposed {
             local.synced(cx.now(), id, Err(SyncFailed));
         }
+    }
+
+    /// Commits a command for a client that waits for a lock. Exactly one result follows.
+    pub(crate) fn commit_lock(
+        &mut self,
+        cx: &Cx,
+        consensus: &mut Consensus,
+        replica: &Replica,
+        id: RequestId,
+        proposal: Proposal,
+    ) {
+        let proposer = Proposer::Lock(id);
+        if consensus.other_leader().is_some() {
+            self.forward(proposal, proposer);
+        } else if let Err(error) = self.propose_encoded(cx, consensus, replica, &proposal, proposer)
+        {
+            self.on_lock_result(id, Err(error));
+        }
+    }
+
+    pub(crate) fn on_lock_result(&mut self, id: RequestId, result: CommandResult) {
+        self.lock_results.push_back((id, result));
+    }
+
+    pub(crate) fn poll_lock_result(&mut self) -> Option<(RequestId, CommandResult)> {
+        self.lock_results.pop_front()
     }
 
     /// Commits entries of another server's clients. Only the leader does.

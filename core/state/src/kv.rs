@@ -5,10 +5,12 @@
 //! can wait for them any more. The table stores the newest index among the reaped tombstones, because the
 //! index of a read must never go back.
 //!
-//! `lock.rs` has the locks of keys, their delays, and keys that expire.
+//! `lock.rs` has the locks of keys, their delays, and keys that expire. `queue.rs` has the sessions that wait
+//! for a lock.
 
 mod entry;
 mod lock;
+mod queue;
 
 use std::cmp;
 use std::ops::Bound;
@@ -27,6 +29,9 @@ use self::entry::{Keyed, Parts, Row, SearchKey};
 pub use self::lock::Availability;
 use self::lock::Due;
 pub(crate) use self::lock::end_locks;
+use self::queue::Queues;
+pub(crate) use self::queue::grant_freed_locks;
+pub use self::queue::{LockRequest, Progress, Ticket, Waiter};
 use crate::change_log::{BeforeAfter, Change as RowChange, ChangeLog};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
@@ -86,7 +91,7 @@ pub enum Command {
         #[n(0)]
         through: Index,
     },
-    /// Sets a key and locks it, if no other session holds the lock and no lock delay is in force.
+    /// Sets a key and locks it, if no other session holds or awaits the lock and no lock delay is in force.
     #[n(7)]
     Acquire {
         #[cbor(n(0), with = "cbor::bytes")]
@@ -110,15 +115,6 @@ pub enum Command {
         #[n(3)]
         session: SessionId,
     },
-    /// Unlocks a key if its lock was acquired at this index, and not again since. A server returns a lock
-    /// when the client that waited for it has disconnected.
-    #[n(9)]
-    Return {
-        #[cbor(n(0), with = "cbor::bytes")]
-        key: Bytes,
-        #[n(1)]
-        acquired: Index,
-    },
     /// Gives a key a TTL, after which it is deleted. The next write removes the TTL.
     #[n(10)]
     Limit {
@@ -130,6 +126,20 @@ pub enum Command {
     /// Deletes the keys whose TTL has passed, and ends the lock delays that have passed.
     #[n(11)]
     Expire,
+    /// Acquires a lock as soon as the sessions that came earlier have had it. Replies with the row of the key if
+    /// the session holds the lock at once.
+    #[n(12)]
+    Enqueue(#[n(0)] Box<LockRequest>),
+    /// Undoes the `Enqueue` with this ticket, whose client no longer waits.
+    #[n(13)]
+    Withdraw {
+        #[cbor(n(0), with = "cbor::bytes")]
+        key: Bytes,
+        #[n(1)]
+        session: SessionId,
+        #[n(2)]
+        ticket: Ticket,
+    },
 }
 
 /// The keys that a blocking query waits for.
@@ -139,6 +149,8 @@ pub enum Topic {
     Key(Bytes),
     /// All keys that start with this.
     Prefix(Bytes),
+    /// The places of a session in the queues of locks.
+    Waiter(SessionId),
 }
 
 /// No table reacts to keys.
@@ -182,6 +194,15 @@ pub(crate) enum Record {
         #[n(1)]
         until: LeaderTime,
     },
+    #[n(6)]
+    Waiter(#[n(0)] Waiter),
+    #[n(7)]
+    Ticket {
+        #[cbor(n(0), with = "cbor::bytes")]
+        key: Bytes,
+        #[n(1)]
+        ticket: Ticket,
+    },
 }
 
 /// All keys, and the tombstones of deleted ones.
@@ -201,6 +222,7 @@ pub(crate) struct Table {
     reaped: Index,
     /// Until when no session gets the lock of a key, because the last holder has ended.
     lock_delays: Tree<Key, LeaderTime>,
+    queues: Queues,
 
     // Indexes over the rows and the lock delays.
     locks: Tree<(SessionId, Key), ()>,
@@ -223,8 +245,9 @@ impl table::Table for Table {
             | Command::DeleteCas { key, .. }
             | Command::Acquire { key, .. }
             | Command::Release { key, .. }
-            | Command::Return { key, .. }
+            | Command::Withdraw { key, .. }
             | Command::Limit { key, .. } => needs.write(Resource::Key, key),
+            Command::Enqueue(request) => needs.write(Resource::Key, &request.key),
             Command::DeleteTree { prefix } => needs.all_below(Resource::Key, prefix, Access::Write),
             Command::ReapTombstones { .. } | Command::Expire => needs.management(),
         }
@@ -260,11 +283,9 @@ impl table::Table for Table {
                     kv.release(key, Some((value, *flags)), effects);
                 }
             }
-            Command::Return { key, acquired } => {
-                holds = kv.lock(key).is_some_and(|it| it.acquired == *acquired);
-                if holds {
-                    kv.release(key, None, effects);
-                }
+            Command::Enqueue(request) => return queue::enqueue(tx, request),
+            Command::Withdraw { key, session, ticket } => {
+                return Ok(queue::withdraw(tx, key, *session, *ticket));
             }
             Command::Limit { key, ttl } => {
                 let expiry = Expiry { due: clock + *ttl, at: stamp + *ttl };
@@ -283,6 +304,7 @@ impl table::Table for Table {
         Some(match topic {
             Topic::Key(key) => self.index_of(key),
             Topic::Prefix(prefix) => self.index_under(prefix),
+            Topic::Waiter(_) => return None,
         })
     }
 
@@ -295,6 +317,7 @@ impl table::Table for Table {
         for (key, until) in self.lock_delays.iter() {
             out(Record::LockDelay { key: Bytes::copy_from_slice(key), until: *until });
         }
+        self.queues.save(out);
         if bug!(S07) {
             return;
         }
@@ -318,6 +341,10 @@ impl table::Table for Table {
                 self.rows.insert(Row::new(entry), ()).is_none()
             }
             Record::LockDelay { key, until } => self.delay_lock(&key, until),
+            Record::Waiter(waiter) => self.queues.insert(waiter),
+            Record::Ticket { key, ticket } => {
+                self.queues.tickets.insert((*key).into(), ticket).is_none()
+            }
             Record::Tombstone { key, at } => self.tombstones.insert((*key).into(), at).is_none(),
             Record::PrefixTombstone { prefix, at } => {
                 self.prefix_tombstones.insert((*prefix).into(), at).is_none()
@@ -340,7 +367,9 @@ impl table::Table for Table {
                 "a key changed before it was created, or is newer than its table",
             ),
         ];
-        broken.into_iter().find(|it| it.0).map_or_else(|| lock::check(state), |it| Err(it.1))
+        broken.into_iter().find(|it| it.0).map_or(Ok(()), |it| Err(it.1))?;
+        lock::check(state)?;
+        queue::check(state)
     }
 }
 
@@ -489,10 +518,17 @@ impl Table {
         self.rows.insert(Row::new(entry), ());
     }
 
+    fn remove_row(&mut self, entry: &Entry, effects: &mut Effects) {
+        self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
+        self.reindex(Some(entry.parts()), None);
+        if entry.lock().is_some() {
+            self.queues.on_freed(entry.key(), effects);
+        }
+    }
+
     fn delete(&mut self, key: &[u8], effects: &mut Effects) {
         let Some(entry) = self.get(key).cloned() else { return };
-        self.rows.remove::<dyn Keyed>(&SearchKey::new(key));
-        self.reindex(Some(entry.parts()), None);
+        self.remove_row(&entry, effects);
         if !bug!(K10) {
             self.tombstones.insert(key.into(), effects.at);
         }
@@ -506,8 +542,7 @@ impl Table {
             return;
         }
         for entry in entries {
-            self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
-            self.reindex(Some(entry.parts()), None);
+            self.remove_row(&entry, effects);
             if !bug!(K08) {
                 effects.change_key(Some(entry), None);
             }
@@ -563,6 +598,7 @@ impl PartialEq for Table {
             && self.newest == other.newest
             && self.reaped == other.reaped
             && self.lock_delays == other.lock_delays
+            && self.queues == other.queues
     }
 }
 

@@ -300,15 +300,31 @@ pub(crate) fn session_command() -> impl Strategy<Value = session::Command> {
 }
 
 pub(crate) fn lock_command() -> impl Strategy<Value = kv::Command> {
-    use kv::Command::{Acquire, Expire, Limit, Release, Return};
+    use kv::Command::{Acquire, Expire, Limit, Release};
     let write = || (key(), "[xy]?".prop_map(Bytes::from), 0..2_u64, session_id());
     prop_oneof![
         6 => write().prop_map(|(key, value, flags, session)| Acquire { key, value, flags, session }),
         2 => write().prop_map(|(key, value, flags, session)| Release { key, value, flags, session }),
-        1 => (key(), 0..40_u64).prop_map(|(key, at)| Return { key, acquired: Index(at) }),
         2 => (key(), 0..9_u64).prop_map(|(key, secs)| Limit { key, ttl: Duration::from_secs(secs) }),
         1 => Just(Expire),
     ]
+}
+
+fn queue_command() -> impl Strategy<Value = kv::Command> {
+    let request = ("[ab]".prop_map(Bytes::from), session_id(), (0..2_u64).prop_map(kv::Ticket));
+    (request, 0..4_u64).prop_map(|((key, session, ticket), seconds)| {
+        if seconds == 0 {
+            return kv::Command::Withdraw { key, session, ticket };
+        }
+        let wait = Duration::from_secs(seconds);
+        kv::Command::Enqueue(Box::new(kv::LockRequest {
+            key,
+            session,
+            ticket,
+            wait,
+            ..Default::default()
+        }))
+    })
 }
 
 /// Any command. The strategies are boxed, because all of them together would overflow the stack of a test.
@@ -316,6 +332,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         8 => kv_command().prop_map(Command::from).boxed(),
         6 => lock_command().prop_map(Command::from).boxed(),
+        6 => queue_command().prop_map(Command::from).boxed(),
         4 => session_command().prop_map(Command::from).boxed(),
         12 => catalog_command().prop_map(Command::from).boxed(),
         1 => set_autopilot().prop_map(Command::from).boxed(),
@@ -384,6 +401,7 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
                 state.all().kv_list(prefix).1.map(|it| watched(it.1)).collect::<Vec<_>>()
             )
         }
+        Topic::Kv(kv::Topic::Waiter(_)) => unreachable!("no query waits for {topic:?}"),
         Topic::Session(session::Topic::All) => {
             format!("{:?}", state.all().sessions().1.collect::<Vec<_>>())
         }

@@ -7,6 +7,7 @@ use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
 use crate::entry::Entry;
+use crate::kv;
 use crate::outcome::{Outcome, has_failed};
 use crate::table::{Effects, Snapshot, Tx};
 use crate::watch::ChangedTopic;
@@ -41,6 +42,7 @@ impl Store {
         let mut tx = Tx { state, stamp: entry.stamp, effects };
         let outcomes: Vec<_> =
             entry.commands.iter().map(|it| Snapshot::apply(&mut tx, it)).collect();
+        kv::grant_freed_locks(&mut tx);
         let mut effects = tx.effects;
         if let Some(before) = before
             && outcomes.iter().any(has_failed)

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 use tribune_acl::Needs;
 use tribune_base::id::Index;
 use tribune_base::time::{LeaderTime, WallTime};
+use tribune_base::tree::Key;
 
 use crate::catalog::FormerNodes;
 use crate::entry::Entry;
@@ -92,6 +93,8 @@ pub struct Effects {
     /// The index of the entry.
     pub at: Index,
     pub(crate) former_nodes: FormerNodes,
+    /// The keys with waiters whose lock or lock delay has ended.
+    pub(crate) freed_locks: Vec<Key>,
     touched: Vec<ChangedTopic>,
     topics: BTreeSet<Topic>,
     changes: VecDeque<Change>,
@@ -102,7 +105,14 @@ impl Effects {
         // Most entries touch one key.
         let touched = Vec::with_capacity(1);
         let (former_nodes, topics) = (FormerNodes::default(), BTreeSet::new());
-        Self { at, former_nodes, touched, topics, changes: VecDeque::new() }
+        Self {
+            at,
+            former_nodes,
+            freed_locks: Vec::new(),
+            touched,
+            topics,
+            changes: VecDeque::new(),
+        }
     }
 
     /// Wakes the blocking queries for a key and for its prefixes. `old` is its row before the change,

@@ -233,7 +233,7 @@ impl Reader<'_> {
     }
 
     /// The row of a key without its value, if it exists.
-    fn written(self, key: &[u8]) -> Vec<Row> {
+    pub(crate) fn written(self, key: &[u8]) -> Vec<Row> {
         self.kv_get(key).1.map(|it| Row::Key(it.without_value())).into_iter().collect()
     }
 }
@@ -241,8 +241,8 @@ impl Reader<'_> {
 /// Executes a command of the table `kv`, and replies as transactions do.
 fn change_keys(tx: &mut Tx<'_>, command: &kv::Command) -> Outcome {
     use kv::Command::{
-        Acquire, Cas, Delete, DeleteCas, DeleteTree, Expire, Limit, ReapTombstones, Release,
-        Return, Set,
+        Acquire, Cas, Delete, DeleteCas, DeleteTree, Enqueue, Expire, Limit, ReapTombstones,
+        Release, Set, Withdraw,
     };
     let reply = <kv::Table as table::Table>::apply(tx, command)?;
     let is_met = reply != Reply::Unmet;
@@ -270,7 +270,7 @@ fn change_keys(tx: &mut Tx<'_>, command: &kv::Command) -> Outcome {
         Delete { key } | DeleteCas { key, .. } | DeleteTree { prefix: key } => {
             refuse(format!("failed to delete key {}, index is stale", Quoted(key)))
         }
-        ReapTombstones { .. } | Return { .. } | Limit { .. } | Expire => Ok(reply),
+        ReapTombstones { .. } | Enqueue(_) | Withdraw { .. } | Limit { .. } | Expire => Ok(reply),
     }
 }
 

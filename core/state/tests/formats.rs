@@ -164,6 +164,12 @@ const SESSION: SessionId = SessionId(Uuid(3));
 fn lock_commands() -> Vec<(&'static str, Command)> {
     let (key, value, session_id) = (|| "a/lock".into(), || "v".into(), SESSION);
     let ttl = Duration::from_secs(60);
+    let ticket = kv::Ticket(5);
+    let enqueue = |key: &'static str| {
+        let (key, value, wait, ttl) = (key.into(), value(), ttl, Some(ttl));
+        let request = kv::LockRequest { key, value, flags: 7, session: SESSION, ticket, wait, ttl };
+        kv::Command::Enqueue(request.into()).into()
+    };
     let late = vec![(SESSION, LeaderTime(900))];
     vec![
         ("create session", session::Command::Create(session().into()).into()),
@@ -176,7 +182,9 @@ fn lock_commands() -> Vec<(&'static str, Command)> {
                 .into(),
         ),
         ("limit", kv::Command::Limit { key: key(), ttl }.into()),
-        ("return", kv::Command::Return { key: key(), acquired: Index(1) }.into()),
+        ("enqueue", enqueue("a/free")),
+        ("enqueue behind a delay", enqueue("a/delayed")),
+        ("withdraw", kv::Command::Withdraw { key: key(), session: SESSION, ticket }.into()),
         ("expire keys", kv::Command::Expire.into()),
         (
             "release",
@@ -277,7 +285,7 @@ fn formats_keep_their_bytes() {
     line("outcomes", &cbor::encode(&outcomes.collect::<Vec<Outcome>>()));
     let snapshot = snapshot();
     line("snapshot", &snapshot);
-    assert_eq!(Store::restore([snapshot.into()]).unwrap().index(), Index(29));
+    assert_eq!(Store::restore([snapshot.into()]).unwrap().index(), Index(31));
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/formats.txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {

@@ -7,6 +7,7 @@ mod cluster;
 mod coordinates;
 mod events;
 mod failover;
+mod lock;
 mod query;
 mod replication;
 mod server;

@@ -6,15 +6,15 @@ use tribune_base::time::Duration;
 use crate::world::World;
 
 /// Three servers with a leader.
-fn cluster() -> World {
+pub fn cluster() -> World {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     world
 }
 
 /// Creates a session that depends on no check. Returns its id.
-fn create(world: &mut World, body: &str) -> String {
-    let leader = world.leader().unwrap();
+pub fn create(world: &mut World, body: &str) -> String {
+    let leader = world.leader_of(1).unwrap();
     let body = format!(r#"{{"NodeChecks":[],{body}}}"#);
     let (status, answer) = world.put(&leader, "/v1/session/create", &body);
     assert_eq!(status, 200, "{answer}");
@@ -28,7 +28,7 @@ fn exists(world: &World, id: &str) -> bool {
 }
 
 /// Stops the leader and starts it again, and waits until a server leads.
-fn replace_leader(world: &mut World) {
+pub fn replace_leader(world: &mut World) {
     let leader = world.leader().unwrap();
     world.stop(&leader);
     while world.leader().is_none() {

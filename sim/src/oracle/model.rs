@@ -84,7 +84,8 @@ impl Model {
             kv::Command::ReapTombstones { .. }
             | kv::Command::Acquire { .. }
             | kv::Command::Release { .. }
-            | kv::Command::Return { .. }
+            | kv::Command::Enqueue(_)
+            | kv::Command::Withdraw { .. }
             | kv::Command::Limit { .. }
             | kv::Command::Expire => None,
         }

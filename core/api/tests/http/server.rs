@@ -73,6 +73,7 @@ impl Server {
                 let applied = self.store.apply(index, &write.entry);
                 write.answer.response(index, applied.outcomes, write.pretty)
             }
+            Plan::Lock(lock) => Response::text(599, format!("waits for {:?}", lock.request.wait)),
             Plan::Read(read) => self.read(&read),
             Plan::Agent(mut call) => {
                 if let AgentCall::Metrics(call) = &mut call {

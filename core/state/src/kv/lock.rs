@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
 pub(super) fn acquire(
     tx: &mut Tx<'_>,
     key: &[u8],
-    (value, flags): (&[u8], u64),
+    written: (&[u8], u64),
     session: SessionId,
 ) -> Outcome {
     let clock = tx.state.clock;
@@ -81,16 +81,12 @@ pub(super) fn acquire(
     if !bug!(K06) {
         tx.state.session.require(session)?;
     }
-    let old = kv.get(key).cloned();
-    let before = old.as_ref().map_or_else(|| Parts::absent(key), Entry::parts);
-    let lock_index = match before.lock {
-        Some(lock) if lock.session == session => before.lock_index,
-        Some(_) => return Ok(Reply::Unmet),
-        None => before.lock_index + 1,
-    };
-    let lock = Some(Lock { session, acquired: effects.at });
-    let new = Parts { key, value, flags, lock_index, lock, expiry: None, ..before };
-    kv.put(old.as_ref(), new, effects);
+    if kv.lock(key).map_or_else(|| kv.queues.has_waiters(key), |it| it.session != session) {
+        return Ok(Reply::Unmet);
+    }
+    // The client learns that it holds the lock, so no earlier request may withdraw it.
+    kv.queues.tickets.remove(key);
+    kv.put_locked(key, written, Lock { session, acquired: effects.at }, None, effects);
     Ok(Reply::Done)
 }
 
@@ -98,6 +94,7 @@ pub(super) fn acquire(
 pub(crate) fn end_locks(tx: &mut Tx<'_>, session: &Session) {
     let until = tx.state.clock + session.lock_delay.min(LOCK_DELAY_MAX);
     let (kv, effects) = (&mut tx.state.kv, &mut tx.effects);
+    kv.queues.remove_session(session.id, effects);
     let from = (session.id, Key::from([]));
     let locks = kv.locks.range(from..).map(|(lock, ())| lock);
     let keys = locks.take_while(|it| it.0 == session.id).map(|it| Arc::clone(&it.1));
@@ -123,6 +120,22 @@ impl Table {
         self.lock(key).is_some_and(|it| it.session == session)
     }
 
+    /// Sets a key and its lock. No other session may hold the lock.
+    pub(super) fn put_locked(
+        &mut self,
+        key: &[u8],
+        (value, flags): (&[u8], u64),
+        lock: Lock,
+        expiry: Option<Expiry>,
+        effects: &mut Effects,
+    ) {
+        let old = self.get(key).cloned();
+        let before = old.as_ref().map_or_else(|| Parts::absent(key), Entry::parts);
+        let lock_index = before.lock_index + u64::from(before.lock.is_none());
+        let new = Parts { key, value, flags, lock_index, lock: Some(lock), expiry, ..before };
+        self.put(old.as_ref(), new, effects);
+    }
+
     /// Unlocks a key, and replaces its value and flags if there are new ones.
     pub(super) fn release(
         &mut self,
@@ -136,6 +149,7 @@ impl Table {
             new = Parts { value, flags, expiry: None, ..new };
         }
         self.put(Some(&old), new, effects);
+        self.queues.on_freed(key, effects);
     }
 
     /// Sets when a key expires. Returns whether the key exists.
@@ -164,6 +178,7 @@ impl Table {
                 Due::Key(key) => self.delete(key, effects),
                 Due::LockDelay(key) => {
                     self.lock_delays.remove(key);
+                    self.queues.on_freed(key, effects);
                     self.due.remove(&(at, due));
                 }
             }

@@ -42,7 +42,8 @@ impl Model {
             other @ (Command::ReapTombstones { .. }
             | Command::Acquire { .. }
             | Command::Release { .. }
-            | Command::Return { .. }
+            | Command::Enqueue(_)
+            | Command::Withdraw { .. }
             | Command::Limit { .. }
             | Command::Expire) => unreachable!("the model does not know {other:?}"),
         }

@@ -97,20 +97,6 @@ fn the_locks_of_an_ended_session_cannot_be_acquired_during_the_lock_delay() {
 }
 
 #[test]
-fn a_lock_is_returned_only_if_it_was_not_acquired_again() {
-    let mut store = store();
-    let mut acquired = || {
-        store.next(acquire("a", "x", 1));
-        store.index()
-    };
-    let (first, second) = (acquired(), acquired());
-    let return_lock = |acquired| Command::Return { key: "a".into(), acquired };
-    assert_eq!(sessions::at(&mut store, 0, return_lock(first)), Ok(Reply::Unmet));
-    assert_eq!(sessions::at(&mut store, 0, return_lock(second)), Ok(Reply::Done));
-    assert_eq!(row(&store, "a"), Some(("x".into(), 1, None)));
-}
-
-#[test]
 fn a_key_with_a_ttl_is_deleted_unless_it_is_written_again() {
     let set = |value: &'static str| Command::Set { key: "a".into(), value: value.into(), flags: 0 };
     let limit = |secs| Command::Limit { key: "a".into(), ttl: Duration::from_secs(secs) };
@@ -138,7 +124,7 @@ fn a_key_with_a_ttl_is_deleted_unless_it_is_written_again() {
 /// A naive model of the holders of locks and of lock delays.
 #[derive(Default)]
 struct Model {
-    holders: BTreeMap<Bytes, (SessionId, Index)>,
+    holders: BTreeMap<Bytes, SessionId>,
     delays: BTreeMap<Bytes, LeaderTime>,
 }
 
@@ -162,43 +148,34 @@ proptest! {
             let done = outcome == Ok(Reply::Done);
             let exists = |it: &SessionId| store.view().all().session(*it).1.is_some();
             if let crate::Command::Kv(Command::Acquire { key, session, .. }) = &command {
-                let holder = model.holders.get(key).map(|it| it.0);
+                let holder = model.holders.get(key).copied();
                 let delayed = model.delays.get(key).is_some_and(|it| clock < *it);
                 let free = holder.is_none_or(|it| it == *session) && !delayed;
                 prop_assert_eq!(done, free && exists(session), "{:?}", command);
                 if done {
-                    model.holders.insert(key.clone(), (*session, store.index()));
+                    model.holders.insert(key.clone(), *session);
                 }
             }
-            let held = |key: &Bytes| model.holders.get(key).copied();
-            let ended = if let crate::Command::Kv(Command::Release { key, session, .. }) = &command
-            {
-                Some((key, held(key).is_some_and(|it| it.0 == *session)))
-            } else if let crate::Command::Kv(Command::Return { key, acquired }) = &command {
-                Some((key, held(key).is_some_and(|it| it.1 == *acquired)))
-            } else {
-                None
-            };
-            if let Some((key, holds)) = ended {
+            if let crate::Command::Kv(Command::Release { key, session, .. }) = &command {
+                let holds = model.holders.get(key) == Some(session);
                 prop_assert_eq!(done, holds, "{:?}", command);
                 if holds {
                     model.holders.remove(key);
                 }
             }
             // The locks of sessions that ended, and of keys that were deleted.
-            for (key, (session, _)) in std::mem::take(&mut model.holders) {
+            for (key, session) in std::mem::take(&mut model.holders) {
                 let delay = before.all().session(session).1.map(|it| it.lock_delay);
                 if exists(&session) {
                     if store.view().all().kv_get(&key).1.is_some() {
-                        let acquired = store.view().kv.lock(&key).unwrap().acquired;
-                        model.holders.insert(key, (session, acquired));
+                        model.holders.insert(key, session);
                     }
                 } else if let Some(delay) = delay.filter(|it| !it.is_zero()) {
                     model.delays.insert(key, clock + delay);
                 }
             }
             let locks = store.view().kv.list(b"").filter_map(|it| Some((it.key().to_vec(), it.session()?)));
-            let holders = model.holders.iter().map(|(key, it)| (key.to_vec(), it.0));
+            let holders = model.holders.iter().map(|(key, it)| (key.to_vec(), *it));
             prop_assert!(locks.eq(holders), "after {command:?}");
             prop_assert_eq!(store.view().check_integrity(), Ok(()));
         }

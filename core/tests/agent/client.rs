@@ -1,11 +1,11 @@
-//! Client agents beside servers: they know nothing, and answer everything.
+//! Client agents, which have no replicated state and forward requests to servers.
 
 use tribune_api::http::Method::{Delete, Get, Put};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::Duration;
 use tribune_state::{Check, Command, Registration, Service, Status};
 
-use crate::world::{World, kv_get, kv_set, secs};
+use crate::world::{ALIVE, FAILED, LEFT, World, kv_get, kv_set, secs};
 
 /// Three servers and two client agents that have joined.
 fn datacenter() -> World {
@@ -17,15 +17,15 @@ fn datacenter() -> World {
         world.run(secs(1));
         assert_eq!(world.reply(joined).status, 200);
     }
-    // An agent takes up to three seconds until it first compares itself with the catalog.
+    // An agent's first anti-entropy run starts within three seconds.
     world.run(secs(5));
     world
 }
 
 #[test]
-fn everybody_knows_everybody() {
+fn every_agent_sees_all_members_as_alive() {
     let mut world = datacenter();
-    let all: Vec<_> = ["c1", "c2", "n1", "n2", "n3"].map(|it| (it.to_owned(), 1)).into();
+    let all: Vec<_> = ["c1", "c2", "n1", "n2", "n3"].map(|it| (it.to_owned(), ALIVE)).into();
     for name in world.names() {
         assert_eq!(world.members(&name), all, "at {name}");
     }
@@ -34,9 +34,9 @@ fn everybody_knows_everybody() {
     }
 }
 
-/// One list of addresses for all is how people write it.
+/// Operators often give all agents the same list of addresses.
 #[test]
-fn joining_oneself_is_joining_somebody() {
+fn joining_the_agents_own_address_succeeds() {
     let mut world = datacenter();
     for name in ["n1", "c1"] {
         let joined = world.join(name, name);
@@ -66,7 +66,7 @@ fn a_client_agent_answers_as_a_server_does() {
 }
 
 #[test]
-fn what_is_registered_at_a_client_agent_is_in_the_catalog_when_it_answers() {
+fn a_service_registered_at_a_client_agent_is_in_the_catalog_before_the_response() {
     let mut world = datacenter();
     let registered = world.register("c1", "web");
     world.run(secs(1));
@@ -78,7 +78,7 @@ fn what_is_registered_at_a_client_agent_is_in_the_catalog_when_it_answers() {
 }
 
 #[test]
-fn a_client_agent_that_dies_is_critical_and_passes_again_when_it_is_back() {
+fn a_crashed_client_agent_is_critical_until_it_rejoins() {
     let mut world = datacenter();
     world.stop("c1");
     world.run(secs(30));
@@ -90,21 +90,21 @@ fn a_client_agent_that_dies_is_critical_and_passes_again_when_it_is_back() {
     assert_eq!(world.health("n1", "c1").as_deref(), Some("passing"));
 }
 
-/// What the leader has written last is not in the catalog yet, and may be over already.
+/// The agent may rejoin while the entry that marks it critical is uncommitted.
 #[test]
-fn a_client_agent_that_is_back_while_it_is_given_up_passes_soon() {
-    let given_up = |world: &mut World| {
+fn a_client_agent_that_rejoins_while_it_is_declared_dead_becomes_passing() {
+    let is_declared_dead = |world: &mut World| {
         let leader = world.leader().unwrap();
-        world.members(&leader).contains(&("c1".to_owned(), 4))
+        world.members(&leader).contains(&("c1".to_owned(), FAILED))
     };
     let mut world = datacenter();
     world.stop("c1");
     let mut millis = 0;
-    while !given_up(&mut world) {
+    while !is_declared_dead(&mut world) {
         world.run(Duration::from_millis(1));
         millis += 1;
     }
-    // The moment in which the leader compares is one of these.
+    // One of these restarts coincides with the leader's comparison of the pool and the catalog.
     for early in 1..6 {
         let mut world = datacenter();
         world.stop("c1");
@@ -117,9 +117,9 @@ fn a_client_agent_that_is_back_while_it_is_given_up_passes_soon() {
 }
 
 #[test]
-fn a_client_agent_that_leaves_is_gone_and_was_never_critical() {
+fn a_client_agent_that_leaves_is_deregistered_without_becoming_critical() {
     let mut world = datacenter();
-    let left = world.agent("c1", tribune_api::agent::AgentCall::Leave);
+    let left = world.call_agent("c1", tribune_api::agent::AgentCall::Leave);
     for _ in 0..100 {
         world.run(Duration::from_millis(100));
         assert_ne!(world.health("n1", "c1").as_deref(), Some("critical"));
@@ -127,11 +127,11 @@ fn a_client_agent_that_leaves_is_gone_and_was_never_critical() {
     assert_eq!(world.reply(left).status, 200);
     assert!(world.has_stopped("c1"));
     assert_eq!(world.health("n1", "c1"), None);
-    assert!(world.members("n1").contains(&("c1".to_owned(), 3)));
+    assert!(world.members("n1").contains(&("c1".to_owned(), LEFT)));
 }
 
 #[test]
-fn a_client_agent_asks_another_server_when_its_own_is_gone() {
+fn a_client_agent_switches_servers_when_its_server_fails() {
     let mut world = datacenter();
     let leader = world.leader().unwrap();
     let others: Vec<_> =
@@ -145,9 +145,9 @@ fn a_client_agent_asks_another_server_when_its_own_is_gone() {
     }
 }
 
-/// A container without a volume that is started again before anybody has noticed that it was away.
+/// A container without a volume restarts before the pool has detected its failure.
 #[test]
-fn a_server_that_is_back_at_once_as_another_is_asked_again() {
+fn a_client_agent_uses_a_server_that_restarts_at_once_with_a_new_id() {
     let mut world = World::of(1);
     world.run(secs(3));
     let client = world.add_client(1);
@@ -160,7 +160,7 @@ fn a_server_that_is_back_at_once_as_another_is_asked_again() {
 
     world.stop("n1");
     world.wipe("n1");
-    world.rename("n1");
+    world.change_id("n1");
     world.start("n1");
     world.run(secs(10));
     let written = world.ask("c1", Put, "/v1/kv/a", "1");
@@ -169,13 +169,12 @@ fn a_server_that_is_back_at_once_as_another_is_asked_again() {
     assert_eq!(world.health("n1", "c1").as_deref(), Some("passing"));
     let found = world.ask("c1", Get, "/v1/catalog/service/web", "");
     world.run(secs(1));
-    assert_ne!(&world.reply(found).body[..], b"[]", "the new catalog has what its agent has");
+    assert_ne!(&world.reply(found).body[..], b"[]", "the service is registered again");
 }
 
-/// The pool says that it has failed, and so those who wait there wait for nothing. But it was only a
-/// pause, or a rumour.
+/// The pool declares the agent dead although it is only paused.
 #[test]
-fn who_waits_at_a_client_agent_that_is_believed_dead_hears_of_a_change_nevertheless() {
+fn a_blocking_query_survives_a_pause_of_the_client_agent() {
     let mut world = datacenter();
     let written = world.ask("c1", Put, "/v1/kv/a", "1");
     world.run(secs(1));
@@ -196,9 +195,9 @@ fn who_waits_at_a_client_agent_that_is_believed_dead_hears_of_a_change_neverthel
     assert_eq!(&world.reply(waiting).body[..], b"2");
 }
 
-/// The servers have heard it, and may do it yet. To say that nobody leads would mean that they do not.
+/// A server has received the write and may still apply it. "No cluster leader" would claim that it failed.
 #[test]
-fn of_a_write_that_nobody_answers_nobody_knows() {
+fn an_unanswered_write_is_reported_as_having_an_unknown_outcome() {
     let mut world = datacenter();
     for server in ["n1", "n2", "n3"] {
         world.pause(server);
@@ -212,13 +211,13 @@ fn of_a_write_that_nobody_answers_nobody_knows() {
     assert!(written.body.ends_with(b"read back before repeating it"), "{written:?}");
 }
 
-/// The same, the other way round.
+/// A container without a volume restarts before the pool has detected its failure.
 #[test]
-fn a_client_agent_that_is_back_at_once_as_another_can_register() {
+fn a_client_agent_that_restarts_at_once_with_a_new_id_can_register_services() {
     let mut world = datacenter();
     world.stop("c1");
     world.wipe("c1");
-    world.rename("c1");
+    world.change_id("c1");
     world.start("c1");
     let joined = world.join("c1", "n1");
     world.run(secs(5));
@@ -231,8 +230,7 @@ fn a_client_agent_that_is_back_at_once_as_another_can_register() {
     assert_ne!(&world.reply(found).body[..], b"[]");
 }
 
-/// An operator has removed it, and it runs on; or it has been away for too long. It is there, and cannot
-/// help.
+/// A server that was removed from the Raft configuration is alive in the pool, but cannot serve requests.
 #[test]
 fn a_server_without_a_leader_is_not_asked_twice() {
     let mut world = datacenter();
@@ -242,9 +240,9 @@ fn a_server_without_a_leader_is_not_asked_twice() {
         world.join(&clients[clients.len() - 1], "n1");
     }
     world.run(secs(5));
-    let lost = world.follower();
+    let follower = world.follower();
     let leader = world.leader().unwrap();
-    let target = format!("/v1/operator/raft/peer?address={}", world.address(&lost));
+    let target = format!("/v1/operator/raft/peer?address={}", world.address(&follower));
     let removed = world.ask(&leader, Delete, &target, "");
     world.run(secs(3));
     assert_eq!(world.reply(removed).status, 200);
@@ -261,21 +259,24 @@ fn a_server_without_a_leader_is_not_asked_twice() {
     }
 }
 
-/// Where they were told to join there may be servers that they do not know.
+/// There may be new servers at the configured join addresses.
 #[test]
-fn client_agents_that_have_only_each_other_join_again() {
+fn client_agents_rejoin_when_no_server_is_left_in_the_pool() {
     let mut world = datacenter();
-    assert!(!world.is_lost("c1"));
+    assert!(!world.needs_rejoin("c1"));
     for name in ["n1", "n2", "n3"] {
         world.stop(name);
     }
     world.run(secs(60));
-    assert!(world.members("c1").contains(&("c2".to_owned(), 1)), "they see each other");
-    assert!(world.is_lost("c1"));
+    assert!(
+        world.members("c1").contains(&("c2".to_owned(), ALIVE)),
+        "the other client agent is alive"
+    );
+    assert!(world.needs_rejoin("c1"));
 }
 
 #[test]
-fn a_client_agent_without_servers_says_so() {
+fn a_client_agent_without_servers_reports_no_known_servers() {
     let mut world = World::of(1);
     let client = world.add_client(1);
     world.run(secs(1));
@@ -285,9 +286,9 @@ fn a_client_agent_without_servers_says_so() {
     assert_eq!((answer.status, &answer.body[..]), (500, &b"No known Consul servers"[..]));
 }
 
-/// Nobody has failed, nobody has joined: there was no leader for a moment, that is all.
+/// No member fails or joins here, so no membership event triggers the synchronization.
 #[test]
-fn what_is_registered_while_nobody_leads_is_in_the_catalog_as_soon_as_somebody_does() {
+fn a_service_registered_without_a_leader_reaches_the_catalog_after_the_election() {
     let mut world = datacenter();
     for name in ["n1", "n2", "n3"] {
         world.stop(name);
@@ -303,7 +304,7 @@ fn what_is_registered_while_nobody_leads_is_in_the_catalog_as_soon_as_somebody_d
 }
 
 #[test]
-fn all_servers_start_again_and_nobody_has_to_register_again() {
+fn registrations_survive_a_restart_of_all_servers() {
     let mut world = datacenter();
     let registered = world.register("c1", "web");
     world.run(secs(1));
@@ -322,10 +323,10 @@ fn all_servers_start_again_and_nobody_has_to_register_again() {
     assert!(world.reply(found).body.starts_with(br#"[{"Node":{"ID""#));
 }
 
-/// The pool has given a name to another agent, and the catalog still says that its owner is alive:
-/// whoever led when that went has not written it down. The pool knows who is there.
+/// The catalog shows the previous owner of the name as alive, because no leader has recorded its failure.
+/// The pool decides which agent has the name.
 #[test]
-fn a_name_that_the_pool_has_given_away_is_given_away_in_the_catalog() {
+fn a_new_member_replaces_the_catalog_node_that_had_its_name() {
     let mut world = World::of(3);
     world.run(secs(3));
     let owner = NodeId(Uuid(77));
@@ -346,15 +347,15 @@ fn a_name_that_the_pool_has_given_away_is_given_away_in_the_catalog() {
     world.join(&client, "n1");
     world.run(secs(1));
     let registered = world.register(&client, "web");
-    // It has found out that the name was another's, and looks again after a minute or two.
+    // The first synchronization fails because the name is taken. The next follows within two minutes.
     world.run(secs(130));
     world.reply(registered);
-    let snapshot = world.node("n1").view().snapshot;
+    let snapshot = world.agent("n1").view().snapshot;
     let (_, node) = snapshot.all().node("c1");
     assert!(node.is_some_and(|it| it.id != Some(owner)), "{node:?}");
     let services = snapshot.all().node_services("c1").1.unwrap().services;
     let ids: Vec<_> = services.into_iter().map(|it| it.id.as_str()).collect();
-    assert_eq!(ids, ["web"], "what the last owner had is gone");
+    assert_eq!(ids, ["web"], "the previous owner's services are removed");
     assert_eq!(world.health("n1", "c1").as_deref(), Some("passing"));
 }
 

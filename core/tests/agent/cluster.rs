@@ -1,4 +1,4 @@
-//! Several servers, their messages a millisecond under way and their disks never late.
+//! Clusters of several servers: bootstrap, replication, membership changes and recovery.
 
 use tribune_api::agent::AgentCall;
 use tribune_api::http::Method;
@@ -8,41 +8,41 @@ use tribune_core::Wire;
 use tribune_core::bootstrap::BootstrapMessage;
 use tribune_core::rpc::Call;
 
-use crate::world::{self, Sent, World, key, kv_get, kv_set};
+use crate::world::{self, Sent, World, kv_get, kv_set, value_of};
 
 #[test]
-fn three_servers_that_know_one_of_them_begin_a_cluster() {
+fn three_servers_with_one_join_address_bootstrap_a_cluster() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
-    let leader = world.leader().expect("somebody leads");
+    let leader = world.leader().expect("a leader is elected");
     for name in ["n1", "n2", "n3"] {
-        let view = world.node(name).view();
+        let view = world.agent(name).view();
         assert_eq!(view.peers.len(), 3, "{name}");
         assert_eq!(view.leader_addr.as_deref(), Some(world.address(&leader).as_str()), "{name}");
     }
 }
 
-/// The first of them by id is the one to begin, and it was told of one other only.
+/// The server with the lowest id starts the bootstrap, and may know only one other server at first.
 #[test]
-fn a_cluster_begins_at_once_whoever_it_is_that_everybody_knows() {
+fn bootstrap_is_fast_with_any_server_as_the_join_address() {
     for known in ["n1", "n2", "n3"] {
         let mut world = World::of(3);
-        world.all_join(known);
+        world.reset_and_join(known);
         world.run(Duration::from_secs(3));
-        assert!(world.leader().is_some(), "everybody knows {known}");
+        assert!(world.leader().is_some(), "all servers join {known}");
     }
 }
 
 #[test]
-fn a_cluster_begins_although_servers_start_late_and_messages_are_lost() {
+fn bootstrap_succeeds_although_servers_start_late_and_messages_are_lost() {
     for pause in [1, 130, 700, 1_900, 6_300] {
         let mut world = World::of(3);
-        // A quarter of the messages about the beginning, in no regular order.
+        // Drop a pseudo-random quarter of the bootstrap messages.
         world.losses.messages = Some(|sent, message| {
             let is_lost = sent.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 62 == 0;
             matches!(message, Sent::Message(Wire::Bootstrap(_))) && is_lost
         });
-        world.all_join("n1");
+        world.reset_and_join("n1");
         world.stop("n2");
         world.stop("n3");
         for name in ["n2", "n3"] {
@@ -55,16 +55,16 @@ fn a_cluster_begins_although_servers_start_late_and_messages_are_lost() {
     }
 }
 
-/// Their promises and their first entries were only in memory, and the power failed.
+/// Their promises and their first entries were only in memory when they crashed.
 #[test]
-fn a_cluster_begins_although_two_of_three_have_forgotten_that_they_agreed() {
+fn bootstrap_succeeds_although_two_of_three_servers_lose_their_promises() {
     let mut world = World::of(3);
     world.losses.messages = Some(|_, message| {
         let Sent::Message(message) = message else { return false };
         matches!(message, Wire::Bootstrap(BootstrapMessage::Begin { .. }) | Wire::Raft(..))
     });
     world.run(Duration::from_secs(2));
-    assert!(world.configuration("n1").cluster().is_some(), "the first one has begun");
+    assert!(world.configuration("n1").cluster().is_some(), "n1 has bootstrapped");
     for name in ["n2", "n3"] {
         assert_eq!(world.configuration(name).cluster(), None);
         world.stop(name);
@@ -72,29 +72,29 @@ fn a_cluster_begins_although_two_of_three_have_forgotten_that_they_agreed() {
     }
     world.losses.messages = None;
     world.run(Duration::from_secs(5));
-    let leader = world.leader().expect("all three begin");
+    let leader = world.leader().expect("all three servers bootstrap");
     assert_eq!(world.configuration(&leader).voters.len(), 3);
 }
 
 #[test]
-fn two_of_three_wait_for_the_third() {
+fn bootstrap_waits_for_the_expected_number_of_servers() {
     let mut world = World::of(3);
     world.stop("n3");
     world.run(Duration::from_secs(20));
     assert_eq!(world.leader(), None);
-    let about_itself = world.agent("n1", AgentCall::Itself { pretty: false });
-    assert_eq!(world.reply(about_itself).status, 200, "a server without a cluster says who it is");
+    let about_itself = world.call_agent("n1", AgentCall::Itself { pretty: false });
+    assert_eq!(world.reply(about_itself).status, 200, "/v1/agent/self needs no cluster");
     world.start("n3");
     world.run(Duration::from_secs(4));
     assert!(world.leader().is_some());
 }
 
 #[test]
-fn of_four_servers_that_wait_for_three_three_begin_and_the_fourth_joins() {
-    let mut world = World::with(4, 3);
+fn a_server_beyond_bootstrap_expect_joins_after_the_bootstrap() {
+    let mut world = World::with_bootstrap_expect(4, 3);
     world.run(Duration::from_secs(10));
-    let leader = world.leader().expect("somebody leads");
-    assert_eq!(world.node(&leader).view().peers.len(), 3);
+    let leader = world.leader().expect("a leader is elected");
+    assert_eq!(world.agent(&leader).view().peers.len(), 3);
     let answer = world.write("n4", kv_set("x", "1"));
     world.run(Duration::from_secs(1));
     assert_eq!(world.reply(answer).status, 200);
@@ -111,12 +111,12 @@ fn a_write_at_a_follower_is_read_at_every_server() {
     for name in ["n1", "n2", "n3"] {
         let read = world.read(name, kv_get("x"));
         world.run(Duration::from_millis(200));
-        assert_eq!(key(&world.reply(read)), Some("1".into()), "{name}");
+        assert_eq!(value_of(&world.reply(read)), Some("1".into()), "{name}");
     }
 }
 
 #[test]
-fn many_long_writes_at_a_follower_wait_their_turn_and_none_is_lost() {
+fn a_follower_queues_many_large_writes_and_loses_none() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let follower = world.follower();
@@ -130,7 +130,7 @@ fn many_long_writes_at_a_follower_wait_their_turn_and_none_is_lost() {
 }
 
 #[test]
-fn what_was_not_handed_to_a_leader_that_is_gone_goes_to_the_next_one() {
+fn writes_not_yet_sent_to_a_failed_leader_go_to_the_next_leader() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let leader = world.leader().unwrap();
@@ -144,12 +144,12 @@ fn what_was_not_handed_to_a_leader_that_is_gone_goes_to_the_next_one() {
     world.run(Duration::from_secs(4));
     let answers: Vec<_> = writes.into_iter().map(|it| world.reply(it).status).collect();
     let lost = answers.iter().filter(|it| **it == 500).count();
-    assert!((1..10).contains(&lost), "a few were under way: {answers:?}");
+    assert!((1..10).contains(&lost), "a few were in flight: {answers:?}");
     assert!(answers[lost..].iter().all(|it| *it == 200), "{answers:?}");
 }
 
 #[test]
-fn writes_go_on_after_the_leader_is_gone_and_nothing_is_lost() {
+fn writes_continue_after_the_leader_fails_and_none_needs_rejoin() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let old = world.leader().unwrap();
@@ -163,23 +163,23 @@ fn writes_go_on_after_the_leader_is_gone_and_nothing_is_lost() {
     world.run(Duration::from_secs(2));
     let leader = world.leader().expect("the others elect one of them");
     assert_ne!(leader, old);
-    // The old leader refused the connection, so the next one could have the write.
+    // The old leader refused the connection, so it was safe to send the write to the new one.
     assert_eq!(world.reply(during).status, 200);
     let after = world.write(&follower, kv_set("z", "3"));
     let read = world.read(&follower, kv_get("x"));
     world.run(Duration::from_millis(200));
     assert_eq!(world.reply(after).status, 200);
-    assert_eq!(key(&world.reply(read)), Some("1".into()));
+    assert_eq!(value_of(&world.reply(read)), Some("1".into()));
 
     world.start(&old);
     world.run(Duration::from_secs(3));
     let read = world.read(&old, kv_get("z"));
     world.run(Duration::from_millis(200));
-    assert_eq!(key(&world.reply(read)), Some("3".into()), "the old leader follows");
+    assert_eq!(value_of(&world.reply(read)), Some("3".into()), "the old leader follows");
 }
 
 #[test]
-fn without_a_quorum_writes_are_refused_in_time_and_stale_reads_go_on() {
+fn without_a_quorum_writes_time_out_and_stale_reads_succeed() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let leader = world.leader().unwrap();
@@ -196,13 +196,13 @@ fn without_a_quorum_writes_are_refused_in_time_and_stale_reads_go_on() {
     let write = world.write(&leader, kv_set("x", "2"));
     let stale = world.read(&leader, world::stale(kv_get("x")));
     world.run(Duration::from_secs(8));
-    assert_eq!(key(&world.reply(stale)), Some("1".into()));
+    assert_eq!(value_of(&world.reply(stale)), Some("1".into()));
     let refused = world.reply(write);
     assert_eq!((refused.status, &refused.body[..]), (500, &b"No cluster leader"[..]));
 }
 
 #[test]
-fn a_server_that_lost_its_disk_comes_back_as_one_that_promised_nothing() {
+fn a_server_that_lost_its_disk_rejoins_as_a_non_voter() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let follower = world.follower();
@@ -220,18 +220,18 @@ fn a_server_that_lost_its_disk_comes_back_as_one_that_promised_nothing() {
     assert!(configuration.non_voters.contains_key(&id), "{configuration:?}");
     let read = world.read(&follower, world::stale(kv_get("x")));
     world.run(Duration::from_millis(200));
-    assert_eq!(key(&world.reply(read)), Some("1".into()), "it has received the log");
+    assert_eq!(value_of(&world.reply(read)), Some("1".into()), "the server has received the log");
 }
 
 #[test]
-fn a_server_with_a_new_name_takes_the_place_of_the_one_that_was_at_its_address() {
+fn a_server_with_a_new_id_replaces_the_member_at_its_address() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let follower = world.follower();
     let before = world.id(&follower);
     world.stop(&follower);
     world.wipe(&follower);
-    world.rename(&follower);
+    world.change_id(&follower);
     world.start(&follower);
     world.run(Duration::from_secs(25));
     let leader = world.leader().unwrap();
@@ -240,36 +240,36 @@ fn a_server_with_a_new_name_takes_the_place_of_the_one_that_was_at_its_address()
     assert!(configuration.is_voter(world.id(&follower)), "{configuration:?}");
 }
 
-/// It says hello to others, and they would tell a leader; itself it has to notice.
+/// Membership events report the new addresses of other servers, but not the leader's own.
 #[test]
-fn a_leader_that_has_moved_says_where_it_is() {
+fn a_leader_with_a_new_address_updates_the_raft_configuration() {
     let mut world = World::of(1);
     world.run(Duration::from_secs(4));
     let name = world.leader().unwrap();
     let before = world.address(&name);
     world.stop(&name);
-    world.relocate(&name);
+    world.change_address(&name);
     world.start(&name);
     world.run(Duration::from_secs(12));
     let address = world.address(&name);
     assert_ne!(address, before);
-    let view = world.node(&name).view();
+    let view = world.agent(&name).view();
     assert_eq!(view.leader_addr.as_deref(), Some(address.as_str()));
     assert_eq!(view.peers[..], [address]);
 }
 
-/// Two servers that have begun for themselves, and then hear of each other: an address that was somebody
-/// else's, or a join in the wrong terminal. Each has promised something that the other does not know.
+/// Two servers bootstrap separately and then meet, through a reused address or a mistaken join. Each has
+/// committed entries that the other lacks.
 #[test]
-fn two_clusters_in_one_pool_stay_two() {
-    let mut world = World::with(2, 1);
+fn two_clusters_in_one_pool_do_not_merge() {
+    let mut world = World::with_bootstrap_expect(2, 1);
     let value = |world: &World, name: &str| {
-        world.node(name).view().snapshot.all().kv_get(b"a").1.map(|it| it.value().to_vec())
+        world.agent(name).view().snapshot.all().kv_get(b"a").1.map(|it| it.value().to_vec())
     };
     for _ in 0..3 {
         world.run(Duration::from_secs(20));
-        let leads = |it: &str| world.node(it).view().freshness.leads;
-        assert!(leads("n1") && leads("n2"), "both go on");
+        let leads = |it: &str| world.agent(it).view().freshness.leads;
+        assert!(leads("n1") && leads("n2"), "both servers remain leaders");
         for name in ["n1", "n2"] {
             assert_eq!(world.configuration(name).members().collect::<Vec<_>>(), [world.id(name)]);
             let written = world.write(name, kv_set("a", name));
@@ -287,7 +287,7 @@ fn two_clusters_in_one_pool_stay_two() {
 }
 
 #[test]
-fn a_server_that_is_far_behind_takes_over_a_snapshot() {
+fn a_server_that_is_far_behind_installs_a_snapshot() {
     let mut world = World::of(3);
     world.snapshots_every(20);
     world.run(Duration::from_secs(4));
@@ -305,19 +305,23 @@ fn a_server_that_is_far_behind_takes_over_a_snapshot() {
     world.start(&follower);
     let watch = world.watch(&follower, kv_get("k99"), index);
     world.run(Duration::from_secs(3));
-    assert_eq!(world.installed(&follower), 1, "the log it needs is gone");
-    assert_eq!(key(&world.reply(watch)), Some("v".into()), "whoever waited there is told");
+    assert_eq!(world.snapshots_installed(&follower), 1, "the missing entries were compacted");
+    assert_eq!(
+        value_of(&world.reply(watch)),
+        Some("v".into()),
+        "the snapshot wakes blocking queries"
+    );
 }
 
 #[test]
-fn the_leader_that_stops_hands_over_first() {
+fn a_leader_transfers_leadership_before_it_stops() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let old = world.leader().unwrap();
     world.ask_to_stop(&old);
     world.run(Duration::from_millis(100));
     assert!(world.has_stopped(&old));
-    let leader = world.leader().expect("nobody waited for an election timeout");
+    let leader = world.leader().expect("the transfer needs no election timeout");
     assert_ne!(leader, old);
 }
 
@@ -337,8 +341,8 @@ fn the_catalog_shows_which_servers_are_alive() {
 }
 
 #[test]
-fn a_server_that_joins_gets_a_vote_when_it_has_proven_itself() {
-    let mut world = World::with(4, 3);
+fn a_new_server_becomes_a_voter_after_the_stabilization_time() {
+    let mut world = World::with_bootstrap_expect(4, 3);
     world.run(Duration::from_secs(8));
     let leader = world.leader().unwrap();
     assert_eq!(world.configuration(&leader).voters.len(), 3);
@@ -347,8 +351,8 @@ fn a_server_that_joins_gets_a_vote_when_it_has_proven_itself() {
 }
 
 #[test]
-fn a_server_that_is_gone_for_good_is_let_go_and_may_come_back() {
-    let mut world = World::with(4, 3);
+fn autopilot_removes_a_dead_server_and_adds_it_again_when_it_returns() {
+    let mut world = World::with_bootstrap_expect(4, 3);
     world.run(Duration::from_secs(28));
     let follower = world.follower();
     world.stop(&follower);
@@ -361,29 +365,29 @@ fn a_server_that_is_gone_for_good_is_let_go_and_may_come_back() {
 }
 
 #[test]
-fn a_server_that_leaves_is_let_go_at_once_and_the_others_hardly_notice() {
+fn a_server_that_leaves_is_removed_at_once_without_an_outage() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(6));
     for leaving in [world.follower(), world.leader().unwrap()] {
-        let answer = world.agent(&leaving, AgentCall::Leave);
+        let answer = world.call_agent(&leaving, AgentCall::Leave);
         world.run(Duration::from_millis(400));
-        let leader = world.leader().expect("somebody leads all the time");
+        let leader = world.leader().expect("the cluster still has a leader");
         assert!(!world.configuration(&leader).is_member(world.id(&leaving)));
-        // The pool hears of it, too, and tells everybody, before the server stops.
+        // The server gossips its leave intent before it stops.
         world.run(Duration::from_secs(9));
         assert!(world.has_stopped(&leaving));
         assert_eq!(world.reply(answer).status, 200);
         world.stop(&leaving);
-        assert_eq!(world.health(&leader, &leaving), None, "nor is it in the catalog");
+        assert_eq!(world.health(&leader, &leaving), None, "the node is deregistered");
     }
     let last = world.leader().unwrap();
     let write = world.write(&last, kv_set("x", "1"));
     world.run(Duration::from_millis(100));
-    assert_eq!(world.reply(write).status, 200, "one server is left, and decides alone");
+    assert_eq!(world.reply(write).status, 200, "the last server is a quorum");
 }
 
 #[test]
-fn what_is_registered_at_a_follower_is_in_the_catalog_before_its_agent_says_so() {
+fn a_service_registered_at_a_follower_is_in_the_catalog_before_the_response() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(6));
     let follower = world.follower();
@@ -398,11 +402,11 @@ fn what_is_registered_at_a_follower_is_in_the_catalog_before_its_agent_says_so()
 }
 
 #[test]
-fn leadership_is_handed_over_wherever_an_operator_says_so() {
+fn every_server_accepts_a_request_to_transfer_leadership() {
     const TRANSFER: &str = "/v1/operator/raft/transfer-leader";
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
-    // At the leader; at a follower that does not get it; at the one that does.
+    // The request goes to the leader, to a follower that is not the target, and to the target.
     for (at, to) in [(0, None), (1, Some(2)), (1, Some(1))] {
         let leader = world.leader().unwrap();
         let names = world.names();
@@ -429,12 +433,12 @@ fn leadership_is_handed_over_wherever_an_operator_says_so() {
 }
 
 #[test]
-fn a_question_about_the_servers_finds_the_next_leader() {
+fn a_request_for_the_raft_configuration_is_retried_at_the_next_leader() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let follower = world.follower();
     world.stop(&world.leader().unwrap());
-    // The leader it is handed to is gone, and nobody knows yet.
+    // The follower has not noticed the failure, and forwards the request to the old leader.
     let answer = world.ask(&follower, Method::Get, "/v1/operator/raft/configuration", "");
     world.run(Duration::from_secs(4));
     let answer = world.reply(answer);
@@ -445,7 +449,7 @@ fn a_question_about_the_servers_finds_the_next_leader() {
 }
 
 #[test]
-fn a_copy_of_a_server_is_not_believed_while_the_original_is_there() {
+fn a_copy_of_a_server_is_rejected_while_the_original_is_alive() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let (leader, follower) = (world.leader().unwrap(), world.follower());
@@ -464,7 +468,7 @@ fn a_server_that_returns_at_another_address_keeps_its_vote() {
     let follower = world.follower();
     let (id, before) = (world.id(&follower), world.address(&follower));
     world.stop(&follower);
-    world.relocate(&follower);
+    world.change_address(&follower);
     world.start(&follower);
     world.run(Duration::from_secs(5));
     let leader = world.leader().unwrap();
@@ -479,12 +483,12 @@ fn a_server_that_returns_at_another_address_keeps_its_vote() {
 
 /// Addresses follow from the pool, so no server has to be reachable at its old one.
 #[test]
-fn a_cluster_whose_servers_all_have_other_addresses_elects_a_leader() {
+fn a_cluster_elects_a_leader_after_all_addresses_have_changed() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     for name in ["n1", "n2", "n3"] {
         world.stop(name);
-        world.relocate(name);
+        world.change_address(name);
     }
     for name in ["n1", "n2", "n3"] {
         world.start(name);
@@ -512,7 +516,7 @@ fn a_cluster_keeps_its_quorum_while_gossip_is_blocked() {
         world.run(Duration::from_secs(1));
         assert_eq!(world.reply(written).status, 200);
         if round == 1 {
-            // From now on, no server has ever seen another one in the pool.
+            // After this restart, no server knows another one from gossip.
             for name in ["n1", "n2", "n3"] {
                 world.stop(name);
                 world.start(name);
@@ -522,16 +526,16 @@ fn a_cluster_keeps_its_quorum_while_gossip_is_blocked() {
 }
 
 #[test]
-fn a_cluster_begins_while_only_streams_get_through() {
+fn bootstrap_succeeds_while_all_udp_packets_are_lost() {
     let mut world = World::of(3);
     world.losses.packets = true;
-    world.all_join("n2");
+    world.reset_and_join("n2");
     world.run(Duration::from_secs(10));
     assert!(world.leader().is_some());
 }
 
 #[test]
-fn servers_that_a_recovery_has_left_out_are_another_cluster() {
+fn servers_left_out_of_a_recovery_count_as_a_foreign_cluster() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let leader = world.leader().unwrap();
@@ -546,19 +550,19 @@ fn servers_that_a_recovery_has_left_out_are_another_cluster() {
     world.run(Duration::from_millis(100));
     assert_eq!(world.reply(written).status, 200, "one server is enough from now on");
 
-    // The two return with their logs, and are a majority of the servers that they know.
+    // The two return with their logs, and are a majority of their old configuration.
     world.start("n2");
     world.start("n3");
     world.run(Duration::from_secs(30));
-    assert!(world.node("n1").view().freshness.leads);
+    assert!(world.agent("n1").view().freshness.leads);
     assert_eq!(world.configuration("n1").members().collect::<Vec<_>>(), [world.id("n1")]);
-    let snapshot = world.node("n1").view().snapshot;
+    let snapshot = world.agent("n1").view().snapshot;
     assert_eq!(
         snapshot.all().kv_get(b"x").1.map(|it| it.value().to_vec()),
         Some(b"after".to_vec())
     );
 
-    // Without their logs, they are welcome.
+    // With empty disks, they are admitted.
     for name in ["n2", "n3"] {
         world.stop(name);
         world.wipe(name);
@@ -571,5 +575,5 @@ fn servers_that_a_recovery_has_left_out_are_another_cluster() {
     world.run(Duration::from_secs(5));
     let read = world.read("n2", kv_get("x"));
     world.run(Duration::from_millis(200));
-    assert_eq!(key(&world.reply(read)), Some("after".into()));
+    assert_eq!(value_of(&world.reply(read)), Some("after".into()));
 }

@@ -1,4 +1,4 @@
-//! Where agents are: measured by gossip, told by every server.
+//! Network coordinates, which gossip measures and servers store.
 
 use tribune_api::http::Method::Get;
 
@@ -21,7 +21,7 @@ fn pool() -> World {
 }
 
 #[test]
-fn a_server_knows_where_everybody_is() {
+fn a_server_has_the_coordinates_of_all_nodes() {
     let mut world = pool();
     let asked = world.ask("c1", Get, "/v1/coordinate/nodes", "");
     world.run(secs(1));
@@ -36,22 +36,22 @@ fn a_server_knows_where_everybody_is() {
 }
 
 #[test]
-fn an_agent_tells_where_it_is_itself() {
+fn an_agent_reports_its_own_coordinate() {
     let mut world = pool();
     for at in ["n1", "c2"] {
-        let asked = world.agent(at, tribune_api::agent::AgentCall::Itself { pretty: false });
+        let asked = world.call_agent(at, tribune_api::agent::AgentCall::Itself { pretty: false });
         let own = json(&world.reply(asked).body);
         assert!(own["Coord"]["Error"].as_f64().unwrap() < 1.5, "at {at}: {}", own["Coord"]);
     }
 }
 
 #[test]
-fn what_is_near_to_a_client_agent_is_near_to_it_and_not_to_the_server() {
+fn near_agent_sorts_by_distance_from_the_client_agent_not_from_the_server() {
     let mut world = pool();
     for (at, first) in [("c1", "c1"), ("c2", "c2")] {
         let asked = world.ask(at, Get, "/v1/catalog/nodes?near=_agent", "");
         world.run(secs(1));
         let rows = json(&world.reply(asked).body);
-        assert_eq!(rows[0]["Node"], first, "nobody is nearer than the agent itself");
+        assert_eq!(rows[0]["Node"], first, "the agent itself is the nearest node");
     }
 }

@@ -1,10 +1,10 @@
-//! Events: fired anywhere, heard everywhere, once.
+//! User events, which gossip delivers once to every agent.
 
 use std::collections::BTreeSet;
 
 use crate::world::{World, secs};
 
-const EVERYBODY: [&str; 4] = ["c1", "c2", "n1", "n2"];
+const AGENTS: [&str; 4] = ["c1", "c2", "n1", "n2"];
 
 /// Two servers and two client agents that know each other.
 fn pool() -> World {
@@ -27,7 +27,7 @@ fn list(world: &mut World, at: &str, query: &str) -> (serde_json::Value, String)
     (serde_json::from_slice(&answer.body).unwrap(), index.clone())
 }
 
-/// The names of the events an agent has heard of, in the order in which it did.
+/// The names of the events that an agent has received, in order of arrival.
 fn names(world: &mut World, at: &str) -> Vec<String> {
     let (rows, _) = list(world, at, "");
     rows.as_array().unwrap().iter().map(|it| it["Name"].as_str().unwrap().to_owned()).collect()
@@ -41,15 +41,15 @@ fn fire(world: &mut World, at: &str, target: &str, payload: &str) -> serde_json:
 }
 
 #[test]
-fn what_is_fired_at_one_agent_every_agent_hears_once() {
+fn every_agent_receives_each_event_once() {
     let mut world = pool();
     let mut ids = Vec::new();
-    for at in EVERYBODY {
+    for at in AGENTS {
         ids.push(fire(&mut world, at, at, "now")["ID"].clone());
         world.run(secs(2));
     }
-    for at in EVERYBODY {
-        // Long enough for what is told twice to come twice.
+    for at in AGENTS {
+        // Enough time has passed for retransmissions to arrive.
         let (rows, index) = list(&mut world, at, "");
         let rows = rows.as_array().unwrap();
         assert_eq!(rows.iter().map(|it| it["ID"].clone()).collect::<Vec<_>>(), ids, "at {at}");
@@ -62,51 +62,51 @@ fn what_is_fired_at_one_agent_every_agent_hears_once() {
 }
 
 #[test]
-fn an_agent_keeps_what_is_meant_for_it() {
+fn an_agent_keeps_only_events_whose_filters_match_it() {
     let mut world = pool();
     world.register("c1", "web");
     world.run(secs(1));
-    fire(&mut world, "n2", "everybody", "");
+    fire(&mut world, "n2", "unfiltered", "");
     fire(&mut world, "n2", "clients?node=^c", "");
     fire(&mut world, "n2", "web?service=^web$", "");
     fire(&mut world, "n2", "tagged?service=web&tag=v2", "");
     world.run(secs(3));
-    // What is fired at once may be heard in any order.
-    let mut heard = |at| names(&mut world, at).into_iter().collect::<BTreeSet<_>>();
-    assert_eq!(heard("c1"), ["clients", "everybody", "web"].map(str::to_owned).into());
-    assert_eq!(heard("c2"), ["clients", "everybody"].map(str::to_owned).into());
-    assert_eq!(names(&mut world, "n2"), ["everybody"], "it has fired all, and is meant by one");
+    // Events that are fired together may arrive in any order.
+    let mut received = |at| names(&mut world, at).into_iter().collect::<BTreeSet<_>>();
+    assert_eq!(received("c1"), ["clients", "unfiltered", "web"].map(str::to_owned).into());
+    assert_eq!(received("c2"), ["clients", "unfiltered"].map(str::to_owned).into());
+    assert_eq!(names(&mut world, "n2"), ["unfiltered"], "filters also apply to the sender");
 }
 
 #[test]
-fn who_has_seen_the_list_waits_for_another() {
+fn a_blocking_query_for_events_waits_for_a_matching_event() {
     let mut world = pool();
     for at in ["n1", "c1"] {
         let (rows, index) = list(&mut world, at, "");
         assert_eq!(rows.as_array().unwrap().len(), if at == "n1" { 0 } else { 1 });
         let all = world.events(at, &format!("list?index={index}"), "");
         let named = world.events(at, "list?index=1&name=other&wait=10s", "");
-        let gone = world.events(at, &format!("list?index={index}"), "");
-        world.cancel(&gone);
+        let cancelled = world.events(at, &format!("list?index={index}"), "");
+        world.cancel(&cancelled);
         world.run(secs(1));
-        assert!(!world.is_answered(&all), "nothing has happened, at {at}");
+        assert!(!world.is_answered(&all), "no event was fired, at {at}");
 
         fire(&mut world, "c2", "deploy", "");
         world.run(secs(2));
         let answer = world.reply(all);
         assert!(answer.body.ends_with(br#""Version":1,"LTime":1}]"#) || at == "c1");
         assert_ne!(answer.headers[0].1, index);
-        assert!(!world.is_answered(&named), "that was another event");
-        assert!(!world.is_answered(&gone), "nobody is there any more");
+        assert!(!world.is_answered(&named), "the event has another name");
+        assert!(!world.is_answered(&cancelled), "the request was cancelled");
         world.run(secs(9));
         let answer = world.reply(named);
-        assert_eq!(&answer.body[..], b"[]", "its time is over");
+        assert_eq!(&answer.body[..], b"[]", "the query has timed out");
         assert_eq!(answer.headers[0].1, "1");
     }
 }
 
 #[test]
-fn the_newest_are_kept() {
+fn an_agent_keeps_the_newest_256_events() {
     let mut world = World::of(1);
     world.run(secs(1));
     for n in 0..300 {
@@ -117,7 +117,7 @@ fn the_newest_are_kept() {
 }
 
 #[test]
-fn what_is_too_long_is_told_to_nobody() {
+fn an_oversized_event_is_rejected() {
     let mut world = World::of(1);
     let fired = world.events("n1", "fire/big", &"x".repeat(600));
     let answer = world.reply(fired);

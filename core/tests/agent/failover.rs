@@ -1,4 +1,4 @@
-//! Prepared queries that find nothing here, and look elsewhere.
+//! Prepared queries that fail over to other datacenters.
 
 use serde_json::Value;
 use tribune_api::agent::AgentCall;
@@ -22,18 +22,18 @@ fn world() -> World {
     world
 }
 
-/// Make a query in the first datacenter: `failover` is where else to look.
-fn make(world: &mut World, name: &str, failover: &str) {
+/// Creates a query for `web` in the first datacenter. `failover` is the JSON of its `Failover` field.
+fn create(world: &mut World, name: &str, failover: &str) {
     let body = format!(
         r#"{{"Name":"{name}","Service":{{"Service":"web","Failover":{failover},"Near":"_agent"}}}}"#
     );
-    let made = world.ask(CLIENT, Post, "/v1/query", &body);
+    let created = world.ask(CLIENT, Post, "/v1/query", &body);
     world.run(Duration::from_secs(1));
-    assert_eq!(world.reply(made).status, 200);
+    assert_eq!(world.reply(created).status, 200);
 }
 
-/// What a query finds: the datacenter, how many others were asked, and the nodes.
-fn found(world: &mut World, target: &str) -> (String, u64, Vec<String>) {
+/// Executes a query. Returns the datacenter that answered, the number of failovers, and the nodes.
+fn execute(world: &mut World, target: &str) -> (String, u64, Vec<String>) {
     let asked = world.ask(CLIENT, Get, target, "");
     world.run(Duration::from_secs(8));
     let response = world.reply(asked);
@@ -57,62 +57,62 @@ fn register(world: &mut World, at: &str) {
 
 fn deregister(world: &mut World, at: &str) {
     let call = AgentCall::DeregisterService { id: "web".to_owned() };
-    world.agent(at, call);
+    world.call_agent(at, call);
     world.run(Duration::from_secs(2));
 }
 
 #[test]
-fn who_has_nothing_answers_with_what_the_next_has() {
+fn a_query_without_local_instances_fails_over_to_the_next_datacenter() {
     let mut world = world();
     register(&mut world, "c1");
-    make(&mut world, "listed", r#"{"Datacenters":["dc9","dc2","dc1","dc3"]}"#);
-    make(&mut world, "nearest", r#"{"NearestN":5}"#);
-    make(&mut world, "one", r#"{"Datacenters":["dc2"]}"#);
-    make(&mut world, "unknown", r#"{"Datacenters":["dc9"]}"#);
-    make(&mut world, "none", "{}");
+    create(&mut world, "listed", r#"{"Datacenters":["dc9","dc2","dc1","dc3"]}"#);
+    create(&mut world, "nearest", r#"{"NearestN":5}"#);
+    create(&mut world, "one", r#"{"Datacenters":["dc2"]}"#);
+    create(&mut world, "unknown", r#"{"Datacenters":["dc9"]}"#);
+    create(&mut world, "none", "{}");
 
     let listed = "/v1/query/listed/execute";
-    assert_eq!(found(&mut world, listed), answer("dc3", 2, &["c1"]));
-    let (datacenter, asked, nodes) = found(&mut world, "/v1/query/nearest/execute?limit=1");
+    assert_eq!(execute(&mut world, listed), answer("dc3", 2, &["c1"]));
+    let (datacenter, asked, nodes) = execute(&mut world, "/v1/query/nearest/execute?limit=1");
     assert_eq!((&*datacenter, nodes.len()), ("dc3", 1));
     assert!((1..=2).contains(&asked), "one of the two is the nearest");
-    // It was asked, and is alive.
-    assert_eq!(found(&mut world, "/v1/query/one/execute"), answer("dc2", 1, &[]));
-    assert_eq!(found(&mut world, "/v1/query/unknown/execute"), answer("dc1", 0, &[]));
-    assert_eq!(found(&mut world, "/v1/query/none/execute"), answer("dc1", 0, &[]));
+    // An empty result names the last datacenter that answered.
+    assert_eq!(execute(&mut world, "/v1/query/one/execute"), answer("dc2", 1, &[]));
+    assert_eq!(execute(&mut world, "/v1/query/unknown/execute"), answer("dc1", 0, &[]));
+    assert_eq!(execute(&mut world, "/v1/query/none/execute"), answer("dc1", 0, &[]));
 
     register(&mut world, "b1");
-    assert_eq!(found(&mut world, listed), answer("dc2", 1, &["b1"]));
+    assert_eq!(execute(&mut world, listed), answer("dc2", 1, &["b1"]));
     register(&mut world, "n3");
-    assert_eq!(found(&mut world, listed), answer("dc1", 0, &["n3"]));
+    assert_eq!(execute(&mut world, listed), answer("dc1", 0, &["n3"]));
     deregister(&mut world, "n3");
-    assert_eq!(found(&mut world, listed), answer("dc2", 1, &["b1"]));
+    assert_eq!(execute(&mut world, listed), answer("dc2", 1, &["b1"]));
 }
 
 #[test]
-fn who_cannot_be_reached_is_passed_over() {
+fn failover_skips_an_unreachable_datacenter() {
     let mut world = world();
-    make(&mut world, "q", r#"{"Datacenters":["dc2","dc3"]}"#);
+    create(&mut world, "q", r#"{"Datacenters":["dc2","dc3"]}"#);
     register(&mut world, "b1");
     let target = "/v1/query/q/execute";
-    assert_eq!(found(&mut world, target), answer("dc2", 1, &["b1"]));
-    world.darken(2, true);
-    assert_eq!(found(&mut world, target), answer("dc3", 2, &[]));
+    assert_eq!(execute(&mut world, target), answer("dc2", 1, &["b1"]));
+    world.isolate(2);
+    assert_eq!(execute(&mut world, target), answer("dc3", 2, &[]));
     register(&mut world, "c1");
-    assert_eq!(found(&mut world, target), answer("dc3", 2, &["c1"]));
-    world.darken(3, true);
-    assert_eq!(found(&mut world, target), answer("dc1", 2, &[]));
-    world.darken(2, false);
-    world.darken(3, false);
+    assert_eq!(execute(&mut world, target), answer("dc3", 2, &["c1"]));
+    world.isolate(3);
+    assert_eq!(execute(&mut world, target), answer("dc1", 2, &[]));
+    world.reconnect(2);
+    world.reconnect(3);
     world.run(Duration::from_secs(60));
-    assert_eq!(found(&mut world, target), answer("dc2", 1, &["b1"]));
+    assert_eq!(execute(&mut world, target), answer("dc2", 1, &["b1"]));
 }
 
 #[test]
-fn a_client_that_is_gone_is_not_looked_for_any_further() {
+fn failover_stops_when_the_request_is_cancelled() {
     let mut world = world();
-    make(&mut world, "q", r#"{"Datacenters":["dc2","dc3"]}"#);
-    world.darken(2, true);
+    create(&mut world, "q", r#"{"Datacenters":["dc2","dc3"]}"#);
+    world.isolate(2);
     let before = world.forwards;
     let asked = world.ask(CLIENT, Get, "/v1/query/q/execute", "");
     world.run(Duration::from_millis(500));

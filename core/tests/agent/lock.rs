@@ -2,12 +2,10 @@
 
 use tribune_api::http::Method::Put;
 use tribune_base::time::Duration;
-use tribune_core::RequestId;
 
 use crate::session::{cluster, create, replace_leader};
-use crate::world::{World, secs};
+use crate::world::{Ticket, World, secs};
 
-type Sent = (String, RequestId);
 
 /// Creates sessions without a lock delay. The first one holds the lock.
 fn sessions<const N: usize>(world: &mut World) -> [String; N] {
@@ -17,7 +15,7 @@ fn sessions<const N: usize>(world: &mut World) -> [String; N] {
     ids
 }
 
-fn wait(world: &mut World, at: &str, session: &str, wait: &str) -> Sent {
+fn wait(world: &mut World, at: &str, session: &str, wait: &str) -> Ticket {
     let sent = world.ask(at, Put, &format!("/v1/kv/a?dc=dc1&acquire={session}&wait={wait}"), "x");
     world.run(Duration::from_millis(300));
     sent
@@ -29,7 +27,7 @@ fn release(world: &mut World, session: &str) {
     world.run(Duration::from_millis(200));
 }
 
-fn token(world: &mut World, sent: Sent) -> u64 {
+fn token(world: &mut World, sent: Ticket) -> u64 {
     let response = world.reply(sent);
     assert_eq!(response.body, "true");
     response.headers[0].1.parse().unwrap()
@@ -37,7 +35,7 @@ fn token(world: &mut World, sent: Sent) -> u64 {
 
 /// The holder, and then the waiters.
 fn order(world: &World) -> Vec<String> {
-    let rows = world.node(&world.leader_of(1).unwrap()).store().view().all();
+    let rows = world.agent(&world.leader_of(1).unwrap()).store().view().all();
     let holder = rows.kv_get(b"a").1.unwrap().session();
     let waiters = rows.lock_waiters(b"a").map(|it| it.request.session);
     holder.into_iter().chain(waiters).map(|it| it.to_string()).collect()
@@ -59,9 +57,9 @@ fn waiters_at_any_agent_get_the_lock_in_order_and_cause_no_entries_meanwhile() {
     let ids = sessions::<6>(&mut world);
     let waiters = agents.iter().zip(&ids[1..]).map(|(at, id)| wait(&mut world, at, id, "5m"));
     let waiters: Vec<_> = waiters.collect();
-    let index = world.node("n1").store().index();
+    let index = world.agent("n1").store().index();
     world.run(secs(45));
-    assert_eq!(world.node("n1").store().index(), index);
+    assert_eq!(world.agent("n1").store().index(), index);
     let mut last = 0;
     for (holder, next) in ids.iter().zip(waiters) {
         assert!(!world.is_answered(&next));

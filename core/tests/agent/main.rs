@@ -1,4 +1,4 @@
-//! Whole agents: one by one, and in a simulated network without faults.
+//! Tests of whole agents: a single server that the test drives, and clusters in a simulated network.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 

@@ -1,4 +1,4 @@
-//! Prepared queries in a whole datacenter: made anywhere, found everywhere.
+//! Prepared queries within one datacenter.
 
 use serde_json::Value;
 use tribune_acl::Visibility;
@@ -24,7 +24,7 @@ fn datacenter() -> World {
     world
 }
 
-/// What the client agent `at` answers: the status, and the body as JSON or as text.
+/// Sends a request to `at`. Returns the status, and the body as JSON or as text.
 fn ask(
     world: &mut World,
     at: &str,
@@ -47,23 +47,23 @@ fn nodes(answer: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_query_is_made_at_one_agent_and_executed_at_another() {
+fn a_query_is_created_at_one_agent_and_executed_at_another() {
     let mut world = datacenter();
-    let made = ask(
+    let created = ask(
         &mut world,
         "c1",
         Post,
         "/v1/query",
         r#"{"Name":"near","Service":{"Service":"web","Near":"_agent"},"DNS":{"TTL":"7s"}}"#,
     );
-    let id = made.1["ID"].as_str().unwrap().to_owned();
-    assert_eq!((made.0, id.len()), (200, 36));
+    let id = created.1["ID"].as_str().unwrap().to_owned();
+    assert_eq!((created.0, id.len()), (200, 36));
     for at in ["c1", "c2"] {
         for target in [&id, "near", "NEAR"] {
             let target = format!("/v1/query/{target}/execute");
             let (status, answer) = ask(&mut world, at, Get, &target, "");
             assert_eq!((status, answer["Service"].as_str()), (200, Some("web")));
-            // Near to the agent that its client asked, not to the server that answered.
+            // `_agent` is the agent that received the request, not the server that answered.
             assert_eq!(nodes(&answer)[0], at, "{target}");
             assert_eq!(nodes(&answer).len(), 2);
         }
@@ -71,7 +71,7 @@ fn a_query_is_made_at_one_agent_and_executed_at_another() {
         assert_eq!(nodes(&ask(&mut world, at, Get, limited, "").1), [at]);
     }
     let other = ask(&mut world, "c1", Get, "/v1/query/near/execute?near=c2", "");
-    assert_eq!(nodes(&other.1)[0], "c2", "what the client says goes first");
+    assert_eq!(nodes(&other.1)[0], "c2", "the parameter overrides the definition");
 
     let changed = r#"{"Name":"far","Service":{"Service":"web"}}"#;
     let target = format!("/v1/query/{id}");
@@ -87,7 +87,7 @@ fn a_query_is_made_at_one_agent_and_executed_at_another() {
 }
 
 #[test]
-fn load_is_spread() {
+fn a_query_without_near_shuffles_its_instances() {
     let mut world = datacenter();
     let body = r#"{"Name":"any","Service":{"Service":"web"}}"#;
     assert_eq!(ask(&mut world, "c1", Post, "/v1/query", body).0, 200);
@@ -100,7 +100,7 @@ fn load_is_spread() {
 }
 
 #[test]
-fn whoever_waits_for_the_list_hears_of_changes_and_of_nothing_else() {
+fn a_blocking_query_for_the_list_wakes_only_when_a_prepared_query_changes() {
     let mut world = datacenter();
     let read = Read {
         query: Query::All.into(),
@@ -124,7 +124,7 @@ fn whoever_waits_for_the_list_hears_of_changes_and_of_nothing_else() {
 }
 
 #[test]
-fn a_server_that_comes_late_learns_of_queries_from_a_snapshot() {
+fn a_lagging_server_receives_prepared_queries_in_a_snapshot() {
     let mut world = World::of(3);
     world.snapshots_every(20);
     world.run(Duration::from_secs(3));
@@ -143,8 +143,8 @@ fn a_server_that_comes_late_learns_of_queries_from_a_snapshot() {
     world.wipe(&late);
     world.start(&late);
     world.run(Duration::from_secs(20));
-    assert!(0 < world.installed(&late), "it has got a snapshot");
-    let view = world.node(&late).view();
+    assert!(0 < world.snapshots_installed(&late), "the server has installed a snapshot");
+    let view = world.agent(&late).view();
     let (_, queries) = view.snapshot.all().prepared_queries();
     assert_eq!(queries.map(|it| it.name.as_str()).collect::<Vec<_>>(), ["q"]);
 }

@@ -1,4 +1,4 @@
-//! Keys that one datacenter keeps as another has them.
+//! Replication of keys from one datacenter to another.
 
 use serde_json::Value;
 use tribune_api::http::Method::Get;
@@ -8,7 +8,7 @@ use tribune_state::{Command, kv};
 
 use crate::world::{World, kv_set};
 
-/// A server of the first datacenter, and three of the second, which keeps keys as the first has them.
+/// One server in `dc1`, and three in `dc2`, which replicates `config/` from `dc1`.
 fn world() -> World {
     let mut world = World::of_datacenters(&[1, 3]);
     let (source, prefixes) = ("dc1".to_owned(), vec!["config/".to_owned()]);
@@ -30,13 +30,13 @@ fn write(world: &mut World, at: &str, command: Command) {
 
 /// The keys that a server has.
 fn keys(world: &World, at: &str) -> Vec<String> {
-    let view = world.node(at).view();
+    let view = world.agent(at).view();
     let (_, rows) = view.snapshot.all().kv_list(b"");
     let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
     rows.map(|(key, it)| format!("{}={}", text(key), text(it.value()))).collect()
 }
 
-/// What the leader says, whichever server is asked.
+/// The replication status, which `at` gets from its leader.
 fn status(world: &mut World, at: &str) -> Value {
     let asked = world.ask(at, Get, "/v1/operator/kv/replication", "");
     world.run(Duration::from_millis(500));
@@ -46,7 +46,7 @@ fn status(world: &mut World, at: &str) -> Value {
 }
 
 #[test]
-fn keys_follow_their_source_over_a_change_of_leaders_and_a_cut() {
+fn replication_continues_after_a_leader_change_and_a_partition() {
     let mut world = world();
     write(&mut world, "n1", kv_set("config/a", "1"));
     write(&mut world, "n1", kv_set("other", "1"));
@@ -64,7 +64,7 @@ fn keys_follow_their_source_over_a_change_of_leaders_and_a_cut() {
     }
     assert_eq!(status(&mut world, "n1")["Enabled"], false);
 
-    // The source wins.
+    // Local changes under the prefix are reverted.
     write(&mut world, "b2", kv_set("config/a", "mine"));
     write(&mut world, "b2", kv_set("config/b", "mine"));
     world.run(Duration::from_secs(1));
@@ -77,9 +77,9 @@ fn keys_follow_their_source_over_a_change_of_leaders_and_a_cut() {
     let next = world.leader_of(2).unwrap();
     assert_eq!(keys(&world, &next), ["config/a=1", "config/c=3", "mine=1"]);
     let prefix = status(&mut world, &next)["Prefixes"][0].clone();
-    assert_eq!(prefix["Written"], 1, "only what was missing");
+    assert_eq!(prefix["Written"], 1, "only the missing key is written");
 
-    world.darken(1, true);
+    world.isolate(1);
     write(&mut world, "n1", kv_set("config/d", "4"));
     let key = "config/a".into();
     write(&mut world, "n1", Command::Kv(kv::Command::Delete { key }));
@@ -89,7 +89,7 @@ fn keys_follow_their_source_over_a_change_of_leaders_and_a_cut() {
     assert_ne!(prefix["LagSeconds"], 0);
     assert_ne!(prefix["LastError"], "");
     assert_eq!(keys(&world, &next), ["config/a=1", "config/c=3", "mine=1"]);
-    world.darken(1, false);
+    world.reconnect(1);
     world.run(Duration::from_secs(60));
     assert_eq!(keys(&world, &next), ["config/c=3", "config/d=4", "mine=1"]);
     assert_eq!(status(&mut world, &next)["Prefixes"][0]["LagSeconds"], 0);

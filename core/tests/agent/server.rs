@@ -1,23 +1,24 @@
-//! One server, driven by hand: nothing happens that the test does not say.
+//! A single server whose disk writes and render jobs complete only when the test says so.
+//!
+//! A `World` completes both at once, so it cannot show the states in between.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_acl::{Access, Permissions, Resource, Rules, Scope, Visibility};
 use tribune_api::agent::{AgentCall, ServiceLook};
 use tribune_api::http::Response;
-use tribune_api::plan::{Caller, Consistency, Context, Read, Write, WriteAnswer};
+use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, Uuid};
-use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::{Agent, Answer, Call, Config, Input, Output, RenderJob, RequestId, Restored};
-use tribune_local::ServiceDefinition;
+use tribune_base::time::{Duration, Instant};
+use tribune_core::{Agent, Answer, Call, Input, Output, RenderJob, RequestId, Restored};
 use tribune_raft::PersistSeq;
-use tribune_state::{Command, kv};
 
-/// A node, and everything it asked for that has not been done.
+use crate::world::{kv_get, kv_set, register_call, server_config, write_call};
+
+/// A server, and its outputs that the test has not completed yet.
 struct Server {
-    node: Agent,
+    agent: Agent,
     now: Instant,
     writes: VecDeque<PersistSeq>,
     replies: BTreeMap<RequestId, Response>,
@@ -28,40 +29,12 @@ struct Server {
 }
 
 impl Server {
-    /// Nothing is durable yet, so nobody leads.
+    /// Starts a server. It is not the leader until its first log writes are flushed.
     fn start() -> Self {
-        let id = NodeId(Uuid(1));
-        let config = Config {
-            id,
-            server: true,
-            name: "n1".into(),
-            address: "127.0.0.1".into(),
-            server_port: 8_300,
-            serf_lan_port: 8_301,
-            wan: None,
-            datacenter: "dc1".into(),
-            version: "0.0.0".into(),
-            revision: String::new(),
-            build_date: String::new(),
-            shown: BTreeMap::new(),
-            context: Arc::new(Context::new("dc1", "n1")),
-            bootstrap_expect: 1,
-            autopilot: tribune_state::Autopilot::default(),
-            gossip: tribune_gossip::Config::lan("dc1"),
-            encryption: tribune_core::Encryption::Off,
-            raft: tribune_raft::Config::lan(1),
-            agent: tribune_local::Config::new("n1", id, "127.0.0.1"),
-            hold_max: Duration::from_secs(7),
-            write_max: Duration::from_secs(30),
-            requests_max: 65_536,
-            settle_max: Duration::from_millis(500),
-            tombstone_ttl: Duration::from_secs(900),
-            kv_replication: None,
-            started: WallTime(0),
-        };
-        let node = Agent::new(config, Restored::default(), 1, Instant::START);
+        let config = server_config("n1", NodeId(Uuid(1)), "127.0.0.1", "dc1");
+        let agent = Agent::new(config, Restored::default(), 1, Instant::START);
         let mut server = Self {
-            node,
+            agent,
             now: Instant::START,
             writes: VecDeque::new(),
             replies: BTreeMap::new(),
@@ -76,8 +49,8 @@ impl Server {
     /// A server that leads, with everything durable.
     fn leader() -> Self {
         let mut server = Self::start();
-        server.settle();
-        assert!(server.node.view().freshness.leads);
+        server.flush();
+        assert!(server.agent.view().freshness.leads);
         server
     }
 
@@ -85,7 +58,7 @@ impl Server {
     fn with_key() -> (Self, Index) {
         let mut server = Self::leader();
         server.put("a", "1");
-        server.settle();
+        server.flush();
         let index = server.index_of(b"a");
         (server, index)
     }
@@ -95,7 +68,7 @@ impl Server {
         let (mut server, index) = Self::with_key();
         let id = server.watch("a", index);
         server.put("a", "2");
-        server.settle();
+        server.flush();
         assert_eq!(server.served(), [vec![id]]);
         (server, id, index)
     }
@@ -108,12 +81,12 @@ impl Server {
     }
 
     fn input(&mut self, input: Input) {
-        self.node.handle(self.now, input);
+        self.agent.handle(self.now, input);
         self.drain();
     }
 
     fn drain(&mut self) {
-        while let Some(output) = self.node.poll_output() {
+        while let Some(output) = self.agent.poll_output() {
             match output {
                 Output::Persist(batch) => self.writes.push_back(batch.seq),
                 Output::Reply { id, result } => {
@@ -123,7 +96,7 @@ impl Server {
                 }
                 Output::Render(job) => self.jobs.push(job),
                 Output::Save { seq, .. } if !self.slow_files => {
-                    self.node.handle(self.now, Input::Saved(seq));
+                    self.agent.handle(self.now, Input::Saved(seq));
                 }
                 Output::Save { .. }
                 | Output::Packet { .. }
@@ -146,8 +119,8 @@ impl Server {
         }
     }
 
-    /// Let the disk finish everything.
-    fn settle(&mut self) {
+    /// Completes all pending log writes.
+    fn flush(&mut self) {
         while let Some(seq) = self.writes.pop_front() {
             self.input(Input::Persisted(seq));
         }
@@ -155,19 +128,12 @@ impl Server {
 
     fn wait(&mut self, duration: Duration) {
         self.now = self.now + duration;
-        self.node.handle_timeout(self.now);
+        self.agent.handle_timeout(self.now);
         self.drain();
     }
 
     fn put(&mut self, key: &'static str, value: &'static str) -> RequestId {
-        let set = kv::Command::Set { key: key.into(), value: value.into(), flags: 0 };
-        let entry = Command::Kv(set).into();
-        self.ask(Call::Write(Write {
-            entry,
-            caller: Caller::UNRESTRICTED,
-            answer: WriteAnswer::Bool,
-            pretty: false,
-        }))
+        self.ask(write_call(kv_set(key, value)))
     }
 
     fn watch(&mut self, key: &'static str, min_index: Index) -> RequestId {
@@ -180,77 +146,63 @@ impl Server {
         key: &'static str,
         min_index: Index,
     ) -> RequestId {
-        self.ask(Call::Read {
-            read: Read {
-                query: tribune_api::kv::Query::One { key: key.into(), raw: false }.into(),
-                visibility,
-                consistency: Consistency::Default,
-                max_stale: None,
-                min_index,
-                wait: Duration::from_secs(60),
-                pretty: false,
-            },
-            seen: None,
-        })
+        let query = tribune_api::kv::Query::One { key: key.into(), raw: false }.into();
+        let wait = Duration::from_secs(60);
+        let read = Read { query, visibility, min_index, wait, ..kv_get(key) };
+        self.ask(Call::Read { read, seen: None })
     }
 
     fn register(&mut self, json: &str) -> RequestId {
-        let definition = ServiceDefinition::from_json(json.as_bytes()).unwrap();
-        let definition = Box::new(definition);
-        self.ask(Call::Agent(AgentCall::RegisterService { definition, replace_checks: false }))
+        self.ask(register_call(json))
     }
 
-    /// The ids served since the last look, one list for each evaluation.
+    /// Takes the pending render jobs, and returns the request ids of each.
     fn served(&mut self) -> Vec<Vec<RequestId>> {
         std::mem::take(&mut self.jobs).into_iter().map(|it| it.ids).collect()
     }
 
     fn index_of(&self, key: &[u8]) -> Index {
-        self.node.view().snapshot.all().kv_get(key).0
+        self.agent.view().snapshot.all().kv_get(key).0
     }
 }
 
 #[test]
-fn nothing_is_acknowledged_before_it_is_durable() {
+fn a_write_is_not_acknowledged_before_it_is_durable() {
     let mut server = Server::leader();
     let id = server.put("a", "1");
     assert_eq!(server.replies.get(&id), None);
     assert_eq!(
-        server.node.view().snapshot.all().kv_get(b"a").1.map(|it| it.value().to_vec()),
+        server.agent.view().snapshot.all().kv_get(b"a").1.map(|it| it.value().to_vec()),
         None
     );
-    server.settle();
+    server.flush();
     assert_eq!(server.replies[&id].body, Bytes::from("true"));
-    assert_eq!(server.node.view().snapshot.all().kv_get(b"a").1.unwrap().value(), b"1");
+    assert_eq!(server.agent.view().snapshot.all().kv_get(b"a").1.unwrap().value(), b"1");
 }
 
 #[test]
 fn writes_that_arrive_together_share_a_batch() {
     let mut server = Server::leader();
     for n in 0..64 {
-        let set = kv::Command::Set { key: n.to_string().into(), value: "1".into(), flags: 0 };
-        let entry = Command::Kv(set).into();
-        let write =
-            Write { entry, caller: Caller::UNRESTRICTED, answer: WriteAnswer::Bool, pretty: false };
-        let (id, call) = (RequestId(n), Call::Write(write));
-        server.node.handle(server.now, Input::Request { id, call, wait_max: None });
+        let (id, call) = (RequestId(n), write_call(kv_set(&n.to_string(), "1")));
+        server.agent.handle(server.now, Input::Request { id, call, wait_max: None });
     }
     server.drain();
     assert_eq!(server.writes.len(), 1);
-    server.settle();
+    server.flush();
     assert_eq!(server.replies.len(), 64);
 }
 
 #[test]
-fn who_comes_before_the_election_is_held_and_then_answered() {
+fn a_write_before_the_first_election_waits_for_the_leader() {
     let mut server = Server::start();
     let id = server.put("a", "1");
-    server.settle();
+    server.flush();
     assert_eq!(server.replies[&id].status, 200);
 }
 
 #[test]
-fn nobody_is_held_for_ever() {
+fn requests_that_wait_for_a_leader_time_out() {
     let mut server = Server::start();
     let (write, read) = (server.put("a", "1"), server.watch("a", Index(0)));
     server.wait(Duration::from_secs(6));
@@ -263,23 +215,23 @@ fn nobody_is_held_for_ever() {
 }
 
 #[test]
-fn all_who_wait_for_the_same_are_served_by_one_evaluation() {
+fn equal_blocking_queries_share_one_evaluation() {
     let (mut server, index) = Server::with_key();
     let waiting: Vec<_> = (0..3).map(|_| server.watch("a", index)).collect();
     let other = server.watch("b", server.index_of(b"b"));
     assert_eq!(server.served(), Vec::<Vec<_>>::new());
 
     server.put("a", "2");
-    server.settle();
+    server.flush();
     assert_eq!(server.served(), [waiting]);
 
-    // The same value again is no change, and nobody is woken.
+    // Writing the same value again wakes no query.
     let again = server.watch("a", server.index_of(b"a"));
     server.put("a", "2");
-    server.settle();
+    server.flush();
     assert_eq!(server.served(), Vec::<Vec<_>>::new());
 
-    // Patience ends: they get what there is.
+    // At their deadline, queries get the current answer.
     server.wait(Duration::from_secs(64));
     assert_eq!(server.served(), [vec![again], vec![other]]);
 }
@@ -295,46 +247,46 @@ fn clients_that_may_see_different_rows_are_served_by_different_evaluations() {
     let callers = [Visibility::All, only("a"), only("b"), only("a")];
     let [all, a, b, again] = callers.map(|it| server.watch_as(it, "a", index));
     server.put("a", "2");
-    server.settle();
+    server.flush();
     let mut served = server.served();
     served.sort();
     assert_eq!(served, [vec![all], vec![a, again], vec![b]]);
 }
 
 #[test]
-fn an_answer_that_they_have_is_not_sent_again() {
+fn a_blocking_query_with_an_unchanged_answer_is_parked_again() {
     let (mut server, id, _) = Server::rendering();
 
-    // The shell found that nothing they see has changed: they wait on, for the next change.
+    // The shell reports an unchanged answer, so the query waits for the next change.
     let index = server.index_of(b"a");
     server.input(Input::Unchanged { ids: vec![id], index });
     assert_eq!(server.served(), Vec::<Vec<_>>::new());
     server.put("a", "3");
-    server.settle();
+    server.flush();
     assert_eq!(server.served(), [vec![id]]);
 
-    // What changed while it was being rendered is not missed.
+    // A change during the rendering is not missed.
     server.put("a", "4");
-    server.settle();
+    server.flush();
     server.input(Input::Unchanged { ids: vec![id], index });
     assert_eq!(server.served(), [vec![id]]);
 }
 
 #[test]
-fn who_has_gone_is_not_answered() {
+fn a_cancelled_blocking_query_is_not_answered() {
     let (mut server, index) = Server::with_key();
     let id = server.watch("a", index);
     server.input(Input::Cancel(id));
     server.put("a", "2");
-    server.settle();
+    server.flush();
     assert_eq!(server.served(), Vec::<Vec<_>>::new());
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_nothing_else() {
+fn a_server_with_a_full_disk_refuses_writes_and_serves_reads() {
     let mut server = Server::leader();
     server.put("a", "1");
-    server.settle();
+    server.flush();
     server.input(Input::NoSpace("free some".into()));
     let refused = server.put("a", "2");
     assert_eq!(server.replies[&refused].status, 503);
@@ -342,95 +294,95 @@ fn a_full_disk_refuses_writes_and_nothing_else() {
     assert_eq!(server.served(), [vec![read]]);
     server.input(Input::Space);
     let accepted = server.put("a", "3");
-    server.settle();
+    server.flush();
     assert_eq!(server.replies[&accepted].status, 200);
 }
 
 #[test]
-fn a_change_that_nobody_waits_for_is_shown() {
+fn a_change_without_a_request_publishes_a_new_view() {
     let mut server = Server::leader();
     let registered =
         server.register(r#"{"Name": "web", "Check": {"TTL": "10s", "Status": "passing"}}"#);
-    server.settle();
+    server.flush();
     assert_eq!(server.replies[&registered].status, 200);
-    let before = server.node.version();
+    let before = server.agent.version();
     server.wait(Duration::from_secs(11));
-    server.settle();
-    assert_ne!(server.node.version(), before, "the catalog says critical now");
+    server.flush();
+    assert_ne!(server.agent.version(), before, "the check has become critical");
 }
 
 #[test]
-fn a_registration_is_acknowledged_when_it_is_durable_and_shown() {
+fn a_registration_is_acknowledged_when_it_is_durable_and_in_the_catalog() {
     let mut server = Server::leader();
     let id = server.register(r#"{"Name": "web"}"#);
-    assert_eq!(server.replies.get(&id), None, "the catalog does not show it");
-    server.settle();
+    assert_eq!(server.replies.get(&id), None, "the service is not in the catalog yet");
+    server.flush();
     assert_eq!(server.replies[&id].status, 200);
 
-    // The catalog may take its time ...
+    // The registration succeeds if only the catalog is slow.
     let id = server.register(r#"{"Name": "db"}"#);
     server.wait(Duration::from_secs(1));
     assert_eq!(server.replies[&id].status, 200);
-    server.settle();
+    server.flush();
 
-    // ... the disk may not: what is not on it would not survive.
+    // It fails if its file is not written, because a restart would lose it.
     server.slow_files = true;
     let id = server.register(r#"{"Name": "cache"}"#);
-    server.settle();
+    server.flush();
     assert_eq!(server.replies.get(&id), None);
     server.wait(Duration::from_secs(1));
     assert_eq!(server.replies[&id].status, 500);
 }
 
-/// `?hash=`: whoever follows an agent's service must not ask again and again.
+/// `?hash=` lets a client watch a local service without polling.
 #[test]
-fn who_knows_a_service_waits_until_it_is_another() {
+fn a_query_with_a_content_hash_blocks_until_the_service_changes() {
     let mut server = Server::leader();
     server.register(r#"{"Name": "web", "Port": 80}"#);
-    server.settle();
-    let look = |seen: Option<&str>| {
+    server.flush();
+    let query = |seen: Option<&str>| {
         let (id, seen) = ("web".to_owned(), seen.map(ToOwned::to_owned));
-        let look = ServiceLook { id, pretty: false, seen, wait: Duration::from_secs(2) };
-        Call::Agent(AgentCall::Service(look))
+        let query = ServiceLook { id, pretty: false, seen, wait: Duration::from_secs(2) };
+        Call::Agent(AgentCall::Service(query))
     };
-    let id = server.ask(look(None));
+    let id = server.ask(query(None));
     let headers = &server.replies[&id].headers;
     let hash = headers.iter().find(|it| it.0 == "X-Consul-ContentHash").unwrap().1.clone();
 
-    let patient = server.ask(look(Some(&hash)));
-    assert_eq!(server.replies.get(&patient), None, "it is what the client knows");
+    let blocked = server.ask(query(Some(&hash)));
+    assert_eq!(server.replies.get(&blocked), None, "the hash is current");
     server.register(r#"{"Name": "web", "Port": 81}"#);
-    assert!(String::from_utf8_lossy(&server.replies[&patient].body).contains(r#""Port":81"#));
+    assert!(String::from_utf8_lossy(&server.replies[&blocked].body).contains(r#""Port":81"#));
 
-    let id = server.ask(look(Some(&hash)));
-    assert_eq!(server.replies[&id].status, 200, "it is another already");
+    let id = server.ask(query(Some(&hash)));
+    assert_eq!(server.replies[&id].status, 200, "the hash is outdated");
 
     let now = server.replies[&id].headers.iter().find(|it| it.0 == "X-Consul-ContentHash");
     let now = now.unwrap().1.clone();
-    let patient = server.ask(look(Some(&now)));
+    let blocked = server.ask(query(Some(&now)));
     server.wait(Duration::from_secs(1));
-    assert_eq!(server.replies.get(&patient), None);
+    assert_eq!(server.replies.get(&blocked), None);
     server.wait(Duration::from_secs(1));
-    assert_eq!(server.replies[&patient].status, 200, "nothing has happened");
+    assert_eq!(server.replies[&blocked].status, 200, "the query has timed out");
 }
 
 #[test]
-fn a_write_that_finds_no_quorum_is_told_so() {
+fn a_write_that_does_not_commit_times_out() {
     let mut server = Server::leader();
     let id = server.put("a", "1");
     server.wait(Duration::from_secs(31));
     assert_eq!(server.replies[&id].status, 500);
-    // What comes of it later is nobody's business any more.
-    server.settle();
-    assert_eq!(server.node.view().snapshot.all().kv_get(b"a").1.unwrap().value(), b"1");
+    // The write may still commit, without a second response.
+    server.flush();
+    assert_eq!(server.agent.view().snapshot.all().kv_get(b"a").1.unwrap().value(), b"1");
 }
 
 #[test]
-fn who_leaves_while_the_answer_is_rendered_is_forgotten() {
+fn a_query_that_is_cancelled_during_rendering_is_not_parked_again() {
     let (mut server, id, index) = Server::rendering();
     server.input(Input::Cancel(id));
     server.input(Input::Unchanged { ids: vec![id], index });
     server.put("a", "3");
-    server.settle();
+    server.flush();
     assert_eq!(server.served(), Vec::<Vec<_>>::new());
 }

@@ -1,4 +1,4 @@
-//! Sessions and locks over the failures of leaders.
+//! Sessions and locks, also across leader failures.
 
 use tribune_api::http::Method;
 use tribune_base::time::Duration;
@@ -24,7 +24,7 @@ pub fn create(world: &mut World, body: &str) -> String {
 fn exists(world: &World, id: &str) -> bool {
     let leader = world.leader().expect("a server leads");
     let id = tribune_base::id::SessionId(id.parse().unwrap());
-    world.node(&leader).view().snapshot.all().session(id).1.is_some()
+    world.agent(&leader).view().snapshot.all().session(id).1.is_some()
 }
 
 /// Stops the leader and starts it again, and waits until a server leads.
@@ -49,7 +49,7 @@ fn end_of(world: &mut World, id: &str) -> u32 {
 }
 
 #[test]
-fn a_session_ends_some_time_after_its_ttl_or_right_after_it() {
+fn a_session_expires_after_twice_its_ttl_unless_the_precision_is_exact() {
     let cases = [(r#""TTL":"10s""#, 195..=202), (r#""TTL":"2s","TTLPrecision":"exact""#, 18..=24)];
     for (body, want) in cases {
         let mut world = cluster();
@@ -88,7 +88,7 @@ fn renewals_in_time_need_no_log_entries() {
     let leader = world.leader().unwrap();
     let renew = format!("/v1/session/renew/{id}");
     world.put(&leader, &renew, "");
-    let index = |world: &World| world.node(&leader).view().snapshot.index();
+    let index = |world: &World| world.agent(&leader).view().snapshot.index();
     let before = index(&world);
     for _ in 0..10 {
         world.run(Duration::from_secs(5));
@@ -103,7 +103,7 @@ fn frequent_elections_do_not_keep_a_dead_session_alive() {
     let id = create(&mut world, r#""TTL":"60s""#);
     let leader = world.leader().unwrap();
     assert_eq!(world.put(&leader, &format!("/v1/session/renew/{id}"), "").0, 200);
-    // The lifetime is 120 s, and no leader is in office for half as long.
+    // The session expires after 120 s, and no leader lasts half as long.
     let mut rounds = 0;
     while exists(&world, &id) {
         world.run(Duration::from_secs(45));
@@ -158,7 +158,7 @@ fn a_session_belongs_to_the_node_whose_agent_took_the_request() {
     world.run(Duration::from_millis(200));
     assert_eq!(world.reply(asked).status, 200);
     let leader = world.leader().unwrap();
-    let state = world.node(&leader).view().snapshot;
+    let state = world.agent(&leader).view().snapshot;
     let nodes: Vec<_> = state.all().sessions().1.map(|it| it.node.as_str()).collect();
     assert_eq!(nodes, [client.as_str()]);
 }
@@ -168,8 +168,9 @@ fn a_key_with_a_ttl_is_deleted_on_all_servers() {
     let mut world = cluster();
     let follower = world.follower();
     assert_eq!(world.put(&follower, "/v1/kv/a?ttl=5s", "x"), (200, "true".into()));
-    let has_key =
-        |world: &World, name: &str| world.node(name).view().snapshot.all().kv_get(b"a").1.is_some();
+    let has_key = |world: &World, name: &str| {
+        world.agent(name).view().snapshot.all().kv_get(b"a").1.is_some()
+    };
     world.run(Duration::from_secs(4));
     assert!(["n1", "n2", "n3"].iter().all(|it| has_key(&world, it)));
     replace_leader(&mut world);

@@ -1,4 +1,4 @@
-//! Calls between the agents of a [`World`], and what becomes of them when a connection breaks.
+//! Calls between the agents of a [`World`], and their failure when a connection breaks.
 
 use tribune_api::http::Method;
 use tribune_base::id::ServerId;
@@ -7,20 +7,21 @@ use tribune_core::Input;
 use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Recipient, RpcError};
 
 use super::net::Net;
-use super::{Arrival, Sent, World, http_request};
+use super::request::http_request;
+use super::{Arrival, Sent, World};
 
 impl World {
     /// Delivers a request to `at` that the server `from` has forwarded to `datacenter`.
-    pub fn hear_forward(&mut self, at: &str, from: &str, datacenter: &str, target: &str) {
+    pub fn deliver_forwarded(&mut self, at: &str, from: &str, datacenter: &str, target: &str) {
         let recipient = Recipient::Datacenter(datacenter.to_owned());
         let request = rpc::Request::Http(http_request(Method::Get, target, ""));
         let id = IncomingId { connection: self.connection_of(from), call: CallId(u64::MAX) };
         let wait = Duration::from_secs(10);
-        self.take_forwarded(at, id, wait, Forward { request, recipient });
+        self.handle_forwarded(at, id, wait, Forward { request, recipient });
     }
 
-    /// Answers a request that another agent has forwarded, as the edge does.
-    pub(super) fn take_forwarded(
+    /// Handles a request that another agent has forwarded, as the shell does.
+    pub(super) fn handle_forwarded(
         &mut self,
         name: &str,
         call: IncomingId,
@@ -28,17 +29,17 @@ impl World {
         forward: Forward,
     ) {
         let id = self.next_request();
-        let server = self.servers.get_mut(name).unwrap();
-        if let Some(held) = &mut server.held {
-            return held.push(Arrival::Forward { id: call, wait, forward });
+        let host = self.hosts.get_mut(name).unwrap();
+        if let Some(backlog) = &mut host.backlog {
+            return backlog.push(Arrival::Forward { id: call, wait, forward });
         }
-        let view = server.node.as_ref().expect("it is up").view();
+        let view = host.agent.as_ref().expect("the agent is running").view();
         let Forward { request, recipient } = forward;
         if let Err(error) = recipient.check(&view) {
             return self.respond_to(name, call, Err(error));
         }
-        server.forwarded.insert(id, call);
-        self.take(name, id, request, Some((&recipient, wait)));
+        host.forwarded.insert(id, call);
+        self.handle_request(name, id, request, Some((&recipient, wait)));
     }
 
     /// Sends the result of a call to the agent that made it.
@@ -52,7 +53,7 @@ impl World {
         let (now, from) = (self.now, self.id(name));
         let mut net = Net {
             losses: &mut self.losses,
-            datacenter: self.servers[name].datacenter,
+            datacenter: self.hosts[name].datacenter,
             messages: &mut self.messages,
             packets: &mut self.packets,
         };
@@ -61,16 +62,16 @@ impl World {
 
     /// Cancels the forwarded requests whose calls `which` selects.
     fn cancel_forwarded(&mut self, name: &str, which: impl Fn(&IncomingId) -> bool) {
-        let server = self.servers.get_mut(name).unwrap();
-        let gone: Vec<_> = server.forwarded.extract_if(.., |_, it| which(it)).collect();
-        for (id, _) in gone {
+        let host = self.hosts.get_mut(name).unwrap();
+        let cancelled: Vec<_> = host.forwarded.extract_if(.., |_, it| which(it)).collect();
+        for (id, _) in cancelled {
             self.input(name, Input::Cancel(id));
         }
     }
 
-    /// The number of the connections that an agent opens in this incarnation.
+    /// The id of the connections that an agent opens until its next restart.
     pub(super) fn connection_of(&mut self, name: &str) -> u64 {
-        let caller = (name.to_owned(), self.servers[name].incarnation);
+        let caller = (name.to_owned(), self.hosts[name].incarnation);
         let known = self.callers.iter().position(|it| *it == caller);
         let at = known.unwrap_or_else(|| {
             self.callers.push(caller);
@@ -79,7 +80,8 @@ impl World {
         at as u64
     }
 
-    pub(super) fn arrive(&mut self, to: &str, from: ServerId, sent: Sent) {
+    /// Delivers a message to the agent that listens at the address `to`.
+    pub(super) fn deliver(&mut self, to: &str, from: ServerId, sent: Sent) {
         match (sent, self.listener(to)) {
             (Sent::Message(message), Some(name)) => {
                 self.check_datacenter(&name, from);
@@ -93,7 +95,7 @@ impl World {
                 }
                 self.pending.insert(id, name.clone());
                 match call {
-                    rpc::Call::Forward(forward) => self.take_forwarded(&name, id, wait, forward),
+                    rpc::Call::Forward(forward) => self.handle_forwarded(&name, id, wait, forward),
                     rpc::Call::Propose(_)
                     | rpc::Call::Sync { .. }
                     | rpc::Call::ReadNode(_)
@@ -116,21 +118,21 @@ impl World {
     /// Checks that a message comes from an agent of the same datacenter.
     fn check_datacenter(&self, at: &str, from: ServerId) {
         let own = self.names().into_iter().find(|it| self.id(it) == from);
-        let own = own.map_or(1, |it| self.servers[&it].datacenter);
-        assert_eq!(own, self.servers[at].datacenter, "a message from another datacenter");
+        let own = own.map_or(1, |it| self.hosts[&it].datacenter);
+        assert_eq!(own, self.hosts[at].datacenter, "a message from another datacenter");
     }
 
     /// Passes the result of a call to the agent that made it, unless that agent has restarted.
     fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
         let (name, incarnation) = self.callers[id.connection as usize].clone();
-        let server = &self.servers[&name];
-        if server.incarnation == incarnation && server.node.is_some() && !server.stopped {
+        let host = &self.hosts[&name];
+        if host.incarnation == incarnation && host.agent.is_some() && !host.stopped {
             self.input(&name, Input::Response { id: id.call, result });
         }
     }
 
     /// Breaks the connection that the agent `at` has opened to `to`.
-    pub fn lose(&mut self, at: &str, to: &str) {
+    pub fn break_connection(&mut self, at: &str, to: &str) {
         let connection = self.connection_of(at);
         self.break_calls(|id, name| id.connection == connection && name == to);
         self.cancel_forwarded(to, |it| it.connection == connection);

@@ -1,4 +1,4 @@
-//! What a server's disk has taken, at once.
+//! A simulated disk on which every write is durable at once.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,12 @@ use tribune_core::{Input, Output};
 use tribune_raft::{self as raft, SnapshotMeta};
 use tribune_state::Store;
 
-/// What survives.
+/// The data that survives a restart.
 #[derive(Clone, Default)]
 pub struct Disk {
     pub raft: raft::Restored,
     pub snapshot: Option<(SnapshotMeta, Bytes)>,
+    /// The part of a snapshot that has been received so far.
     pub incoming: BytesMut,
     /// How many snapshots of other servers were installed.
     pub installed: u32,
@@ -28,10 +29,10 @@ impl Disk {
         }
         self.raft.entries.extend(batch.entries.iter().cloned());
         let indexes: BTreeSet<_> = self.raft.entries.iter().map(|it| it.id.index).collect();
-        assert_eq!(indexes.len(), self.raft.entries.len(), "an index is in the log once");
+        assert_eq!(indexes.len(), self.raft.entries.len(), "the log has an index twice");
     }
 
-    /// Performs what concerns snapshots, and returns what the agent is told then.
+    /// Executes a snapshot output, and returns its completion.
     pub fn snapshot(&mut self, output: Output) -> Input {
         if let Output::SaveSnapshot { meta, snapshot } = output {
             let bytes = concat(snapshot.to_chunks());

@@ -1,4 +1,4 @@
-//! What carries messages and packets, within a datacenter and between two.
+//! The simulated network, within and between datacenters.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -9,7 +9,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{Call, IncomingId, Reply, RpcError};
 use tribune_core::{PoolKind, Wire};
 
-/// What one agent sends to another.
+/// A message on a connection between two agents.
 pub enum Sent {
     Message(Wire),
     Call { id: IncomingId, wait: Duration, call: Call },
@@ -17,19 +17,19 @@ pub enum Sent {
     Response { id: IncomingId, result: Result<Reply, RpcError> },
 }
 
-/// What does not arrive.
+/// Selects the traffic that the network drops.
 #[derive(Default)]
 pub struct Losses {
-    /// Datacenters that nothing reaches from outside, and that reach nothing.
-    pub dark: BTreeSet<u8>,
+    /// Datacenters that are cut off from all others.
+    pub isolated: BTreeSet<u8>,
     /// Whether all packets are lost.
     pub packets: bool,
-    /// Decides what else is lost, by its number.
+    /// Returns whether to drop a message, given its sequence number.
     pub messages: Option<fn(u64, &Sent) -> bool>,
     sent: u64,
 }
 
-/// What a server's messages and packets are carried by.
+/// The network as seen by a sender in `datacenter`.
 pub struct Net<'a> {
     pub losses: &'a mut Losses,
     pub datacenter: u8,
@@ -41,13 +41,13 @@ impl Net<'_> {
     pub fn send(&mut self, now: Instant, from: ServerId, to: &str, message: Sent) {
         self.losses.sent += 1;
         let is_lost = self.losses.messages.is_some_and(|it| it(self.losses.sent, &message));
-        if is_lost || is_crowded(self.messages, to, &message) {
+        if is_lost || overflows_queue(self.messages, to, &message) {
             return;
         }
-        let Some(delay) = delay(&self.losses.dark, self.datacenter, to) else { return };
+        let Some(delay) = delay(&self.losses.isolated, self.datacenter, to) else { return };
         let at = now + delay;
-        let place = self.messages.partition_point(|it| it.0 <= at);
-        self.messages.insert(place, (at, to.to_owned(), from, message));
+        let position = self.messages.partition_point(|it| it.0 <= at);
+        self.messages.insert(position, (at, to.to_owned(), from, message));
     }
 
     pub fn send_packet(
@@ -57,27 +57,27 @@ impl Net<'_> {
         to: SocketAddr,
         bytes: Bytes,
     ) {
-        let delay = delay(&self.losses.dark, self.datacenter, &to.to_string());
+        let delay = delay(&self.losses.isolated, self.datacenter, &to.to_string());
         let Some(delay) = delay.filter(|_| !self.losses.packets) else { return };
         let (at, port) = (now + delay, if pool == PoolKind::Wan { 8_302 } else { 8_301 });
-        let place = self.packets.partition_point(|it| it.0 <= at);
-        self.packets.insert(place, (at, to, SocketAddr::new(ip, port), bytes));
+        let position = self.packets.partition_point(|it| it.0 <= at);
+        self.packets.insert(position, (at, to, SocketAddr::new(ip, port), bytes));
     }
 }
 
-/// How long it takes from a datacenter to an address, if it is not cut off: ten milliseconds from each
-/// datacenter to the next.
-fn delay(dark: &BTreeSet<u8>, from: u8, to: &str) -> Option<Duration> {
-    let there: u8 = to.split('.').nth(2).and_then(|it| it.parse().ok()).unwrap_or(0) + 1;
-    if from == there {
+/// The latency from a datacenter to an address, or `None` across a partition. Datacenters lie on a line,
+/// ten milliseconds apart.
+fn delay(isolated: &BTreeSet<u8>, from: u8, to: &str) -> Option<Duration> {
+    let destination: u8 = to.split('.').nth(2).and_then(|it| it.parse().ok()).unwrap_or(0) + 1;
+    if from == destination {
         return Some(Duration::from_millis(1));
     }
-    let cut = dark.contains(&from) || dark.contains(&there);
-    (!cut).then(|| Duration::from_millis(u64::from(from.abs_diff(there)) * 10))
+    let cut = isolated.contains(&from) || isolated.contains(&destination);
+    (!cut).then(|| Duration::from_millis(u64::from(from.abs_diff(destination)) * 10))
 }
 
-/// Whether so many proposals are under way to a server that a connection would lose another one.
-fn is_crowded(
+/// Whether `message` is a proposal that would overflow the send queue of a real connection.
+fn overflows_queue(
     messages: &VecDeque<(Instant, String, ServerId, Sent)>,
     to: &str,
     message: &Sent,

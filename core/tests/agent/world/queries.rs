@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 use tribune_acl::Visibility;
+use tribune_api::agent::AgentCall;
 use tribune_api::http::{Method, Response};
-use tribune_api::plan::{Consistency, Read, Selection};
+use tribune_api::plan::{Caller, Consistency, Read, Selection, Write, WriteAnswer};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
+use tribune_core::Call;
+use tribune_local::ServiceDefinition;
 use tribune_state::{Command, kv};
 
 use super::World;
@@ -18,6 +21,18 @@ impl World {
         let response = self.reply(sent);
         (response.status, String::from_utf8_lossy(&response.body).into_owned())
     }
+}
+
+/// Proposes a command whose response is `true` or `false`.
+pub fn write_call(command: Command) -> Call {
+    let (entry, caller) = (command.into(), Caller::UNRESTRICTED);
+    Call::Write(Write { entry, caller, answer: WriteAnswer::Bool, pretty: false })
+}
+
+/// Registers the local service that `json` defines.
+pub fn register_call(json: &str) -> Call {
+    let definition = Box::new(ServiceDefinition::from_json(json.as_bytes()).unwrap());
+    Call::Agent(AgentCall::RegisterService { definition, replace_checks: false })
 }
 
 /// Writes a key.
@@ -61,6 +76,6 @@ pub fn stale(read: Read) -> Read {
 }
 
 /// The value in a response. `None`: the key does not exist.
-pub fn key(response: &Response) -> Option<String> {
+pub fn value_of(response: &Response) -> Option<String> {
     (response.status == 200).then(|| String::from_utf8_lossy(&response.body).into_owned())
 }

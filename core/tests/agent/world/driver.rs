@@ -1,0 +1,155 @@
+//! The event loop: advances time, delivers inputs and executes outputs.
+
+use std::net::IpAddr;
+
+use tribune_api::http::Response;
+use tribune_base::time::Duration;
+use tribune_core::rpc::IncomingId;
+use tribune_core::{Answer, Event, Input, Output, PoolKind, Rendered, Reply, Uncached};
+
+use super::net::Net;
+use super::{Arrival, Host, Sent, World};
+
+impl World {
+    /// Advances time in steps of one millisecond.
+    pub fn run(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        while self.now < end {
+            if self.now.since_start().subsec_millis() == 0 {
+                self.retry_joins();
+            }
+            self.now = self.now + Duration::from_millis(1);
+            for name in self.names() {
+                let Host { agent: Some(agent), backlog: None, .. } = &self.hosts[&name] else {
+                    continue;
+                };
+                if agent.poll_timeout() <= self.now {
+                    self.handle_timeouts(&name);
+                }
+            }
+            while self.messages.front().is_some_and(|it| it.0 <= self.now) {
+                let (_, to, from, message) = self.messages.pop_front().unwrap();
+                self.deliver(&to, from, message);
+            }
+            while self.packets.front().is_some_and(|it| it.0 <= self.now) {
+                let (_, to, from, packet) = self.packets.pop_front().unwrap();
+                if let Some(name) = self.listener(&to.to_string()) {
+                    let pool = if to.port() == 8_302 { PoolKind::Wan } else { PoolKind::Lan };
+                    if self.misrouting && pool == PoolKind::Lan {
+                        let packet = packet.clone();
+                        self.input(&name, Input::Packet { pool: PoolKind::Wan, from, packet });
+                    }
+                    self.input(&name, Input::Packet { pool, from, packet });
+                }
+            }
+        }
+    }
+
+    /// The running agent that listens at `address`.
+    pub(super) fn listener(&self, address: &str) -> Option<String> {
+        let (ip, _) = address.rsplit_once(':').unwrap();
+        let up = self.hosts.iter().filter(|(_, it)| it.agent.is_some() && !it.stopped);
+        let mut listeners = up.filter(|(_, it)| it.ip() == ip).map(|(name, _)| name.clone());
+        listeners.next()
+    }
+
+    pub(super) fn input(&mut self, name: &str, input: Input) {
+        let now = self.now;
+        let host = self.hosts.get_mut(name).unwrap();
+        if let Some(backlog) = &mut host.backlog {
+            return backlog.push(Arrival::Input(input));
+        }
+        host.agent.as_mut().expect("the agent is running").handle(now, input);
+        self.drain(name);
+    }
+
+    /// Handles an agent's timeouts. The disk completes writes at once, which can make another timeout due.
+    /// Panics if that does not end.
+    fn handle_timeouts(&mut self, name: &str) {
+        let now = self.now;
+        for _ in 0..3 {
+            let agent = self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap();
+            agent.handle_timeout(now);
+            self.drain(name);
+            let next = self.hosts[name].agent.as_ref().unwrap().poll_timeout();
+            if now < next {
+                return;
+            }
+        }
+        panic!("{name} still has a timeout due at {now:?}");
+    }
+
+    /// Executes all outputs of an agent.
+    pub(super) fn drain(&mut self, name: &str) {
+        let (id, connection) = (self.id(name), self.connection_of(name));
+        let now = self.now;
+        let addresses: Vec<_> = self.callers.iter().map(|it| self.address(&it.0)).collect();
+        let host = self.hosts.get_mut(name).unwrap();
+        let mut net = Net {
+            losses: &mut self.losses,
+            datacenter: host.datacenter,
+            messages: &mut self.messages,
+            packets: &mut self.packets,
+        };
+        let from: IpAddr = host.ip().parse().unwrap();
+        let Some(agent) = &mut host.agent else { return };
+        let mut finished = Vec::new();
+        while let Some(output) = agent.poll_output() {
+            match output {
+                Output::Persist(batch) => {
+                    host.disk.persist(&batch);
+                    agent.handle(now, Input::Persisted(batch.seq));
+                }
+                Output::Send { to, message } => net.send(now, id, &to, Sent::Message(message)),
+                Output::Call { to, id: call_id, wait, call } => {
+                    let call_id = IncomingId { connection, call: call_id };
+                    net.send(now, id, &to, Sent::Call { id: call_id, wait, call });
+                }
+                Output::CancelCall { to, id: call, .. } => {
+                    net.send(now, id, &to, Sent::Cancel(IncomingId { connection, call }));
+                }
+                Output::Respond { to, result } => {
+                    let address = &addresses[to.connection as usize];
+                    net.send(now, id, address, Sent::Response { id: to, result });
+                }
+                Output::Packet { pool, to, bytes } => net.send_packet(now, (pool, from), to, bytes),
+                // Gossip is not encrypted here.
+                Output::Keys { .. } => {}
+                Output::Reply { id, result } => {
+                    if let Ok(Reply::Alone(alone)) = result {
+                        self.alone = alone;
+                    }
+                    finished.push((id, result.map(|it| Answer::from(it).into())));
+                }
+                Output::Render(job) => match job.run(&agent.view(), now, &Uncached) {
+                    Rendered::Answer(answer) => {
+                        let response = Response::from(answer);
+                        finished.extend(job.ids.iter().map(|id| (*id, Ok(response.clone()))));
+                        agent.handle(now, Input::Rendered(job.ids));
+                    }
+                    Rendered::Unchanged(index) => {
+                        agent.handle(now, Input::Unchanged { ids: job.ids, index });
+                    }
+                },
+                output @ (Output::SaveSnapshot { .. }
+                | Output::ReadSnapshot { .. }
+                | Output::WriteSnapshot { .. }
+                | Output::InstallSnapshot(_)) => agent.handle(now, host.disk.snapshot(output)),
+                Output::ForgetLog { through } => {
+                    host.disk.raft.entries.retain(|it| through < it.id.index);
+                }
+                Output::Save { seq, .. } => agent.handle(now, Input::Saved(seq)),
+                Output::Event(Event::Conflict { .. }) => host.conflicts += 1,
+                Output::Stop => host.stopped = true,
+                Output::Recovered => host.recover = None,
+                Output::RunCheck { .. } | Output::StopCheck { .. } | Output::Event(_) => {}
+            }
+        }
+        for (id, result) in finished {
+            self.finish(name, id, result);
+        }
+        if self.hosts[name].stopped {
+            self.break_calls(|_, it| it == name);
+        }
+    }
+}

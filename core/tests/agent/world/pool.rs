@@ -1,0 +1,77 @@
+//! Joining the gossip pools, and listing their members.
+
+use std::net::SocketAddr;
+
+use tribune_api::agent::AgentCall;
+use tribune_core::{Call, PoolKind};
+
+use super::{Host, Ticket, World};
+
+// The values of `Status` in `/v1/agent/members`.
+pub const ALIVE: u8 = 1;
+pub const LEFT: u8 = 3;
+pub const FAILED: u8 = 4;
+
+impl World {
+    /// Makes the agent `name` join the LAN pool through `other`.
+    pub fn join(&mut self, name: &str, other: &str) -> Ticket {
+        let addrs = vec![SocketAddr::new(self.hosts[other].ip().parse().unwrap(), 8_301)];
+        self.call(name, Call::Join { pool: PoolKind::Lan, addrs })
+    }
+
+    /// Makes the server `name` join the WAN pool through `other`.
+    pub fn join_wan(&mut self, name: &str, other: &str) -> Ticket {
+        let addrs = vec![SocketAddr::new(self.hosts[other].ip().parse().unwrap(), 8_302)];
+        self.call(name, Call::Join { pool: PoolKind::Wan, addrs })
+    }
+
+    /// Whether the shell should make the agent join the LAN pool again.
+    pub fn needs_rejoin(&mut self, name: &str) -> bool {
+        let asked = self.call(name, Call::Alone { pool: PoolKind::Lan });
+        self.reply(asked);
+        self.alone
+    }
+
+    /// The name and status of each member of the LAN pool, as `at` sees them.
+    pub fn members(&mut self, at: &str) -> Vec<(String, u8)> {
+        self.members_of(at, false)
+    }
+
+    /// The name and status of each member of the WAN pool, as `at` sees them.
+    pub fn members_wan(&mut self, at: &str) -> Vec<(String, u8)> {
+        self.members_of(at, true)
+    }
+
+    fn members_of(&mut self, at: &str, wan: bool) -> Vec<(String, u8)> {
+        let call = AgentCall::Members { wan, filter: None, pretty: false };
+        let asked = self.call_agent(at, call);
+        let body = self.reply(asked).body;
+        let rows: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        let row = |it: &serde_json::Value| {
+            (it["Name"].as_str().unwrap().to_owned(), it["Status"].as_u64().unwrap() as u8)
+        };
+        rows.as_array().unwrap().iter().map(row).collect()
+    }
+
+    /// Makes the servers join the LAN pool that need to, as the shell's `retry_join` does.
+    pub(super) fn retry_joins(&mut self) {
+        for name in self.names() {
+            let host = &self.hosts[&name];
+            let is_up = host.agent.is_some() && host.backlog.is_none() && !host.stopped;
+            if is_up && !host.is_client && self.needs_rejoin(&name) {
+                let addrs = self.seeds(&name);
+                self.call(&name, Call::Join { pool: PoolKind::Lan, addrs });
+            }
+        }
+    }
+
+    /// The addresses that a server is told to join.
+    fn seeds(&self, name: &str) -> Vec<SocketAddr> {
+        let host = &self.hosts[name];
+        let only_target = host.datacenter == 1 && self.leader().is_none();
+        let is_peer = |it: &Host| it.datacenter == host.datacenter && !it.is_client;
+        let peers = self.hosts.iter().filter(|(_, it)| is_peer(it));
+        let seeds = peers.filter(|(it, _)| !only_target || **it == self.join_target);
+        seeds.map(|(_, it)| SocketAddr::new(it.ip().parse().unwrap(), 8_301)).collect()
+    }
+}

@@ -1,0 +1,134 @@
+//! Sending requests to agents, and collecting their responses.
+
+use bytes::Bytes;
+use tribune_api::agent::AgentCall;
+use tribune_api::error::Error;
+use tribune_api::http::{Method, OwnedRequest, Response};
+use tribune_api::plan::Read;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::time::Duration;
+use tribune_core::rpc::{self, Recipient};
+use tribune_core::{Call, Input, RequestId, Step, Uncached, request};
+use tribune_state::Command;
+
+use super::{World, register_call, stale, write_call};
+
+/// Identifies a request for [`World::reply`]: the agent that received it, and its id.
+pub type Ticket = (String, RequestId);
+
+impl World {
+    /// Sends an HTTP request to an agent.
+    pub fn ask(&mut self, name: &str, method: Method, target: &str, body: &str) -> Ticket {
+        let id = self.next_request();
+        let request = rpc::Request::Http(http_request(method, target, body));
+        self.handle_request(name, id, request, None);
+        (name.to_owned(), id)
+    }
+
+    pub fn write(&mut self, name: &str, command: Command) -> Ticket {
+        self.call(name, write_call(command))
+    }
+
+    pub fn read(&mut self, name: &str, read: Read) -> Ticket {
+        self.call(name, Call::Read { read, seen: None })
+    }
+
+    /// Sends a stale blocking query that waits for an index above `min_index`.
+    pub fn watch(&mut self, name: &str, read: Read, min_index: Index) -> Ticket {
+        self.read(name, Read { min_index, wait: Duration::from_secs(60), ..stale(read) })
+    }
+
+    pub fn call_agent(&mut self, name: &str, call: AgentCall) -> Ticket {
+        self.call(name, Call::Agent(call))
+    }
+
+    /// Registers a service with an agent.
+    pub fn register(&mut self, name: &str, service: &str) -> Ticket {
+        let json = format!(r#"{{"Name":"{service}","Port":80}}"#);
+        self.call(name, register_call(&json))
+    }
+
+    /// Sends an HTTP request about events.
+    pub fn events(&mut self, name: &str, target: &str, body: &str) -> Ticket {
+        let method = if target.starts_with("fire/") { Method::Put } else { Method::Get };
+        self.ask(name, method, &format!("/v1/event/{target}"), body)
+    }
+
+    /// Cancels a request, as the shell does when its client disconnects.
+    pub fn cancel(&mut self, (name, id): &Ticket) {
+        self.input(name, Input::Cancel(*id));
+    }
+
+    pub fn is_answered(&self, (name, id): &Ticket) -> bool {
+        self.hosts[name].replies.contains_key(id)
+    }
+
+    /// Takes the response to a request. Panics if there is none yet.
+    pub fn reply(&mut self, (name, id): Ticket) -> Response {
+        let host = self.hosts.get_mut(&name).unwrap();
+        host.replies.remove(&id).expect("the request has been answered")
+    }
+
+    pub(super) fn call(&mut self, name: &str, call: Call) -> Ticket {
+        let id = self.next_request();
+        self.input(name, Input::Request { id, call, wait_max: None });
+        (name.to_owned(), id)
+    }
+
+    /// Takes the first step of a request, as the shell does. `from` has the recipient of a forwarded
+    /// request, and how long its sender waits.
+    pub(super) fn handle_request(
+        &mut self,
+        name: &str,
+        id: RequestId,
+        request: rpc::Request,
+        from: Option<(&Recipient, Duration)>,
+    ) {
+        let view = self.hosts[name].agent.as_ref().expect("the agent is running").view();
+        let recipient = from.map(|(it, _)| it);
+        let step = match request {
+            rpc::Request::Http(it) => {
+                let new_id = || Uuid::from_entropy(u128::from(id.0) << 96);
+                request::step(&it.as_request(), recipient, &view, self.now, &Uncached, new_id)
+            }
+            rpc::Request::Query(query) => request::read(query.read(), &view, self.now, &Uncached),
+            rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
+        };
+        match step {
+            Step::Done(answer) => self.finish(name, id, Ok(answer.into())),
+            Step::Submit(call) => {
+                let wait_max = from.map(|(_, wait)| wait);
+                self.input(name, Input::Request { id, call, wait_max });
+            }
+            Step::Join { .. } => panic!("{step:?}"),
+        }
+    }
+
+    /// Sends the result of a request to its client, or to the agent that has forwarded it.
+    pub(super) fn finish(&mut self, name: &str, id: RequestId, result: Result<Response, Error>) {
+        let host = self.hosts.get_mut(name).unwrap();
+        if let Some(call) = host.forwarded.remove(&id) {
+            return self.respond_to(name, call, rpc::Reply::to_forward(result));
+        }
+        let before = host.replies.insert(id, result.unwrap_or_else(Response::from));
+        assert_eq!(before, None, "{id:?} was answered twice");
+    }
+
+    pub(super) const fn next_request(&mut self) -> RequestId {
+        self.next_request += 1;
+        RequestId(self.next_request)
+    }
+}
+
+/// Builds a request. `target` is a path with an optional query string.
+pub(super) fn http_request(method: Method, target: &str, body: &str) -> OwnedRequest {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    OwnedRequest {
+        method,
+        path: path.to_owned(),
+        query: query.to_owned(),
+        token: None,
+        body: Bytes::copy_from_slice(body.as_bytes()),
+        asker: Default::default(),
+    }
+}

@@ -94,8 +94,8 @@ impl Agent {
             Input::Request { id, call, wait_max } => self.request(id, call, wait_max),
             Input::Cancel(id) => self.cancel(id),
             Input::Packet { pool, from, packet } => membership.on_packet(now, pool, from, packet),
-            Input::KeysDone { pool, order, outcome } => {
-                membership.on_keys_done(now, pool, order, outcome);
+            Input::KeyringExecuted { pool, id, outcome } => {
+                membership.on_keyring_executed(now, pool, id, outcome);
             }
             Input::Response { id, result } => cx.on_response(id, result),
             Input::Call { id, call } => self.on_call(id, call),
@@ -106,7 +106,7 @@ impl Agent {
             | Input::Rendered(_)
             | Input::Message { .. }
             | Input::CallCancelled(_)
-            | Input::HangUp { .. }
+            | Input::ConnectionClosed { .. }
             | Input::SnapshotRead { .. }
             | Input::SnapshotWritten { .. }
             | Input::SnapshotInstalled { .. }
@@ -212,7 +212,7 @@ impl Agent {
     /// Announces in the member tags what has changed about this server.
     fn announce(&mut self) {
         if let Some(server) = &mut self.server {
-            let leaves = self.leave.as_ref().is_some_and(Leave::is_for_good);
+            let leaves = self.leave.as_ref().is_some_and(Leave::is_permanent);
             server.announce(&self.cx, &mut self.membership, leaves);
         }
     }
@@ -255,13 +255,13 @@ impl Agent {
                 return membership.query_keyring(cx, id, call);
             }
             Call::Keyring(_) => Err(Error::ServersOnly),
-            Call::Alone { pool } => {
+            Call::NeedsRejoin { pool } => {
                 let misses_servers = match server {
                     Some(server) => server.misses_servers(cx),
                     None => !cx.directory.knows_own_server(),
                 };
                 let misses_servers = misses_servers && pool == PoolKind::Lan;
-                membership.is_alone(pool).map(|it| Reply::Alone(it || misses_servers))
+                membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
             }
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
             Call::ForceLeave { pool, node, prune } => {
@@ -365,8 +365,8 @@ impl Agent {
             PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
             PoolEvent::Joined(id, result) => cx.finish(id, result),
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
-            PoolEvent::RemoteKeyring(query, order) => {
-                membership.on_remote_keyring(cx, query, order);
+            PoolEvent::RemoteKeyring(query, operation) => {
+                membership.on_remote_keyring(cx, query, operation);
             }
             PoolEvent::Exchange { id, to, call, timeout } => {
                 let (target, origin) = (Target::Address(to), Origin::Exchange(pool, id));
@@ -395,7 +395,7 @@ impl Agent {
     fn leave(&mut self, id: RequestId) {
         let now = self.cx.now();
         let leave = self.leave.get_or_insert_with(|| Leave::new(now));
-        leave.leave_for_good(&mut self.cx, id);
+        leave.leave_permanently(&mut self.cx, id);
         self.advance_leave();
     }
 

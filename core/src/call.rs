@@ -42,7 +42,7 @@ pub enum Call {
     },
     /// Find out whether the agent should join a pool again: no other member is alive, or, in the pool of its
     /// datacenter, a client agent knows no server, or a server misses other servers.
-    Alone {
+    NeedsRejoin {
         /// The pool.
         pool: PoolKind,
     },
@@ -97,7 +97,7 @@ impl Call {
             | Self::Agent(_)
             | Self::Reload(_)
             | Self::Join { .. }
-            | Self::Alone { .. }
+            | Self::NeedsRejoin { .. }
             | Self::Members { .. }
             | Self::ForceLeave { .. }
             | Self::FireEvent(_)

@@ -10,13 +10,13 @@ use tribune_base::time::{Duration, Instant, WallTime};
 
 use crate::config::Config;
 use crate::event::Event;
+use crate::message::ServerMessage;
 use crate::output::Output;
 use crate::pending::{Pending, PendingRequests, RequestId};
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Calls, Origin, Target};
 use crate::rpc::directory::ServerDirectory;
 use crate::rpc::{self, Call, CallId, Forward, Recipient, Request, RpcError};
-use crate::wire::Wire;
 
 /// The context of a step of the agent.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ impl Cx {
     }
 
     /// Sends a message to another server of this datacenter, if its address is known.
-    pub(crate) fn send(&mut self, to: ServerId, message: Wire) {
+    pub(crate) fn send(&mut self, to: ServerId, message: ServerMessage) {
         if let Some(to) = self.directory.address(to).cloned() {
             self.push(Output::Send { to, message });
         }

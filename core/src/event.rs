@@ -26,12 +26,12 @@ pub enum Event {
         term: Term,
     },
     /// This server and others have begun a cluster.
-    Founded {
+    Bootstrapped {
         /// The number of servers.
         servers: usize,
     },
     /// The leader of an existing cluster has admitted this server.
-    Welcomed,
+    Admitted,
     /// A member claims the id or the address of another server, which still answers. One of them is a copy,
     /// or is configured with a wrong address. This server ignores the claim.
     Conflict {
@@ -41,7 +41,7 @@ pub enum Event {
         claimed: (ServerId, String),
     },
     /// The pool has a server of another cluster. The leader does not add it to the Raft configuration.
-    Stranger {
+    ForeignServer {
         /// The id of the server.
         id: ServerId,
         /// The address of the server.

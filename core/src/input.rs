@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use tribune_api::keyring::KeysOrWhy;
+use tribune_api::keyring::KeyringResult;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
@@ -11,10 +11,10 @@ use tribune_raft::{PersistSeq, SnapshotMeta};
 use tribune_state::Store;
 
 use crate::call::Call;
+use crate::message::ServerMessage;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 use crate::rpc::{self, CallId, IncomingId, Reply, RpcError};
-use crate::wire::Wire;
 
 /// An event that the shell reports to the agent.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub enum Input {
         /// The sender.
         from: ServerId,
         /// The message.
-        message: Wire,
+        message: ServerMessage,
     },
     /// A member of a pool has sent a packet.
     Packet {
@@ -56,14 +56,14 @@ pub enum Input {
         /// The packet.
         packet: Bytes,
     },
-    /// The result of [`Output::Keys`](crate::Output::Keys).
-    KeysDone {
+    /// The result of [`Output::Keyring`](crate::Output::Keyring).
+    KeyringExecuted {
         /// The pool.
         pool: PoolKind,
         /// Identifies the operation.
-        order: u64,
+        id: u64,
         /// The listed keys, the primary one first, or the reason for the failure.
-        outcome: KeysOrWhy,
+        outcome: KeyringResult,
     },
     /// A call of this agent to another one has ended.
     Response {
@@ -82,7 +82,7 @@ pub enum Input {
     /// The result of a call of another agent is no longer needed.
     CallCancelled(IncomingId),
     /// A connection was closed. The results of the calls that it carried to this agent are no longer needed.
-    HangUp {
+    ConnectionClosed {
         /// The connection, as in [`IncomingId`].
         connection: u64,
     },

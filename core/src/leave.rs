@@ -22,7 +22,7 @@ use crate::server::consensus::Consensus;
 #[derive(Debug)]
 pub(crate) struct Leave {
     /// Whether the agent leaves for good. Otherwise the other agents expect it back.
-    for_good: bool,
+    permanent: bool,
     /// The clients that get a response when the agent has left.
     clients: Vec<RequestId>,
     step: Step,
@@ -52,7 +52,7 @@ enum Removal {
 impl Leave {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            for_good: false,
+            permanent: false,
             clients: Vec::new(),
             step: Step::Consensus { retry_at: now, removal: Removal::Missing },
             deadline: now + CONSENSUS_MAX,
@@ -60,8 +60,8 @@ impl Leave {
     }
 
     /// Leaves for good. The client gets a response when that is done.
-    pub(crate) fn leave_for_good(&mut self, cx: &mut Cx, client: RequestId) {
-        self.for_good = true;
+    pub(crate) fn leave_permanently(&mut self, cx: &mut Cx, client: RequestId) {
+        self.permanent = true;
         self.clients.push(client);
         cx.pending.wait(client, Pending::Leave, Instant::NEVER);
     }
@@ -72,8 +72,8 @@ impl Leave {
     }
 
     /// Whether the agent leaves for good.
-    pub(crate) const fn is_for_good(&self) -> bool {
-        self.for_good
+    pub(crate) const fn is_permanent(&self) -> bool {
+        self.permanent
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
@@ -94,11 +94,11 @@ impl Leave {
         let now = cx.now();
         if let Step::Consensus { retry_at, removal } = &mut self.step {
             let has_left = consensus
-                .is_none_or(|it| leave_consensus(cx, it, self.for_good, retry_at, removal));
+                .is_none_or(|it| leave_consensus(cx, it, self.permanent, retry_at, removal));
             if !has_left && now < self.deadline {
                 return;
             }
-            let pools = if self.for_good { membership.leave(now) } else { Vec::new() };
+            let pools = if self.permanent { membership.leave(now) } else { Vec::new() };
             self.step = Step::Pools(pools.into_iter().collect());
             self.deadline = now + POOLS_MAX;
         }
@@ -134,14 +134,14 @@ impl Leave {
 fn leave_consensus(
     cx: &mut Cx,
     consensus: &mut Consensus,
-    for_good: bool,
+    permanent: bool,
     retry_at: &mut Instant,
     removal: &mut Removal,
 ) -> bool {
     let (configuration, own) = (consensus.raft().configuration(), consensus.raft().id());
     let is_alone = configuration.voters.keys().all(|it| *it == own);
     let is_member = configuration.is_member(own) && *removal != Removal::Confirmed;
-    let has_left = if for_good { !is_member } else { !consensus.raft().is_leader() };
+    let has_left = if permanent { !is_member } else { !consensus.raft().is_leader() };
     if is_alone || has_left {
         return true;
     }
@@ -152,7 +152,7 @@ fn leave_consensus(
     if consensus.raft().is_leader() {
         // This fails while no other server can lead.
         _ = consensus.update(cx, |raft, now| raft.transfer(now, None));
-    } else if for_good && *removal == Removal::Missing && consensus.other_leader().is_some() {
+    } else if permanent && *removal == Removal::Missing && consensus.other_leader().is_some() {
         *removal = Removal::Requested;
         request_removal(cx);
     }
@@ -167,7 +167,7 @@ fn request_removal(cx: &mut Cx) {
         query: format!("id={}", cx.config().id),
         token: None,
         body: Bytes::new(),
-        asker: Default::default(),
+        query_source: Default::default(),
     });
     let call = Call::Forward(Forward { request, recipient: Recipient::Leader });
     cx.call(call, Target::Leader, Origin::Removal, cx.now() + CONSENSUS_MAX);

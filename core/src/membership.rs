@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tribune_api::agent::{Member as ShownMember, PoolStats};
 use tribune_api::coordinate::{Coordinates, DatacenterCoordinates};
 use tribune_api::error::Error;
-use tribune_api::keyring::KeysOrWhy;
+use tribune_api::keyring::KeyringResult;
 use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::ServerId;
@@ -95,15 +95,15 @@ impl Membership {
     }
 
     /// The shell has executed an operation on the keys of a pool, or has failed.
-    pub(crate) fn on_keys_done(
+    pub(crate) fn on_keyring_executed(
         &mut self,
         now: Instant,
         pool: PoolKind,
-        order: u64,
-        outcome: KeysOrWhy,
+        id: u64,
+        outcome: KeyringResult,
     ) {
         if let Some(pool) = self.pool_mut(pool) {
-            pool.on_keys_done(now, order, outcome);
+            pool.on_keyring_executed(now, id, outcome);
         }
     }
 

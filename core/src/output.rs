@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::error::Error;
-use tribune_api::keyring::KeyOrder;
+use tribune_api::keyring::KeyringOperation;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
 use tribune_local::{ChangeSeq, CheckSpec, RunId};
@@ -13,12 +13,12 @@ use tribune_raft::{Persist, SnapshotMeta};
 use tribune_state::Snapshot;
 
 use crate::event::Event;
+use crate::message::ServerMessage;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 use crate::render::RenderJob;
 use crate::reply::Reply;
 use crate::rpc::{self, Call, CallId, Channel, IncomingId, RpcError};
-use crate::wire::Wire;
 
 /// An action for the shell. Actions are independent of each other. Before the shell replies or renders, it
 /// publishes the view.
@@ -32,7 +32,7 @@ pub enum Output {
         /// The address of the recipient, as `host:port`.
         to: Arc<str>,
         /// The message.
-        message: Wire,
+        message: ServerMessage,
     },
     /// Call another agent, and report the result as a [`Response`](crate::Input::Response). A connection that
     /// breaks or cannot be opened is a result, too.
@@ -71,14 +71,14 @@ pub enum Output {
         /// The packet.
         bytes: Bytes,
     },
-    /// List or change the encryption keys of a pool, and then report [`KeysDone`](crate::Input::KeysDone).
-    Keys {
+    /// List or change the encryption keys of a pool, and then report [`KeyringExecuted`](crate::Input::KeyringExecuted).
+    Keyring {
         /// The pool.
         pool: PoolKind,
         /// Identifies the result.
-        order: u64,
+        id: u64,
         /// The operation.
-        what: KeyOrder,
+        operation: KeyringOperation,
     },
     /// Read a piece of a durable snapshot, and then report [`SnapshotRead`](crate::Input::SnapshotRead).
     ReadSnapshot {

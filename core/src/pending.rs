@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_api::agent::{AgentCall, ServiceLook};
+use tribune_api::agent::{AgentCall, ServiceRead};
 use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::operator::OperatorCall;
@@ -55,14 +55,14 @@ pub(crate) enum Pending {
     /// The disk and the catalog, which must have a change of this agent's services. The response is ready.
     Settling { change: ChangeSeq, response: Response },
     /// A change of a service of this agent, which the client has already seen.
-    LocalChange(ServiceLook),
+    LocalChange(ServiceRead),
 }
 
 impl Pending {
     /// The result at the deadline of a request.
     pub(crate) fn expire(self, local: &LocalServices) -> Result<Response, Error> {
         match self {
-            Self::LocalChange(look) => Ok(look.answer(local)),
+            Self::LocalChange(read) => Ok(read.answer(local)),
             // The catalog gets the change later. A change that is not on the disk may be lost.
             Self::Settling { change, response } if local.is_settled(change).saved => Ok(response),
             Self::Leader(_) | Self::Confirmation(_) | Self::Apply { .. } => {
@@ -177,10 +177,10 @@ impl PendingRequests {
         call: &AgentCall,
         local: &LocalServices,
     ) -> bool {
-        let AgentCall::Service(look) = call else { return false };
-        let waits = look.is_known(local);
+        let AgentCall::Service(read) = call else { return false };
+        let waits = read.is_known(local);
         if waits {
-            self.wait(id, Pending::LocalChange(look.clone()), now + look.wait);
+            self.wait(id, Pending::LocalChange(read.clone()), now + read.wait);
         }
         waits
     }
@@ -232,11 +232,11 @@ impl PendingRequests {
         };
         let ids = self.waiting(|it| {
             matches!(it, Pending::Settling { change, .. } if settled(*change))
-                || matches!(it, Pending::LocalChange(look) if !look.is_known(local))
+                || matches!(it, Pending::LocalChange(read) if !read.is_known(local))
         });
         let taken = ids.into_iter().map(|id| match self.take(id) {
             Some(Pending::Settling { response, .. }) => (id, response),
-            Some(Pending::LocalChange(look)) => (id, look.answer(local)),
+            Some(Pending::LocalChange(read)) => (id, read.answer(local)),
             other => unreachable!("{id:?} has settled, and waits for {other:?}"),
         });
         taken.collect()

@@ -27,11 +27,11 @@ pub enum Reply {
     /// What a prepared query has found in other datacenters.
     FailedOver { found: Box<Failover>, meta: ReadMeta },
     /// The event that this agent has sent.
-    Fired { event: UserEvent, pretty: bool },
+    EventFired { event: UserEvent, pretty: bool },
     /// What the servers know about each other.
     Operator { reply: OperatorReply, pretty: bool },
     /// Whether the agent should join a pool again.
-    Alone(bool),
+    NeedsRejoin(bool),
     /// The members of a pool.
     Members(Vec<Member>),
 }
@@ -54,13 +54,13 @@ impl From<Reply> for Answer {
         let response = match reply {
             Reply::Answer(answer) => return answer,
             // The API has no endpoints for the last two.
-            Reply::Done | Reply::Alone(_) | Reply::Members(_) => Response::empty(200),
+            Reply::Done | Reply::NeedsRejoin(_) | Reply::Members(_) => Response::empty(200),
             Reply::Committed { index, outcomes, answer, pretty } => {
                 answer.response(index, outcomes, pretty)
             }
             Reply::Lock { token, pretty } => lock_response(token, pretty),
             Reply::FailedOver { found, meta } => found.response(meta),
-            Reply::Fired { event, pretty } => event.fired(pretty),
+            Reply::EventFired { event, pretty } => event.fired(pretty),
             Reply::Operator { reply, pretty } => reply.response(pretty),
         };
         response.into()

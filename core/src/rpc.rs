@@ -9,7 +9,7 @@
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //!
 //! A [`Frame`] carries a call, and another one its response, over the same connection. Messages that
-//! have no response are a [`Wire`]. `calls` sends calls and retries them, and `directory` finds the
+//! have no response are a [`ServerMessage`]. `calls` sends calls and retries them, and `directory` finds the
 //! servers for them.
 
 pub(crate) mod calls;
@@ -29,9 +29,9 @@ use tribune_base::id::{Index, Uuid};
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
+use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
 use crate::view::View;
-use crate::wire::Wire;
 
 /// The content of one frame on a connection between two agents.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
@@ -66,7 +66,7 @@ pub enum Frame {
     Cancel(#[n(0)] CallId),
     /// A message without a response.
     #[n(4)]
-    Message(#[n(0)] Wire),
+    Message(#[n(0)] ServerMessage),
     /// Proves that an idle connection still works.
     #[n(5)]
     Keepalive,

@@ -31,13 +31,13 @@ use crate::event::Event;
 use crate::input::Input;
 use crate::local::{LocalSync, SyncRequest};
 use crate::membership::Membership;
+use crate::message::ServerMessage;
 use crate::output::Output;
 use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{self, Call, Committed, IncomingId, RpcError};
 use crate::view::{View, ViewVersion};
-use crate::wire::Wire;
 use bootstrap::Bootstrap;
 use consensus::{Consensus, LeaderClock};
 use discovery::Discovery;
@@ -91,7 +91,7 @@ impl Server {
             Input::Unchanged { ids, index } => reads.on_unchanged(cx, replica, ids, index),
             Input::Rendered(ids) => ids.into_iter().for_each(|it| _ = cx.pending.take(it)),
             Input::CallCancelled(id) => writes.cancel(id),
-            Input::HangUp { connection } => writes.hang_up(connection),
+            Input::ConnectionClosed { connection } => writes.on_connection_closed(connection),
             Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
             Input::SnapshotRead { to, last, offset, piece } => {
                 consensus.update(cx, |raft, now| raft.snapshot_read(now, to, last, offset, piece));
@@ -115,7 +115,7 @@ impl Server {
             Input::Request { .. }
             | Input::Cancel(_)
             | Input::Packet { .. }
-            | Input::KeysDone { .. }
+            | Input::KeyringExecuted { .. }
             | Input::Response { .. }
             | Input::Call { .. }
             | Input::Checked { .. }
@@ -125,16 +125,18 @@ impl Server {
     }
 
     /// Processes a message of another server.
-    fn on_message(&mut self, cx: &mut Cx, from: ServerId, message: Wire) {
+    fn on_message(&mut self, cx: &mut Cx, from: ServerId, message: ServerMessage) {
         let consensus = &mut self.consensus;
         match message {
-            Wire::Raft(cluster, message) if consensus.cluster() == Some(cluster) => {
+            ServerMessage::Raft(cluster, message) if consensus.cluster() == Some(cluster) => {
                 consensus.update(cx, |raft, now| raft.step(now, from, message));
             }
             // The logs of two clusters have nothing in common. A server without a log may have lost one: it
             // has no cluster until a leader admits it.
-            Wire::Raft(..) => {}
-            Wire::Bootstrap(message) => self.bootstrap.on_message(cx, consensus, from, message),
+            ServerMessage::Raft(..) => {}
+            ServerMessage::Bootstrap(message) => {
+                self.bootstrap.on_message(cx, consensus, from, message);
+            }
         }
     }
 
@@ -154,7 +156,7 @@ impl Server {
             self.release(cx, membership);
         }
         if self.discovery.is_due(cx.now()) {
-            self.discovery.look(cx, membership, &self.consensus, is_leaving);
+            self.discovery.handle_timeout(cx, membership, &self.consensus, is_leaving);
             self.bootstrap.propose(cx, &mut self.consensus);
             self.lead(cx, membership, Leadership::update_configuration);
         }
@@ -391,7 +393,7 @@ impl Server {
             }
             raft::Output::Send { to, message } => {
                 let cluster = consensus.cluster().unwrap_or_default();
-                return cx.send(to, Wire::Raft(cluster, message));
+                return cx.send(to, ServerMessage::Raft(cluster, message));
             }
             raft::Output::ReadReady { id, index } => {
                 return reads.on_confirmed(cx, consensus, replica, RequestId(id.0), index);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use tribune_api::dns::{Config, ForwardedQuestion};
 use tribune_api::http::{Method, OwnedRequest, Response};
-use tribune_api::query::Asker;
+use tribune_api::query::QuerySource;
 use tribune_base::cbor::{decode, encode};
 use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term, Uuid};
 use tribune_base::secret::Secret;
@@ -18,7 +18,7 @@ use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
 use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
 };
-use tribune_core::{PoolKind, Wire};
+use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
 use tribune_state::{Refusal, Registration};
 
@@ -78,7 +78,7 @@ fn frames() -> Vec<(&'static str, Frame)> {
     let response = |result| Frame::Response { id: CallId(7), result };
     frames.extend(results().map(|(name, result)| (name, response(result))));
     frames.extend(messages().map(|(name, message)| (name, Frame::Message(message))));
-    let raft = |message| Frame::Message(Wire::Raft(ClusterId(8), message));
+    let raft = |message| Frame::Message(ServerMessage::Raft(ClusterId(8), message));
     frames.extend(consensus().map(|(name, message)| (name, raft(message))));
     frames
 }
@@ -90,7 +90,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         query: "consistent".into(),
         token: Some(Secret("secret".into())),
         body: Bytes::from_static(b"body"),
-        asker: Asker { agent: "c1".into(), ip: Some([10, 0, 0, 9].into()) },
+        query_source: QuerySource { agent: "c1".into(), ip: Some([10, 0, 0, 9].into()) },
     };
     let request = Request::Http(request);
     let forward = |recipient| Call::Forward(Forward { request: request.clone(), recipient });
@@ -143,7 +143,7 @@ fn results() -> impl Iterator<Item = (&'static str, Result<Reply, RpcError>)> {
     .into_iter()
 }
 
-fn messages() -> impl Iterator<Item = (&'static str, Wire)> {
+fn messages() -> impl Iterator<Item = (&'static str, ServerMessage)> {
     let server =
         |id, address: &str| ServerAddress { id: ServerId(id), address: address.to_owned() };
     let servers = vec![server(1, "10.0.0.1:8300"), server(2, "10.0.0.2:8300")];
@@ -154,7 +154,7 @@ fn messages() -> impl Iterator<Item = (&'static str, Wire)> {
         ("withdraw", BootstrapMessage::Withdraw { round: 5 }),
         ("admit", BootstrapMessage::Admit { clusters: vec![ClusterId(7), ClusterId(8)] }),
     ];
-    messages.into_iter().map(|(name, message)| (name, Wire::Bootstrap(message)))
+    messages.into_iter().map(|(name, message)| (name, ServerMessage::Bootstrap(message)))
 }
 
 fn consensus() -> impl Iterator<Item = (&'static str, Message)> {

@@ -10,7 +10,7 @@ use tribune_base::cbor;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::codec::VERSION;
-use tribune_gossip::{Config, ExchangeId, Identity, Output, Pool, Roster, Tags};
+use tribune_gossip::{Config, ExchangeId, Identity, Output, Pool, MemberTable, Tags};
 
 fuzz_target!(|bytes: &[u8]| {
     let identity = |number: u8| {
@@ -18,9 +18,9 @@ fuzz_target!(|bytes: &[u8]| {
         let name = char::from(b'a' + number).to_string();
         Identity::new(name, NodeId(Uuid(u128::from(number))), addr, Tags::default())
     };
-    let roster: Roster = (0..4).map(identity).collect();
+    let members: MemberTable = (0..4).map(identity).collect();
     let mut now = Instant::START;
-    let mut pool = Pool::with_roster(Config::lan("dc1"), identity(0), 1, now, roster);
+    let mut pool = Pool::with_members(Config::lan("dc1"), identity(0), 1, now, members);
     let mut exchanges: Vec<ExchangeId> = Vec::new();
     let mut rest = bytes;
     while let [kind, len, tail @ ..] = rest {

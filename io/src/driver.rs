@@ -3,7 +3,7 @@
 //!
 //! The loop is the same in production and in the simulator, because it uses the disk, the network and
 //! the checks only through [`Wal`], [`Storage`], [`Net`] and [`Checks`]. One task owns the [`Agent`], and
-//! other tasks send it messages through a [`NodeHandle`]. The connections to other agents are tasks of the
+//! other tasks send it messages through a [`AgentHandle`]. The connections to other agents are tasks of the
 //! same runtime, which has one thread in production. So frames reach the [`Agent`] without a thread switch.
 
 mod snapshots;
@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tracing::error;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
-use tribune_api::keyring::KeyOrder;
+use tribune_api::keyring::KeyringOperation;
 use tribune_base::id::LogId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
@@ -38,7 +38,7 @@ use crate::dns;
 use crate::entropy::Ids;
 use crate::forwarded::ForwardedRequests;
 use crate::gossip::{Guard, Kind, Packet, Packets};
-use crate::handle::{Client, NodeHandle, ToAgent};
+use crate::handle::{AgentHandle, Client, ToAgent};
 use crate::log;
 use crate::meter::RaftTimes;
 use crate::net::Net;
@@ -97,7 +97,7 @@ pub trait Checks: Clone + Send + Sync + 'static {
 /// An [`Agent`] with its disk, its connections and its waiting clients.
 pub struct Driver<W, S, C, N: Net> {
     agent: Agent,
-    handle: NodeHandle,
+    handle: AgentHandle,
     clock: Clock,
     queue: mpsc::UnboundedReceiver<ToAgent>,
     wal: W,
@@ -175,9 +175,9 @@ pub struct Parts<W, S, C, N: Net> {
 /// Why an agent stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Stopped {
-    /// Another task has called [`NodeHandle::stop`], or the agent has left the cluster.
+    /// Another task has called [`AgentHandle::stop`], or the agent has left the cluster.
     #[error("asked to stop")]
-    Asked,
+    OnRequest,
     /// The log could not be written. The content of the disk is now unknown, so the agent must not confirm
     /// any further write: a later flush can succeed although the data of the failed one is lost.
     #[error(
@@ -189,8 +189,8 @@ pub enum Stopped {
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Returns a driver for `agent`, and a handle for other tasks. `clock` gives the time of the agent.
-    pub fn new(agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, NodeHandle) {
-        let (handle, queue) = NodeHandle::new(clock, parts.ids, agent.view());
+    pub fn new(agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
+        let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view());
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
         let (incoming, received) = mpsc::channel(RECEIVED_MAX);
         let (ended, results) = mpsc::unbounded_channel();
@@ -267,7 +267,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             // Execute all outputs before waiting. An output that stays behind would be delayed until the
             // next input.
             if self.execute_outputs() {
-                return Stopped::Asked;
+                return Stopped::OnRequest;
             }
             if self.has_peers {
                 // The tasks of the connections share this thread. They have frames to send now.
@@ -345,7 +345,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Received::Closed { connection } => {
                 self.forwarded.cancel_all(connection);
                 if self.callers.remove(&connection).is_some() {
-                    self.agent.handle(now, Input::HangUp { connection });
+                    self.agent.handle(now, Input::ConnectionClosed { connection });
                 }
                 return;
             }
@@ -445,12 +445,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     /// Executes an operator's command about the gossip keys, on another thread if it may wait for the
     /// disk.
-    fn change_keys(&self, pool: PoolKind, order: u64, what: KeyOrder) {
+    fn change_keys(&self, pool: PoolKind, id: u64, operation: KeyringOperation) {
         let guard = self.guard(pool).cloned().unwrap_or_default();
         let (on_disk, messages) = (guard.is_on_disk(), self.messages());
         let execute = move || {
-            let outcome = guard.execute(&what);
-            _ = messages.send(ToAgent::Report(Input::KeysDone { pool, order, outcome }));
+            let outcome = guard.execute(&operation);
+            _ = messages.send(ToAgent::Report(Input::KeyringExecuted { pool, id, outcome }));
         };
         if on_disk {
             self.edge.spawn_blocking(execute);
@@ -542,7 +542,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                     wan.send(to, bytes);
                 }
             }
-            Output::Keys { pool, order, what } => self.change_keys(pool, order, what),
+            Output::Keyring { pool, id, operation } => self.change_keys(pool, id, operation),
             Output::ReadSnapshot { to, last, offset, len } => {
                 self.snapshots.add(SnapshotTask::Read { to, last, offset, len });
             }

@@ -15,13 +15,13 @@ use tribune_core::rpc::{CallId, Forward, IncomingId, Reply, Request, RpcError};
 use tribune_core::{Answer, Step, request};
 
 use crate::dns::{self, Settings};
-use crate::handle::NodeHandle;
+use crate::handle::AgentHandle;
 use crate::rpc::Responses;
 
 /// The forwarded requests in progress.
 #[derive(Debug)]
 pub(crate) struct ForwardedRequests {
-    node: NodeHandle,
+    agent: AgentHandle,
     /// The DNS settings of this agent.
     dns: Settings,
     /// The runtime that renders answers.
@@ -33,9 +33,9 @@ pub(crate) struct ForwardedRequests {
 }
 
 impl ForwardedRequests {
-    pub(crate) fn new(node: NodeHandle, dns: Settings, edge: Handle) -> Self {
+    pub(crate) fn new(agent: AgentHandle, dns: Settings, edge: Handle) -> Self {
         let (tasks, running, counts) = (JoinSet::new(), BTreeMap::new(), BTreeMap::new());
-        Self { node, dns, edge, tasks, running, counts }
+        Self { agent, dns, edge, tasks, running, counts }
     }
 
     /// Answers a request of the agent `from`, which waits for `wait`. Call inside a runtime.
@@ -62,9 +62,9 @@ impl ForwardedRequests {
         // Answers are rendered on other threads, because that takes longer.
         let changes = forward.request.changes();
         let runtime = if changes { Handle::current() } else { self.edge.clone() };
-        let (node, dns, responses) = (self.node.clone(), self.dns.clone(), responses.clone());
+        let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
-            responses.send(id.call, answer(&node, &dns, forward, wait).await);
+            responses.send(id.call, answer(&agent, &dns, forward, wait).await);
             id
         };
         let task = self.tasks.spawn_on(answer, &runtime);
@@ -100,25 +100,25 @@ impl ForwardedRequests {
 
 /// Answers a request, or returns an error if another agent should answer it.
 async fn answer(
-    node: &NodeHandle,
+    agent: &AgentHandle,
     dns: &Settings,
     Forward { request, recipient }: Forward,
     wait: Duration,
 ) -> Result<Reply, RpcError> {
-    recipient.check(&node.view())?;
+    recipient.check(&agent.view())?;
     let step = match request {
-        Request::Http(request) => node.step(&request.as_request(), Some(&recipient)),
+        Request::Http(request) => agent.step(&request.as_request(), Some(&recipient)),
         Request::Query(query) => {
-            request::read(query.read(), &node.view(), node.now(), node.answers())
+            request::read(query.read(), &agent.view(), agent.now(), agent.answers())
         }
         Request::Dns(question) => {
-            let body = dns::answer_forwarded(node, dns, *question, &recipient).await;
+            let body = dns::answer_forwarded(agent, dns, *question, &recipient).await;
             return Reply::to_forward(Ok(Response { body, ..Response::empty(200) }));
         }
     };
     let answer = match step {
         Step::Done(answer) => Ok(answer),
-        Step::Submit(call) => node.submit_within(call, Some(wait)).await.map(Answer::from),
+        Step::Submit(call) => agent.submit_within(call, Some(wait)).await.map(Answer::from),
         Step::Join { .. } => unreachable!("agents do not forward join requests"),
     };
     Reply::to_forward(match answer {

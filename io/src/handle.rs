@@ -20,7 +20,7 @@ use crate::meter::Meter;
 /// A handle to an agent. It gives access to the agent's view, and sends the agent those requests that
 /// the view cannot answer. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct NodeHandle {
+pub struct AgentHandle {
     shared: Arc<Shared>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) enum ToAgent {
 /// The channel to the task that waits for the reply.
 pub(crate) type Client = oneshot::Sender<Result<Reply, Error>>;
 
-impl NodeHandle {
+impl AgentHandle {
     /// Returns a handle and the queue that receives its requests. Readers see `view` until the agent
     /// has started.
     pub(crate) fn new(

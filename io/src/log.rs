@@ -25,10 +25,10 @@ pub fn report(event: &Event) {
                 "the leader has applied all earlier entries and answers requests"
             );
         }
-        Event::Founded { servers } => {
+        Event::Bootstrapped { servers } => {
             info!(target: TARGET, servers, "a new cluster starts");
         }
-        Event::Welcomed => info!(target: TARGET, "the leader admitted this server to the cluster"),
+        Event::Admitted => info!(target: TARGET, "the leader admitted this server to the cluster"),
         Event::Conflict { known, claimed } => {
             error!(
                 target: TARGET,
@@ -36,7 +36,7 @@ pub fn report(event: &Event) {
                 "{SAME_SERVER}"
             );
         }
-        Event::Stranger { id, address } => {
+        Event::ForeignServer { id, address } => {
             error!(
                 target: TARGET, %id, address,
                 "{OTHER_CLUSTER}"

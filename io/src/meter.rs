@@ -149,12 +149,12 @@ impl Meter {
             self.counters.iter().map(|it| it.load(Ordering::Relaxed)).collect();
         if let Some(counts) = self.rpc.get().map(Rpc::counts) {
             let of_rpc = [
-                (Counter::RpcCrowded, &counts.crowded),
+                (Counter::RpcOverLimit, &counts.over_limit),
                 (Counter::RpcDroppedFull, &counts.dropped_full),
                 (Counter::RpcDroppedLate, &counts.dropped_late),
                 (Counter::RpcDroppedLong, &counts.dropped_long),
                 (Counter::RpcMisplaced, &counts.misplaced),
-                (Counter::RpcUnfit, &counts.unfit),
+                (Counter::RpcInvalid, &counts.invalid),
                 (Counter::RpcUnknown, &counts.unknown),
             ];
             of_rpc.iter().for_each(|(counter, count)| counters[*counter as usize] = count.get());

@@ -544,7 +544,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_with_damaged_pieces_is_not_installed() {
-        let (from, to) = (temp_dir("snapshot-sent"), temp_dir("snapshot-hurt"));
+        let (from, to) = (temp_dir("snapshot-sent"), temp_dir("snapshot-damaged-copy"));
         save_state(&from, last(40));
         save_some(&to, &[7]);
         let kind = |result: io::Result<Store>| result.unwrap_err().kind();

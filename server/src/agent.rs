@@ -43,7 +43,7 @@ use tribune_io::clock::{self, Clock};
 use tribune_io::driver::{Driver, Parts, Stopped, Storage};
 use tribune_io::entropy::{self, Ids};
 use tribune_io::gossip::{Guard, Strictness, file};
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 use tribune_io::net::{Net as _, TokioNet};
 use tribune_io::rpc::{Preamble, Rpc};
 use tribune_io::storage::{FileStorage, NoStorage};
@@ -106,18 +106,18 @@ fn start(config: Config, loader: ConfigLoader) -> Result<(), Failed> {
         Some(dir) if !config.dev && !config.server => {
             let (wal_events, events) = mpsc::unbounded_channel();
             let found = restore::open_client(&dir, &config, MemoryWal::new(wal_events), events)?;
-            run_node(config, loader, found, FileStorage::new(&dir), &edge)
+            run_agent(config, loader, found, FileStorage::new(&dir), &edge)
         }
         Some(dir) if !config.dev => {
             let found = restore::open(&dir, &config)?;
             let storage = FileStorage::new(&dir);
-            run_node(config, loader, found, storage, &edge)
+            run_agent(config, loader, found, storage, &edge)
         }
         _ => {
             let (wal_events, events) = mpsc::unbounded_channel();
             let wal = MemoryWal::new(wal_events);
             let found = Restored::empty(&config, wal, events)?;
-            run_node(config, loader, found, NoStorage::default(), &edge)
+            run_agent(config, loader, found, NoStorage::default(), &edge)
         }
     }
 }
@@ -131,7 +131,7 @@ fn runtime() -> Result<Runtime, Failed> {
         .map_err(|it| Failed::new("threads cannot be started", it))
 }
 
-fn run_node<W: Wal + 'static, S: Storage>(
+fn run_agent<W: Wal + 'static, S: Storage>(
     config: Config,
     loader: ConfigLoader,
     found: Restored<W>,
@@ -146,7 +146,7 @@ fn run_node<W: Wal + 'static, S: Storage>(
     let (lan, wan) = (guard(&config, PoolKind::Lan)?, guard(&config, PoolKind::Wan)?);
     let encryption = (lan.encryption(), wan.encryption());
     let settings =
-        settings::node(&config, Arc::clone(&context), found.node_id, encryption, clock::wall());
+        settings::agent(&config, Arc::clone(&context), found.node_id, encryption, clock::wall());
     info!(
         node = config.node_name,
         id = %found.node_id,
@@ -161,7 +161,7 @@ fn run_node<W: Wal + 'static, S: Storage>(
     let live = LiveSettings::new(&config, files);
     let checks = live.checks.clone();
     let dns = live.dns.clone();
-    // Create the sockets in the node's runtime, because a socket belongs to the runtime that creates it.
+    // Create the sockets in the agent's runtime, because a socket belongs to the runtime that creates it.
     let parts = move |Sockets { listeners, gossip, gossip_wan }| Parts {
         wal,
         wal_events,
@@ -191,7 +191,7 @@ fn run_node<W: Wal + 'static, S: Storage>(
     };
     let serving = serve(&config, loader, live, (context, seed), handle, stopped);
     let outcome = edge.block_on(serving);
-    // The node's thread ends with its driver, and the write-ahead log's thread ends with it.
+    // The agent's thread ends with its driver, and the write-ahead log's thread ends with it.
     let ended = node_thread.join();
     final_result(outcome, ended.is_err())
 }
@@ -232,13 +232,13 @@ struct Sockets {
     gossip_wan: Option<UdpSocket>,
 }
 
-/// Starts the node in a thread of its own, because a late heartbeat can cause an election.
+/// Starts the agent in a thread of its own, because a late heartbeat can cause an election.
 #[allow(clippy::type_complexity)] // The type occurs only here.
 fn spawn<W: Wal + 'static, S: Storage>(
     config: &Config,
     agent: impl FnOnce() -> Agent + Send + 'static,
     parts: impl FnOnce(Sockets) -> Parts<W, S, Checks, TokioNet> + Send + 'static,
-) -> Result<(thread::JoinHandle<()>, NodeHandle, oneshot::Receiver<Stopped>), Failed> {
+) -> Result<(thread::JoinHandle<()>, AgentHandle, oneshot::Receiver<Stopped>), Failed> {
     let (started, handle) = oneshot::channel();
     let (ended, stopped) = oneshot::channel();
     let runtime = Builder::new_current_thread().enable_all().build();
@@ -262,7 +262,7 @@ fn spawn<W: Wal + 'static, S: Storage>(
     });
     let thread = thread.map_err(|it| Failed::new("threads cannot be started", it))?;
     let handle = handle.blocking_recv();
-    let handle = handle.map_err(|_| Failed::new("the node did not start", "see above"))??;
+    let handle = handle.map_err(|_| Failed::new("the agent did not start", "see above"))??;
     Ok((thread, handle, stopped))
 }
 
@@ -293,47 +293,47 @@ impl Sockets {
     }
 }
 
-/// Serves clients until the node stops, or until a signal stops the agent.
+/// Serves clients until the agent stops by itself or on a signal.
 async fn serve(
     config: &Config,
     loader: ConfigLoader,
     live: LiveSettings,
     (context, seed): (Arc<tribune_api::plan::Context>, u64),
-    node: NodeHandle,
+    agent: AgentHandle,
     mut stopped: oneshot::Receiver<Stopped>,
 ) -> Result<Stopped, Failed> {
     let (stop, stopping) = watch::channel(false);
     let signals = Signals::new().map_err(|it| Failed::new("signals", it));
     // The channel holds one request for a reload while another is in progress.
     let (reloads, requests) = mpsc::channel(1);
-    let edge = Edge::start(config, &context, seed, &node, (&live, reloads), stopping).await;
+    let edge = Edge::start(config, &context, seed, &agent, (&live, reloads), stopping).await;
     let started = signals.and_then(|signals| edge.map(|edge| (signals, edge)));
-    let (mut signals, mut edge) = started.inspect_err(|_| node.stop())?;
+    let (mut signals, mut edge) = started.inspect_err(|_| agent.stop())?;
     let pools = join::Pool::all(config);
     for pool in &pools {
-        pool.at_start(&node).await.inspect_err(|_| node.stop())?;
+        pool.at_start(&agent).await.inspect_err(|_| agent.stop())?;
     }
-    let joining = join::all_joined(&pools, &node);
-    let mut reloader = Reloader::new(loader, config, node.clone(), live, requests);
+    let joining = join::all_joined(&pools, &agent);
+    let mut reloader = Reloader::new(loader, config, agent.clone(), live, requests);
     let mut tasks = JoinSet::new();
     for stored in pools.iter().filter_map(|it| it.stored.clone()) {
-        tasks.spawn(stored.keep_updated(node.clone()));
+        tasks.spawn(stored.keep_updated(agent.clone()));
     }
-    tasks.spawn(Readiness::new(config, node.clone()).report());
-    tasks.spawn(statistics::measure(node.clone()));
+    tasks.spawn(Readiness::new(config, agent.clone()).report());
+    tasks.spawn(statistics::measure(agent.clone()));
     let shutdown =
-        wait_for_shutdown(&node, &mut reloader, &mut signals, &mut stopped, joining).await;
-    let shutdown = shutdown.inspect_err(|_| node.stop())?;
+        wait_for_shutdown(&agent, &mut reloader, &mut signals, &mut stopped, joining).await;
+    let shutdown = shutdown.inspect_err(|_| agent.stop())?;
     // Stop the agent's own tasks and watches.
     drop((tasks, reloader));
-    let leaves = matches!(shutdown, Shutdown::Leave | Shutdown::Stopped(Ok(Stopped::Asked)));
+    let leaves = matches!(shutdown, Shutdown::Leave | Shutdown::Stopped(Ok(Stopped::OnRequest)));
     let why = match shutdown {
         Shutdown::Stopped(why) => why,
         Shutdown::Leave => {
             tokio::select! {
                 biased;
                 () = signals.stop() => process::exit(1),
-                _ = node.submit(Call::Agent(AgentCall::Leave)) => {}
+                _ = agent.submit(Call::Agent(AgentCall::Leave)) => {}
             }
             stopped.await
         }
@@ -347,8 +347,8 @@ async fn serve(
                 () = tokio::time::sleep(ANSWER_MAX) => {}
                 () = edge.drained() => {}
             }
-            node.stop();
-            // The node may have to transfer its leadership first.
+            agent.stop();
+            // The agent may have to transfer its leadership first.
             tokio::select! {
                 biased;
                 why = stopped => why,
@@ -360,14 +360,14 @@ async fn serve(
         pools.iter().filter_map(|it| it.stored.as_ref()).for_each(rejoin::StoredMembers::delete);
     }
     let _ = stop.send(true);
-    // Send the responses that the node has produced last, to clients that still read them.
+    // Send the responses that the agent has produced last, to clients that still read them.
     let _ = tokio::time::timeout(DRAIN_MAX, edge.drained()).await;
-    why.map_err(|_| Failed::new("the node stopped", "its thread panicked; see above"))
+    why.map_err(|_| Failed::new("the agent stopped", "its thread panicked; see above"))
 }
 
 /// Why and how the agent shuts down.
 enum Shutdown {
-    /// The node has stopped by itself.
+    /// The agent has stopped by itself.
     Stopped(Result<Stopped, oneshot::error::RecvError>),
     /// Stop, and stay a member of the cluster.
     Stop,
@@ -375,10 +375,10 @@ enum Shutdown {
     Leave,
 }
 
-/// Waits for a signal to stop or leave, or until the node stops by itself. Meanwhile it polls `joining`, and
+/// Waits for a signal to stop or leave, or until the agent stops by itself. Meanwhile it polls `joining`, and
 /// reloads the configuration on request.
 async fn wait_for_shutdown(
-    node: &NodeHandle,
+    agent: &AgentHandle,
     reloader: &mut Reloader,
     signals: &mut Signals,
     stopped: &mut oneshot::Receiver<Stopped>,
@@ -391,7 +391,7 @@ async fn wait_for_shutdown(
         tokio::select! {
             biased;
             why = &mut *stopped => {
-                if matches!(why, Ok(Stopped::Asked)) {
+                if matches!(why, Ok(Stopped::OnRequest)) {
                     info!("left the datacenter, as a client requested (`leave`). The agent stops");
                 }
                 return Ok(Shutdown::Stopped(why));
@@ -406,7 +406,7 @@ async fn wait_for_shutdown(
                         continue;
                     }
                     Signal::Statistics => {
-                        statistics::write(node).await;
+                        statistics::write(agent).await;
                         continue;
                     }
                 };
@@ -428,8 +428,8 @@ async fn wait_for_shutdown(
 
 fn final_result(outcome: Result<Stopped, Failed>, panicked: bool) -> Result<(), Failed> {
     match outcome? {
-        _ if panicked => Err(Failed::new("the node stopped", "its thread panicked; see above")),
-        Stopped::Asked => Ok(()),
+        _ if panicked => Err(Failed::new("the agent stopped", "its thread panicked; see above")),
+        Stopped::OnRequest => Ok(()),
         stopped @ Stopped::Log(_) => Err(Failed(stopped.to_string())),
     }
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
-use tribune_base::bug::{Bug, Standing};
+use tribune_base::bug::{Bug, BugStatus};
 use tribune_base::time::Duration;
 
 use crate::plan::Plan;
@@ -51,7 +51,7 @@ pub struct Found {
 /// separated by commas.
 pub fn select(only: Option<&str>) -> Vec<Bug> {
     let is_selected = |bug: &Bug| only.is_none_or(|it| it.split(',').any(|it| it == bug.id()));
-    let is_planted = |bug: &Bug| bug.standing() == Standing::Planted;
+    let is_planted = |bug: &Bug| bug.status() == BugStatus::Planted;
     // Simulated logs are lists, so bugs of the log format (`W`) have no effect. Bugs of gossip
     // (`G`) break no invariant of these clusters. Some bugs of datacenters (`D`) are visible only
     // to the tests of `tribune-core`.
@@ -232,10 +232,10 @@ pub fn table(scores: &BTreeMap<Bug, Vec<Score>>) -> String {
 pub fn unplanted() -> String {
     let mut text = "| Bug | What would be wrong | Why not |\n| --- | --- | --- |\n".to_owned();
     for bug in Bug::ALL {
-        let why = match bug.standing() {
-            Standing::Planted => continue,
-            Standing::Equivalent(why) => why.to_owned(),
-            Standing::NotYet(what) => format!("not yet: {what}"),
+        let why = match bug.status() {
+            BugStatus::Planted => continue,
+            BugStatus::Equivalent(why) => why.to_owned(),
+            BugStatus::NotYet(what) => format!("not yet: {what}"),
         };
         let _ = writeln!(text, "| {} | {} | {why} |", bug.id(), bug.title());
     }

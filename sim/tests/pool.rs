@@ -65,12 +65,12 @@ mod planted {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
-    use tribune_base::bug::{self, Bug, Standing};
+    use tribune_base::bug::{self, Bug, BugStatus};
     use tribune_base::cbor;
     use tribune_base::time::Duration;
     use tribune_gossip::codec::VERSION;
     use tribune_gossip::message::{Message, SuspectMessage, Text};
-    use tribune_gossip::{Config, Roster, Status, Tags};
+    use tribune_gossip::{Config, MemberTable, Status, Tags};
     use tribune_sim::pool::{Network, identity, swarm};
 
     /// Bugs that only tests of the state machine itself can find.
@@ -82,7 +82,7 @@ mod planted {
 
     #[test]
     fn planted_bugs_are_caught() {
-        let ours = |it: &&Bug| it.id().starts_with('G') && it.standing() == Standing::Planted;
+        let ours = |it: &&Bug| it.id().starts_with('G') && it.status() == BugStatus::Planted;
         let mut missed = Vec::new();
         for planted in Bug::ALL.iter().filter(ours).filter(|it| !UNIT_TESTED.contains(it)) {
             match bug::with(*planted, find) {
@@ -146,7 +146,7 @@ mod planted {
         let mut network = Network::formed(1, &config, 3);
         let mut second = identity(3);
         second.name = identity(1).name;
-        let second = network.add(config, second, Roster::default());
+        let second = network.add(config, second, MemberTable::default());
         let addr = identity(0).addr;
         network.with(second, |pool, now| pool.join(now, [addr]));
         network.run(Duration::from_secs(5));

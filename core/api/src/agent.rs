@@ -27,7 +27,7 @@ pub use log::{LogCall, LogLevel};
 pub use measure::{Counter, Distribution, Measures, ProcessStats, Timer};
 pub use metrics::{INTERVAL_SECS, MetricsCall};
 pub use perform::perform;
-pub use service::ServiceLook;
+pub use service::ServiceRead;
 pub use stats::{PoolStats, ServerStats, Stats};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
@@ -43,7 +43,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/agent/service/", |ask| {
         let (id, pretty, (_, wait)) = (ask.rest_text(), ask.pretty(), ask.waiting()?);
         let seen = ask.filled("hash").map(ToOwned::to_owned);
-        plan(AgentCall::Service(ServiceLook { id, pretty, seen, wait }))
+        plan(AgentCall::Service(ServiceRead { id, pretty, seen, wait }))
     }),
     (Put, "/v1/agent/service/register", register_service),
     (Put, "/v1/agent/service/deregister/", |ask| {
@@ -108,7 +108,7 @@ pub enum AgentCall {
     /// `/v1/agent/services`.
     Services { filter: Option<Filter>, pretty: bool },
     /// `/v1/agent/service/<id>`.
-    Service(ServiceLook),
+    Service(ServiceRead),
     /// `/v1/agent/checks`.
     Checks { filter: Option<Filter>, pretty: bool },
     /// `/v1/agent/health/service/id/<id>`. `text`: the answer is only the status.

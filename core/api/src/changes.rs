@@ -271,13 +271,13 @@ fn changed<T: Translate>(
     out: Out<'_>,
 ) {
     let Some(row) = new.as_ref().or(old.as_ref()) else { return };
-    let shown = |row| Shown { row, wan: selection.wan_addresses };
+    let translated = |row| Translated { row, wan: selection.wan_addresses };
     out(&object! {
         "Index": at,
         "Op": operation(old.is_some(), new.is_some()),
         "Key": key(row),
-        "Old": old.as_ref().map(shown),
-        "New": new.as_ref().map(shown),
+        "Old": old.as_ref().map(translated),
+        "New": new.as_ref().map(translated),
     });
 }
 
@@ -290,12 +290,12 @@ const fn operation(old: bool, new: bool) -> &'static str {
 }
 
 /// A row for clients of this datacenter or, if `wan`, of another one.
-struct Shown<'a, T> {
+struct Translated<'a, T> {
     row: &'a T,
     wan: bool,
 }
 
-impl<T: Translate> Render for Shown<'_, T> {
+impl<T: Translate> Render for Translated<'_, T> {
     fn render(&self, json: &mut Json) {
         if self.wan { self.row.render_wan(json) } else { self.row.render(json) }
     }

@@ -11,7 +11,7 @@ use tribune_base::id::Index;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 
-use crate::query::Asker;
+use crate::query::QuerySource;
 
 /// A complete HTTP request.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ pub struct OwnedRequest {
     pub body: Bytes,
     /// The client, and the agent that received the request first.
     #[n(6)]
-    pub asker: Asker,
+    pub query_source: QuerySource,
 }
 
 /// HTTP methods.
@@ -229,7 +229,7 @@ impl<'a> Request<'a> {
             query: self.query.to_owned(),
             token: self.token.map(|it| Secret(it.0.to_owned())),
             body: self.body.clone(),
-            asker: Asker {
+            query_source: QuerySource {
                 agent: self.agent.unwrap_or(node).to_owned(),
                 ip: self.forwarded_for.or(self.remote),
             },
@@ -256,8 +256,8 @@ impl OwnedRequest {
     pub fn as_request(&self) -> Request<'_> {
         Request {
             token: self.token.as_ref().map(|it| Secret(it.0.as_str())),
-            remote: self.asker.ip,
-            agent: Some(self.asker.agent.as_str()).filter(|it| !it.is_empty()),
+            remote: self.query_source.ip,
+            agent: Some(self.query_source.agent.as_str()).filter(|it| !it.is_empty()),
             ..Request::new(self.method, &self.path, &self.query, self.body.clone())
         }
     }

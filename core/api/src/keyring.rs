@@ -16,7 +16,7 @@ use crate::plan::{Plan, PoolCall};
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyringCall {
     /// The operation that each member executes.
-    pub order: KeyOrder,
+    pub operation: KeyringOperation,
     /// How many other members relay each response, up to 5.
     pub relays: usize,
     /// Ask only the pool of this datacenter.
@@ -27,7 +27,7 @@ pub struct KeyringCall {
 
 /// An operation of a member on its keys. Keys are in base64, as the client sent them.
 #[derive(Clone, Eq, PartialEq, Encode, Decode)]
-pub enum KeyOrder {
+pub enum KeyringOperation {
     /// List them.
     #[n(1)]
     List,
@@ -43,7 +43,7 @@ pub enum KeyOrder {
 }
 
 /// The response of a member: its keys, the primary one first, or the reason of a failure.
-pub type KeysOrWhy = Result<Vec<String>, String>;
+pub type KeyringResult = Result<Vec<String>, String>;
 
 /// The responses of a pool.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Encode, Decode)]
@@ -75,7 +75,7 @@ pub struct PoolKeys {
     pub failures: BTreeMap<String, String>,
 }
 
-impl KeyOrder {
+impl KeyringOperation {
     /// The key of the request.
     pub fn key(&self) -> Option<&str> {
         match self {
@@ -86,7 +86,7 @@ impl KeyOrder {
 }
 
 /// Omits the key, which must not appear in logs.
-impl std::fmt::Debug for KeyOrder {
+impl std::fmt::Debug for KeyringOperation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::List => "List",
@@ -105,15 +105,16 @@ impl KeyringCall {
         if !errors.is_empty() {
             return Error::Keyring(join(&errors)).into();
         }
-        if self.order != KeyOrder::List {
+        if self.operation != KeyringOperation::List {
             return Response::empty(200);
         }
         Json::of(pools).response(self.pretty)
     }
 
     /// The response if the request was not sent to any member, because it is invalid.
-    pub fn refuse(&self, pools: &[PoolKeys], why: &str) -> Response {
-        let errors: Vec<_> = pools.iter().map(|it| format!("{} error: {why}", it.name())).collect();
+    pub fn refuse(&self, pools: &[PoolKeys], reason: &str) -> Response {
+        let errors: Vec<_> =
+            pools.iter().map(|it| format!("{} error: {reason}", it.name())).collect();
         Error::Keyring(join(&errors)).into()
     }
 }
@@ -130,7 +131,7 @@ fn join(errors: &[String]) -> String {
 
 impl PoolKeys {
     /// Adds the response of a member. Each member responds once.
-    pub fn hear(&mut self, member: &str, answer: KeysOrWhy) {
+    pub fn add_response(&mut self, member: &str, answer: KeyringResult) {
         self.answered += 1;
         match answer {
             Ok(keys) => {
@@ -141,18 +142,18 @@ impl PoolKeys {
                     *self.installed.entry(key).or_default() += 1;
                 }
             }
-            Err(why) => {
+            Err(reason) => {
                 self.failed += 1;
-                self.failures.insert(member.to_owned(), why);
+                self.failures.insert(member.to_owned(), reason);
             }
         }
     }
 
     /// The result if the request could not be sent to this pool: a failure of `member`.
     #[must_use]
-    pub fn unasked(mut self, member: &str, why: impl Into<String>) -> Self {
+    pub fn unsent(mut self, member: &str, reason: impl Into<String>) -> Self {
         self.members = self.members.max(1);
-        self.hear(member, Err(why.into()));
+        self.add_response(member, Err(reason.into()));
         self
     }
 
@@ -165,7 +166,7 @@ impl PoolKeys {
         let name = self.name();
         if *failed != 0 {
             let head = format!("{name} error: {failed}/{members} nodes reported failure");
-            let failures = self.failures.iter().map(|(node, why)| format!("{node}: {why}"));
+            let failures = self.failures.iter().map(|(node, reason)| format!("{node}: {reason}"));
             return std::iter::once(head).chain(failures).collect();
         }
         if answered < members {
@@ -185,40 +186,43 @@ object! { PoolKeys, it =>
 }
 
 pub(crate) fn list(ask: &Ask<'_>) -> Result<Plan, Error> {
-    plan(ask, |_| Ok(KeyOrder::List))
+    plan(ask, |_| Ok(KeyringOperation::List))
 }
 
-/// The plan for an `order` about the key in the body.
-pub(crate) fn change(ask: &Ask<'_>, order: fn(String) -> KeyOrder) -> Result<Plan, Error> {
-    plan(ask, |ask| key(ask).map(order))
+/// The plan for an `operation` about the key in the body.
+pub(crate) fn change(
+    ask: &Ask<'_>,
+    operation: fn(String) -> KeyringOperation,
+) -> Result<Plan, Error> {
+    plan(ask, |ask| key(ask).map(operation))
 }
 
 fn plan(
     ask: &Ask<'_>,
-    order: impl FnOnce(&Ask<'_>) -> Result<KeyOrder, Error>,
+    operation: impl FnOnce(&Ask<'_>) -> Result<KeyringOperation, Error>,
 ) -> Result<Plan, Error> {
     let relays = ask.filled("relay-factor").map_or(Ok(0), relay_factor)?;
     let local_only = match ask.filled("local-only") {
         Some(text) => parse_bool(text).ok_or_else(|| {
-            let why = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
-            Error::bad(format!("Bad request: Error parsing local-only: {why}"))
+            let reason = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
+            Error::bad(format!("Bad request: Error parsing local-only: {reason}"))
         })?,
         None => false,
     };
-    let order = order(ask)?;
-    if local_only && order != KeyOrder::List {
+    let operation = operation(ask)?;
+    if local_only && operation != KeyringOperation::List {
         return Err(Error::bad(
             "Bad request: Invalid use of local-only: local-only can only be set for list requests",
         ));
     }
     let pretty = ask.pretty();
-    Ok(Plan::Pool(PoolCall::Keyring(KeyringCall { order, relays, local_only, pretty })))
+    Ok(Plan::Pool(PoolCall::Keyring(KeyringCall { operation, relays, local_only, pretty })))
 }
 
 fn relay_factor(text: &str) -> Result<usize, Error> {
     let Ok(relays) = text.parse::<i64>() else {
-        let why = format!("strconv.Atoi: parsing {text:?}: invalid syntax");
-        return Err(Error::bad(format!("Bad request: Error parsing relay factor: {why}")));
+        let reason = format!("strconv.Atoi: parsing {text:?}: invalid syntax");
+        return Err(Error::bad(format!("Bad request: Error parsing relay factor: {reason}")));
     };
     usize::try_from(relays).ok().filter(|it| *it <= RELAYS_MAX).ok_or_else(|| {
         let range = format!("[0, {RELAYS_MAX}]");
@@ -247,18 +251,18 @@ const RELAYS_MAX: usize = 5;
 mod tests {
     use super::*;
 
-    fn call(order: KeyOrder) -> KeyringCall {
-        KeyringCall { order, relays: 0, local_only: false, pretty: false }
+    fn call(operation: KeyringOperation) -> KeyringCall {
+        KeyringCall { operation, relays: 0, local_only: false, pretty: false }
     }
 
-    fn pool(wan: bool, members: usize, answers: &[(&str, KeysOrWhy)]) -> PoolKeys {
+    fn pool(wan: bool, members: usize, answers: &[(&str, KeyringResult)]) -> PoolKeys {
         let datacenter = "dc1".to_owned();
         let mut pool = PoolKeys { wan, datacenter, members, ..PoolKeys::default() };
-        answers.iter().for_each(|(name, it)| pool.hear(name, it.clone()));
+        answers.iter().for_each(|(name, it)| pool.add_response(name, it.clone()));
         pool
     }
 
-    fn keys(keys: &[&str]) -> KeysOrWhy {
+    fn keys(keys: &[&str]) -> KeyringResult {
         Ok(keys.iter().map(|it| (*it).to_owned()).collect())
     }
 
@@ -270,7 +274,7 @@ mod tests {
     fn the_list_counts_the_members_with_each_key() {
         let lan = pool(false, 2, &[("a", keys(&["x", "y"])), ("b", keys(&["y", "x"]))]);
         let wan = pool(true, 1, &[("a.dc1", keys(&["x"]))]);
-        let response = call(KeyOrder::List).answer(&[wan, lan]);
+        let response = call(KeyringOperation::List).answer(&[wan, lan]);
         assert_eq!(
             text(&response),
             r#"[{"WAN":true,"Datacenter":"dc1","Segment":"","Keys":{"x":1},"PrimaryKeys":{"x":1},"NumNodes":1},{"WAN":false,"Datacenter":"dc1","Segment":"","Keys":{"x":2,"y":2},"PrimaryKeys":{"x":1,"y":1},"NumNodes":2}]"#
@@ -279,9 +283,9 @@ mod tests {
 
     #[test]
     fn a_failure_of_one_member_fails_the_request() {
-        let why = Err("Removing the primary key is not allowed".to_owned());
-        let lan = pool(false, 2, &[("a", why), ("b", keys(&[]))]);
-        let response = call(KeyOrder::Remove("x".to_owned())).answer(&[lan]);
+        let reason = Err("Removing the primary key is not allowed".to_owned());
+        let lan = pool(false, 2, &[("a", reason), ("b", keys(&[]))]);
+        let response = call(KeyringOperation::Remove("x".to_owned())).answer(&[lan]);
         assert_eq!(response.status, 500);
         assert_eq!(
             text(&response),
@@ -293,13 +297,13 @@ mod tests {
     #[test]
     fn a_member_without_a_response_fails_the_request() {
         let lan = pool(false, 3, &[("a", keys(&[])), ("b", keys(&[]))]);
-        let response = call(KeyOrder::Install("x".to_owned())).answer(&[lan]);
+        let response = call(KeyringOperation::Install("x".to_owned())).answer(&[lan]);
         let want = "1 error occurred:\n\t* dc1 (LAN) error: 2/3 nodes reported success\n\n";
         assert_eq!((response.status, text(&response)), (500, want.to_owned()));
     }
 
     #[test]
     fn the_debug_text_omits_the_key() {
-        assert_eq!(format!("{:?}", KeyOrder::Install("secret".to_owned())), "Install");
+        assert_eq!(format!("{:?}", KeyringOperation::Install("secret".to_owned())), "Install");
     }
 }

@@ -17,7 +17,7 @@ use crate::ask::Ask;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::http::Method::{Delete, Get, Post, Put};
-use crate::keyring::{self, KeyOrder};
+use crate::keyring::{self, KeyringOperation};
 use crate::plan::Plan;
 use crate::ui::{ClusterView, Place};
 use crate::{replication, session};
@@ -35,9 +35,9 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/operator/autopilot/state", |ask| call(ask, OperatorCall::AutopilotState)),
     (Get, "/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
     (Get, "/v1/operator/keyring", keyring::list),
-    (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyOrder::Install)),
-    (Put, "/v1/operator/keyring", |ask| keyring::change(ask, KeyOrder::Use)),
-    (Delete, "/v1/operator/keyring", |ask| keyring::change(ask, KeyOrder::Remove)),
+    (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),
+    (Put, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Use)),
+    (Delete, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Remove)),
 ];
 
 /// A request about the servers, or one that only the leader can answer.

@@ -19,7 +19,7 @@ use tribune_state::{Reader, Snapshot, Topic, prepared_query};
 
 pub(crate) use self::definition::{ttl, uuid_error_text};
 pub(crate) use self::execute::Resolved;
-pub use self::execute::{Asker, Execution};
+pub use self::execute::{Execution, QuerySource};
 pub use self::failover::Failover;
 pub use self::rows::{RemoteQuery, Rows};
 use crate::ask::{Ask, parse_bool};
@@ -196,7 +196,7 @@ fn execute(name: &str, ask: &Ask<'_>) -> Result<Plan, Error> {
         limit: limit(ask)?,
         near: ask.filled("near").unwrap_or_default().to_owned(),
         connect,
-        asker: Asker {
+        query_source: QuerySource {
             agent: ask.agent().to_owned(),
             ip: ask.request.forwarded_for.or(ask.request.remote),
         },

@@ -73,7 +73,7 @@ pub fn request(prefix: &[u8], index: Index, wait: Duration) -> OwnedRequest {
         query: format!("recurse{waiting}"),
         token: None,
         body: Bytes::new(),
-        asker: Default::default(),
+        query_source: Default::default(),
     }
 }
 

@@ -74,7 +74,7 @@ thread_local! {
 
 /// Whether a bug of the catalogue can be planted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Standing {
+pub enum BugStatus {
     /// The bug can be planted.
     Planted,
     /// The mistake is impossible in this design, or has no visible effect. The text gives the reason.
@@ -85,7 +85,7 @@ pub enum Standing {
 
 /// Defines [`Bug`] and its methods from one table.
 macro_rules! catalogue {
-    ($($id:ident $title:literal $standing:expr;)*) => {
+    ($($id:ident $title:literal $status:expr;)*) => {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `C`: the catalog;
         /// `G`: gossip; `D`: datacenters.
@@ -113,16 +113,16 @@ macro_rules! catalogue {
             }
 
             /// Whether the bug can be planted.
-            pub const fn standing(self) -> Standing {
+            pub const fn status(self) -> BugStatus {
                 match self {
-                    $(Self::$id => $standing,)*
+                    $(Self::$id => $status,)*
                 }
             }
         }
     };
 }
 
-use Standing::{Equivalent, NotYet, Planted};
+use BugStatus::{Equivalent, NotYet, Planted};
 
 /// The reason for R17 and R18. When leader and follower search for the end of their common log, they skip
 /// whole terms, but never an entry that both have.
@@ -291,7 +291,7 @@ fn names_are_unique_and_bugs_that_cannot_be_planted_have_a_reason() {
     let ids: std::collections::BTreeSet<_> = Bug::ALL.iter().map(|it| it.id()).collect();
     assert_eq!(ids.len(), Bug::ALL.len());
     for bug in Bug::ALL {
-        match bug.standing() {
+        match bug.status() {
             Planted => {}
             Equivalent(why) | NotYet(why) => assert!(!why.is_empty(), "{}", bug.id()),
         }

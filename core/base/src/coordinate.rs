@@ -269,9 +269,10 @@ mod tests {
         let mut wrong = Vec::new();
         for a in 0..COUNT {
             for b in 0..a {
-                let told = agents[a].coordinate().distance(agents[b].coordinate()).as_secs_f64();
+                let estimate =
+                    agents[a].coordinate().distance(agents[b].coordinate()).as_secs_f64();
                 let truth = truth(a, b).as_secs_f64();
-                wrong.push((told - truth).abs() / truth);
+                wrong.push((estimate - truth).abs() / truth);
             }
         }
         wrong.sort_by(f64::total_cmp);

@@ -50,12 +50,12 @@ pub fn parse(text: &str, format: Format) -> Result<Value, ParseError> {
 
 /// A syntax error and the byte at which it is.
 #[derive(Debug)]
-struct Mistake {
+struct SyntaxError {
     at: usize,
     what: String,
 }
 
-impl Mistake {
+impl SyntaxError {
     fn new(at: usize, what: impl Into<String>) -> Self {
         Self { at, what: what.into() }
     }

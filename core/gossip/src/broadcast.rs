@@ -27,13 +27,13 @@ struct Broadcast {
 }
 
 /// The order of the queue: the number of transmissions, then the newest message first.
-type Place = (u32, Reverse<u64>);
+type Priority = (u32, Reverse<u64>);
 
 /// The queue of messages.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
-    queue: BTreeMap<Place, Broadcast>,
-    places: BTreeMap<Subject, Place>,
+    queue: BTreeMap<Priority, Broadcast>,
+    priorities: BTreeMap<Subject, Priority>,
     serial: u64,
 }
 
@@ -53,14 +53,14 @@ impl Broadcasts {
     pub(crate) fn push(&mut self, subject: Option<Subject>, message: Bytes, len_max: usize) {
         self.serial += 1;
         let subject = subject.unwrap_or(Subject::Other(self.serial));
-        let place = (0, Reverse(self.serial));
-        if let Some(before) = self.places.insert(subject, place) {
+        let priority = (0, Reverse(self.serial));
+        if let Some(before) = self.priorities.insert(subject, priority) {
             self.queue.remove(&before);
         }
-        self.queue.insert(place, Broadcast { subject, message });
+        self.queue.insert(priority, Broadcast { subject, message });
         while len_max.max(1) < self.queue.len() {
             let (_, dropped) = self.queue.pop_last().expect("the queue is longer than its limit");
-            self.places.remove(&dropped.subject);
+            self.priorities.remove(&dropped.subject);
         }
     }
 
@@ -70,34 +70,34 @@ impl Broadcasts {
         let (mut sent, mut skipped) = (Vec::new(), 0);
         let mut from = (0, Reverse(u64::MAX));
         while skipped < SKIPPED_MAX && packet.len() + MESSAGE_LEN_MIN < budget {
-            let Some((place, it)) = self.queue.range(from..).next() else { break };
-            let place = *place;
+            let Some((priority, it)) = self.queue.range(from..).next() else { break };
+            let priority = *priority;
             // The next place: newer messages precede older ones.
-            from = (place.0, Reverse(place.1.0 - 1));
+            from = (priority.0, Reverse(priority.1.0 - 1));
             if budget < packet.len() + it.message.len() {
                 skipped += 1;
                 continue;
             }
-            let it = self.queue.remove(&place).expect("the range above contains it");
+            let it = self.queue.remove(&priority).expect("the range above contains it");
             packet.extend_from_slice(&it.message);
-            sent.push((place, it));
+            sent.push((priority, it));
         }
         for ((transmits, serial), it) in sent {
             let limit = if bug!(G08) { 1 } else { transmits_max };
             if transmits + 1 < limit {
-                let place = (transmits + 1, serial);
-                self.places.insert(it.subject, place);
-                self.queue.insert(place, it);
+                let priority = (transmits + 1, serial);
+                self.priorities.insert(it.subject, priority);
+                self.queue.insert(priority, it);
             } else {
-                self.places.remove(&it.subject);
+                self.priorities.remove(&it.subject);
             }
         }
-        debug_assert_eq!(self.queue.len(), self.places.len());
+        debug_assert_eq!(self.queue.len(), self.priorities.len());
     }
 
     /// Whether the queue has a message about `subject`.
     pub(crate) fn contains(&self, subject: Subject) -> bool {
-        self.places.contains_key(&subject)
+        self.priorities.contains_key(&subject)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -12,10 +12,10 @@ use tribune_base::time::Instant;
 use crate::broadcast::Subject;
 use crate::lamport::LTime;
 use crate::member::Status;
+use crate::member_table::Slot;
 use crate::message::{Message, Text};
 use crate::output::Change;
 use crate::pool::Pool;
-use crate::roster::Slot;
 use crate::state::Intent;
 
 impl Pool {
@@ -23,7 +23,7 @@ impl Pool {
     /// members also forget it. Returns `false` if the member is unknown or is this one.
     pub fn force_leave(&mut self, now: Instant, name: &str, prune: bool) -> bool {
         self.advance(now);
-        if self.roster.find(name).is_none_or(|it| it == self.me) {
+        if self.members.find(name).is_none_or(|it| it == self.me) {
             return false;
         }
         let ltime = self.clock.tick();
@@ -35,13 +35,13 @@ impl Pool {
     /// Processes the intent of a member to stay.
     pub(crate) fn on_join_intent(&mut self, ltime: LTime, name: &str, received: Option<Bytes>) {
         self.clock.witness(ltime);
-        let Some(slot) = self.roster.find(name) else {
+        let Some(slot) = self.members.find(name) else {
             if self.remember_intent(name, ltime, Intent::Stay) {
                 self.spread_join(ltime, name, received);
             }
             return;
         };
-        let record = self.roster.get(slot);
+        let record = self.members.get(slot);
         if ltime < record.member.status_ltime
             || ltime == record.member.status_ltime && !record.leaving
         {
@@ -61,14 +61,14 @@ impl Pool {
         received: Option<Bytes>,
     ) {
         self.clock.witness(ltime);
-        let Some(slot) = self.roster.find(name) else {
+        let Some(slot) = self.members.find(name) else {
             let intent = if prune { Intent::Prune } else { Intent::Leave };
             if self.remember_intent(name, ltime, intent) {
                 self.spread_leave(ltime, name, prune, received);
             }
             return;
         };
-        let known = self.roster.get(slot).member.status_ltime;
+        let known = self.members.get(slot).member.status_ltime;
         if slot == self.me {
             // This member stays. It also refutes an intent of the same time, which other members may
             // have received first.
@@ -86,7 +86,7 @@ impl Pool {
 
     /// Stores the intent of a member. A dead member that intended to leave has left.
     fn set_intent(&mut self, slot: Slot, ltime: LTime, leaving: bool, prune: bool) {
-        let (before, after) = self.roster.edit(slot, |it| {
+        let (before, after) = self.members.edit(slot, |it| {
             let before = it.member.status;
             it.member.status_ltime = ltime;
             it.leaving = leaving;
@@ -99,7 +99,7 @@ impl Pool {
             (Status::Left, Status::Failed) => self.report(Change::Failed, slot),
             _ => {}
         }
-        if self.roster.get(slot).pruned && after == Status::Left {
+        if self.members.get(slot).pruned && after == Status::Left {
             self.forget(slot);
         }
     }
@@ -107,7 +107,7 @@ impl Pool {
     /// Spreads that this member is in the pool and intends to stay.
     pub(crate) fn declare_presence(&mut self) {
         let (ltime, name) = (self.clock.tick(), Arc::clone(&self.name));
-        self.roster.edit(self.me, |it| it.member.status_ltime = ltime);
+        self.members.edit(self.me, |it| it.member.status_ltime = ltime);
         self.spread_join(ltime, &name, None);
     }
 

@@ -58,7 +58,7 @@ impl Pool {
         }
         self.leaving = Leaving::Announced(now + self.config.broadcast_timeout);
         let (ltime, name) = (self.clock.tick(), Arc::clone(&self.name));
-        self.roster.edit(self.me, |it| {
+        self.members.edit(self.me, |it| {
             it.leaving = true;
             it.update_status();
             it.member.status_ltime = ltime;
@@ -71,7 +71,7 @@ impl Pool {
     /// Starts the next step when the message of the current one has been sent often enough, or when
     /// that takes too long.
     pub(crate) fn continue_leaving(&mut self) {
-        let alone = self.roster.live() <= usize::from(!self.leaving.has_left());
+        let alone = self.members.live() <= usize::from(!self.leaving.has_left());
         let is_spread = |this: &Self, subject: Subject, until: Instant| {
             alone || until <= this.now || !this.broadcasts.contains(subject)
         };
@@ -100,7 +100,7 @@ impl Pool {
 
     /// Tells other members that this one has left.
     fn declare_left(&mut self) {
-        self.roster.edit(self.me, |it| {
+        self.members.edit(self.me, |it| {
             it.state = State::Left;
             it.update_status();
         });

@@ -57,6 +57,7 @@ mod intent;
 mod lamport;
 mod leave;
 mod member;
+mod member_table;
 pub mod message;
 mod order;
 mod output;
@@ -65,7 +66,6 @@ mod probe;
 mod push_pull;
 mod query;
 mod reap;
-mod roster;
 mod state;
 mod stream;
 mod suspicion;
@@ -74,11 +74,11 @@ mod timer;
 pub use config::{Config, WAN};
 pub use lamport::LTime;
 pub use member::{Identity, Member, Status, Tags};
+pub use member_table::MemberTable;
 pub use output::{
     Change, Counters, EventError, ExchangeId, JoinError, MemberEvent, Output, Query, QueryId,
     Refusal, UserEvent,
 };
 pub use pool::Pool;
 pub use query::QueryOptions;
-pub use roster::Roster;
 pub use tribune_base::coordinate::Coordinate;

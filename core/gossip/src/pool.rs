@@ -20,12 +20,12 @@ use crate::exchange::Purpose;
 use crate::lamport::Clock;
 use crate::leave::Leaving;
 use crate::member::{Identity, Member, Record, State, Tags};
+use crate::member_table::{MemberTable, Slot};
 use crate::message::Message;
 use crate::order::Order;
 use crate::output::{Change, Counters, ExchangeId, MemberEvent, Output, Refusal};
 use crate::probe::{Probe, Relay};
 use crate::query::Queries;
-use crate::roster::{Roster, Slot};
 use crate::state::EarlyUpdate;
 use crate::suspicion::Suspicion;
 use crate::timer::Timers;
@@ -46,9 +46,9 @@ pub struct Pool {
     pub(crate) probe: Option<Probe>,
     pub(crate) seq: u64,
     pub(crate) awareness: Awareness,
-    /// The slot of this member in the roster.
+    /// The slot of this member in the member table.
     pub(crate) me: Slot,
-    pub(crate) roster: Roster,
+    pub(crate) members: MemberTable,
     /// Invariant: exactly the members that are dead or have left.
     pub(crate) gone: BTreeSet<Slot>,
     /// Invariant: exactly the suspected members.
@@ -88,22 +88,22 @@ pub(crate) struct PeerCoordinate {
 impl Pool {
     /// A member that knows no other member yet. All random decisions follow from `seed`.
     pub fn new(config: impl Into<Arc<Config>>, me: Identity, seed: u64, now: Instant) -> Self {
-        Self::with_roster(config, me, seed, now, Roster::default())
+        Self::with_members(config, me, seed, now, MemberTable::default())
     }
 
-    /// A member that knows all members in `roster`. For simulations that start with a complete pool.
-    pub fn with_roster(
+    /// A member that knows all members in `members`. For simulations that start with a complete pool.
+    pub fn with_members(
         config: impl Into<Arc<Config>>,
         me: Identity,
         seed: u64,
         now: Instant,
-        mut roster: Roster,
+        mut members: MemberTable,
     ) -> Self {
         let config = config.into();
         let name = me.name.clone();
-        let slot = roster.find(&name).unwrap_or_else(|| {
+        let slot = members.find(&name).unwrap_or_else(|| {
             let member = Member::new(me, 1);
-            roster.insert(Record {
+            members.insert(Record {
                 member,
                 state: State::Alive,
                 since: now,
@@ -118,7 +118,7 @@ impl Pool {
         Self {
             rng,
             now,
-            roster,
+            members,
             me: slot,
             name,
             suspicions: BTreeMap::new(),
@@ -227,7 +227,7 @@ impl Pool {
             return;
         }
         let tags = tags.into();
-        let changed = self.roster.edit(self.me, |it| {
+        let changed = self.members.edit(self.me, |it| {
             let changed = it.member.tags != tags;
             it.member.tags = tags;
             it.member.incarnation += u64::from(changed);
@@ -242,37 +242,37 @@ impl Pool {
 
     /// All known members in the order of their names, including this one.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.roster.iter().map(|(_, it)| &it.member)
+        self.members.iter().map(|(_, it)| &it.member)
     }
 
     /// The member of this name, if it is known.
     pub fn member(&self, name: &str) -> Option<&Member> {
-        self.roster.find(name).map(|it| &self.roster.get(it).member)
+        self.members.find(name).map(|it| &self.members.get(it).member)
     }
 
     /// This member.
     pub fn local(&self) -> &Member {
-        &self.roster.get(self.me).member
+        &self.members.get(self.me).member
     }
 
     /// The number of known members.
     pub fn len(&self) -> usize {
-        self.roster.len()
+        self.members.len()
     }
 
     /// Always `false`, because this member is included.
     pub fn is_empty(&self) -> bool {
-        self.roster.is_empty()
+        self.members.is_empty()
     }
 
     /// The number of members that are alive or suspect.
     pub const fn live(&self) -> usize {
-        self.roster.live()
+        self.members.live()
     }
 
     /// Whether the member of this name is suspected.
     pub fn is_suspect(&self, name: &str) -> bool {
-        self.roster.find(name).is_some_and(|it| self.roster.get(it).state == State::Suspect)
+        self.members.find(name).is_some_and(|it| self.members.get(it).state == State::Suspect)
     }
 
     /// The network coordinate of this member.
@@ -282,7 +282,7 @@ impl Pool {
 
     /// The network coordinate of another member, if it has responded to this one.
     pub fn coordinate_of(&self, name: &str) -> Option<Coordinate> {
-        let slot = self.roster.find(name)?;
+        let slot = self.members.find(name)?;
         if slot == self.me {
             return Some(*self.coordinate());
         }
@@ -328,7 +328,7 @@ impl Pool {
         codec::begin(&mut packet, &self.config.pool);
         messages.iter().for_each(|it| cbor::encode_to(&mut packet, it));
         if has_queued {
-            let transmits_max = self.config.transmits_max(self.roster.live());
+            let transmits_max = self.config.transmits_max(self.members.live());
             self.broadcasts.fill(&mut packet, budget, transmits_max);
         }
         self.put_packet(to, packet.into());
@@ -348,7 +348,7 @@ impl Pool {
 
     /// Adds an encoded message to the gossip queue.
     pub(crate) fn enqueue(&mut self, subject: Option<Subject>, message: Bytes) {
-        let len_max = self.config.broadcasts_max.max(2 * self.roster.len());
+        let len_max = self.config.broadcasts_max.max(2 * self.members.len());
         self.broadcasts.push(subject, message, len_max);
         self.arm_gossip();
     }
@@ -368,7 +368,7 @@ impl Pool {
 
     /// Reports a change of a member to the caller.
     pub(crate) fn report(&mut self, change: Change, slot: Slot) {
-        let member = self.roster.get(slot).member.clone();
+        let member = self.members.get(slot).member.clone();
         self.outputs.push_back(Output::Member(MemberEvent { change, member }));
     }
 
@@ -392,14 +392,14 @@ impl Pool {
         count: usize,
         pass: impl Fn(Slot, &Record) -> bool,
     ) -> Vec<SocketAddr> {
-        let slots = u64::from(self.roster.slots());
+        let slots = u64::from(self.members.slots());
         let mut picked: Vec<SocketAddr> = Vec::with_capacity(count);
         for _ in 0..(3 * slots).clamp(PICKS_MIN, PICKS_MAX) {
             if picked.len() == count {
                 break;
             }
             let slot = self.rng.below(slots) as Slot;
-            let found = self.roster.at(slot).filter(|it| slot != self.me && pass(slot, it));
+            let found = self.members.at(slot).filter(|it| slot != self.me && pass(slot, it));
             if let Some(record) = found
                 && !picked.contains(&record.member.addr)
             {
@@ -410,7 +410,7 @@ impl Pool {
     }
 
     pub(crate) fn check_invariants(&self) {
-        debug_assert_eq!(self.roster.live() + self.gone.len(), self.roster.len());
+        debug_assert_eq!(self.members.live() + self.gone.len(), self.members.len());
         debug_assert_eq!(self.suspicions.len(), self.suspicion_deadlines.len());
         debug_assert!(self.relays.len() <= self.config.relays_max);
         debug_assert!(self.early_updates.len() <= self.config.early_updates_max);

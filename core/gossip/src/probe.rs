@@ -10,9 +10,9 @@ use tribune_base::time::{Duration, Instant};
 
 use crate::exchange::Purpose;
 use crate::member::State;
+use crate::member_table::Slot;
 use crate::message::{Message, SuspectMessage, Text};
 use crate::pool::Pool;
-use crate::roster::Slot;
 use crate::stream::StreamMessage;
 
 /// A probe in progress.
@@ -68,7 +68,7 @@ impl Pool {
             // Without other members, no successful probe could improve the score after a stall.
             return self.awareness.apply(-1);
         };
-        let record = self.roster.get(slot);
+        let record = self.members.get(slot);
         let (name, addr) = (record.member.name.clone(), record.member.addr);
         self.seq += 1;
         self.probe = Some(Probe {
@@ -90,16 +90,16 @@ impl Pool {
 
     /// The next live member in the order of this round.
     fn next_target(&mut self) -> Option<Slot> {
-        let slots = self.roster.slots();
+        let slots = self.members.slots();
         (0..(2 * slots).min(TRIES_MAX)).find_map(|_| {
             let slot = self.order.next(slots, &mut self.rng);
-            let found = self.roster.at(slot).is_some_and(|it| it.state.is_live());
+            let found = self.members.at(slot).is_some_and(|it| it.state.is_live());
             (found && slot != self.me).then_some(slot)
         })
     }
 
     fn ping(&mut self, slot: Slot, seq: u64) {
-        let record = self.roster.get(slot);
+        let record = self.members.get(slot);
         let (addr, target) = (record.member.addr, Text::from(&*record.member.name));
         let ping = Message::Ping { seq, target };
         if record.state == State::Suspect && self.config.lifeguard {
@@ -155,9 +155,9 @@ impl Pool {
         // Missing nacks mean that this member may have lost its own connection.
         let missed = probe.nacks_wanted.saturating_sub(probe.nacks);
         self.awareness.apply(if probe.nacks_wanted == 0 { 1 } else { missed as i32 });
-        let same = self.roster.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
+        let same = self.members.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
         if same {
-            let incarnation = self.roster.get(probe.slot).member.incarnation;
+            let incarnation = self.members.get(probe.slot).member.incarnation;
             let me = self.name.clone();
             self.on_suspect(&probe.name, incarnation, &me, None);
         }
@@ -191,7 +191,7 @@ impl Pool {
         if probe.repeated || self.now < probe.until {
             return;
         }
-        let same = self.roster.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
+        let same = self.members.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
         if same {
             probe.repeated = true;
             probe.indirect = false;
@@ -209,7 +209,7 @@ impl Pool {
             self.counters.malformed += 1;
             return;
         }
-        if self.roster.live() == 1 && !self.leaving.has_left() {
+        if self.members.live() == 1 && !self.leaving.has_left() {
             // This member has restarted without its state, and the pool has not noticed. Learn the
             // other members again.
             self.compare_with(from);
@@ -231,7 +231,7 @@ impl Pool {
     /// The `Dead` message about the member at this address, if this member considers it dead. Dead members
     /// get no gossip, so without this message it could refute only after the next push/pull.
     fn dead_message(&self, from: SocketAddr) -> Option<Message> {
-        let record = |slot: &Slot| self.roster.get(*slot);
+        let record = |slot: &Slot| self.members.get(*slot);
         let gone = self.gone.iter().map(record).find(|it| it.member.addr == from)?;
         let (name, from) = (Text::from(&*gone.member.name), Text::from(&*self.name));
         let incarnation = gone.member.incarnation;

@@ -21,10 +21,10 @@ use tribune_base::time::Duration;
 use crate::exchange::Purpose;
 use crate::lamport::LTime;
 use crate::member::{Identity, Member, Record, State, StateVersion, Status};
+use crate::member_table::{BUCKETS, bucket};
 use crate::message::{Alive, Event};
 use crate::output::{Change, JoinError};
 use crate::pool::Pool;
-use crate::roster::{BUCKETS, bucket};
 use crate::state::{Intent, alive};
 use crate::stream::{Entry, StreamMessage, Sync, SyncResponse};
 
@@ -47,9 +47,9 @@ impl Pool {
     pub(crate) fn sync_message(&self, join: bool) -> StreamMessage {
         StreamMessage::Sync(Box::new(Sync {
             join,
-            me: self.entry(self.roster.get(self.me)),
+            me: self.entry(self.members.get(self.me)),
             ltimes: self.ltimes(),
-            digests: self.roster.digests().to_vec(),
+            digests: self.members.digests().to_vec(),
             events_known: self.events.known(),
         }))
     }
@@ -58,7 +58,7 @@ impl Pool {
     pub(crate) fn on_sync(&mut self, sync: &Sync) -> StreamMessage {
         self.witness(sync.ltimes);
         self.merge(&sync.me, true);
-        let differing = differing(self.roster.digests(), &sync.digests);
+        let differing = differing(self.members.digests(), &sync.digests);
         let entries = self.entries_in(&differing, |_| true);
         self.counters.exchanges_differed += u64::from(!entries.is_empty());
         // A joining member ignores events from before, unless it is configured to replay them.
@@ -66,7 +66,7 @@ impl Pool {
         let events =
             if ignored { Vec::new() } else { self.events.missing_from(&sync.events_known) };
         StreamMessage::SyncResponse(Box::new(SyncResponse {
-            me: self.entry(self.roster.get(self.me)),
+            me: self.entry(self.members.get(self.me)),
             ltimes: self.ltimes(),
             differing,
             entries,
@@ -137,7 +137,7 @@ impl Pool {
     fn merge(&mut self, entry: &Entry, own: bool) -> bool {
         let Entry { alive, state, leaving, status_ltime, .. } = entry;
         let (name, incarnation) = (&*alive.name, alive.incarnation);
-        let known = self.roster.find(name).map(|it| self.roster.get(it).version());
+        let known = self.members.find(name).map(|it| self.members.get(it).version());
         if name == &*self.name && own {
             // The other side is this member itself, or has the same name.
             return false;
@@ -168,7 +168,7 @@ impl Pool {
             }
             (State::Left, Some(_)) => self.on_dead(name, incarnation, name, None),
         }
-        if self.roster.find(name).is_some() && LTime(0) < *status_ltime {
+        if self.members.find(name).is_some() && LTime(0) < *status_ltime {
             if *leaving {
                 self.on_leave_intent(*status_ltime, name, false, None);
             } else {
@@ -180,9 +180,9 @@ impl Pool {
 
     /// The planted bug G02: a push/pull revives a dead member without a greater incarnation.
     fn resurrect(&mut self, alive: &Alive) {
-        let Some(slot) = self.roster.find(&alive.name) else { return };
-        if !self.roster.get(slot).state.is_live() {
-            let identity = self.roster.get(slot).member.identity();
+        let Some(slot) = self.members.find(&alive.name) else { return };
+        if !self.members.get(slot).state.is_live() {
+            let identity = self.members.get(slot).member.identity();
             self.update(slot, identity, alive.incarnation);
         }
     }
@@ -203,8 +203,8 @@ impl Pool {
 
     /// Merges two versions of a member that both sides consider dead.
     fn merge_dead(&mut self, name: &str, version: StateVersion) {
-        let Some(slot) = self.roster.find(name) else { return };
-        if self.roster.get(slot).version() < version {
+        let Some(slot) = self.members.find(name) else { return };
+        if self.members.get(slot).version() < version {
             self.mark_dead(slot, version);
         }
     }
@@ -229,7 +229,7 @@ impl Pool {
         member.status = status;
         member.status_ltime = entry.status_ltime;
         let (state, since) = (entry.state, self.now - age);
-        let slot = self.roster.insert(Record {
+        let slot = self.members.insert(Record {
             member,
             state,
             since,
@@ -262,7 +262,7 @@ impl Pool {
             let bucket = bucket(&record.member.name);
             buckets.get(bucket / 8).is_some_and(|it| it & 1 << (bucket % 8) != 0)
         };
-        let records = self.roster.iter().map(|(_, it)| it).filter(|it| within(it));
+        let records = self.members.iter().map(|(_, it)| it).filter(|it| within(it));
         records.map(|it| self.entry(it)).filter(|it| pass(it)).collect()
     }
 }

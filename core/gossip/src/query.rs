@@ -84,7 +84,7 @@ impl Pool {
         if max < len {
             return Err(EventError::TooLarge { len, max });
         }
-        let usual = self.config.query_timeout(self.roster.live());
+        let usual = self.config.query_timeout(self.members.live());
         let timeout = if timeout.is_zero() { usual } else { timeout };
         let id = QueryId { ltime: self.queries.clock.tick(), id: self.rng.draw() >> 32 };
         let query = QueryMessage {

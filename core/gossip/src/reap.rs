@@ -3,9 +3,9 @@
 use tribune_base::time::Duration;
 
 use crate::member::{Record, Status};
+use crate::member_table::Slot;
 use crate::output::Change;
 use crate::pool::Pool;
-use crate::roster::Slot;
 use crate::state::Intent;
 
 impl Pool {
@@ -14,7 +14,7 @@ impl Pool {
     pub(crate) fn reap(&mut self) {
         let now = self.now;
         let overdue = |slot: &&Slot| {
-            let record = self.roster.get(**slot);
+            let record = self.members.get(**slot);
             **slot != self.me && self.retention(record.member.status) <= now.since(record.since)
         };
         let overdue: Vec<_> = self.gone.iter().filter(overdue).copied().collect();
@@ -37,7 +37,7 @@ impl Pool {
     pub(crate) fn forget(&mut self, slot: Slot) {
         assert!(slot != self.me, "a member cannot forget itself");
         self.report(Change::Reap, slot);
-        let Record { member, pruned, .. } = self.roster.get(slot);
+        let Record { member, pruned, .. } = self.members.get(slot);
         let (name, ltime) = (member.name.clone(), member.status_ltime);
         if *pruned {
             // Members that have not received this intent yet will mention the member again.
@@ -46,21 +46,21 @@ impl Pool {
         self.clear_suspicion(slot);
         self.gone.remove(&slot);
         self.peer_coordinates.remove(&slot);
-        self.roster.remove(slot);
+        self.members.remove(slot);
     }
 
     /// Contacts a failed member again. Each member does so with a probability that keeps the rate of
     /// the whole pool steady.
     pub(crate) fn reconnect(&mut self) {
-        let has_failed = |slot: &Slot| self.roster.get(*slot).member.status == Status::Failed;
+        let has_failed = |slot: &Slot| self.members.get(*slot).member.status == Status::Failed;
         let failed: Vec<_> = self.gone.iter().copied().filter(has_failed).collect();
         if failed.is_empty() || self.leaving.has_begun() {
             return;
         }
-        let (count, live) = (failed.len() as u64, self.roster.live().max(1) as u64);
+        let (count, live) = (failed.len() as u64, self.members.live().max(1) as u64);
         if self.rng.chance(count.min(live), live) {
             let slot = failed[self.rng.below(count) as usize];
-            self.compare_with(self.roster.get(slot).member.addr);
+            self.compare_with(self.members.get(slot).member.addr);
         }
     }
 }

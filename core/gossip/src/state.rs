@@ -12,10 +12,10 @@ use tribune_base::time::Instant;
 use crate::broadcast::Subject;
 use crate::lamport::LTime;
 use crate::member::{Identity, Member, Record, State, StateVersion, Status, Tags};
+use crate::member_table::Slot;
 use crate::message::{Alive, Message, SuspectMessage, Text};
 use crate::output::{Change, Refusal};
 use crate::pool::Pool;
-use crate::roster::Slot;
 use crate::suspicion::Suspicion;
 
 /// The newest messages about a member from before its first `Alive` message. They are kept for a while,
@@ -63,9 +63,10 @@ impl Pool {
             return false;
         }
         // Most messages repeat what is known.
-        let known = self.roster.find(&alive.name);
+        let known = self.members.find(&alive.name);
         if let Some(slot) = known
-            && StateVersion::new(alive.incarnation, State::Alive) <= self.roster.get(slot).version()
+            && StateVersion::new(alive.incarnation, State::Alive)
+                <= self.members.get(slot).version()
         {
             return false;
         }
@@ -99,15 +100,15 @@ impl Pool {
             return Admission::Refused(reason);
         }
         let name = || identity.name.clone();
-        if let Some(other) = self.roster.find_id(identity.id) {
-            let other = self.roster.get(other);
+        if let Some(other) = self.members.find_id(identity.id) {
+            let other = self.members.get(other);
             if other.member.name != identity.name && other.state.is_live() {
                 let other = other.member.name.clone();
                 return Admission::Refused(Refusal::NodeId { name: name(), other });
             }
         }
-        let Some(slot) = self.roster.find(&identity.name) else { return Admission::New };
-        let record = self.roster.get(slot);
+        let Some(slot) = self.members.find(&identity.name) else { return Admission::New };
+        let record = self.members.get(slot);
         // A member with the same id may change its address. Another one must wait until the name is
         // free.
         let is_other = record.member.addr != identity.addr && record.member.id != identity.id;
@@ -154,7 +155,7 @@ impl Pool {
         let (state, since) = (State::Alive, self.now);
         let mut record = Record { member, state, since, leaving, pruned };
         record.update_status();
-        let slot = self.roster.insert(record);
+        let slot = self.members.insert(record);
         self.report(Change::Join, slot);
         self.arm_gossip();
         let version = StateVersion::new(incarnation, State::Alive);
@@ -169,7 +170,7 @@ impl Pool {
         if !bug!(G06) {
             self.clear_suspicion(slot);
         }
-        let (returned, changed) = self.roster.edit(slot, |it| {
+        let (returned, changed) = self.members.edit(slot, |it| {
             let returned = !it.state.is_live();
             let before = it.member.identity();
             let changed = before != identity;
@@ -227,9 +228,9 @@ impl Pool {
             return self.refute(incarnation, from);
         }
         // An unknown member cannot be suspected.
-        let Some(slot) = self.roster.find(name) else { return };
+        let Some(slot) = self.members.find(name) else { return };
         let (new, known) =
-            (StateVersion::new(incarnation, State::Suspect), self.roster.get(slot).version());
+            (StateVersion::new(incarnation, State::Suspect), self.members.get(slot).version());
         if new == known {
             return self.confirm(slot, from, received);
         }
@@ -237,7 +238,7 @@ impl Pool {
             return;
         }
         let returned = !known.state.is_live();
-        self.roster.edit(slot, |it| {
+        self.members.edit(slot, |it| {
             it.state = State::Suspect;
             it.member.incarnation = incarnation.max(known.incarnation);
         });
@@ -245,7 +246,7 @@ impl Pool {
             // The member has rejoined with this incarnation, and its `Alive` message was lost.
             let now = self.now;
             self.gone.remove(&slot);
-            self.roster.edit(slot, |it| {
+            self.members.edit(slot, |it| {
                 it.since = now;
                 it.leaving = false;
                 it.update_status();
@@ -267,7 +268,7 @@ impl Pool {
         let deadline = suspicion.deadline();
         self.suspicion_deadlines.remove(&(before, slot));
         self.suspicion_deadlines.insert((deadline, slot));
-        let Member { name, incarnation, .. } = &self.roster.get(slot).member;
+        let Member { name, incarnation, .. } = &self.members.get(slot).member;
         let (name, incarnation) = (name.clone(), *incarnation);
         self.spread_suspect_or_dead(Message::Suspect, &name, incarnation, from, received);
     }
@@ -275,7 +276,7 @@ impl Pool {
     /// Starts the timeout of a suspected member.
     fn suspect(&mut self, slot: Slot, from: &str) {
         self.clear_suspicion(slot);
-        let live = self.roster.live();
+        let live = self.members.live();
         let min = self.config.suspicion_min(live);
         let wanted = self.config.suspicion_mult.saturating_sub(2) as usize;
         // A small pool does not have enough members to confirm.
@@ -299,7 +300,7 @@ impl Pool {
             && deadline <= self.now
         {
             self.clear_suspicion(slot);
-            let Member { name, incarnation, .. } = &self.roster.get(slot).member;
+            let Member { name, incarnation, .. } = &self.members.get(slot).member;
             let (name, incarnation) = (name.clone(), *incarnation);
             self.counters.declared_failed += 1;
             let me = self.name.clone();
@@ -320,10 +321,10 @@ impl Pool {
         if name == &*self.name {
             return self.refute(incarnation, from);
         }
-        let Some(slot) = self.roster.find(name) else {
+        let Some(slot) = self.members.find(name) else {
             return self.remember(name, |it| it.version = it.version.max(Some(new)));
         };
-        if new <= self.roster.get(slot).version() {
+        if new <= self.members.get(slot).version() {
             return;
         }
         self.mark_dead(slot, new);
@@ -334,7 +335,7 @@ impl Pool {
     pub(crate) fn mark_dead(&mut self, slot: Slot, version: StateVersion) {
         self.clear_suspicion(slot);
         let now = self.now;
-        let (before, after) = self.roster.edit(slot, |it| {
+        let (before, after) = self.members.edit(slot, |it| {
             let before = it.member.status;
             if it.state.is_live() {
                 it.since = now;
@@ -351,7 +352,7 @@ impl Pool {
             let change = if after == Status::Left { Change::Leave } else { Change::Failed };
             self.report(change, slot);
         }
-        if self.roster.get(slot).pruned && after == Status::Left {
+        if self.members.get(slot).pruned && after == Status::Left {
             self.forget(slot);
         }
     }
@@ -363,8 +364,8 @@ impl Pool {
         if !left {
             self.spread_refutation(incarnation);
         }
-        let sender = self.roster.find(from).filter(|it| *it != self.me);
-        if let Some(sender) = sender.map(|it| self.roster.get(it).member.addr) {
+        let sender = self.members.find(from).filter(|it| *it != self.me);
+        if let Some(sender) = sender.map(|it| self.members.get(it).member.addr) {
             let response =
                 if left { self.leave_message() } else { Message::Alive(alive(self.local())) };
             self.send(sender, &[response]);
@@ -390,7 +391,7 @@ impl Pool {
         if self.leaving.has_left() {
             return;
         }
-        self.roster.edit(self.me, |it| {
+        self.members.edit(self.me, |it| {
             let newest = it.member.incarnation.max(incarnation);
             it.member.incarnation = if bug!(G01) { it.member.incarnation } else { newest + 1 };
         });

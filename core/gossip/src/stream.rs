@@ -136,7 +136,7 @@ mod digests {
     use minicbor::decode::{self, Decoder};
     use minicbor::encode::{self, Encoder, Write};
 
-    use crate::roster::BUCKETS;
+    use crate::member_table::BUCKETS;
 
     pub(super) fn encode<C, W: Write>(
         digests: &[u64],

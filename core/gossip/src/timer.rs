@@ -57,7 +57,7 @@ impl Pool {
         }
         if self.timers.push_pull <= now {
             // Random intervals, so that members that started together do not stay in step.
-            let every = self.config.push_pull_every(self.roster.live());
+            let every = self.config.push_pull_every(self.members.live());
             self.timers.push_pull = now + every / 2 + self.rng.up_to(every);
             self.begin_push_pull();
         }

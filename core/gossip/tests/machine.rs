@@ -13,7 +13,8 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::codec::{VERSION, open};
 use tribune_gossip::message::{Alive, Message, SuspectMessage, Text};
 use tribune_gossip::{
-    Change, Config, EventError, Identity, LTime, Output, Pool, QueryOptions, Roster, Status, Tags,
+    Change, Config, EventError, Identity, LTime, MemberTable, Output, Pool, QueryOptions, Status,
+    Tags,
 };
 
 /// The members `a`, `b`, `c` and `d` of a complete pool.
@@ -24,8 +25,8 @@ fn identity(name: &str) -> Identity {
 }
 
 fn pool() -> Pool {
-    let roster: Roster = ["a", "b", "c", "d"].map(identity).into_iter().collect();
-    Pool::with_roster(Config::lan("dc1"), identity("a"), 1, Instant::START, roster)
+    let members: MemberTable = ["a", "b", "c", "d"].map(identity).into_iter().collect();
+    Pool::with_members(Config::lan("dc1"), identity("a"), 1, Instant::START, members)
 }
 
 /// A packet of pool `dc1`.

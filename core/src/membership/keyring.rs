@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_api::keyring::{KeyOrder, KeyringCall, KeysOrWhy, PoolKeys};
+use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
 use tribune_base::time::{Duration, Instant};
 use tribune_base::{cbor, json};
 use tribune_gossip::{Pool, Query, QueryId, QueryOptions, Status};
@@ -31,7 +31,7 @@ use crate::pool_kind::PoolKind;
 pub(super) struct KeyringQueries {
     /// The queries of other members that the shell executes. Invariant: at most [`QUERIES_MAX`].
     executing: BTreeMap<u64, Query>,
-    last_order: u64,
+    last_id: u64,
     /// The queries of this agent that have not ended.
     pending: BTreeMap<QueryId, PendingKeyringQuery>,
 }
@@ -47,11 +47,11 @@ struct PendingKeyringQuery {
 
 /// What a query of another member requests.
 #[derive(Debug)]
-pub(super) enum Asked {
+pub(super) enum IncomingQuery {
     /// An operation on the keys of this agent, for the shell, and its number.
-    Agent(u64, KeyOrder),
+    Agent(u64, KeyringOperation),
     /// An operation on the keys of all agents in this datacenter.
-    Datacenter(Query, KeyOrder),
+    Datacenter(Query, KeyringOperation),
 }
 
 /// The result of a request in one pool.
@@ -68,17 +68,17 @@ impl KeyringQueries {
         encryption: Encryption,
     ) -> Option<Outcome> {
         let own = pool.local().name.clone();
-        if let Some(why) = refusal(&call.order, encryption) {
-            return Some((request, keys.unasked(&own, why)));
+        if let Some(reason) = refusal(&call.operation, encryption) {
+            return Some((request, keys.unsent(&own, reason)));
         }
         keys.members = pool.members().filter(|it| it.status == Status::Alive).count();
         let options = QueryOptions { relays: call.relays, timeout: Duration::ZERO, to: Vec::new() };
-        match pool.query(now, KEYS, cbor::encode(&call.order), options) {
+        match pool.query(now, KEYS, cbor::encode(&call.operation), options) {
             Ok(query) => {
                 self.pending.insert(query, PendingKeyringQuery { request, keys, remote: false });
                 None
             }
-            Err(error) => Some((request, keys.unasked(&own, error.to_string()))),
+            Err(error) => Some((request, keys.unsent(&own, error.to_string()))),
         }
     }
 
@@ -92,40 +92,45 @@ impl KeyringQueries {
         (request, call): (RequestId, &KeyringCall),
         encryption: Encryption,
     ) -> Option<Outcome> {
-        if let Some(why) = refusal(&call.order, encryption) {
-            return Some((request, keys.unasked(&pool.local().name, why)));
+        if let Some(reason) = refusal(&call.operation, encryption) {
+            return Some((request, keys.unsent(&pool.local().name, reason)));
         }
         let (to, timeout) = (vec![Arc::clone(&server)], REMOTE_MAX);
         let options = QueryOptions { relays: call.relays, timeout, to };
-        match pool.query(now, REMOTE_KEYS, cbor::encode(&call.order), options) {
+        match pool.query(now, REMOTE_KEYS, cbor::encode(&call.operation), options) {
             Ok(query) => {
                 // Without an answer, the server counts as one member that has not responded.
                 keys.members = 1;
                 self.pending.insert(query, PendingKeyringQuery { request, keys, remote: true });
                 None
             }
-            Err(error) => Some((request, keys.unasked(&server, error.to_string()))),
+            Err(error) => Some((request, keys.unsent(&server, error.to_string()))),
         }
     }
 
     /// Processes a query of another member. `None`: it is not about keys, or there are too many.
-    pub(super) fn on_query(&mut self, now: Instant, kind: PoolKind, query: Query) -> Option<Asked> {
+    pub(super) fn on_query(
+        &mut self,
+        now: Instant,
+        kind: PoolKind,
+        query: Query,
+    ) -> Option<IncomingQuery> {
         let remote = match &*query.name {
             KEYS => false,
             REMOTE_KEYS if kind == PoolKind::Wan => true,
             _ => return None,
         };
-        let order = cbor::decode(&query.payload).ok()?;
+        let operation = cbor::decode(&query.payload).ok()?;
         if remote {
-            return Some(Asked::Datacenter(query, order));
+            return Some(IncomingQuery::Datacenter(query, operation));
         }
         self.executing.retain(|_, it| now < it.deadline);
         if QUERIES_MAX <= self.executing.len() {
             return None;
         }
-        self.last_order += 1;
-        self.executing.insert(self.last_order, query);
-        Some(Asked::Agent(self.last_order, order))
+        self.last_id += 1;
+        self.executing.insert(self.last_id, query);
+        Some(IncomingQuery::Agent(self.last_id, operation))
     }
 
     /// Answers the query of another datacenter with the result of this one.
@@ -136,14 +141,14 @@ impl KeyringQueries {
         keys: &PoolKeys,
         encryption: Encryption,
     ) {
-        let failure = |why: &str| {
-            PoolKeys { members: keys.members, ..PoolKeys::default() }.unasked("keys", why)
+        let failure = |reason: &str| {
+            PoolKeys { members: keys.members, ..PoolKeys::default() }.unsent("keys", reason)
         };
         let answer = if encryption != Encryption::On && !keys.installed.is_empty() {
             failure(NOT_ENCRYPTED)
         } else {
             let failures = keys.failures.iter().take(FAILURES_MAX);
-            let failures = failures.map(|(name, why)| (name.clone(), why.clone())).collect();
+            let failures = failures.map(|(name, reason)| (name.clone(), reason.clone())).collect();
             PoolKeys { failures, ..keys.clone() }
         };
         if pool.answer(now, query, cbor::encode(&answer)).is_err() {
@@ -157,11 +162,11 @@ impl KeyringQueries {
         &mut self,
         now: Instant,
         pool: &mut Pool,
-        order: u64,
-        outcome: KeysOrWhy,
+        id: u64,
+        outcome: KeyringResult,
         encryption: Encryption,
     ) {
-        let Some(query) = self.executing.remove(&order) else { return };
+        let Some(query) = self.executing.remove(&id) else { return };
         let outcome = match outcome {
             Ok(keys) if encryption != Encryption::On && !keys.is_empty() => {
                 Err(NOT_ENCRYPTED.to_owned())
@@ -170,7 +175,7 @@ impl KeyringQueries {
         };
         if pool.answer(now, &query, cbor::encode(&outcome)).is_err() {
             // The answer is too long, or the query has ended. In that case, this one fails too.
-            let failure: KeysOrWhy = Err(TOO_LONG.to_owned());
+            let failure: KeyringResult = Err(TOO_LONG.to_owned());
             _ = pool.answer(now, &query, cbor::encode(&failure));
         }
     }
@@ -188,7 +193,7 @@ impl KeyringQueries {
             let datacenter = std::mem::take(&mut pending.keys.datacenter);
             pending.keys = PoolKeys { datacenter, ..answer };
         } else {
-            pending.keys.hear(from, cbor::decode(payload).ok()?);
+            pending.keys.add_response(from, cbor::decode(payload).ok()?);
             if pending.keys.answered < pending.keys.members {
                 return None;
             }
@@ -203,8 +208,8 @@ impl KeyringQueries {
 }
 
 /// Why a pool cannot execute a request, if that is known before it is sent.
-fn refusal(order: &KeyOrder, encryption: Encryption) -> Option<&'static str> {
-    order.key()?;
+fn refusal(operation: &KeyringOperation, encryption: Encryption) -> Option<&'static str> {
+    operation.key()?;
     match encryption {
         Encryption::On => None,
         Encryption::Incoming => Some(NOT_ENCRYPTED),
@@ -279,10 +284,10 @@ impl Membership {
             datacenter: datacenter.to_owned(),
             ..PoolKeys::default()
         };
-        if let Some(why) = invalid_key(&call.order) {
+        if let Some(reason) = invalid_key(&call.operation) {
             let pools = pools.iter().map(|it| it.no_keys(&own));
             let pools: Vec<_> = pools.chain(others.iter().map(|it| keys_of(&it.0))).collect();
-            return cx.reply(id, call.refuse(&pools, &why));
+            return cx.reply(id, call.refuse(&pools, &reason));
         }
         for pool in &mut pools {
             pool.query_keyring(cx.now(), id, &call, &own);
@@ -298,20 +303,20 @@ impl Membership {
                     wan.query_remote_keyring(cx.now(), id, &call, (server, keys));
                 }
                 _ => {
-                    let why = Error::DatacenterUnreachable.to_string();
-                    self.on_keyring_outcome(cx, (id, keys.unasked(&datacenter, why)));
+                    let reason = Error::DatacenterUnreachable.to_string();
+                    self.on_keyring_outcome(cx, (id, keys.unsent(&datacenter, reason)));
                 }
             }
         }
     }
 
     /// Executes the request of another datacenter on all members of this one.
-    pub(crate) fn on_remote_keyring(&mut self, cx: &Cx, query: Query, order: KeyOrder) {
+    pub(crate) fn on_remote_keyring(&mut self, cx: &Cx, query: Query, operation: KeyringOperation) {
         if QUERIES_MAX <= self.keyring_requests.len() {
             return;
         }
         let id = self.keyring_requests.next_id();
-        let call = KeyringCall { order, relays: 0, local_only: true, pretty: false };
+        let call = KeyringCall { operation, relays: 0, local_only: true, pretty: false };
         self.lan.query_keyring(cx.now(), id, &call, &cx.config().datacenter);
         self.keyring_requests.requests.insert(id, KeyringRequest::Remote(query));
     }
@@ -345,8 +350,8 @@ impl Membership {
 }
 
 /// Why the text of a key is invalid.
-fn invalid_key(order: &KeyOrder) -> Option<String> {
-    json::base64_decode(order.key()?).err().map(|it| it.to_string())
+fn invalid_key(operation: &KeyringOperation) -> Option<String> {
+    json::base64_decode(operation.key()?).err().map(|it| it.to_string())
 }
 
 /// The name of a query for the keys of each member.
@@ -366,4 +371,4 @@ const QUERIES_MAX: usize = 64;
 const TOO_LONG: &str = "there are too many keys for an answer";
 
 const NOT_ENCRYPTED: &str =
-    "encrypt_verify_outgoing is off: keys do not travel where everybody can read them";
+    "encrypt_verify_outgoing is off: keys are not sent over unencrypted gossip";

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tribune_api::agent::{Member as ShownMember, MemberStatus, PoolStats};
 use tribune_api::coordinate::NodeCoordinate;
 use tribune_api::error::Error;
-use tribune_api::keyring::{KeyOrder, KeyringCall, KeysOrWhy, PoolKeys};
+use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::ClusterId;
 use tribune_base::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use tribune_gossip::{
     Status, UserEvent,
 };
 
-use super::keyring::{Asked, KeyringQueries, Outcome};
+use super::keyring::{IncomingQuery, KeyringQueries, Outcome};
 use crate::config::{Config, Encryption};
 use crate::cx::Cx;
 use crate::event::Event;
@@ -54,7 +54,7 @@ pub(crate) enum PoolEvent {
     /// The members have answered a request about the keyring.
     Keyring(Outcome),
     /// A server of another datacenter has a request about the keyring of this one.
-    RemoteKeyring(Query, KeyOrder),
+    RemoteKeyring(Query, KeyringOperation),
     /// A message for a member that is too long for a packet.
     Exchange { id: ExchangeId, to: SocketAddr, call: Call, timeout: Duration },
     /// This agent has left the pool, and the other members know it.
@@ -255,9 +255,9 @@ impl Gossip {
         PoolKeys { wan, datacenter: datacenter.to_owned(), ..PoolKeys::default() }
     }
 
-    /// The shell has executed [`Output::Keys`], or has failed.
-    pub(super) fn on_keys_done(&mut self, now: Instant, order: u64, outcome: KeysOrWhy) {
-        self.queries.executed(now, &mut self.pool, order, outcome, self.encryption);
+    /// The shell has executed [`Output::Keyring`], or has failed.
+    pub(super) fn on_keyring_executed(&mut self, now: Instant, id: u64, outcome: KeyringResult) {
+        self.queries.executed(now, &mut self.pool, id, outcome, self.encryption);
     }
 
     /// Executes the outputs of the pool, up to the next event for other components.
@@ -287,11 +287,11 @@ impl Gossip {
                 PoolOutput::Left => return Some(PoolEvent::Left),
                 PoolOutput::Query(query) => match self.queries.on_query(cx.now(), self.kind, query)
                 {
-                    Some(Asked::Agent(order, what)) => {
-                        cx.push(Output::Keys { pool: self.kind, order, what });
+                    Some(IncomingQuery::Agent(id, operation)) => {
+                        cx.push(Output::Keyring { pool: self.kind, id, operation });
                     }
-                    Some(Asked::Datacenter(query, order)) => {
-                        return Some(PoolEvent::RemoteKeyring(query, order));
+                    Some(IncomingQuery::Datacenter(query, operation)) => {
+                        return Some(PoolEvent::RemoteKeyring(query, operation));
                     }
                     None => {}
                 },

@@ -102,7 +102,7 @@ impl Membership {
         let FireEvent { id, name, payload, filter, pretty } = fire;
         let event = UserEvent { id, name, payload, filter, version: VERSION, ltime: 0 };
         let max = match self.lan.fire(now, EVENT, cbor::encode(&event)) {
-            Ok(()) => return Ok(Reply::Fired { event, pretty }),
+            Ok(()) => return Ok(Reply::EventFired { event, pretty }),
             Err(max) => max,
         };
         // The text is that of the original, because programs may search for it.

@@ -23,7 +23,7 @@ impl IncomingProposals {
     }
 
     /// Forgets the calls of a connection that is closed.
-    pub(crate) fn hang_up(&mut self, connection: u64) {
+    pub(crate) fn on_connection_closed(&mut self, connection: u64) {
         let first = IncomingId { connection, call: CallId(0) };
         let last = IncomingId { connection, call: CallId(u64::MAX) };
         self.0.extract_if(first..=last, |_, _| true).for_each(drop);

@@ -28,7 +28,7 @@ use tribune_raft::Configuration;
 use super::consensus::Consensus;
 use crate::cx::Cx;
 use crate::event::Event;
-use crate::wire::Wire;
+use crate::message::ServerMessage;
 
 /// What servers tell each other until all of them belong to a cluster.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
@@ -124,7 +124,7 @@ impl Bootstrap {
         let servers = if has_only_begun(consensus) {
             first_voters(consensus)
         } else {
-            match founders(cx, consensus) {
+            match bootstrap_group(cx, consensus) {
                 Some(servers) if servers[0].id == own => servers,
                 _ => return,
             }
@@ -238,7 +238,7 @@ impl Bootstrap {
 /// The first voters of a new cluster: of the servers that have no log and expect as many, those with the
 /// lowest ids. `None` if there are too few, or if the pool has a server with a log, which belongs to a cluster
 /// that this server can join.
-fn founders(cx: &Cx, consensus: &Consensus) -> Option<Vec<ServerAddress>> {
+fn bootstrap_group(cx: &Cx, consensus: &Consensus) -> Option<Vec<ServerAddress>> {
     let expect = cx.config().bootstrap_expect;
     if expect < 2 || consensus.cluster().is_some() {
         return None;
@@ -287,13 +287,13 @@ fn begin_cluster(cx: &mut Cx, consensus: &mut Consensus, servers: Vec<ServerAddr
         .update(cx, |raft, now| raft.bootstrap(now, voters))
         .expect("a server without a log can begin a cluster");
     consensus.update_directory(cx);
-    cx.event(Event::Founded { servers: count });
+    cx.event(Event::Bootstrapped { servers: count });
 }
 
 fn on_admit(cx: &mut Cx, consensus: &mut Consensus, clusters: &[ClusterId]) {
     let Some((current, former)) = clusters.split_last() else { return };
     match consensus.cluster() {
-        None => cx.event(Event::Welcomed),
+        None => cx.event(Event::Admitted),
         Some(own) if former.contains(&own) => {}
         Some(_) => return,
     }
@@ -301,7 +301,7 @@ fn on_admit(cx: &mut Cx, consensus: &mut Consensus, clusters: &[ClusterId]) {
 }
 
 fn send(cx: &mut Cx, to: ServerId, message: BootstrapMessage) {
-    cx.send(to, Wire::Bootstrap(message));
+    cx.send(to, ServerMessage::Bootstrap(message));
 }
 
 /// How long a proposal is open. After that, the server makes a new one.

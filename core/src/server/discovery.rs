@@ -53,7 +53,7 @@ impl Discovery {
 
     /// Checks the disputed members again, and joins the servers that are missing in the pool. `is_leaving`:
     /// this server leaves or stops, and joins no other.
-    pub(super) fn look(
+    pub(super) fn handle_timeout(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,
@@ -125,7 +125,7 @@ impl Discovery {
         self.disputed.remove(&member.name);
         let is_new = cx.directory.get(id).is_none_or(|it| it.tags().cluster != tags.cluster);
         if is_new && consensus.is_foreign(id, &tags) {
-            cx.event(Event::Stranger { id, address: tags.address.clone() });
+            cx.event(Event::ForeignServer { id, address: tags.address.clone() });
         }
         let datacenter = cx.config().datacenter.clone();
         cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);

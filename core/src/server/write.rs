@@ -374,8 +374,8 @@ impl Writes {
     }
 
     /// A connection of another agent is closed, and with it all its calls.
-    pub(crate) fn hang_up(&mut self, connection: u64) {
-        self.incoming.hang_up(connection);
+    pub(crate) fn on_connection_closed(&mut self, connection: u64) {
+        self.incoming.on_connection_closed(connection);
     }
 }
 

@@ -4,7 +4,7 @@ use tribune_api::agent::AgentCall;
 use tribune_api::http::Method;
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
-use tribune_core::Wire;
+use tribune_core::ServerMessage;
 use tribune_core::bootstrap::BootstrapMessage;
 use tribune_core::rpc::Call;
 
@@ -40,7 +40,7 @@ fn bootstrap_succeeds_although_servers_start_late_and_messages_are_lost() {
         // Drop a pseudo-random quarter of the bootstrap messages.
         world.losses.messages = Some(|sent, message| {
             let is_lost = sent.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 62 == 0;
-            matches!(message, Sent::Message(Wire::Bootstrap(_))) && is_lost
+            matches!(message, Sent::Message(ServerMessage::Bootstrap(_))) && is_lost
         });
         world.reset_and_join("n1");
         world.stop("n2");
@@ -61,7 +61,10 @@ fn bootstrap_succeeds_although_two_of_three_servers_lose_their_promises() {
     let mut world = World::of(3);
     world.losses.messages = Some(|_, message| {
         let Sent::Message(message) = message else { return false };
-        matches!(message, Wire::Bootstrap(BootstrapMessage::Begin { .. }) | Wire::Raft(..))
+        matches!(
+            message,
+            ServerMessage::Bootstrap(BootstrapMessage::Begin { .. }) | ServerMessage::Raft(..)
+        )
     });
     world.run(Duration::from_secs(2));
     assert!(world.configuration("n1").cluster().is_some(), "n1 has bootstrapped");

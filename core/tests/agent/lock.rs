@@ -6,7 +6,6 @@ use tribune_base::time::Duration;
 use crate::session::{cluster, create, replace_leader};
 use crate::world::{Ticket, World, secs};
 
-
 /// Creates sessions without a lock delay. The first one holds the lock.
 fn sessions<const N: usize>(world: &mut World) -> [String; N] {
     let ids = [(); N].map(|()| create(world, r#""LockDelay":"0s""#));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tribune_acl::{Access, Permissions, Resource, Rules, Scope, Visibility};
-use tribune_api::agent::{AgentCall, ServiceLook};
+use tribune_api::agent::{AgentCall, ServiceRead};
 use tribune_api::http::Response;
 use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, Uuid};
@@ -100,7 +100,7 @@ impl Server {
                 }
                 Output::Save { .. }
                 | Output::Packet { .. }
-                | Output::Keys { .. }
+                | Output::Keyring { .. }
                 | Output::Send { .. }
                 | Output::Call { .. }
                 | Output::CancelCall { .. }
@@ -342,7 +342,7 @@ fn a_query_with_a_content_hash_blocks_until_the_service_changes() {
     server.flush();
     let query = |seen: Option<&str>| {
         let (id, seen) = ("web".to_owned(), seen.map(ToOwned::to_owned));
-        let query = ServiceLook { id, pretty: false, seen, wait: Duration::from_secs(2) };
+        let query = ServiceRead { id, pretty: false, seen, wait: Duration::from_secs(2) };
         Call::Agent(AgentCall::Service(query))
     };
     let id = server.ask(query(None));

@@ -8,7 +8,7 @@ use crate::segment::{Position, SegmentId};
 
 /// Encodes the frames of a snapshot file, in this order: start, chunks, end.
 #[derive(Clone, Debug, Default)]
-pub struct SnapshotWriter(Place);
+pub struct SnapshotWriter(Cursor);
 
 /// Decodes the frames of a snapshot file.
 ///
@@ -17,7 +17,7 @@ pub struct SnapshotWriter(Place);
 /// [`SnapshotReader::frame`].
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotReader {
-    place: Place,
+    cursor: Cursor,
     /// Frames read so far. The first must be the start.
     count: u64,
     ended: bool,
@@ -41,7 +41,7 @@ pub enum Piece {
 
 /// The position of the next frame, and the totals so far.
 #[derive(Clone, Debug, Default)]
-struct Place {
+struct Cursor {
     offset: u64,
     chain: u32,
     chunks: u64,
@@ -70,7 +70,7 @@ impl SnapshotWriter {
 
     /// Appends the end to `out`.
     pub fn end(mut self, out: &mut Vec<u8>) {
-        let Place { chunks, bytes, .. } = self.0;
+        let Cursor { chunks, bytes, .. } = self.0;
         self.put(Kind::SnapshotEnd, out, |out| {
             out.extend_from_slice(&chunks.to_le_bytes());
             out.extend_from_slice(&bytes.to_le_bytes());
@@ -98,22 +98,22 @@ impl SnapshotReader {
     /// Decodes the next frame. Returns `None` if it is not the frame that was written there. Then
     /// the file is damaged, and the reader must not be used again.
     pub fn frame(&mut self, bytes: &Bytes) -> Option<Piece> {
-        let frame = frame::read_first(bytes, self.place.position(), self.place.chain)?;
+        let frame = frame::read_first(bytes, self.cursor.position(), self.cursor.chain)?;
         if self.ended || frame.end != bytes.len() {
             return None;
         }
-        self.place.advance(frame.end as u64, frame.crc);
+        self.cursor.advance(frame.end as u64, frame.crc);
         self.count += 1;
         let body = bytes.slice(frame.body);
         match frame.kind {
             Kind::SnapshotStart if self.count == 1 => start(&body),
             Kind::SnapshotChunk if 1 < self.count => {
-                self.place.chunks += 1;
-                self.place.bytes += body.len() as u64;
+                self.cursor.chunks += 1;
+                self.cursor.bytes += body.len() as u64;
                 Some(Piece::Chunk(body))
             }
             Kind::SnapshotEnd if 1 < self.count => {
-                let Place { chunks, bytes, .. } = self.place;
+                let Cursor { chunks, bytes, .. } = self.cursor;
                 let totals = (frame::u64_at(&body, 0)?, frame::u64_at(&body, 8)?);
                 self.ended = true;
                 (totals == (chunks, bytes)).then_some(Piece::End)
@@ -130,7 +130,7 @@ impl SnapshotReader {
     }
 }
 
-impl Place {
+impl Cursor {
     const fn position(&self) -> Position {
         Position { segment: SegmentId(0), offset: self.offset }
     }

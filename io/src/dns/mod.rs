@@ -34,7 +34,7 @@ use tribune_api::dns::{Config, Elsewhere, ForwardedQuestion, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::plan::Consistency;
-use tribune_api::query::{Asker, Execution, Rows};
+use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Forward, Recipient, Request};
@@ -44,7 +44,7 @@ use tribune_state::Snapshot;
 pub use self::recursor::Recursion;
 use self::wire::refuse;
 pub use self::wire::{Responder, Transport};
-use crate::handle::NodeHandle;
+use crate::handle::AgentHandle;
 use crate::limit::Connections;
 use crate::net::{Listener as _, Net, Udp};
 
@@ -58,7 +58,7 @@ pub trait Source: Send + Sync + 'static {
     fn config(&self) -> Arc<Config>;
 
     /// Returns the agent that this source belongs to. It forwards questions to other agents.
-    fn agent(&self) -> Option<&NodeHandle> {
+    fn agent(&self) -> Option<&AgentHandle> {
         None
     }
 
@@ -99,8 +99,8 @@ impl ReceivedQuestion {
 }
 
 /// Returns the client at the address `from`. Its agent is unknown.
-fn caller_at(from: SocketAddr) -> Asker {
-    Asker { ip: Some(from.ip()), ..Asker::default() }
+fn caller_at(from: SocketAddr) -> QuerySource {
+    QuerySource { ip: Some(from.ip()), ..QuerySource::default() }
 }
 
 /// The current DNS settings. All DNS tasks share them, and a reload of the configuration replaces
@@ -128,7 +128,7 @@ impl Settings {
 /// The newest view of an agent, as a [`Source`].
 #[derive(Clone, Debug)]
 pub struct Catalog {
-    agent: NodeHandle,
+    agent: AgentHandle,
     settings: Settings,
     recursion: Option<Arc<Recursion>>,
 }
@@ -136,7 +136,7 @@ pub struct Catalog {
 impl Catalog {
     /// Returns the source of `agent`. Without `recursion`, questions about other zones are not answered.
     pub const fn new(
-        agent: NodeHandle,
+        agent: AgentHandle,
         settings: Settings,
         recursion: Option<Arc<Recursion>>,
     ) -> Self {
@@ -160,7 +160,7 @@ impl Source for Catalog {
         self.settings.get()
     }
 
-    fn agent(&self) -> Option<&NodeHandle> {
+    fn agent(&self) -> Option<&AgentHandle> {
         Some(&self.agent)
     }
 
@@ -221,7 +221,7 @@ async fn ask_elsewhere<S: Source>(
 
 /// Forwards a question to `recipient`, with the settings `config` of this agent, and returns the response.
 async fn ask(
-    agent: &NodeHandle,
+    agent: &AgentHandle,
     question: &ReceivedQuestion,
     config: &Config,
     recipient: Recipient,
@@ -241,7 +241,7 @@ async fn ask(
 
 /// Answers a question that another agent has forwarded to this server. `own` are the settings of this server.
 pub(crate) async fn answer_forwarded(
-    agent: &NodeHandle,
+    agent: &AgentHandle,
     own: &Settings,
     forwarded: ForwardedQuestion,
     recipient: &Recipient,
@@ -265,7 +265,7 @@ pub(crate) async fn answer_forwarded(
 
 /// Executes a prepared query, and returns the instances that it finds in any datacenter. Returns `None` if
 /// that fails.
-async fn execute(agent: &NodeHandle, execution: Box<Execution>) -> Option<Rows> {
+async fn execute(agent: &AgentHandle, execution: Box<Execution>) -> Option<Rows> {
     let reply = agent.submit(Call::Read { read: (*execution).into(), seen: None }).await.ok()?;
     let response = Response::from(Answer::from(reply));
     Rows::decode(&response.body).ok().filter(|_| response.status == 200)

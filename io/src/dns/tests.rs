@@ -13,7 +13,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use proptest::prelude::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tribune_api::dns::Config;
-use tribune_api::query::Asker;
+use tribune_api::query::QuerySource;
 use tribune_base::id::Index;
 use tribune_state::{Command, Registration, Service, Snapshot, Store};
 
@@ -84,7 +84,7 @@ fn ask_bytes(
     assert!(responder.respond(
         &message.to_vec().unwrap(),
         transport,
-        &Asker::default(),
+        &QuerySource::default(),
         None,
         &mut response
     ));
@@ -292,7 +292,7 @@ fn invalid_and_unsupported_questions_get_the_matching_response_code() {
     assert!(responder.respond(
         &bytes[..14],
         Transport::Udp,
-        &Asker::default(),
+        &QuerySource::default(),
         None,
         &mut response
     ));
@@ -307,11 +307,17 @@ fn packets_that_are_not_requests_get_no_response() {
     reply.metadata.message_type = MessageType::Response;
     let bytes = reply.to_vec().unwrap();
     let mut response = Vec::new();
-    assert!(!responder.respond(&bytes, Transport::Udp, &Asker::default(), None, &mut response));
+    assert!(!responder.respond(
+        &bytes,
+        Transport::Udp,
+        &QuerySource::default(),
+        None,
+        &mut response
+    ));
     assert!(!responder.respond(
         &bytes[..11],
         Transport::Udp,
-        &Asker::default(),
+        &QuerySource::default(),
         None,
         &mut response
     ));
@@ -378,8 +384,8 @@ proptest! {
         let mut responder = Responder::new(Arc::new(source), 7);
         for (transport, len_max) in [(Transport::Udp, 4_096), (Transport::Tcp, 65_535)] {
             let mut response = vec![0xff; 2];
-            let asker = Asker::default();
-            let answered = responder.respond(&packet, transport, &asker, None, &mut response);
+            let query_source = QuerySource::default();
+            let answered = responder.respond(&packet, transport, &query_source, None, &mut response);
             let response = &response[2..];
             prop_assert_eq!(answered, !response.is_empty());
             prop_assert!(response.len() <= len_max);

@@ -13,7 +13,7 @@ use tribune_api::dns::Elsewhere;
 use super::{
     FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at, forward,
 };
-use crate::handle::NodeHandle;
+use crate::handle::AgentHandle;
 use crate::net::Udp;
 
 /// Answers the packets that arrive at `socket`, without end.
@@ -23,7 +23,7 @@ pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder
     let mut response = Vec::new();
     loop {
         let mut received = socket.recv(&mut packet).await;
-        let (start, mut count) = (responder.source().agent().map(NodeHandle::now), 0);
+        let (start, mut count) = (responder.source().agent().map(AgentHandle::now), 0);
         // Packets often arrive in bursts, so try to receive another one before waiting.
         for _ in 0..BATCH_MAX {
             match received {
@@ -99,7 +99,7 @@ pub(super) async fn serve_forwarding<U: Udp, S: Source>(socket: U, source: Arc<S
                 let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, from);
                 let (socket, source) = (Arc::clone(&socket), Arc::clone(&source));
                 tasks.spawn(async move {
-                    let start = source.agent().map(NodeHandle::now);
+                    let start = source.agent().map(AgentHandle::now);
                     let response = forward(&source, &question).await;
                     if let (Some(agent), Some(start)) = (source.agent(), start) {
                         agent.meter().time(Timer::DnsQuery, agent.now().since(start));

@@ -10,7 +10,7 @@ use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use tribune_api::dns::{
     self, Answer, Config, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
 };
-use tribune_api::query::{Asker, Rows};
+use tribune_api::query::{QuerySource, Rows};
 use tribune_base::rng::Rng;
 
 use super::encode::{Header, Names, Section, Writer};
@@ -64,7 +64,7 @@ impl<S: Source> Responder<S> {
         &mut self,
         packet: &[u8],
         transport: Transport,
-        caller: &Asker,
+        caller: &QuerySource,
         found: Option<&Rows>,
         response: &mut Vec<u8>,
     ) -> bool {
@@ -105,7 +105,7 @@ impl<S: Source> Responder<S> {
         &mut self,
         query: &Query,
         client: &Client,
-        caller: &Asker,
+        caller: &QuerySource,
         found: Option<&Rows>,
         config: &Config,
     ) -> Answer {
@@ -119,8 +119,8 @@ impl<S: Source> Responder<S> {
         }
         let kind = kind(query.query_type().into());
         let answers_max = client.answers_max(kind, config);
-        let asker = &client.caller(caller);
-        let question = Question { name: &self.name, kind, answers_max, asker, found };
+        let query_source = &client.caller(caller);
+        let question = Question { name: &self.name, kind, answers_max, query_source, found };
         match self.source.view(config.allow_stale) {
             Some(DnsView { snapshot, coordinates, now_unix }) => dns::answer(
                 &question,
@@ -196,9 +196,9 @@ impl Client {
 
     /// Returns `caller` with the address of the original client, if a resolver has sent it in a client subnet
     /// option.
-    fn caller<'a>(&self, caller: &'a Asker) -> Cow<'a, Asker> {
+    fn caller<'a>(&self, caller: &'a QuerySource) -> Cow<'a, QuerySource> {
         match self.edns.as_ref().and_then(|it| it.addr) {
-            Some(ip) => Cow::Owned(Asker { ip: Some(ip), ..caller.clone() }),
+            Some(ip) => Cow::Owned(QuerySource { ip: Some(ip), ..caller.clone() }),
             None => Cow::Borrowed(caller),
         }
     }

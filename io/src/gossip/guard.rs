@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tracing::{debug, info, warn};
-use tribune_api::keyring::{KeyOrder, KeysOrWhy};
+use tribune_api::keyring::{KeyringOperation, KeyringResult};
 use tribune_core::Encryption;
 use tribune_gossip::codec::{self, PacketError};
 
@@ -107,28 +107,30 @@ impl Guard {
     ///
     /// The command was refused and the keys are unchanged. The text gives the reason in the words
     /// of the original.
-    pub fn execute(&self, order: &KeyOrder) -> KeysOrWhy {
-        let change = *order != KeyOrder::List;
+    pub fn execute(&self, operation: &KeyringOperation) -> KeyringResult {
+        let change = *operation != KeyringOperation::List;
         let none = if change { "No keyring to modify" } else { "Keyring is empty" };
         let none = || format!("{none} (encryption not enabled)");
         let keys = self.0.as_ref().ok_or_else(none)?;
         let file = keys.file.lock().map_err(|error| error.to_string())?;
         let mut keyring = (*keys.keyring.load_full()).clone();
         let parse = |key: &str| Key::parse(key).map_err(|it| it.to_string());
-        let changed = match order {
-            KeyOrder::List => return Ok(keyring.keys().iter().map(Key::to_base64).collect()),
-            KeyOrder::Install(key) => {
+        let changed = match operation {
+            KeyringOperation::List => {
+                return Ok(keyring.keys().iter().map(Key::to_base64).collect());
+            }
+            KeyringOperation::Install(key) => {
                 keyring.install(parse(key)?);
                 Ok(())
             }
-            KeyOrder::Use(key) => keyring.make_primary(&parse(key)?),
-            KeyOrder::Remove(key) => keyring.remove(&parse(key)?),
+            KeyringOperation::Use(key) => keyring.make_primary(&parse(key)?),
+            KeyringOperation::Remove(key) => keyring.remove(&parse(key)?),
         };
         changed.map_err(|it| it.to_string())?;
         if let Some(path) = &*file {
             file::save(path, &keyring).map_err(|it| it.to_string())?;
         }
-        info!(target: "gossip", ?order, keys = keyring.keys().len(), "the gossip keys changed");
+        info!(target: "gossip", ?operation, keys = keyring.keys().len(), "the gossip keys changed");
         keys.keyring.store(Arc::new(keyring));
         Ok(Vec::new())
     }
@@ -283,12 +285,12 @@ mod tests {
         let (old, new) = (Key::new(&[1; 32]).unwrap(), Key::new(&[2; 32]).unwrap());
         for step in 0..3 {
             for member in [&one, &other] {
-                let order = match step {
-                    0 => KeyOrder::Install(new.to_base64()),
-                    1 => KeyOrder::Use(new.to_base64()),
-                    _ => KeyOrder::Remove(old.to_base64()),
+                let operation = match step {
+                    0 => KeyringOperation::Install(new.to_base64()),
+                    1 => KeyringOperation::Use(new.to_base64()),
+                    _ => KeyringOperation::Remove(old.to_base64()),
                 };
-                assert_eq!(member.clone().execute(&order), Ok(vec![]));
+                assert_eq!(member.clone().execute(&operation), Ok(vec![]));
                 assert!(passes(&one, &other) && passes(&other, &one), "step {step}");
             }
         }
@@ -300,20 +302,24 @@ mod tests {
         let text = |n| Key::new(&[n; 32]).unwrap().to_base64();
         let off = Guard::default();
         let cases = [
-            (&off, KeyOrder::List, "Keyring is empty (encryption not enabled)"),
-            (&off, KeyOrder::Use(text(1)), "No keyring to modify (encryption not enabled)"),
+            (&off, KeyringOperation::List, "Keyring is empty (encryption not enabled)"),
+            (&off, KeyringOperation::Use(text(1)), "No keyring to modify (encryption not enabled)"),
         ];
         let on = guard(1, "dc1", STRICT);
         let more = [
-            (&on, KeyOrder::Install("eHh4".to_owned()), "key size must be 16, 24 or 32 bytes"),
-            (&on, KeyOrder::Use(text(2)), "Requested key is not in the keyring"),
-            (&on, KeyOrder::Remove(text(1)), "Removing the primary key is not allowed"),
+            (
+                &on,
+                KeyringOperation::Install("eHh4".to_owned()),
+                "key size must be 16, 24 or 32 bytes",
+            ),
+            (&on, KeyringOperation::Use(text(2)), "Requested key is not in the keyring"),
+            (&on, KeyringOperation::Remove(text(1)), "Removing the primary key is not allowed"),
         ];
-        for (guard, order, want) in cases.into_iter().chain(more) {
-            assert_eq!(guard.execute(&order), Err(want.to_owned()), "{order:?}");
+        for (guard, operation, want) in cases.into_iter().chain(more) {
+            assert_eq!(guard.execute(&operation), Err(want.to_owned()), "{operation:?}");
         }
-        assert_eq!(on.execute(&KeyOrder::Remove(text(3))), Ok(vec![]));
-        assert_eq!(on.execute(&KeyOrder::List), Ok(vec![text(1)]));
+        assert_eq!(on.execute(&KeyringOperation::Remove(text(3))), Ok(vec![]));
+        assert_eq!(on.execute(&KeyringOperation::List), Ok(vec![text(1)]));
     }
 
     #[test]

@@ -36,7 +36,7 @@ use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Step};
 use tribune_state::{Command, catalog};
 
-use crate::handle::NodeHandle;
+use crate::handle::AgentHandle;
 use crate::join;
 use crate::limit::Connections;
 use crate::monitor::Monitor;
@@ -51,7 +51,7 @@ use receive::{HeadDeadline, Phase, ResponseGuard};
 #[derive(Debug)]
 pub struct Api {
     /// The agent that answers requests.
-    pub node: NodeHandle,
+    pub agent: AgentHandle,
     /// Additional headers of every response: `http_config.response_headers`.
     pub headers: Vec<(String, String)>,
     /// Decides which requests are refused.
@@ -181,7 +181,7 @@ async fn handle(
     let parameters = convert::parameters(&head);
     let is_value = head.uri.path().starts_with("/v1/kv/");
     let (body_max, setting) = if is_value {
-        (api.node.view().context.kv_value_max as u64, "limits.kv_max_value_size")
+        (api.agent.view().context.kv_value_max as u64, "limits.kv_max_value_size")
     } else {
         (BODY_LEN_MAX, "This release, and no configuration,")
     };
@@ -201,10 +201,10 @@ async fn handle(
             };
             match admit(&api.admission, &request, &head.headers) {
                 Ok(()) => {
-                    let start = api.node.now();
+                    let start = api.agent.now();
                     let mut answer = answer_or_explain(&request, api).await;
-                    let duration = api.node.now().since(start);
-                    api.node.meter().request(method, request.path, duration);
+                    let duration = api.agent.now().since(start);
+                    api.agent.meter().request(method, request.path, duration);
                     later =
                         answer.response.next.take().map(|next| later_pieces(next, &request, api));
                     answer
@@ -243,14 +243,14 @@ async fn answer_or_explain(request: &Request<'_>, api: &Api) -> Answer {
         let stale = Request { query: &query, ..request.clone() };
         response = answer(&stale, api).await.unwrap_or_else(Answer::from);
     }
-    let context = &api.node.view().context;
+    let context = &api.agent.view().context;
     response.response = ui::explain(request, context, response.response);
     response
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.
 fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPieces {
-    let (request, api) = (request.to_owned(&api.node.view().context.node), Arc::clone(api));
+    let (request, api) = (request.to_owned(&api.agent.view().context.node), Arc::clone(api));
     LaterPieces::new(next, move |parameters| {
         let (request, api) = (request.for_next(parameters), Arc::clone(&api));
         Box::pin(async move { answer(&request.as_request(), &api).await.map(Response::from) })
@@ -259,7 +259,7 @@ fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPie
 
 /// Answers a request from the view if possible, and otherwise submits a call to the agent.
 async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
-    let (agent, meter) = (&api.node, api.node.meter());
+    let (agent, meter) = (&api.agent, api.agent.meter());
     let call = match agent.step(request, None) {
         Step::Done(answer) => {
             // Only answers from the replicated state have metadata.

@@ -26,9 +26,9 @@ fn connect_to(store: &Store) -> DuplexStream {
     let context = Arc::new(Context::new("dc1", "n1"));
     let view = View::new(context);
     let view = View { is_server: true, snapshot: store.snapshot(), freshness, ..view };
-    let (node, queue) = NodeHandle::new(Clock::start(), Ids::seeded(1), view);
+    let (agent, queue) = AgentHandle::new(Clock::start(), Ids::seeded(1), view);
     let api = Arc::new(Api {
-        node,
+        agent,
         headers: Vec::new(),
         admission: HttpAdmission::default(),
         connections: Connections::new(0, 0),

@@ -270,8 +270,8 @@ impl<N: Net> Conn<N> {
 
     fn log_failure(&self, error: &HandshakeError) {
         let peer = &*self.address;
-        let is_unfit = !matches!(error, HandshakeError::Io(_));
-        self.rpc.counts().unfit.add(u64::from(is_unfit));
+        let is_invalid = !matches!(error, HandshakeError::Io(_));
+        self.rpc.counts().invalid.add(u64::from(is_invalid));
         if !self.rpc.0.log_throttle.is_due(peer) {
             return;
         }

@@ -195,9 +195,9 @@ pub struct Counts {
     /// Messages that were dropped because they arrived over the wrong kind of connection.
     pub misplaced: Count,
     /// Connections that ended because of a refused handshake or a malformed frame.
-    pub unfit: Count,
+    pub invalid: Count,
     /// Connections that were closed because of a limit.
-    pub crowded: Count,
+    pub over_limit: Count,
 }
 
 /// A counter.

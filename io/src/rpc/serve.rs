@@ -85,7 +85,7 @@ enum Ended {
     #[error("the peer does not read")]
     Stuck,
     #[error("too many long messages are arriving")]
-    Crowded,
+    OverLimit,
     #[error("a message took too long to arrive")]
     Slow,
     #[error(transparent)]
@@ -183,14 +183,14 @@ impl Server {
             ) => {
                 debug!(target: "rpc", %ip, "connection ended: {ended}");
             }
-            Ended::Crowded | Ended::Slow => {
-                self.rpc.counts().crowded.add(1);
+            Ended::OverLimit | Ended::Slow => {
+                self.rpc.counts().over_limit.add(1);
                 if self.rpc.0.log_throttle.is_due(&format!("load of {ip}")) {
                     warn!(target: "rpc", %ip, "a connection was closed: {ended}");
                 }
             }
             Ended::Handshake(_) | Ended::Frame(_) => {
-                self.rpc.counts().unfit.add(1);
+                self.rpc.counts().invalid.add(1);
                 if self.rpc.0.log_throttle.is_due(&format!("from {ip}")) {
                     warn!(target: "rpc", %ip, "a connection was closed: {ended}");
                 }
@@ -315,8 +315,8 @@ impl Server {
     }
 
     fn reject(&self, ip: IpAddr) {
-        self.rpc.counts().crowded.add(1);
-        if self.rpc.0.log_throttle.is_due(&format!("crowd of {ip}")) {
+        self.rpc.counts().over_limit.add(1);
+        if self.rpc.0.log_throttle.is_due(&format!("limit of {ip}")) {
             warn!(
                 target: "rpc", %ip,
                 "a connection was closed because there are too many. See \
@@ -407,7 +407,7 @@ impl Arriving {
         }
         let announced = frame::announced_len(buffer).filter(|it| READ_LEN < *it);
         if let (None, Some(len)) = (&self.0, announced) {
-            let reserved = budget.reserve(ip, len).ok_or(Ended::Crowded)?;
+            let reserved = budget.reserve(ip, len).ok_or(Ended::OverLimit)?;
             self.0 = Some((reserved, Instant::now() + limits.arrival_max));
         }
         Ok(())

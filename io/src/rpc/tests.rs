@@ -14,7 +14,7 @@ use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 use tribune_core::bootstrap::BootstrapMessage;
 use tribune_core::rpc::{Call, CallId, Channel, Frame, Reply, RpcError};
-use tribune_core::{PoolKind, Wire};
+use tribune_core::{PoolKind, ServerMessage};
 
 use super::preamble::MAGIC;
 use super::{CallResult, Limits, Pool, Preamble, Received, Responses, Rpc, Server, frame};
@@ -125,7 +125,8 @@ fn reply(len: usize) -> Result<Reply, RpcError> {
     Ok(Reply::Exchange { pool: PoolKind::Lan, payload: vec![b'y'; len].into() })
 }
 
-const MESSAGE: Frame = Frame::Message(Wire::Bootstrap(BootstrapMessage::Begin { round: 1 }));
+const MESSAGE: Frame =
+    Frame::Message(ServerMessage::Bootstrap(BootstrapMessage::Begin { round: 1 }));
 
 fn send_to(pool: &mut Pool<TokioNet>, to: &Arc<str>, frame: &Frame) {
     pool.send(to, frame.channel().unwrap_or(Channel::Control), frame);
@@ -415,7 +416,7 @@ async fn keepalives_keep_a_connection_open() {
         peer.receive(1).await;
         tokio::time::sleep(Duration::from_millis(id * 5)).await;
     }
-    assert_eq!(peer.rpc.counts().crowded.get(), 0, "the pool connected again");
+    assert_eq!(peer.rpc.counts().over_limit.get(), 0, "the pool connected again");
 }
 
 #[tokio::test]
@@ -435,7 +436,7 @@ async fn servers_of_two_datacenters_refuse_a_connection_within_a_cluster() {
     let mut pool = Pool::new(TokioNet, rpc.clone(), 7, sender);
     send(&mut pool, &peer, &propose(1, 10));
     let both = async {
-        while rpc.counts().unfit.get() == 0 || peer.rpc.counts().unfit.get() == 0 {
+        while rpc.counts().invalid.get() == 0 || peer.rpc.counts().invalid.get() == 0 {
             tokio::task::yield_now().await;
         }
     };
@@ -468,7 +469,7 @@ async fn a_connection_with_another_protocol_is_closed() {
     let peer = Listener::start(Limits::default()).await;
     let mut stream = dial(peer.addr, b"GET / HTTP/1.1\r\n\r\n").await;
     assert_eq!(read_all(&mut stream).await, b"");
-    assert_eq!(peer.rpc.counts().unfit.get(), 1);
+    assert_eq!(peer.rpc.counts().invalid.get(), 1);
 }
 
 #[tokio::test]
@@ -507,7 +508,7 @@ async fn the_number_of_connections_is_limited() {
     assert_eq!(peer.receive(1).await, [MESSAGE]);
     let mut second = TcpStream::connect(peer.addr).await.unwrap();
     assert_eq!(read_all(&mut second).await, b"");
-    assert_eq!(peer.rpc.counts().crowded.get(), 1);
+    assert_eq!(peer.rpc.counts().over_limit.get(), 1);
 }
 
 /// Completes the handshake as server 1, and sends the first 1,000 bytes of a frame with `len` bytes.
@@ -527,7 +528,7 @@ async fn the_memory_for_frames_that_one_host_announces_is_limited() {
     let _second = announce(peer.addr, 900 << 10).await;
     let mut third = announce(peer.addr, 1 << 20).await;
     assert!(!read_all(&mut third).await.is_empty(), "the handshake failed");
-    assert_eq!(peer.rpc.counts().crowded.get(), 1);
+    assert_eq!(peer.rpc.counts().over_limit.get(), 1);
     // Short messages still arrive.
     let (mut pool, _, _results) = pool(Limits::default());
     send(&mut pool, &peer, &propose(1, 10));
@@ -540,7 +541,7 @@ async fn a_connection_is_closed_if_a_frame_does_not_arrive_in_time() {
     let peer = Listener::start(limits).await;
     let mut slow = announce(peer.addr, 1 << 20).await;
     read_all(&mut slow).await;
-    assert_eq!(peer.rpc.counts().crowded.get(), 1);
+    assert_eq!(peer.rpc.counts().over_limit.get(), 1);
 }
 
 #[tokio::test]
@@ -551,7 +552,7 @@ async fn a_preamble_that_is_too_long_is_refused() {
     bytes.extend_from_slice(&[0; 4]);
     let mut stream = dial(peer.addr, &bytes).await;
     assert_eq!(read_all(&mut stream).await, b"");
-    assert_eq!(peer.rpc.counts().unfit.get(), 1);
+    assert_eq!(peer.rpc.counts().invalid.get(), 1);
 }
 
 /// Otherwise each stored value would keep the whole buffer in memory that it arrived in.
@@ -564,7 +565,7 @@ async fn log_entries_do_not_share_memory_with_the_receive_buffer() {
     let (mut pool, _, _results) = pool(Limits::default());
     let payload = Payload::Command(Bytes::from_static(b"value"));
     let entry = Entry { id: LogId::new(Term(1), Index(1)), payload };
-    let append = Wire::Raft(
+    let append = ServerMessage::Raft(
         ClusterId(7),
         Message::AppendEntries {
             term: Term(1),
@@ -575,7 +576,7 @@ async fn log_entries_do_not_share_memory_with_the_receive_buffer() {
     );
     send(&mut pool, &peer, &Frame::Message(append));
     let mut frames = peer.receive(1).await;
-    let Some(Frame::Message(Wire::Raft(_, Message::AppendEntries { mut entries, .. }))) =
+    let Some(Frame::Message(ServerMessage::Raft(_, Message::AppendEntries { mut entries, .. }))) =
         frames.pop()
     else {
         panic!("unexpected message");

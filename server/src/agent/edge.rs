@@ -13,7 +13,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::plan::Context;
 use tribune_base::rng::Rng;
 use tribune_io::dns::{self as dns_server, Catalog, Recursion, Server as DnsServer};
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api, Reloads};
 use tribune_io::net::{Net as _, TokioNet};
 
@@ -35,7 +35,7 @@ impl Edge {
         config: &Config,
         context: &Context,
         seed: u64,
-        node: &NodeHandle,
+        agent: &AgentHandle,
         (live, reloads): (&LiveSettings, Reloads),
         stop: watch::Receiver<bool>,
     ) -> Result<Self, Failed> {
@@ -44,7 +44,7 @@ impl Edge {
             headers.push(("X-Consul-Translate-Addresses".to_owned(), "true".to_owned()));
         }
         let api = Arc::new(Api {
-            node: node.clone(),
+            agent: agent.clone(),
             headers,
             admission: HttpAdmission {
                 ui: config.ui.enabled.then(|| config.ui.content_path.clone()),
@@ -63,7 +63,7 @@ impl Edge {
             listen_http(listen, &config.http.unix_socket, &api, &stop, &mut http).await?;
         }
         let recursion = Some(Arc::new(Recursion::default()));
-        let catalog = Arc::new(Catalog::new(node.clone(), live.dns.clone(), recursion));
+        let catalog = Arc::new(Catalog::new(agent.clone(), live.dns.clone(), recursion));
         let mut rng = Rng::stream(seed, "edge");
         let sockets = thread::available_parallelism().map_or(1, usize::from);
         let mut dns = Vec::new();

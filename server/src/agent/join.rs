@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use tribune_base::time::Duration;
 use tribune_core::{Call, PoolKind, Reply};
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 use tribune_io::join::resolve;
 
 use super::rejoin::StoredMembers;
@@ -68,21 +68,21 @@ impl Pool {
     }
 
     /// Joins a member that `start_join` names. An error means that the agent must not start.
-    pub(super) async fn at_start(&self, node: &NodeHandle) -> Result<(), Failed> {
+    pub(super) async fn at_start(&self, agent: &AgentHandle) -> Result<(), Failed> {
         if self.start.is_empty() {
             return Ok(());
         }
-        let joined = self.join(&self.start, node).await;
+        let joined = self.join(&self.start, agent).await;
         joined.map_err(|why| Failed::new(self.key("start_join"), why))
     }
 
     /// Joins a member that `retry_join` names, and tries again after failures. Returns the last error when
     /// `retry_max` is exceeded.
-    async fn until_joined(&self, node: &NodeHandle) -> Result<(), Failed> {
+    async fn until_joined(&self, agent: &AgentHandle) -> Result<(), Failed> {
         let (pool, started) = (self.pool.name(), Instant::now());
         let mut tries = 0;
         loop {
-            let Err(why) = self.join(&self.retry, node).await else {
+            let Err(why) = self.join(&self.retry, agent).await else {
                 info!(pool, "joined the pool");
                 return Ok(());
             };
@@ -98,35 +98,35 @@ impl Pool {
 
     /// Joins again while members are missing: the known ones may have failed or moved, or the servers of a
     /// new cluster may have formed two pools that do not know each other.
-    async fn stay_joined(&self, node: &NodeHandle) -> Result<(), Failed> {
+    async fn stay_joined(&self, agent: &AgentHandle) -> Result<(), Failed> {
         let (pool, mut pause) = (self.pool.name(), Duration::from_secs(1));
         loop {
             sleep(pause.min(self.retry_policy.interval)).await;
-            if !self.misses_members(node).await {
+            if !self.misses_members(agent).await {
                 pause = self.retry_policy.interval;
                 continue;
             }
             pause = pause.saturating_mul(2).min(self.retry_policy.interval);
-            let Err(why) = self.join(&self.retry, node).await else {
+            let Err(why) = self.join(&self.retry, agent).await else {
                 debug!(pool, "joined again, because members are missing");
                 continue;
             };
             if let Some(stored) = &self.stored {
-                stored.rejoin(node).await;
+                stored.rejoin(agent).await;
             }
-            if self.misses_members(node).await {
+            if self.misses_members(agent).await {
                 warn!(pool, retry_in = ?pause, "servers are missing in the gossip pool, and no address could be joined: {why}");
             }
         }
     }
 
     /// Returns whether this agent should join the pool again, because members are missing.
-    async fn misses_members(&self, node: &NodeHandle) -> bool {
-        let alone = node.submit(Call::Alone { pool: self.pool }).await;
-        matches!(alone, Ok(Reply::Alone(true)))
+    async fn misses_members(&self, agent: &AgentHandle) -> bool {
+        let needs_rejoin = agent.submit(Call::NeedsRejoin { pool: self.pool }).await;
+        matches!(needs_rejoin, Ok(Reply::NeedsRejoin(true)))
     }
 
-    async fn join(&self, sources: &[JoinSource], node: &NodeHandle) -> Result<(), String> {
+    async fn join(&self, sources: &[JoinSource], agent: &AgentHandle) -> Result<(), String> {
         let (mut addrs, mut errors) = (Vec::new(), Vec::new());
         for source in sources {
             match addresses(source, self.port).await {
@@ -137,7 +137,7 @@ impl Pool {
         if addrs.is_empty() {
             return Err(errors.join("; "));
         }
-        let joined = node.submit(Call::Join { pool: self.pool, addrs }).await;
+        let joined = agent.submit(Call::Join { pool: self.pool, addrs }).await;
         joined.map(drop).map_err(|error| error.to_string())
     }
 
@@ -201,22 +201,22 @@ async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, St
 
 /// Joins the pools concurrently, and joins a pool again when its members are missing. Returns an error if
 /// no member of a pool could be joined at first.
-pub(super) async fn all_joined(pools: &[Pool], node: &NodeHandle) -> Result<(), Failed> {
+pub(super) async fn all_joined(pools: &[Pool], agent: &AgentHandle) -> Result<(), Failed> {
     let one = |pool: Option<&Pool>| {
         let pool = pool.cloned();
         async move {
             let Some(pool) = pool else { return Ok(()) };
             if let Some(stored) = &pool.stored {
-                stored.rejoin(node).await;
+                stored.rejoin(agent).await;
             }
             let joins = !pool.retry.is_empty();
             if joins {
-                pool.until_joined(node).await?;
+                pool.until_joined(agent).await?;
             }
             if pool.pool == PoolKind::Lan {
                 systemd::ready();
             }
-            if joins { pool.stay_joined(node).await } else { Ok(()) }
+            if joins { pool.stay_joined(agent).await } else { Ok(()) }
         }
     };
     let (lan, wan) = (pools.first(), pools.get(1));

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use tribune_api::agent::{Member, MemberStatus};
 use tribune_base::time::Duration;
 use tribune_core::{Call, PoolKind, Reply};
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 
 use super::watches;
 use crate::client::ApiClient;
@@ -17,7 +17,7 @@ use crate::config::Config;
 /// Checks periodically whether the agent can answer requests about its datacenter.
 #[derive(Debug)]
 pub(super) struct Readiness {
-    node: NodeHandle,
+    agent: AgentHandle,
     server: bool,
     bootstrap_expect: u32,
     /// Sends requests to this agent over HTTP, as its clients do. `None` if it has no HTTP listener.
@@ -35,9 +35,9 @@ struct Server {
 }
 
 impl Readiness {
-    pub(super) fn new(config: &Config, node: NodeHandle) -> Self {
+    pub(super) fn new(config: &Config, agent: AgentHandle) -> Self {
         let (server, bootstrap_expect) = (config.server, config.bootstrap_expect);
-        Self { node, server, bootstrap_expect, api: watches::api_client(config) }
+        Self { agent, server, bootstrap_expect, api: watches::api_client(config) }
     }
 
     /// Checks for a leader and reports what is missing, as long as the future is polled.
@@ -64,11 +64,11 @@ impl Readiness {
     /// request and only checks whether it can reach a server.
     async fn is_ready(&self, ask_server: bool) -> bool {
         if self.server {
-            let view = self.node.view();
+            let view = self.agent.view();
             return view.freshness.leads || view.leader_addr.is_some();
         }
-        let alone = self.node.submit(Call::Alone { pool: PoolKind::Lan }).await;
-        if matches!(alone, Ok(Reply::Alone(true))) {
+        let needs_rejoin = self.agent.submit(Call::NeedsRejoin { pool: PoolKind::Lan }).await;
+        if matches!(needs_rejoin, Ok(Reply::NeedsRejoin(true))) {
             return false;
         }
         let Some(api) = self.api.as_ref().filter(|_| ask_server) else { return true };
@@ -79,10 +79,10 @@ impl Readiness {
 
     /// Describes what this agent waits for.
     async fn missing(&self) -> String {
-        let members = self.node.submit(Call::Members { pool: PoolKind::Lan }).await;
+        let members = self.agent.submit(Call::Members { pool: PoolKind::Lan }).await;
         let alive = if let Ok(Reply::Members(it)) = members { servers(it) } else { Vec::new() };
         if self.server {
-            let voters = self.node.view().peers.clone();
+            let voters = self.agent.view().peers.clone();
             missing_at_server(self.bootstrap_expect, &voters, &alive)
         } else {
             missing_at_client(&alive)

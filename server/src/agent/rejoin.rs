@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use tribune_api::agent::{Member, MemberStatus};
 use tribune_base::time::Duration;
 use tribune_core::{Call, PoolKind, Reply};
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 use tribune_io::storage;
 
 use super::read_optional;
@@ -40,14 +40,14 @@ impl StoredMembers {
     }
 
     /// Joins the stored members. If none of them answers, this is logged and not an error.
-    pub(super) async fn rejoin(&self, node: &NodeHandle) {
+    pub(super) async fn rejoin(&self, agent: &AgentHandle) {
         let stored = read_optional(&self.file).ok().flatten().unwrap_or_default();
         let addrs: Vec<SocketAddr> = stored.lines().filter_map(|it| it.parse().ok()).collect();
         if addrs.is_empty() {
             return;
         }
         let (pool, name, count) = (self.pool, self.pool.name(), addrs.len());
-        match node.submit(Call::Join { pool, addrs }).await {
+        match agent.submit(Call::Join { pool, addrs }).await {
             Ok(_) => {
                 info!(pool = name, "joined the pool again at an address from before the restart");
             }
@@ -62,12 +62,12 @@ impl StoredMembers {
     }
 
     /// Stores the addresses of the members periodically, as long as the future is polled.
-    pub(super) async fn keep_updated(self, node: NodeHandle) {
+    pub(super) async fn keep_updated(self, agent: AgentHandle) {
         let Self { pool, file, own } = self;
         let mut written = String::new();
         loop {
             sleep(INTERVAL).await;
-            let Ok(Reply::Members(members)) = node.submit(Call::Members { pool }).await else {
+            let Ok(Reply::Members(members)) = agent.submit(Call::Members { pool }).await else {
                 return;
             };
             let known = addresses(&members, &own);

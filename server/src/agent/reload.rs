@@ -5,7 +5,7 @@ use tracing::{error, info, warn};
 use tribune_api::dns;
 use tribune_core::Call;
 use tribune_io::dns::Settings;
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 use tribune_io::limit::Connections;
 use tribune_local::Reload;
 
@@ -64,7 +64,7 @@ pub(super) struct Reloader {
     started: Config,
     /// The configuration that was applied last.
     newest: Config,
-    node: NodeHandle,
+    agent: AgentHandle,
     live: LiveSettings,
     watches: Watches,
     requests: mpsc::Receiver<ReloadRequest>,
@@ -74,13 +74,13 @@ impl Reloader {
     pub(super) fn new(
         loader: ConfigLoader,
         config: &Config,
-        node: NodeHandle,
+        agent: AgentHandle,
         live: LiveSettings,
         requests: mpsc::Receiver<ReloadRequest>,
     ) -> Self {
         let watches = Watches::start(config);
         let (started, newest) = (config.clone(), config.clone());
-        Self { loader, started, newest, node, live, watches, requests }
+        Self { loader, started, newest, agent, live, watches, requests }
     }
 
     /// Returns the next request for a reload from a client. Cancel safe.
@@ -122,8 +122,8 @@ impl Reloader {
             meta: settings::meta(&config),
             discard_check_output: config.check.discard_output,
         };
-        // The whole configuration has been validated. From here on, only a stopped node can cause an error.
-        let done = self.node.submit(Call::Reload(Box::new(reload))).await;
+        // The whole configuration has been validated. From here on, only a stopped agent can cause an error.
+        let done = self.agent.submit(Call::Reload(Box::new(reload))).await;
         done.map_err(|it| it.to_string())?;
         self.live.set(&config);
         self.watches.set(&config.watches);

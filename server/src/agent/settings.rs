@@ -20,8 +20,8 @@ use crate::config::{Config, Gossip};
 /// The version of this release.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Returns the settings of the node.
-pub(super) fn node(
+/// Returns the configuration of the core's agent.
+pub(super) fn agent(
     config: &Config,
     context: Arc<Context>,
     id: NodeId,
@@ -48,7 +48,7 @@ pub(super) fn node(
         gossip: gossip(config),
         encryption: encryption.0,
         raft: raft(config),
-        agent: agent(config, id),
+        agent: local_services(config, id),
         hold_max: config.rpc_hold_timeout,
         write_max: WRITE_MAX,
         requests_max: REQUESTS_MAX,
@@ -151,7 +151,7 @@ pub(super) fn gossip_listen_wan(config: &Config) -> Option<SocketAddr> {
     Some(SocketAddr::new(config.serf_wan_addr, port))
 }
 
-fn agent(config: &Config, id: NodeId) -> tribune_local::Config {
+fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
     let address = config.advertise_addr.to_string();
     let family = if config.advertise_addr.is_ipv4() { "ipv4" } else { "ipv6" };
     let wan = config.advertise_addr_wan.to_string();

@@ -11,7 +11,6 @@
 //! are reported at once, each with its origin, so that an operator can fix them before the next restart.
 
 mod address;
-mod area;
 mod check;
 mod definition;
 mod host;
@@ -19,6 +18,7 @@ mod key;
 mod merge;
 mod runtime;
 mod schema;
+mod section;
 mod source;
 
 pub use host::Host;

@@ -2,7 +2,7 @@
 //! state of each member.
 //!
 //! Members are real [`Pool`](tribune_gossip::Pool)s that exchange real packets. Only sockets and clocks
-//! are simulated. Data that all members share is stored once (see [`Roster`](tribune_gossip::Roster)),
+//! are simulated. Data that all members share is stored once (see [`MemberTable`](tribune_gossip::MemberTable)),
 //! so ten thousand members fit into a process.
 //!
 //! [`network`] delivers packets and advances the time, [`oracle`] checks the invariants, [`swarm`]

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Config, ExchangeId, Identity, Output, Pool, Roster, Tags};
+use tribune_gossip::{Config, ExchangeId, Identity, MemberTable, Output, Pool, Tags};
 
 use super::oracle::Oracle;
 use crate::time::SimTime;
@@ -166,20 +166,20 @@ impl Network {
     pub fn formed(seed: u64, config: &Config, count: usize) -> Self {
         let mut network = Self::new(seed);
         let identities: Vec<_> = (0..count).map(identity).collect();
-        let roster: Roster = identities.iter().cloned().collect();
+        let members: MemberTable = identities.iter().cloned().collect();
         let config = Arc::new(config.clone());
         for identity in identities {
-            network.add(config.clone(), identity, roster.clone());
+            network.add(config.clone(), identity, members.clone());
         }
         network
     }
 
-    /// Adds a member that knows the members of `roster`. Returns its number.
+    /// Adds a member that knows the members of `members`. Returns its number.
     pub fn add(
         &mut self,
         config: impl Into<Arc<Config>>,
         identity: Identity,
-        roster: Roster,
+        members: MemberTable,
     ) -> usize {
         let host = self.hosts.len();
         self.hosts.push(Host {
@@ -194,7 +194,7 @@ impl Network {
         });
         let (armed, due) = (Instant::NEVER, Instant::NEVER);
         self.timings.push(Timing { armed, due, stalled_until: Instant::START });
-        self.start(host, roster);
+        self.start(host, members);
         host
     }
 
@@ -235,10 +235,10 @@ impl Network {
 
     /// Starts a member again, without any state.
     pub fn restart(&mut self, host: usize) {
-        self.start(host, Roster::default());
+        self.start(host, MemberTable::default());
     }
 
-    fn start(&mut self, host: usize, roster: Roster) {
+    fn start(&mut self, host: usize, members: MemberTable) {
         let now = self.now;
         let it = &mut self.hosts[host];
         assert!(it.pool.is_none(), "the member already runs");
@@ -246,7 +246,7 @@ impl Network {
         let timing = &mut self.timings[host];
         (timing.stalled_until, timing.armed) = (now, Instant::NEVER);
         let seed = self.seed ^ (host as u64) << 20 ^ it.life;
-        let pool = Pool::with_roster(it.config.clone(), it.identity.clone(), seed, now, roster);
+        let pool = Pool::with_members(it.config.clone(), it.identity.clone(), seed, now, members);
         self.oracle.up(host, &pool, now);
         it.pool = Some(pool);
         self.pump(host);

@@ -294,7 +294,7 @@ impl Oracle {
         }
         let mut wrong = None;
         for member in pool.members() {
-            // The roster may list members that have not started yet.
+            // The member table may list members that have not started yet.
             let Some(of) = self.by_name.get(&member.name).copied() else { continue };
             if self.find(host, &member.name).is_none() {
                 wrong = Some(format!(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Config, QueryOptions, Roster, Status, Tags};
+use tribune_gossip::{Config, MemberTable, QueryOptions, Status, Tags};
 
 use super::network::{Network, PacketFaults, identity};
 use super::oracle::Violation;
@@ -73,10 +73,10 @@ impl World {
     fn form(&mut self) {
         let config = Config::lan("dc1");
         let known = self.below(2) == 0;
-        let roster: Roster = (0..self.count).map(identity).collect();
+        let members: MemberTable = (0..self.count).map(identity).collect();
         for number in 0..self.count {
-            let roster = if known { roster.clone() } else { Roster::default() };
-            self.network.add(config.clone(), identity(number), roster);
+            let members = if known { members.clone() } else { MemberTable::default() };
+            self.network.add(config.clone(), identity(number), members);
         }
         if self.below(2) == 0 {
             let reconnect_interval = config.reconnect_interval;
@@ -87,9 +87,9 @@ impl World {
                 it.name = format!("{}.dc1", it.name).into();
                 it
             };
-            let roster: Roster = (count..count + 3).map(identity).collect();
+            let members: MemberTable = (count..count + 3).map(identity).collect();
             for number in count..count + 3 {
-                self.network.add(wan.clone(), identity(number), roster.clone());
+                self.network.add(wan.clone(), identity(number), members.clone());
             }
             self.network.faults.misrouting = 20;
         }

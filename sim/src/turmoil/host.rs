@@ -18,7 +18,7 @@ use tribune_io::dns::{Catalog, Settings, serve_udp};
 use tribune_io::driver::{Driver, Parts};
 use tribune_io::entropy::Ids;
 use tribune_io::gossip::Guard;
-use tribune_io::handle::NodeHandle;
+use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api};
 use tribune_io::limit::Connections;
 use tribune_io::net::Net as _;
@@ -77,7 +77,7 @@ pub struct Host {
 
 /// Access to a running agent for the simulator.
 #[derive(Clone, Debug, Default)]
-pub struct AgentAccess(Arc<Mutex<Option<NodeHandle>>>);
+pub struct AgentAccess(Arc<Mutex<Option<AgentHandle>>>);
 
 impl AgentAccess {
     /// Whether the agent is the leader.
@@ -85,7 +85,7 @@ impl AgentAccess {
         self.lock().as_ref().is_some_and(|it| it.view().freshness.leads)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<NodeHandle>> {
+    fn lock(&self) -> MutexGuard<'_, Option<AgentHandle>> {
         self.0.lock().expect("a simulation has one thread")
     }
 }
@@ -164,7 +164,7 @@ impl Host {
             tokio::spawn(join(handle.clone(), PoolKind::Wan, self.wan_servers.clone()));
         }
         let api = Arc::new(Api {
-            node: handle,
+            agent: handle,
             headers: Vec::new(),
             connections: Connections::new(0, 0),
             head_len_max: *http::HEAD_LEN.end(),
@@ -255,21 +255,21 @@ impl Host {
 }
 
 /// Joins a pool, and joins again when the agent is alone in it or misses servers.
-async fn join(node: NodeHandle, pool: PoolKind, others: Vec<String>) {
+async fn join(agent: AgentHandle, pool: PoolKind, others: Vec<String>) {
     let port = if pool == PoolKind::Lan { GOSSIP_PORT } else { WAN_PORT };
     let addr = |it: &String| SocketAddr::new(turmoil::lookup(it.as_str()), port);
     loop {
         let addrs = others.iter().map(addr).collect();
-        let joined = node.submit(Call::Join { pool, addrs }).await.is_ok();
+        let joined = agent.submit(Call::Join { pool, addrs }).await.is_ok();
         tokio::time::sleep(JOIN_RETRY).await;
-        while joined && !is_alone(&node, pool).await {
+        while joined && !is_alone(&agent, pool).await {
             tokio::time::sleep(ALONE_CHECK).await;
         }
     }
 }
 
-async fn is_alone(node: &NodeHandle, pool: PoolKind) -> bool {
-    matches!(node.submit(Call::Alone { pool }).await, Ok(Reply::Alone(true)))
+async fn is_alone(agent: &AgentHandle, pool: PoolKind) -> bool {
+    matches!(agent.submit(Call::NeedsRejoin { pool }).await, Ok(Reply::NeedsRejoin(true)))
 }
 
 /// How soon an agent tries to join again after it found no member.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribune_base::id::ServerId;
-use tribune_core::Wire;
+use tribune_core::ServerMessage;
 use tribune_raft::{Entry, Message, Payload, Persist};
 
 pub(super) fn batch(batch: &Persist) -> String {
@@ -25,8 +25,8 @@ fn configuration(entry: &Entry) -> Option<String> {
 }
 
 /// Returns a number that stands for a message in the hash of the trace.
-pub(super) fn digest(message: &Wire) -> u64 {
-    let Wire::Raft(_, message) = message else { return 1 };
+pub(super) fn digest(message: &ServerMessage) -> u64 {
+    let ServerMessage::Raft(_, message) = message else { return 1 };
     let (kind, detail) = match message {
         Message::RequestPreVote { last_log, .. } => (2, last_log.index.0),
         Message::RequestPreVoteResponse { granted, .. } => (3, u64::from(*granted)),
@@ -52,8 +52,8 @@ pub(super) fn digest(message: &Wire) -> u64 {
     message.term().0 << 56 ^ kind << 48 ^ detail
 }
 
-pub(super) fn message(message: &Wire) -> String {
-    let Wire::Raft(_, message) = message else { return format!("{message:?}") };
+pub(super) fn message(message: &ServerMessage) -> String {
+    let ServerMessage::Raft(_, message) = message else { return format!("{message:?}") };
     if let Message::AppendEntries { term, prev_log, entries, leader_commit } = message {
         let count = entries.len();
         return format!(

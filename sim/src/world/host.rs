@@ -267,7 +267,7 @@ impl World {
     /// Runs a step with one input.
     pub(super) fn input(&mut self, n: usize, input: Input) {
         self.step(n, |world| {
-            if let Input::HangUp { connection } = input {
+            if let Input::ConnectionClosed { connection } = input {
                 world.hosts[n].cancel_forwarded(|it| it.connection == connection);
             }
             world.hosts[n].handle(input);
@@ -353,7 +353,7 @@ impl World {
             // The log was written before all other outputs.
             Output::Persist(_) => {}
             Output::Packet { pool: PoolKind::Wan, .. }
-            | Output::Keys { .. }
+            | Output::Keyring { .. }
             | Output::Recovered => {
                 unreachable!("no plan causes {output:?}")
             }

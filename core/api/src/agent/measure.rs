@@ -15,14 +15,14 @@ pub enum Counter {
     RaftApply,
     RaftCandidate,
     RaftLeader,
-    RpcCrowded,
+    RpcOverLimit,
     RpcDroppedFull,
     RpcDroppedLate,
     RpcDroppedLong,
     RpcMisplaced,
     RpcQuery,
     RpcRequest,
-    RpcUnfit,
+    RpcInvalid,
     RpcUnknown,
 }
 

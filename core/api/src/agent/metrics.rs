@@ -150,12 +150,12 @@ const METRICS: &[Metric] = &[
     Metric(
         "rpc.closed.crowded",
         "Connections of other agents that were closed, because there were too many.",
-        Count(Counter::RpcCrowded),
+        Count(Counter::RpcOverLimit),
     ),
     Metric(
         "rpc.closed.unfit",
         "Connections between agents that failed, because the two do not fit each other.",
-        Count(Counter::RpcUnfit),
+        Count(Counter::RpcInvalid),
     ),
     Metric(
         "rpc.dropped.full",

@@ -9,7 +9,7 @@ use crate::http::Response;
 
 /// A request for one service of the agent.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct ServiceLook {
+pub struct ServiceRead {
     /// The id of the service.
     pub id: String,
     /// Whether the client wants indented JSON.
@@ -20,7 +20,7 @@ pub struct ServiceLook {
     pub wait: Duration,
 }
 
-impl ServiceLook {
+impl ServiceRead {
     /// The response with the service as it is now.
     pub fn answer(&self, local: &LocalServices) -> Response {
         let Some(service) = local.service(&self.id) else {

@@ -13,7 +13,7 @@ use super::{Answer, Config, Elsewhere, Owner, Question, Rcode, Record, RecordDat
 use super::{alias, lookup, service, soa, txt};
 use crate::coordinate::Coordinates;
 use crate::plan::Consistency;
-use crate::query::{self, Asker, Execution, Failover, Resolved};
+use crate::query::{self, Execution, Failover, QuerySource, Resolved};
 
 /// Answers `question` from `snapshot`. `coordinates` has the coordinates of nodes. `now_unix`, in
 /// seconds since 1970, is the serial number of the zone.
@@ -167,11 +167,12 @@ fn of_query(
     }
     let Ok(resolved) = Resolved::find(zone.snapshot, query) else { return false };
     let found = resolved.query();
-    let agent = [&question.asker.agent, &zone.config.node].into_iter().find(|it| !it.is_empty());
+    let agent =
+        [&question.query_source.agent, &zone.config.node].into_iter().find(|it| !it.is_empty());
     let agent = agent.cloned().unwrap_or_default();
     let execution = Execution {
         name: query.to_owned(),
-        asker: Asker { agent, ip: question.asker.ip },
+        query_source: QuerySource { agent, ip: question.query_source.ip },
         rows: true,
         consistency: Consistency::Stale,
         seed: rng.draw(),

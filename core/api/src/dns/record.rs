@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::query::{Asker, Execution, Rows};
+use crate::query::{Execution, QuerySource, Rows};
 
 /// A question of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -15,7 +15,7 @@ pub struct Question<'a> {
     /// transport.
     pub answers_max: usize,
     /// The client.
-    pub asker: &'a Asker,
+    pub query_source: &'a QuerySource,
     /// The instances of a prepared query in other datacenters, if those were asked.
     pub found: Option<&'a Rows>,
 }

@@ -15,7 +15,7 @@ use tribune_state::{
 use super::RecordKind::{A, Aaaa, Any, Axfr, Cname, Ns, Other, Ptr, Soa, Srv, Txt};
 use super::*;
 use crate::coordinate::Coordinates;
-use crate::query::Asker;
+use crate::query::QuerySource;
 
 /// A node with one service on it.
 fn on(node: &str, address: &str, service: &str, port: i64) -> Registration {
@@ -111,7 +111,13 @@ fn snapshot(registrations: Vec<Registration>) -> Snapshot {
 }
 
 fn ask(snapshot: &Snapshot, config: &Config, name: &str, kind: RecordKind, seed: u64) -> Answer {
-    let question = Question { name, kind, answers_max: 100, asker: &Asker::default(), found: None };
+    let question = Question {
+        name,
+        kind,
+        answers_max: 100,
+        query_source: &QuerySource::default(),
+        found: None,
+    };
     let coordinates = Coordinates::default();
     answer(&question, snapshot.all(), &coordinates, config, 1_700_000_000, &mut Rng::new(seed))
 }
@@ -445,12 +451,12 @@ fn each_instance_is_first_about_equally_often() {
     let mut rng = Rng::new(7);
     let mut first = BTreeMap::<String, u32>::new();
     for _ in 0..5_000 {
-        let (asker, coordinates) = (Asker::default(), Coordinates::default());
+        let (query_source, coordinates) = (QuerySource::default(), Coordinates::default());
         let question = Question {
             name: "web.service.consul",
             kind: A,
             answers_max: 3,
-            asker: &asker,
+            query_source: &query_source,
             found: None,
         };
         let answer = answer(&question, snapshot.all(), &coordinates, &config, 0, &mut rng);
@@ -506,9 +512,14 @@ fn each_limit_applies_to_its_records() {
     let snapshot = snapshot(web_on_nodes(10));
     let counts = |kind, answers_max, a_record_limit| {
         let config = Config { a_record_limit, ..Config::new("dc1") };
-        let (asker, coordinates) = (Asker::default(), Coordinates::default());
-        let question =
-            Question { name: "web.service.consul", kind, answers_max, asker: &asker, found: None };
+        let (query_source, coordinates) = (QuerySource::default(), Coordinates::default());
+        let question = Question {
+            name: "web.service.consul",
+            kind,
+            answers_max,
+            query_source: &query_source,
+            found: None,
+        };
         let answer = answer(&question, snapshot.all(), &coordinates, &config, 0, &mut Rng::new(1));
         (answer.answers.len(), answer.additionals.len(), answer.truncated)
     };
@@ -593,7 +604,13 @@ fn names_of_the_zone_fail_without_a_state() {
     let config = Config::new("dc1");
     let result = |name| {
         let answer = unavailable(
-            &Question { name, kind: A, answers_max: 3, asker: &Asker::default(), found: None },
+            &Question {
+                name,
+                kind: A,
+                answers_max: 3,
+                query_source: &QuerySource::default(),
+                found: None,
+            },
             &config,
         );
         (answer.rcode, answer.authoritative, answer.elsewhere == Some(Elsewhere::Recursor))

@@ -25,14 +25,14 @@ fn debug_output_of_a_request_shows_no_token() {
 /// Agents of the next release must read these bytes.
 #[test]
 fn requests_and_responses_keep_their_bytes() {
-    let asker = Asker { agent: "c1".into(), ip: Some([10, 0, 0, 1].into()) };
+    let query_source = QuerySource { agent: "c1".into(), ip: Some([10, 0, 0, 1].into()) };
     let request = OwnedRequest {
         method: Method::Put,
         path: "/v1/kv/a".into(),
         query: "stale".into(),
         token: Some(Secret("t".into())),
         body: Bytes::from_static(b"x"),
-        asker,
+        query_source,
     };
     let effective = Some(Effective::Leader);
     let last_contact = Duration::from_millis(1);
@@ -87,11 +87,11 @@ fn response() -> impl Strategy<Value = Response> {
 fn request() -> impl Strategy<Value = OwnedRequest> {
     let texts = ("[/a-z%]{0,9}", "[a-z=&]{0,9}", prop::option::of("[a-f]{0,4}"));
     let ip = prop::option::of(any::<IpAddr>());
-    let asker = ("[a-c]{0,3}", ip).prop_map(|(agent, ip)| Asker { agent, ip });
-    (select(&METHODS[..]), texts, body(), asker).prop_map(
-        |(method, (path, query, token), body, asker)| {
+    let query_source = ("[a-c]{0,3}", ip).prop_map(|(agent, ip)| QuerySource { agent, ip });
+    (select(&METHODS[..]), texts, body(), query_source).prop_map(
+        |(method, (path, query, token), body, query_source)| {
             let token = token.map(Secret);
-            OwnedRequest { method, path, query, token, body, asker }
+            OwnedRequest { method, path, query, token, body, query_source }
         },
     )
 }

@@ -27,7 +27,7 @@ pub struct Execution {
     /// Select only instances in a service mesh.
     pub connect: bool,
     /// The client.
-    pub asker: Asker,
+    pub query_source: QuerySource,
     /// The rules themselves instead of a name. Other datacenters send them, because each datacenter
     /// has its own prepared queries.
     pub rules: Option<ServiceQuery>,
@@ -43,7 +43,7 @@ pub struct Execution {
 /// The client of a request.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
 #[cbor(map)]
-pub struct Asker {
+pub struct QuerySource {
     /// The node of the agent that received the request first. `near=_agent` means this node.
     #[n(1)]
     pub agent: String,
@@ -141,9 +141,9 @@ impl Execution {
         let near = if self.near.is_empty() { &rules.near } else { &self.near };
         match near.as_str() {
             "" => None,
-            AGENT => Some(&self.asker.agent),
+            AGENT => Some(&self.query_source.agent),
             IP => {
-                let nodes = snapshot.node_by_address(&self.asker.ip?.to_string());
+                let nodes = snapshot.node_by_address(&self.query_source.ip?.to_string());
                 nodes.first().map(|it| it.name.as_str())
             }
             node => Some(node),

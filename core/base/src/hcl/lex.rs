@@ -2,7 +2,7 @@
 
 use serde_json::Number;
 
-use super::Mistake;
+use super::SyntaxError;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token<'a> {
@@ -42,7 +42,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Reads the next token. Returns it with the position of its first byte.
-    pub(super) fn next(&mut self) -> Result<(usize, Token<'a>), Mistake> {
+    pub(super) fn next(&mut self) -> Result<(usize, Token<'a>), SyntaxError> {
         self.skip_blank()?;
         let start = self.at;
         let rest = self.rest();
@@ -90,7 +90,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Skips white space and comments.
-    fn skip_blank(&mut self) -> Result<(), Mistake> {
+    fn skip_blank(&mut self) -> Result<(), SyntaxError> {
         loop {
             self.take(char::is_whitespace);
             let start = self.at;
@@ -99,7 +99,7 @@ impl<'a> Lexer<'a> {
             } else if self.eat("/*") {
                 let length = self.rest().find("*/");
                 let length =
-                    length.ok_or_else(|| Mistake::new(start, "expected `*/` after `/*`"))?;
+                    length.ok_or_else(|| SyntaxError::new(start, "expected `*/` after `/*`"))?;
                 self.at += length + 2;
             } else {
                 return Ok(());
@@ -107,9 +107,9 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    fn string(&mut self) -> Result<String, Mistake> {
+    fn string(&mut self) -> Result<String, SyntaxError> {
         let start = self.at;
-        let open = || Mistake::new(start, "expected a closing `\"` on the line of the string");
+        let open = || SyntaxError::new(start, "expected a closing `\"` on the line of the string");
         let mut out = String::new();
         self.at += 1;
         loop {
@@ -128,7 +128,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Reads `${…}` up to the closing brace, including nested braces.
-    fn interpolation(&mut self) -> Result<&'a str, Mistake> {
+    fn interpolation(&mut self) -> Result<&'a str, SyntaxError> {
         let start = self.at;
         let mut depth = 0_usize;
         loop {
@@ -137,13 +137,13 @@ impl<'a> Lexer<'a> {
                 Some('}') if depth == 1 => return Ok(&self.text[start..self.at]),
                 Some('}') => depth -= 1,
                 Some(_) => {}
-                None => return Err(Mistake::new(start, "expected a closing `}` after `${`")),
+                None => return Err(SyntaxError::new(start, "expected a closing `}` after `${`")),
             }
         }
     }
 
     /// Reads the rest of an escape sequence after the backslash. Returns its character.
-    fn escaped(&mut self) -> Result<char, Mistake> {
+    fn escaped(&mut self) -> Result<char, SyntaxError> {
         let start = self.at - 1;
         let digits = match self.char() {
             Some(it @ ('"' | '\\')) => return Ok(it),
@@ -154,27 +154,27 @@ impl<'a> Lexer<'a> {
             Some('U') => 8,
             _ => {
                 let what = "expected one of `\\\"`, `\\\\`, `\\n`, `\\r`, `\\t`, `\\u`, `\\U`";
-                return Err(Mistake::new(start, what));
+                return Err(SyntaxError::new(start, what));
             }
         };
         let code =
             self.rest().get(..digits).filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
         let code = code.and_then(|it| u32::from_str_radix(it, 16).ok()).and_then(char::from_u32);
         let code = code.ok_or_else(|| {
-            Mistake::new(start, format!("expected a character's number in {digits} hex digits"))
+            SyntaxError::new(start, format!("expected a character's number in {digits} hex digits"))
         })?;
         self.at += digits;
         Ok(code)
     }
 
     /// Reads the lines between `<<MARK` and `MARK`. Line ends become `\n`.
-    fn heredoc(&mut self) -> Result<String, Mistake> {
+    fn heredoc(&mut self) -> Result<String, SyntaxError> {
         let start = self.at;
         self.at += 2;
         let indented = self.eat("-");
         let mark = self.take(is_word);
         if mark.is_empty() || !(self.eat("\n") || self.eat("\r\n")) {
-            return Err(Mistake::new(
+            return Err(SyntaxError::new(
                 self.at,
                 "expected a word and the end of the line after `<<`",
             ));
@@ -189,7 +189,7 @@ impl<'a> Lexer<'a> {
             }
             lines.push(line);
             if !self.eat("\n") {
-                return Err(Mistake::new(
+                return Err(SyntaxError::new(
                     start,
                     format!("expected a line `{mark}` after this one"),
                 ));
@@ -197,7 +197,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    fn number(&mut self) -> Result<Number, Mistake> {
+    fn number(&mut self) -> Result<Number, SyntaxError> {
         let start = self.at;
         self.eat("-");
         let hex = self.rest().starts_with("0x") || self.rest().starts_with("0X");
@@ -208,7 +208,7 @@ impl<'a> Lexer<'a> {
         }
         let word = &self.text[start..self.at];
         number(word).ok_or_else(|| {
-            Mistake::new(start, format!("expected a number of at most 64 bits, found `{word}`"))
+            SyntaxError::new(start, format!("expected a number of at most 64 bits, found `{word}`"))
         })
     }
 }

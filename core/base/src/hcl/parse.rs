@@ -12,14 +12,14 @@
 
 use serde_json::Value;
 
-use super::Mistake;
+use super::SyntaxError;
 use super::body::Body;
 use super::lex::{Lexer, Token};
 
 /// The maximum depth of lists, objects and labels, so that a hostile file cannot exhaust the stack.
 const DEPTH_MAX: usize = 64;
 
-pub(super) fn document(text: &str) -> Result<Value, Mistake> {
+pub(super) fn document(text: &str) -> Result<Value, SyntaxError> {
     let mut lexer = Lexer::new(text);
     let (at, token) = lexer.next()?;
     let mut parser = Parser { lexer, at, token };
@@ -40,7 +40,7 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     /// Parses items until the next token is not a name.
-    fn items(&mut self, depth: usize) -> Result<Body, Mistake> {
+    fn items(&mut self, depth: usize) -> Result<Body, SyntaxError> {
         let mut body = Body::default();
         while let Some(name) = self.name()? {
             self.item(name, &mut body, depth)?;
@@ -49,7 +49,7 @@ impl<'a> Parser<'a> {
         Ok(body)
     }
 
-    fn item(&mut self, name: String, body: &mut Body, depth: usize) -> Result<(), Mistake> {
+    fn item(&mut self, name: String, body: &mut Body, depth: usize) -> Result<(), SyntaxError> {
         if self.eat('=')? || self.eat(':')? {
             body.set(name, self.value(depth)?);
             return Ok(());
@@ -66,7 +66,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn name(&mut self) -> Result<Option<String>, Mistake> {
+    fn name(&mut self) -> Result<Option<String>, SyntaxError> {
         if !matches!(self.token, Token::Word(_) | Token::Text(_)) {
             return Ok(None);
         }
@@ -79,7 +79,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, Mistake> {
+    fn value(&mut self, depth: usize) -> Result<Value, SyntaxError> {
         let value = match &mut self.token {
             Token::Sign('[') => return self.list(depth),
             Token::Sign('{') => return self.object(depth),
@@ -94,7 +94,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, Mistake> {
+    fn list(&mut self, depth: usize) -> Result<Value, SyntaxError> {
         self.open(depth)?;
         let mut items = Vec::new();
         while !self.eat(']')? {
@@ -106,21 +106,21 @@ impl<'a> Parser<'a> {
         Ok(Value::Array(items))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Value, Mistake> {
+    fn object(&mut self, depth: usize) -> Result<Value, SyntaxError> {
         self.open(depth)?;
         let body = self.items(depth + 1)?;
         if self.eat('}')? { Ok(body.into_value()) } else { Err(self.expected("a name or `}`")) }
     }
 
     /// Skips the bracket that opens a list or an object inside `depth` others.
-    fn open(&mut self, depth: usize) -> Result<(), Mistake> {
+    fn open(&mut self, depth: usize) -> Result<(), SyntaxError> {
         if DEPTH_MAX <= depth {
-            return Err(Mistake::new(self.at, format!("expected at most {DEPTH_MAX} levels")));
+            return Err(SyntaxError::new(self.at, format!("expected at most {DEPTH_MAX} levels")));
         }
         self.advance().map(drop)
     }
 
-    fn eat(&mut self, sign: char) -> Result<bool, Mistake> {
+    fn eat(&mut self, sign: char) -> Result<bool, SyntaxError> {
         let found = self.token == Token::Sign(sign);
         if found {
             self.advance()?;
@@ -128,13 +128,13 @@ impl<'a> Parser<'a> {
         Ok(found)
     }
 
-    fn advance(&mut self) -> Result<Token<'a>, Mistake> {
+    fn advance(&mut self) -> Result<Token<'a>, SyntaxError> {
         let (at, token) = self.lexer.next()?;
         self.at = at;
         Ok(std::mem::replace(&mut self.token, token))
     }
 
-    fn expected(&self, what: &str) -> Mistake {
-        Mistake::new(self.at, format!("expected {what}, found {}", self.token.describe()))
+    fn expected(&self, what: &str) -> SyntaxError {
+        SyntaxError::new(self.at, format!("expected {what}, found {}", self.token.describe()))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::{env, thread};
 
-use tribune_base::bug::{self, Bug, Standing};
+use tribune_base::bug::{self, Bug, BugStatus};
 
 use crate::world::Faults;
 use crate::{
@@ -23,7 +23,7 @@ const SCENARIOS: &[Scenario] = &[
     ("steady group", |seed| run(seed, Faults { changes: false, ..Faults::swarm(seed) })),
     ("contested", |seed| run(seed, Faults::contested())),
     ("handovers", |seed| run(seed, Faults::handovers())),
-    ("sleepers", |seed| run(seed, Faults::sleepers())),
+    ("pauses", |seed| run(seed, Faults::pauses())),
     ("isolation", isolation),
     ("equal timers", equal_timers),
     ("late response", |_| late_response()),
@@ -83,7 +83,7 @@ fn is_ours(bug: Bug) -> bool {
     let chosen = chosen.is_none_or(|it| it.split(',').any(|it| it == bug.id()));
     let here =
         bug.id().starts_with(['R', 'M', 'S']) && !FOUND_ELSEWHERE.iter().any(|it| it.0 == bug);
-    chosen && here && bug.standing() == Standing::Planted
+    chosen && here && bug.status() == BugStatus::Planted
 }
 
 /// Finds the first run that fails with `bug`.

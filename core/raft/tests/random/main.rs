@@ -49,7 +49,7 @@ fn a_contested_election_has_one_winner() {
     for seed in seeds(5) {
         run(seed, Faults::contested());
         run(seed, Faults::handovers());
-        run(seed, Faults::sleepers());
+        run(seed, Faults::pauses());
     }
 }
 

@@ -78,7 +78,7 @@ impl Faults {
     }
 
     /// Servers that are suspended for seconds and do not notice it.
-    pub(crate) const fn sleepers() -> Self {
+    pub(crate) const fn pauses() -> Self {
         Self { pause: 20, partition: 5, voters: Some(3), ..Self::none() }
     }
 

@@ -71,7 +71,7 @@ fn request(method: Method) -> Call {
         query: String::new(),
         token: None,
         body: Bytes::new(),
-        asker: Default::default(),
+        query_source: Default::default(),
     };
     Call::Forward(Forward { request: Request::Http(request), recipient: Recipient::AnyServer })
 }

@@ -190,15 +190,15 @@ impl Autopilot {
         if now < self.next_promotion {
             return None;
         }
-        let is_proven = |it: &&ServerObservation| {
+        let is_stable = |it: &&ServerObservation| {
             let health = self.servers[&it.id];
             !it.voter && health.healthy && health.since + settings.server_stabilization_time <= now
         };
-        let proven = servers.iter().find(is_proven).map(|it| it.id);
-        if proven.is_none() {
+        let stable = servers.iter().find(is_stable).map(|it| it.id);
+        if stable.is_none() {
             self.next_promotion = now + PROMOTION_INTERVAL;
         }
-        proven
+        stable
     }
 }
 

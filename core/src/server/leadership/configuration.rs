@@ -8,8 +8,8 @@ use tribune_base::time::{Duration, Instant};
 use tribune_raft::Change;
 
 use super::LeaderContext;
+use crate::message::ServerMessage;
 use crate::server::bootstrap::BootstrapMessage;
-use crate::wire::Wire;
 
 /// What the leader remembers for its changes of the Raft configuration.
 #[derive(Debug)]
@@ -43,7 +43,9 @@ impl ServerChanges {
                 Some(change) => leader.change_configuration(change),
                 None if needs_admission(leader, id) => {
                     let clusters = leader.consensus.raft().configuration().clusters.clone();
-                    leader.cx.send(id, Wire::Bootstrap(BootstrapMessage::Admit { clusters }));
+                    leader
+                        .cx
+                        .send(id, ServerMessage::Bootstrap(BootstrapMessage::Admit { clusters }));
                 }
                 None => {}
             }

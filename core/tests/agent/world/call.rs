@@ -136,7 +136,7 @@ impl World {
         let connection = self.connection_of(at);
         self.break_calls(|id, name| id.connection == connection && name == to);
         self.cancel_forwarded(to, |it| it.connection == connection);
-        self.input(to, Input::HangUp { connection });
+        self.input(to, Input::ConnectionClosed { connection });
     }
 
     /// Ends the calls that `which` selects, because their connections are lost.

@@ -114,10 +114,10 @@ impl World {
                 }
                 Output::Packet { pool, to, bytes } => net.send_packet(now, (pool, from), to, bytes),
                 // Gossip is not encrypted here.
-                Output::Keys { .. } => {}
+                Output::Keyring { .. } => {}
                 Output::Reply { id, result } => {
-                    if let Ok(Reply::Alone(alone)) = result {
-                        self.alone = alone;
+                    if let Ok(Reply::NeedsRejoin(needs_rejoin)) = result {
+                        self.needs_rejoin = needs_rejoin;
                     }
                     finished.push((id, result.map(|it| Answer::from(it).into())));
                 }

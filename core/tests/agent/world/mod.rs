@@ -56,8 +56,8 @@ pub struct World {
     pub replication: BTreeMap<u8, tribune_core::config::KvReplication>,
     /// How many requests were forwarded between datacenters.
     pub forwards: usize,
-    /// The last answer to [`Call::Alone`].
-    alone: bool,
+    /// The last answer to [`Call::NeedsRejoin`].
+    needs_rejoin: bool,
 }
 
 /// A machine that runs one agent.
@@ -131,7 +131,7 @@ impl World {
             losses: Losses::default(),
             misrouting: false,
             forwards: 0,
-            alone: false,
+            needs_rejoin: false,
             replication: BTreeMap::new(),
         };
         for name in world.names() {

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use tribune_base::id::ServerId;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{Call, IncomingId, Reply, RpcError};
-use tribune_core::{PoolKind, Wire};
+use tribune_core::{PoolKind, ServerMessage};
 
 /// A message on a connection between two agents.
 pub enum Sent {
-    Message(Wire),
+    Message(ServerMessage),
     Call { id: IncomingId, wait: Duration, call: Call },
     Cancel(IncomingId),
     Response { id: IncomingId, result: Result<Reply, RpcError> },

@@ -27,9 +27,9 @@ impl World {
 
     /// Whether the shell should make the agent join the LAN pool again.
     pub fn needs_rejoin(&mut self, name: &str) -> bool {
-        let asked = self.call(name, Call::Alone { pool: PoolKind::Lan });
+        let asked = self.call(name, Call::NeedsRejoin { pool: PoolKind::Lan });
         self.reply(asked);
-        self.alone
+        self.needs_rejoin
     }
 
     /// The name and status of each member of the LAN pool, as `at` sees them.

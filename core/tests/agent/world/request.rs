@@ -129,6 +129,6 @@ pub(super) fn http_request(method: Method, target: &str, body: &str) -> OwnedReq
         query: query.to_owned(),
         token: None,
         body: Bytes::copy_from_slice(body.as_bytes()),
-        asker: Default::default(),
+        query_source: Default::default(),
     }
 }

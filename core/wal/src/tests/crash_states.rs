@@ -37,12 +37,12 @@ fn crash_states_recover_what_was_confirmed() {
 fn planted_bugs_are_caught() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use tribune_base::bug::{self, Bug, Standing};
+    use tribune_base::bug::{self, Bug, BugStatus};
 
     // The tests in `faults` find the first two, which do not need a crash. The tests of `tribune-io` find
     // the others, which are mistakes of the writer.
     let elsewhere = [Bug::W03, Bug::W07, Bug::W04, Bug::W05, Bug::W16];
-    let ours = |it: &&Bug| it.id().starts_with('W') && it.standing() == Standing::Planted;
+    let ours = |it: &&Bug| it.id().starts_with('W') && it.status() == BugStatus::Planted;
     for bug in Bug::ALL.iter().filter(ours).filter(|it| !elsewhere.contains(it)) {
         let start = cpu_minutes();
         let found = catch_unwind(AssertUnwindSafe(|| bug::with(*bug, || enumerate(200_000))));

@@ -81,7 +81,7 @@ impl World {
         let connection = self.connection(n);
         let called = self.calls.extract_if(.., |id, _| id.connection == connection);
         for to in called.map(|(_, to)| to).collect::<BTreeSet<_>>() {
-            let input = Box::new(Input::HangUp { connection });
+            let input = Box::new(Input::ConnectionClosed { connection });
             self.schedule(to, self.now + RESET, HostEvent::Input(input));
         }
     }

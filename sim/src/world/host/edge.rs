@@ -7,7 +7,7 @@ use tribune_api::dns::{self, ForwardedQuestion, Question, Record, RecordData, Re
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::plan::{self, Plan};
-use tribune_api::query::Asker;
+use tribune_api::query::QuerySource;
 use tribune_base::id::Uuid;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -130,9 +130,14 @@ impl World {
             let forward = Forward { request, recipient: Recipient::AnyServer };
             return self.submit(n, sender, Call::Forward { forward, wait: Duration::ZERO });
         }
-        let (name, asker) = (&format!("{service}.service.consul."), &Asker::default());
-        let question =
-            Question { name, kind: RecordKind::Srv, answers_max: usize::MAX, asker, found: None };
+        let (name, query_source) = (&format!("{service}.service.consul."), &QuerySource::default());
+        let question = Question {
+            name,
+            kind: RecordKind::Srv,
+            answers_max: usize::MAX,
+            query_source,
+            found: None,
+        };
         let (view, rng) = (self.hosts[n].view(), &mut Rng::new(self.now.0 ^ n as u64));
         let answer = dns::answer(&question, view.snapshot.all(), &view.coordinates, &zone, 0, rng);
         let port = |it: &Record| {

@@ -18,7 +18,7 @@ impl World {
     pub(super) fn join(&mut self, n: usize, has_joined: bool) {
         let (pool, addrs) = (PoolKind::Lan, (0..self.plan.servers).map(|it| gossip_address(it, 0)));
         let call = if has_joined {
-            Call::Alone { pool }
+            Call::NeedsRejoin { pool }
         } else {
             Call::Join { pool, addrs: addrs.collect() }
         };
@@ -27,7 +27,7 @@ impl World {
 
     pub(super) fn on_join_reply(&mut self, n: usize, result: &Result<Reply, Error>) {
         let (has_joined, delay) = match result {
-            Ok(Reply::Alone(true)) => (false, Duration::ZERO),
+            Ok(Reply::NeedsRejoin(true)) => (false, Duration::ZERO),
             Ok(_) => (true, CHECK_INTERVAL),
             Err(_) => (false, RETRY_DELAY),
         };

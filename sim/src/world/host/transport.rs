@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tribune_base::cbor;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Call, IncomingId, Reply, RpcError};
-use tribune_core::{Input, PoolKind, Wire};
+use tribune_core::{Input, PoolKind, ServerMessage};
 
 use super::config::{gossip_address, host_at, server_id};
 use super::{Event, RESET, World};
@@ -25,7 +25,7 @@ pub(crate) enum Arrival {
 /// Data that one host sends to another.
 #[derive(Clone, Debug)]
 pub(crate) enum Traffic {
-    Message(Box<Wire>),
+    Message(Box<ServerMessage>),
     Packet(Bytes),
     Call { id: IncomingId, wait: Duration, call: Box<Call> },
     Response { id: IncomingId, result: Box<Result<Reply, RpcError>> },
@@ -33,8 +33,8 @@ pub(crate) enum Traffic {
 }
 
 impl World {
-    pub(super) fn send_message(&mut self, n: usize, address: &str, message: Wire) {
-        if let Wire::Raft(_, message) = &message {
+    pub(super) fn send_message(&mut self, n: usize, address: &str, message: ServerMessage) {
+        if let ServerMessage::Raft(_, message) = &message {
             self.oracle.on_send(&self.hosts[n].after(n), message, &self.disks[n]);
         }
         if self.plan.knobs.through_bytes {
@@ -61,7 +61,7 @@ impl World {
     pub(super) fn send(&mut self, from: usize, to: usize, traffic: Traffic) {
         let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
-        let may_repeat = matches!(&traffic, Traffic::Message(it) if matches!(**it, Wire::Raft(..)))
+        let may_repeat = matches!(&traffic, Traffic::Message(it) if matches!(**it, ServerMessage::Raft(..)))
             || matches!(traffic, Traffic::Packet(_));
         let sent = self.now;
         let event =
@@ -147,7 +147,7 @@ impl World {
         let (now, place, sender) = (self.now, Place::Host(n), Some((Place::Host(from), sent)));
         let input = match traffic {
             Traffic::Message(message) => {
-                if let Wire::Raft(_, message) = &*message {
+                if let ServerMessage::Raft(_, message) = &*message {
                     self.oracle.on_receive(n, message, self.hosts[n].shell.now);
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));

@@ -100,19 +100,20 @@ fn the_nearest_instances_come_first() {
     }
     let config = Config { node: "n3".into(), ..Config::new("dc1") };
     let mut rng = Rng::new(3);
-    let mut first = |name, asker: Asker, count: usize| {
-        let question = Question { name, kind: A, answers_max: 8, asker: &asker, found: None };
+    let mut first = |name, query_source: QuerySource, count: usize| {
+        let question =
+            Question { name, kind: A, answers_max: 8, query_source: &query_source, found: None };
         let answer = answer(&question, snapshot.all(), &coordinates, &config, 0, &mut rng);
         assert_eq!(answer.answers.len(), 5);
         answer.answers.iter().take(count).filter_map(address_of).collect::<Vec<_>>().join(" ")
     };
-    let from = |ip: &str| Asker { ip: ip.parse().ok(), ..Asker::default() };
+    let from = |ip: &str| QuerySource { ip: ip.parse().ok(), ..QuerySource::default() };
     for _ in 0..5 {
         assert_eq!(first("near.query.consul", from("10.0.0.5"), 2), "10.0.0.5 10.0.0.1");
         // This node has no coordinate, but the client is on it.
         assert_eq!(first("near.query.consul", from("10.0.0.4"), 1), "10.0.0.4");
         assert_eq!(first("here.query.consul", from("10.0.0.5"), 3), "10.0.0.3 10.0.0.1 10.0.0.5");
-        let elsewhere = Asker { agent: "n1".into(), ..Asker::default() };
+        let elsewhere = QuerySource { agent: "n1".into(), ..QuerySource::default() };
         assert_eq!(first("here.query.consul", elsewhere, 1), "10.0.0.1");
     }
     let unknown: BTreeSet<_> =

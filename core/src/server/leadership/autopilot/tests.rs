@@ -14,14 +14,14 @@ use tribune_base::id::Term;
 use super::*;
 
 /// An autopilot that checks one line after the other.
-struct Watch {
+struct Setup {
     autopilot: Autopilot,
     settings: Settings,
     now: Instant,
     leader: LogId,
 }
 
-impl Default for Watch {
+impl Default for Setup {
     fn default() -> Self {
         let autopilot = Autopilot::new(Instant::START, Duration::from_millis(500));
         let leader = LogId::new(Term(3), Index(1_000));
@@ -29,7 +29,7 @@ impl Default for Watch {
     }
 }
 
-impl Watch {
+impl Setup {
     fn with(settings: Settings) -> Self {
         Self { settings, ..Self::default() }
     }
@@ -110,9 +110,9 @@ fn the_failure_tolerance_counts_healthy_voters_beyond_a_quorum() {
         ("A B! C! D! E", false, 0),
     ];
     for (line, healthy, tolerance) in cases {
-        let mut watch = Watch::default();
-        watch.check(line);
-        let got = (watch.autopilot.is_healthy(), watch.autopilot.failure_tolerance());
+        let mut setup = Setup::default();
+        setup.check(line);
+        let got = (setup.autopilot.is_healthy(), setup.autopilot.failure_tolerance());
         assert_eq!(got, (healthy, tolerance), "{line}");
     }
 }
@@ -142,7 +142,7 @@ fn a_dead_server_is_removed_if_enough_voters_remain() {
         ("A B C! d!", remove(10, 'd')),
     ];
     for (line, want) in cases {
-        assert_eq!(Watch::default().wait(line), want, "{line}");
+        assert_eq!(Setup::default().wait(line), want, "{line}");
     }
 }
 
@@ -160,55 +160,55 @@ fn the_settings_limit_which_servers_are_removed() {
     ];
     for (line, cleanup_dead_servers, min_quorum, want) in cases {
         let settings = Settings { cleanup_dead_servers, min_quorum, ..Settings::default() };
-        let decision = Watch::with(settings).wait(line).map(|it| it.1);
+        let decision = Setup::with(settings).wait(line).map(|it| it.1);
         assert_eq!(decision.as_deref(), want, "{line} {cleanup_dead_servers} {min_quorum}");
     }
 }
 
 #[test]
 fn a_server_that_returns_is_not_dead() {
-    let mut watch = Watch::default();
+    let mut setup = Setup::default();
     for _ in 0..5 {
-        assert_eq!(watch.check("A B C!"), "");
+        assert_eq!(setup.check("A B C!"), "");
     }
-    assert_eq!(watch.check("A B C"), "");
-    assert_eq!(watch.wait("A B C!"), Some((10, "remove c".to_owned())));
+    assert_eq!(setup.check("A B C"), "");
+    assert_eq!(setup.wait("A B C!"), Some((10, "remove c".to_owned())));
 }
 
 #[test]
 fn a_decision_is_repeated_until_it_is_carried_out() {
-    let mut watch = Watch::default();
-    assert_eq!(watch.wait("A B C D! E!"), Some((10, "remove d".to_owned())));
+    let mut setup = Setup::default();
+    assert_eq!(setup.wait("A B C D! E!"), Some((10, "remove d".to_owned())));
     // The leader could not remove the server yet.
-    assert_eq!(watch.check("A B C D! E!"), "remove d");
-    assert_eq!(watch.check("A B C E!"), "remove e");
-    assert_eq!(watch.check("A B C"), "");
+    assert_eq!(setup.check("A B C D! E!"), "remove d");
+    assert_eq!(setup.check("A B C E!"), "remove e");
+    assert_eq!(setup.check("A B C"), "");
 
-    let mut watch = Watch::default();
-    assert_eq!(watch.wait("A B C d e"), Some((10, "promote d".to_owned())));
-    assert_eq!(watch.check("A B C d e"), "promote d");
-    assert_eq!(watch.check("A B C D e"), "promote e");
-    assert_eq!(watch.check("A B C D E"), "");
+    let mut setup = Setup::default();
+    assert_eq!(setup.wait("A B C d e"), Some((10, "promote d".to_owned())));
+    assert_eq!(setup.check("A B C d e"), "promote d");
+    assert_eq!(setup.check("A B C D e"), "promote e");
+    assert_eq!(setup.check("A B C D E"), "");
 }
 
 #[test]
 fn dead_servers_are_removed_before_new_ones_are_promoted() {
-    let mut watch = Watch::default();
-    assert_eq!(watch.wait("A B C! d"), Some((10, "remove c".to_owned())));
-    assert_eq!(watch.check("A B d"), "promote d");
+    let mut setup = Setup::default();
+    assert_eq!(setup.wait("A B C! d"), Some((10, "remove c".to_owned())));
+    assert_eq!(setup.check("A B d"), "promote d");
 }
 
 #[test]
 fn a_server_gets_a_vote_after_it_was_healthy_without_interruption() {
-    let mut watch = Watch::default();
+    let mut setup = Setup::default();
     for mark in ["~", "-", "<"] {
-        assert_eq!(watch.wait(&format!("A B C d{mark}")), None, "{mark}");
+        assert_eq!(setup.wait(&format!("A B C d{mark}")), None, "{mark}");
     }
     for _ in 0..5 {
-        assert_eq!(watch.check("A B C d"), "");
+        assert_eq!(setup.check("A B C d"), "");
     }
-    assert_eq!(watch.check("A B C d~"), "");
-    let (secs, decision) = watch.wait("A B C d").unwrap();
+    assert_eq!(setup.check("A B C d~"), "");
+    let (secs, decision) = setup.wait("A B C d").unwrap();
     assert_eq!(decision, "promote d");
     // Ten seconds of health, and up to ten more until the next search for a server to promote.
     assert!((10..=20).contains(&secs), "{secs}");
@@ -217,30 +217,30 @@ fn a_server_gets_a_vote_after_it_was_healthy_without_interruption() {
 #[test]
 fn a_server_gets_a_vote_at_once_if_the_stabilization_time_is_zero() {
     let settings = Settings { server_stabilization_time: Duration::ZERO, ..Settings::default() };
-    assert_eq!(Watch::with(settings).check("A b"), "promote b");
+    assert_eq!(Setup::with(settings).check("A b"), "promote b");
 }
 
 #[test]
 fn a_healthy_server_may_miss_entries_from_after_the_last_check() {
-    let mut watch = Watch::default();
-    watch.check("A B C");
-    let before = watch.leader;
-    watch.leader.index = Index(100_000);
+    let mut setup = Setup::default();
+    setup.check("A B C");
+    let before = setup.leader;
+    setup.leader.index = Index(100_000);
     // At the last check, the servers had all entries.
-    let mut seen = servers("A B C", watch.leader);
+    let mut seen = servers("A B C", setup.leader);
     seen[1].last_log = before;
     seen[2].last_log = LogId::new(before.term, Index(before.index.0 - 251));
-    watch.autopilot.check(watch.now, &watch.settings, watch.leader, &seen);
-    let healthy = |name| watch.autopilot.server(id(name)).unwrap().healthy;
+    setup.autopilot.check(setup.now, &setup.settings, setup.leader, &seen);
+    let healthy = |name| setup.autopilot.server(id(name)).unwrap().healthy;
     assert_eq!(["a", "b", "c"].map(healthy), [true, true, false]);
 }
 
 #[test]
 fn the_health_of_a_server_has_the_time_of_its_last_change() {
-    let mut watch = Watch::default();
+    let mut setup = Setup::default();
     let mut since = |line| {
-        watch.check(line);
-        let health = watch.autopilot.server(id("b"))?;
+        setup.check(line);
+        let health = setup.autopilot.server(id("b"))?;
         Some((health.healthy, health.since.since_start().as_secs()))
     };
     assert_eq!(since("A B"), Some((true, 0)));

@@ -3,7 +3,7 @@ use tribune_state::Store;
 use super::*;
 
 /// A prefix of a source that answers at once, and the keys here.
-struct Trial {
+struct Setup {
     replication: KvReplication,
     source: Store,
     here: Store,
@@ -32,7 +32,7 @@ fn keys(store: &Store) -> Vec<String> {
     rows.map(|(key, it)| format!("{}={}", text(key), text(it.value()))).collect()
 }
 
-impl Trial {
+impl Setup {
     fn new() -> Self {
         let now = Instant::START;
         let mut this = Self {
@@ -99,106 +99,106 @@ impl Trial {
 
 #[test]
 fn the_keys_below_the_prefix_become_those_of_the_source() {
-    let mut trial = Trial::new();
+    let mut setup = Setup::new();
     for key in ["a/1", "a/2", "b/1"] {
-        write(&mut trial.source, key, "there");
+        write(&mut setup.source, key, "there");
     }
     for key in ["a/2", "a/3", "c"] {
-        write(&mut trial.here, key, "here");
+        write(&mut setup.here, key, "here");
     }
-    trial.settle(true);
-    assert_eq!(keys(&trial.here), ["a/1=there", "a/2=there", "c=here"]);
-    let flags = trial.here.view().all().kv_get(b"a/1").1.map(kv::Entry::flags);
+    setup.settle(true);
+    assert_eq!(keys(&setup.here), ["a/1=there", "a/2=there", "c=here"]);
+    let flags = setup.here.view().all().kv_get(b"a/1").1.map(kv::Entry::flags);
     assert_eq!(flags, Some(7));
-    let status = trial.status();
+    let status = setup.status();
     assert_eq!((status.written, status.removed, status.keys), (2, 1, 2));
     assert_eq!((status.replicated, status.lag), (status.known, Duration::ZERO));
 
-    remove(&mut trial.source, "a/1");
-    write(&mut trial.source, "a/2", "again");
-    trial.pass(1, true);
-    assert_eq!(keys(&trial.here), ["a/2=again", "c=here"]);
+    remove(&mut setup.source, "a/1");
+    write(&mut setup.source, "a/2", "again");
+    setup.pass(1, true);
+    assert_eq!(keys(&setup.here), ["a/2=again", "c=here"]);
 }
 
 #[test]
 fn a_local_change_below_the_prefix_is_undone() {
-    let mut trial = Trial::new();
-    write(&mut trial.source, "a/1", "x");
-    trial.settle(true);
-    write(&mut trial.here, "a/1", "mine");
-    write(&mut trial.here, "a/2", "mine");
-    remove(&mut trial.here, "a/1");
+    let mut setup = Setup::new();
+    write(&mut setup.source, "a/1", "x");
+    setup.settle(true);
+    write(&mut setup.here, "a/1", "mine");
+    write(&mut setup.here, "a/2", "mine");
+    remove(&mut setup.here, "a/1");
     // The source may be unreachable: its last listing is enough.
-    trial.settle(false);
-    assert_eq!(keys(&trial.here), ["a/1=x"]);
+    setup.settle(false);
+    assert_eq!(keys(&setup.here), ["a/1=x"]);
 }
 
 #[test]
 fn the_next_leader_writes_only_differences() {
-    let mut trial = Trial::new();
+    let mut setup = Setup::new();
     for n in 0..1_000 {
-        write(&mut trial.source, &format!("a/{n}"), "x");
+        write(&mut setup.source, &format!("a/{n}"), "x");
     }
-    trial.settle(true);
-    assert_eq!(trial.here.view().key_count(), 1_000);
-    assert_eq!(trial.entries, 1_000_usize.div_ceil(BATCH_MAX), "batches have a limit");
-    let before = trial.entries;
-    trial.elect();
-    assert_eq!(trial.status().replicated, Index(0));
-    trial.pass(1, true);
-    assert_eq!(trial.entries, before);
-    assert_eq!(trial.status().replicated, trial.status().known);
-    write(&mut trial.source, "a/5", "y");
-    trial.pass(1, true);
-    assert_eq!(trial.entries, before + 1);
+    setup.settle(true);
+    assert_eq!(setup.here.view().key_count(), 1_000);
+    assert_eq!(setup.entries, 1_000_usize.div_ceil(BATCH_MAX), "batches have a limit");
+    let before = setup.entries;
+    setup.elect();
+    assert_eq!(setup.status().replicated, Index(0));
+    setup.pass(1, true);
+    assert_eq!(setup.entries, before);
+    assert_eq!(setup.status().replicated, setup.status().known);
+    write(&mut setup.source, "a/5", "y");
+    setup.pass(1, true);
+    assert_eq!(setup.entries, before + 1);
 }
 
 #[test]
 fn a_source_with_a_lower_index_is_listed_again() {
-    let mut trial = Trial::new();
+    let mut setup = Setup::new();
     for key in ["a/1", "a/2", "a/3"] {
-        write(&mut trial.source, key, "x");
+        write(&mut setup.source, key, "x");
     }
-    trial.settle(true);
-    trial.source = Store::default();
-    write(&mut trial.source, "a/2", "old");
-    trial.pass(1, true);
-    assert_eq!(keys(&trial.here), ["a/2=old"]);
-    let status = trial.status();
+    setup.settle(true);
+    setup.source = Store::default();
+    write(&mut setup.source, "a/2", "old");
+    setup.pass(1, true);
+    assert_eq!(keys(&setup.here), ["a/2=old"]);
+    let status = setup.status();
     assert_eq!((status.resyncs, status.known, status.replicated), (1, Index(1), Index(1)));
 }
 
 #[test]
 fn retries_become_rarer_while_the_source_is_unreachable() {
-    let mut trial = Trial::new();
-    write(&mut trial.source, "a/1", "x");
-    trial.settle(true);
-    trial.pass(200, false);
-    let status = trial.status();
+    let mut setup = Setup::new();
+    write(&mut setup.source, "a/1", "x");
+    setup.settle(true);
+    setup.pass(200, false);
+    let status = setup.status();
     assert!((15..50).contains(&status.errors), "{status:?}");
     assert_eq!(status.last_error, "unreachable");
     assert!(Duration::from_secs(190) < status.lag, "{status:?}");
-    assert!(trial.replication.poll_timeout() <= trial.now + RETRY_MAX);
-    assert_eq!(keys(&trial.here), ["a/1=x"], "the local keys remain");
-    write(&mut trial.source, "a/2", "y");
-    trial.pass(31, true);
-    assert_eq!(keys(&trial.here), ["a/1=x", "a/2=y"]);
-    assert_eq!(trial.status().lag, Duration::ZERO);
+    assert!(setup.replication.poll_timeout() <= setup.now + RETRY_MAX);
+    assert_eq!(keys(&setup.here), ["a/1=x"], "the local keys remain");
+    write(&mut setup.source, "a/2", "y");
+    setup.pass(31, true);
+    assert_eq!(keys(&setup.here), ["a/1=x", "a/2=y"]);
+    assert_eq!(setup.status().lag, Duration::ZERO);
 }
 
 #[test]
 fn a_rejected_proposal_is_repeated() {
-    let mut trial = Trial::new();
-    write(&mut trial.source, "a/1", "x");
-    let listing = Ok(trial.listing());
-    trial.replication.poll(trial.now, Index(0), trial.here.view());
-    trial.replication.on_listing(trial.now, 0, listing, &mut trial.rng);
-    let next = trial.replication.poll(trial.now, Index(0), trial.here.view());
+    let mut setup = Setup::new();
+    write(&mut setup.source, "a/1", "x");
+    let listing = Ok(setup.listing());
+    setup.replication.poll(setup.now, Index(0), setup.here.view());
+    setup.replication.on_listing(setup.now, 0, listing, &mut setup.rng);
+    let next = setup.replication.poll(setup.now, Index(0), setup.here.view());
     assert!(matches!(next, Some((0, Action::Propose(_)))));
-    trial.replication.streams[0].on_proposed(trial.now, None, (1, 0));
-    trial.settle(false);
-    assert_eq!((trial.entries, trial.status().written), (0, 0), "the retry waits");
-    trial.pass(1, false);
-    assert_eq!((trial.entries, trial.status().written), (1, 1));
-    assert_eq!(keys(&trial.here), ["a/1=x"]);
+    setup.replication.streams[0].on_proposed(setup.now, None, (1, 0));
+    setup.settle(false);
+    assert_eq!((setup.entries, setup.status().written), (0, 0), "the retry waits");
+    setup.pass(1, false);
+    assert_eq!((setup.entries, setup.status().written), (1, 1));
+    assert_eq!(keys(&setup.here), ["a/1=x"]);
 }

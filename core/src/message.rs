@@ -9,7 +9,7 @@ use crate::rpc::Channel;
 
 /// One message from one server to another.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
-pub enum Wire {
+pub enum ServerMessage {
     /// A Raft message. The sender belongs to this cluster.
     #[n(1)]
     Raft(#[n(0)] ClusterId, #[n(1)] raft::Message),
@@ -18,7 +18,7 @@ pub enum Wire {
     Bootstrap(#[n(0)] BootstrapMessage),
 }
 
-impl Wire {
+impl ServerMessage {
     /// The connection that carries the message.
     pub const fn channel(&self) -> Channel {
         match self {

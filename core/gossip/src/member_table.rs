@@ -1,7 +1,7 @@
 //! The members that a pool knows.
 //!
-//! Clones of a roster share their members, and each stores only its own changes. So ten thousand
-//! simulated pools with ten thousand members need the memory of one roster and of their differences. For a
+//! Clones of a member table share their members, and each stores only its own changes. So ten thousand
+//! simulated pools with ten thousand members need the memory of one member table and of their differences. For a
 //! single pool, this costs nothing.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(crate) type Slot = u32;
 
 /// The members of a pool, by slot, by name and by id.
 #[derive(Clone, Debug)]
-pub struct Roster {
+pub struct MemberTable {
     shared: Arc<Vec<Box<Chunk>>>,
     /// Changes of this clone. They replace the records in `shared`.
     own: BTreeMap<Slot, Option<Record>>,
@@ -37,7 +37,7 @@ pub struct Roster {
 
 type Chunk = [Option<Record>; CHUNK];
 
-impl Default for Roster {
+impl Default for MemberTable {
     fn default() -> Self {
         Self {
             shared: Arc::default(),
@@ -52,12 +52,12 @@ impl Default for Roster {
     }
 }
 
-impl FromIterator<Identity> for Roster {
-    /// A roster in which all of these are alive.
+impl FromIterator<Identity> for MemberTable {
+    /// A member table in which all of these are alive.
     fn from_iter<T: IntoIterator<Item = Identity>>(identities: T) -> Self {
-        let mut roster = Self::default();
+        let mut members = Self::default();
         for identity in identities {
-            roster.insert(Record {
+            members.insert(Record {
                 member: Member::new(identity, 1),
                 state: State::Alive,
                 since: Instant::START,
@@ -65,11 +65,11 @@ impl FromIterator<Identity> for Roster {
                 pruned: false,
             });
         }
-        roster
+        members
     }
 }
 
-impl Roster {
+impl MemberTable {
     /// Adds a member, whose name must be new.
     pub(crate) fn insert(&mut self, record: Record) -> Slot {
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -80,7 +80,7 @@ impl Roster {
         });
         let Member { name, id, .. } = &record.member;
         let before = self.names.insert(name.clone(), slot);
-        assert!(before.is_none(), "{name} is already in the roster");
+        assert!(before.is_none(), "{name} is already in the table");
         self.ids.insert(*id, slot);
         self.live += usize::from(record.state.is_live());
         self.toggle(bucket(name), fingerprint(&record));
@@ -229,7 +229,7 @@ mod tests {
     use crate::member::Tags;
     use tribune_base::id::Uuid;
 
-    fn roster(names: &[&str]) -> Roster {
+    fn members(names: &[&str]) -> MemberTable {
         let identity = |(n, name): (usize, &&str)| {
             let id = NodeId(Uuid(n as u128 + 1));
             Identity::new(*name, id, ([127, 0, 0, 1], 8301).into(), Tags::default())
@@ -239,15 +239,15 @@ mod tests {
 
     #[test]
     fn members_come_in_the_order_of_their_names() {
-        let roster = roster(&["c", "a", "b"]);
-        let names: Vec<_> = roster.iter().map(|(_, it)| &*it.member.name).collect();
+        let members = members(&["c", "a", "b"]);
+        let names: Vec<_> = members.iter().map(|(_, it)| &*it.member.name).collect();
         assert_eq!(names, ["a", "b", "c"]);
-        assert_eq!(roster.live(), 3);
+        assert_eq!(members.live(), 3);
     }
 
     #[test]
     fn equal_members_have_equal_digests() {
-        let (mut a, mut b) = (roster(&["x", "y"]), roster(&["y", "x"]));
+        let (mut a, mut b) = (members(&["x", "y"]), members(&["y", "x"]));
         assert_eq!(a.digests(), b.digests(), "the order does not matter");
         let (x, y) = (a.find("x").unwrap(), b.find("x").unwrap());
         a.edit(x, |it| it.state = State::Dead);
@@ -263,19 +263,19 @@ mod tests {
 
     #[test]
     fn the_slot_of_a_removed_member_is_reused() {
-        let mut roster = roster(&["x", "y"]);
-        let x = roster.find("x").unwrap();
-        let mut record = roster.get(x).clone();
-        roster.remove(x);
+        let mut members = members(&["x", "y"]);
+        let x = members.find("x").unwrap();
+        let mut record = members.get(x).clone();
+        members.remove(x);
         record.member.name = "z".into();
-        assert_eq!(roster.insert(record), x);
-        assert_eq!(roster.find("x"), None);
-        assert_eq!(roster.slots(), 16);
+        assert_eq!(members.insert(record), x);
+        assert_eq!(members.find("x"), None);
+        assert_eq!(members.slots(), 16);
     }
 
     #[test]
     fn a_change_does_not_affect_clones() {
-        let before = roster(&["x"]);
+        let before = members(&["x"]);
         let mut after = before.clone();
         after.edit(0, |it| it.member.incarnation = 7);
         assert_eq!(before.get(0).member.incarnation, 1);

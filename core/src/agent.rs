@@ -34,7 +34,7 @@ use crate::view::{View, ViewVersion};
 /// contract.
 #[derive(Debug)]
 pub struct Agent {
-    /// What all components use.
+    /// The context that all components share.
     cx: Cx,
     /// The gossip pools.
     membership: Membership,
@@ -47,14 +47,14 @@ pub struct Agent {
     server: Option<Box<Server>>,
 }
 
-/// What an agent finds on its disk and in its configuration when it starts.
+/// The data that an agent reads from its disk and its configuration when it starts.
 #[derive(Debug, Default)]
 pub struct Restored {
     /// The state in the newest snapshot.
     pub store: Store,
     /// The log, and the metadata of the snapshot.
     pub raft: raft::Restored,
-    /// The servers that remain after a quorum was lost for good. This server has a log and is one of them.
+    /// The servers that remain after a quorum was lost permanently. This server has a log and is one of them.
     pub recover: Option<raft::Configuration>,
     /// The services and checks that clients have registered.
     pub files: Vec<PersistedFile>,
@@ -122,7 +122,7 @@ impl Agent {
         }
     }
 
-    /// Executes what is due at `now`.
+    /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         let Self { cx, membership, events, local, leave, server } = self;
         cx.advance(now);
@@ -173,7 +173,7 @@ impl Agent {
         panic!("the components of this agent cause events without an end");
     }
 
-    /// Passes on the events that there are, in a fixed order. Returns whether there were any.
+    /// Passes on the queued events, in a fixed order. Returns whether there were any.
     fn pass_events(&mut self) -> bool {
         let mut any = false;
         self.announce();
@@ -276,7 +276,7 @@ impl Agent {
     fn start(&mut self, id: RequestId, request: ServerRequest) {
         match &mut self.server {
             Some(server) => server.start(&mut self.cx, &mut self.membership, id, request),
-            // The edges of a client agent forward these requests.
+            // A client agent forwards these requests before they get here.
             None => self.cx.fail(id, Error::NotReady),
         }
     }
@@ -399,7 +399,7 @@ impl Agent {
         self.advance_leave();
     }
 
-    /// Stops. The other agents expect this one back.
+    /// Stops without leaving, so the other agents expect a restart.
     fn stop(&mut self) {
         let now = self.cx.now();
         let stop_max = self.cx.config().raft.election_timeout;

@@ -1,4 +1,4 @@
-//! What the edges ask of the agent.
+//! Requests that the HTTP and DNS servers submit to the agent.
 
 use std::net::SocketAddr;
 
@@ -76,7 +76,7 @@ pub enum Call {
         /// execute the call.
         request: Option<OwnedRequest>,
     },
-    /// Have another agent answer a request.
+    /// Forward a request to another agent.
     Forward {
         /// The request, and the agents that may answer it.
         forward: Forward,

@@ -43,7 +43,7 @@ pub struct Config {
     pub build_date: String,
     /// The configuration as the API shows it: names and values, without secrets.
     pub shown: BTreeMap<String, Value>,
-    /// How many servers begin a cluster together. With one, this server begins it alone. With zero, it
+    /// How many servers bootstrap a cluster together. With one, this server bootstraps it alone. With zero, it
     /// waits until the leader of an existing cluster admits it.
     pub bootstrap_expect: u64,
     /// The settings of the autopilot until an operator changes them.

@@ -24,7 +24,7 @@ pub(crate) struct Cx {
     config: Config,
     now: Instant,
     outputs: VecDeque<Output>,
-    /// For timers and load balancing. The edges draw ids and secrets from the operating system.
+    /// For timers and load balancing. The shell draws ids and secrets from the operating system.
     pub(crate) rng: Rng,
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
@@ -114,14 +114,14 @@ impl Cx {
         }
     }
 
-    /// Calls another agent. A [`CallResult`] for `origin` follows before `deadline`, or then.
+    /// Calls another agent. A [`CallResult`] for `origin` follows by `deadline`.
     pub(crate) fn call(&mut self, call: Call, target: Target, origin: Origin, deadline: Instant) {
         self.with_calls(|calls, now, servers| {
             calls.start(now, servers, call, target, origin, deadline);
         });
     }
 
-    /// Has another datacenter answer a request, which may take `wait`.
+    /// Forwards a request to another datacenter, where it may take `wait`.
     pub(crate) fn call_datacenter(
         &mut self,
         name: &str,
@@ -134,7 +134,7 @@ impl Cx {
         self.call(call, Target::Datacenter(name.into()), origin, self.now + wait + TRAVEL_MAX);
     }
 
-    /// Has a client's request answered by another agent. It may wait there for a change for `wait`.
+    /// Forwards a client's request to another agent, where it may block for `wait`.
     pub(crate) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
         let (target, travel_max) = match &forward.recipient {
             Recipient::Datacenter(name) => (Target::Datacenter(name.as_str().into()), TRAVEL_MAX),
@@ -185,7 +185,7 @@ impl Cx {
         self.with_calls(|calls, now, servers| calls.on_server_joined(now, servers));
     }
 
-    /// Another server leads, or none.
+    /// The leader has changed, or is no longer known.
     pub(crate) fn on_leader_changed(&mut self, leader: Option<ServerId>) {
         self.with_calls(|calls, now, servers| calls.on_leader_changed(now, servers, leader));
     }

@@ -25,7 +25,7 @@ pub enum Event {
         /// The term.
         term: Term,
     },
-    /// This server and others have begun a cluster.
+    /// This server and others have bootstrapped a cluster.
     Bootstrapped {
         /// The number of servers.
         servers: usize,

@@ -76,7 +76,7 @@ pub enum Input {
     Call {
         /// Identifies the call.
         id: IncomingId,
-        /// The call. The edge answers forwarded requests, so it is no [`Forward`](rpc::Call::Forward).
+        /// The call. Never a [`Forward`](rpc::Call::Forward), which the shell answers itself.
         call: rpc::Call,
     },
     /// The result of a call of another agent is no longer needed.

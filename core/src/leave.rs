@@ -1,6 +1,6 @@
 //! How an agent leaves its datacenter, or stops, without a disturbance for the other agents.
 //!
-//! A server first leaves consensus: a leader transfers its leadership. If the server leaves for good, the next
+//! A server first leaves consensus: a leader transfers its leadership. If the server leaves permanently, the next
 //! leader removes it from the Raft configuration. Then the members of its pools learn that it has left.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use crate::server::consensus::Consensus;
 /// The steps of an agent that leaves or stops.
 #[derive(Debug)]
 pub(crate) struct Leave {
-    /// Whether the agent leaves for good. Otherwise the other agents expect it back.
+    /// Whether the agent leaves permanently. Otherwise the other agents expect a restart.
     permanent: bool,
     /// The clients that get a response when the agent has left.
     clients: Vec<RequestId>,
@@ -32,7 +32,7 @@ pub(crate) struct Leave {
 
 #[derive(Debug)]
 enum Step {
-    /// The other servers continue without this one.
+    /// This server transfers its leadership and, if it leaves, requests its removal.
     Consensus { retry_at: Instant, removal: Removal },
     /// The members of these pools learn that this agent has left.
     Pools(BTreeSet<PoolKind>),
@@ -40,7 +40,7 @@ enum Step {
     Done,
 }
 
-/// How far the removal of this server from the Raft configuration is.
+/// The progress of this server's removal from the Raft configuration.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Removal {
     Missing,
@@ -59,7 +59,7 @@ impl Leave {
         }
     }
 
-    /// Leaves for good. The client gets a response when that is done.
+    /// Leaves permanently. The client gets a response when that is done.
     pub(crate) fn leave_permanently(&mut self, cx: &mut Cx, client: RequestId) {
         self.permanent = true;
         self.clients.push(client);
@@ -71,7 +71,7 @@ impl Leave {
         self.deadline = self.deadline.min(deadline);
     }
 
-    /// Whether the agent leaves for good.
+    /// Whether the agent leaves permanently.
     pub(crate) const fn is_permanent(&self) -> bool {
         self.permanent
     }
@@ -130,7 +130,7 @@ impl Leave {
     }
 }
 
-/// Has the other servers continue without this one. Returns whether they do.
+/// Takes the next step out of consensus. Returns whether the other servers can continue without this one.
 fn leave_consensus(
     cx: &mut Cx,
     consensus: &mut Consensus,
@@ -159,7 +159,7 @@ fn leave_consensus(
     false
 }
 
-/// Has the leader remove this server from the Raft configuration.
+/// Asks the leader to remove this server from the Raft configuration.
 fn request_removal(cx: &mut Cx) {
     let request = Request::Http(OwnedRequest {
         method: Method::Delete,

@@ -32,7 +32,7 @@
 //! replied to; a blocking query becomes an entry in a map with a deadline. The task makes the response of
 //! the agent's [`Reply`].
 //!
-//! A follower sends writes to the leader, as many in one message as have gathered, and answers reads
+//! A follower sends writes to the leader, all queued ones in one message, and answers reads
 //! itself: it asks the leader for the commit index, once for all waiting reads, and answers when it has
 //! applied that entry. A client agent has no replicated state. It forwards a request to one server, and
 //! to another one if that fails. A request for another datacenter goes to the nearest server there. The

@@ -1,4 +1,4 @@
-//! The services and checks of this agent, and their way to the disk and the catalog.
+//! The services and checks of this agent: their persistence, and their synchronisation with the catalog.
 
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::http::Response;
@@ -23,7 +23,7 @@ pub(crate) struct LocalSync {
     services: LocalServices,
 }
 
-/// What the data directory and the configuration register with an agent.
+/// The registrations in the data directory and in the configuration.
 pub(crate) type Registered = (Vec<PersistedFile>, Vec<ServiceDefinition>, Vec<CheckDefinition>);
 
 /// What the synchronisation with the catalog needs from the servers.
@@ -129,7 +129,7 @@ impl LocalSync {
         self.settle(cx);
     }
 
-    /// The catalog has changes of this agent, or they have failed.
+    /// The servers have committed this agent's changes of the catalog, or the attempt has failed.
     pub(crate) fn synced(
         &mut self,
         now: Instant,
@@ -202,7 +202,7 @@ impl LocalSync {
         let is_unknown = result.as_ref().is_err_and(|it| it.maybe_executed());
         let outcomes = result.map(|it| it.outcomes).map_err(|_| SyncFailed);
         self.synced(cx.now(), id, outcomes);
-        // The catalog may have the change or not. Compare at once.
+        // The outcome is unknown, so compare with the catalog at once.
         if is_unknown {
             self.services.retry_sync(cx.now());
         }

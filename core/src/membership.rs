@@ -38,7 +38,7 @@ pub(crate) struct Membership {
     lan: Gossip,
     /// The servers of all datacenters, if this agent is one of them.
     wan: Option<Gossip>,
-    /// When to bring the servers of this datacenter into the WAN pool that are missing there.
+    /// When to join the servers of this datacenter that are missing in the WAN pool.
     join_servers_at: Instant,
     /// When to update the network coordinates. They change all the time.
     refresh_at: Instant,
@@ -46,7 +46,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Begins the pools, with this agent as their only member.
+    /// Creates the pools, with this agent as their only member.
     pub(crate) fn new(cx: &Cx, (lan_seed, wan_seed): (u64, u64)) -> Self {
         Self {
             lan: Gossip::lan(cx.config(), lan_seed, cx.now()),
@@ -287,7 +287,7 @@ impl Membership {
         self.refresh_coordinates(cx);
     }
 
-    /// Brings the servers of this datacenter into the WAN pool that are missing there.
+    /// Joins the servers of this datacenter that are missing in the WAN pool.
     fn join_servers_to_wan(&mut self, cx: &Cx) {
         let (now, config) = (cx.now(), cx.config());
         let Some(wan) = &mut self.wan else { return self.join_servers_at = Instant::NEVER };

@@ -13,7 +13,7 @@ pub enum ServerMessage {
     /// A Raft message. The sender belongs to this cluster.
     #[n(1)]
     Raft(#[n(0)] ClusterId, #[n(1)] raft::Message),
-    /// A message of servers that begin or join a cluster.
+    /// A message of servers that bootstrap or join a cluster.
     #[n(2)]
     Bootstrap(#[n(0)] BootstrapMessage),
 }

@@ -36,7 +36,7 @@ pub(crate) enum Pending {
     ConfigurationChange,
     /// Another leader. `pretty`: the client wants indented JSON.
     LeaderTransfer { pretty: bool },
-    /// The end of this agent.
+    /// The shutdown of this agent.
     Leave,
     /// The confirmation by a quorum that the leader still leads.
     Confirmation(PendingRead),

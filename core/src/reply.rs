@@ -1,4 +1,4 @@
-//! What the agent replies to a [`Call`](crate::Call). The edges make responses of it.
+//! The agent's replies to a [`Call`](crate::Call), from which the shell renders responses.
 
 use tribune_api::agent::Member;
 use tribune_api::event::UserEvent;
@@ -16,7 +16,7 @@ use crate::render::Answer;
 #[derive(Clone, Debug)]
 #[allow(missing_docs)] // Most fields are described above, or by their types.
 pub enum Reply {
-    /// The call is executed, and there is nothing to tell.
+    /// The call has succeeded and returns no data.
     Done,
     /// A complete answer: to a read, from another agent, or about the services of this one.
     Answer(Answer),
@@ -28,7 +28,7 @@ pub enum Reply {
     FailedOver { found: Box<Failover>, meta: ReadMeta },
     /// The event that this agent has sent.
     EventFired { event: UserEvent, pretty: bool },
-    /// What the servers know about each other.
+    /// The result of an operator's call.
     Operator { reply: OperatorReply, pretty: bool },
     /// Whether the agent should join a pool again.
     NeedsRejoin(bool),

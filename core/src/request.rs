@@ -23,7 +23,7 @@ use crate::render::{self, Answer, Answers};
 use crate::rpc::{self, Forward, Recipient};
 use crate::view::View;
 
-/// What an edge does next with a request.
+/// What the shell does next with a request.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // A step exists only for a moment.
 pub enum Step {

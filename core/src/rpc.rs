@@ -1,4 +1,4 @@
-//! Calls between agents: what they ask of each other, who may ask it, and how it can fail.
+//! Calls between agents: their kinds, their permitted callers, and their errors.
 //!
 //! | call | callers | repeatable | channel | reply |
 //! |---|---|---|---|---|
@@ -57,7 +57,7 @@ pub enum Frame {
         /// As in the request.
         #[n(1)]
         id: CallId,
-        /// What came of the call.
+        /// The reply, or the reason for the failure.
         #[n(2)]
         result: Result<Reply, RpcError>,
     },
@@ -86,10 +86,10 @@ pub struct IncomingId {
     pub call: CallId,
 }
 
-/// What an agent can ask of another one.
+/// A call from one agent to another.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
 pub enum Call {
-    /// Answer a client's request. The edge does this, and the agent never gets the call.
+    /// Answer a client's request. The shell does this, and the agent never gets the call.
     #[n(1)]
     Forward(#[n(0)] Forward),
     /// Commit entries of this server's clients. Only the leader does.
@@ -116,7 +116,7 @@ pub enum Call {
         /// The pool.
         #[n(1)]
         pool: PoolKind,
-        /// Where the caller gossips.
+        /// The gossip address of the caller.
         #[n(2)]
         from: SocketAddr,
         /// The message, sealed with the pool's key if it has one.
@@ -209,7 +209,7 @@ pub enum Reply {
     },
 }
 
-/// What came of an entry that was committed.
+/// The result of a committed entry.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
 #[cbor(map)]
 pub struct Committed {
@@ -237,7 +237,7 @@ pub enum RpcError {
     #[n(3)]
     #[error("the other server knows no leader")]
     NoLeader,
-    /// The other agent has too much to do.
+    /// The other agent is overloaded.
     #[n(4)]
     #[error("the other agent is overloaded")]
     Overloaded,
@@ -261,7 +261,7 @@ pub enum RpcError {
     #[n(9)]
     #[error("the connection to the other agent is lost")]
     ConnectionLost,
-    /// The leader lost its office before the command was committed.
+    /// The server lost its leadership before the command was committed.
     #[n(10)]
     #[error("leadership was lost")]
     LeadershipLost,
@@ -299,7 +299,7 @@ impl Call {
     pub fn is_repeatable(&self) -> bool {
         match self {
             Self::Forward(forward) => !forward.request.changes(),
-            // An agent that hears of a failure synchronises its newest state instead.
+            // After a failure, the caller synchronises its newest state instead.
             Self::Propose(_) | Self::Sync { .. } => false,
             Self::ReadNode(_) | Self::Exchange { .. } => true,
         }
@@ -383,7 +383,7 @@ impl RpcError {
         matches!(self, Self::ConnectionLost | Self::LeadershipLost | Self::DeadlineExceeded)
     }
 
-    /// Whether another agent can do no better.
+    /// Whether a retry at another agent would fail too.
     pub const fn is_final(self) -> bool {
         matches!(self, Self::DiskFull | Self::Denied | Self::Unsupported)
     }

@@ -47,7 +47,7 @@ use read::Reads;
 use replica::Replica;
 use write::Writes;
 
-/// What an agent has besides if it is a server.
+/// The components that only a server has.
 #[derive(Debug)]
 pub(crate) struct Server {
     consensus: Consensus,
@@ -63,7 +63,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// A server that continues where a snapshot and a log end. `recover`: the servers that remain after a
-    /// quorum was lost for good.
+    /// quorum was lost permanently.
     pub(crate) fn new(
         cx: &mut Cx,
         (store, log): (Store, raft::Restored),
@@ -170,7 +170,7 @@ impl Server {
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
 
-    /// Lets the duties of the leader act, if this server leads.
+    /// Runs the duties of the leader, if this server leads.
     fn lead(
         &mut self,
         cx: &mut Cx,
@@ -183,7 +183,7 @@ impl Server {
         }
     }
 
-    /// Executes a client's request, or has it wait for a leader.
+    /// Executes a client's request, or queues it until there is a leader.
     pub(crate) fn start(
         &mut self,
         cx: &mut Cx,
@@ -201,7 +201,7 @@ impl Server {
         }
     }
 
-    /// Has a client wait for a lock.
+    /// Starts a request that waits for a lock.
     pub(crate) fn wait_for_lock(
         &mut self,
         cx: &mut Cx,
@@ -217,12 +217,12 @@ impl Server {
         self.locks.advance(cx, &mut self.consensus, &self.replica, &mut self.writes)
     }
 
-    /// Has a request wait for a leader.
+    /// Queues a request until there is a leader.
     pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
         self.consensus.hold(cx, id, request);
     }
 
-    /// Starts the requests again that wait for a leader.
+    /// Retries the requests that wait for a leader.
     fn release(&mut self, cx: &mut Cx, membership: &mut Membership) {
         for (id, request) in self.consensus.release(cx) {
             self.start(cx, membership, id, request);
@@ -327,7 +327,7 @@ impl Server {
         Ok(registration)
     }
 
-    /// Sends the log entries for the leader that have gathered.
+    /// Sends the queued proposals to the leader.
     pub(crate) fn send_proposals(&mut self, cx: &mut Cx) {
         self.writes.send(cx);
     }

@@ -26,13 +26,13 @@ use crate::cx::Cx;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 
-/// The queries about keys in one pool.
+/// The keyring queries in progress in one pool.
 #[derive(Debug, Default)]
 pub(super) struct KeyringQueries {
-    /// The queries of other members that the shell executes. Invariant: at most [`QUERIES_MAX`].
+    /// Incoming queries that the shell is executing, by operation id. Invariant: at most [`QUERIES_MAX`].
     executing: BTreeMap<u64, Query>,
     last_id: u64,
-    /// The queries of this agent that have not ended.
+    /// The queries that this agent has sent and that still accept answers.
     pending: BTreeMap<QueryId, PendingKeyringQuery>,
 }
 
@@ -45,10 +45,10 @@ struct PendingKeyringQuery {
     remote: bool,
 }
 
-/// What a query of another member requests.
+/// A keyring query from another member, by its scope.
 #[derive(Debug)]
 pub(super) enum IncomingQuery {
-    /// An operation on the keys of this agent, for the shell, and its number.
+    /// An operation on this agent's keyring, with the id under which the shell executes it.
     Agent(u64, KeyringOperation),
     /// An operation on the keys of all agents in this datacenter.
     Datacenter(Query, KeyringOperation),
@@ -108,7 +108,7 @@ impl KeyringQueries {
         }
     }
 
-    /// Processes a query of another member. `None`: it is not about keys, or there are too many.
+    /// Processes a query of another member. `None`: it is no valid keyring query, or too many are in progress.
     pub(super) fn on_query(
         &mut self,
         now: Instant,
@@ -152,7 +152,7 @@ impl KeyringQueries {
             PoolKeys { failures, ..keys.clone() }
         };
         if pool.answer(now, query, cbor::encode(&answer)).is_err() {
-            // The answer is too long, or the query has ended. In that case, this one fails too.
+            // The answer is too long, so report that. If the query has ended, this attempt fails too.
             _ = pool.answer(now, query, cbor::encode(&failure(TOO_LONG)));
         }
     }
@@ -174,7 +174,7 @@ impl KeyringQueries {
             Ok(_) | Err(_) => outcome,
         };
         if pool.answer(now, &query, cbor::encode(&outcome)).is_err() {
-            // The answer is too long, or the query has ended. In that case, this one fails too.
+            // The answer is too long, so report that. If the query has ended, this attempt fails too.
             let failure: KeyringResult = Err(TOO_LONG.to_owned());
             _ = pool.answer(now, &query, cbor::encode(&failure));
         }
@@ -217,7 +217,7 @@ fn refusal(operation: &KeyringOperation, encryption: Encryption) -> Option<&'sta
     }
 }
 
-/// The requests of operators. Each concerns several pools.
+/// The keyring requests in progress. Each may need queries in several pools.
 #[derive(Debug, Default)]
 pub(super) struct KeyringRequests {
     requests: BTreeMap<RequestId, KeyringRequest>,
@@ -239,7 +239,7 @@ enum Finished {
 }
 
 impl KeyringRequests {
-    /// Returns an id for a request of another datacenter. The shell numbers those of clients from zero.
+    /// Returns an id for a request of another datacenter. These ids count down, and those of clients count up.
     fn next_id(&mut self) -> RequestId {
         self.last_id += 1;
         RequestId(u64::MAX - self.last_id)

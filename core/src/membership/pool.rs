@@ -72,14 +72,14 @@ struct Join {
 }
 
 impl Gossip {
-    /// Begins the pool of a datacenter, with this agent as its only member.
+    /// Creates the LAN pool, with this agent as its only member.
     pub(super) fn lan(config: &Config, seed: u64, now: Instant) -> Self {
         let addr = SocketAddr::new(config.ip(), config.serf_lan_port);
         let settings = (config.gossip.clone(), config.encryption);
         Self::new(PoolKind::Lan, settings, (&config.name, config), addr, (seed, now))
     }
 
-    /// Begins the WAN pool, if this agent belongs to it.
+    /// Creates the WAN pool, if this agent belongs to it.
     pub(super) fn wan(config: &Config, seed: u64, now: Instant) -> Option<Self> {
         let wan = config.wan.as_ref()?;
         let addr = SocketAddr::new(wan.address, wan.port);
@@ -145,7 +145,7 @@ impl Gossip {
             let error = Error::bad("no address to join");
             return self.events.push_back(PoolEvent::Joined(id, Err(error)));
         }
-        // All agents may have the same list of addresses. Each of them is a member of its own pool.
+        // All agents may have the same list of addresses, so joining the agent's own address succeeds.
         let (own, waiting): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|it| *it == self.addr);
         self.pool.join(now, waiting.iter().copied());
         self.joins.push(Join { id, waiting, joined: own.len(), errors: Vec::new() });
@@ -403,7 +403,7 @@ pub(crate) struct ServerTags {
     pub(crate) port: u16,
     /// The release.
     pub(crate) version: String,
-    /// How many servers begin a cluster together.
+    /// How many servers bootstrap a cluster together.
     pub(crate) expect: u64,
     /// Whether the server has no log.
     pub(crate) fresh: bool,

@@ -1,4 +1,4 @@
-//! User events: the gossip pool → the clients that list them.
+//! User events: received from the gossip pool, and kept for the clients that list them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -62,7 +62,7 @@ impl UserEvents {
         match list.answer(&self.received, list.index != Index(0)) {
             Some(response) => cx.reply(id, response),
             None => {
-                // The random part spreads the next requests of clients that came at the same time.
+                // Jitter spreads the next requests of clients that arrived at the same time.
                 let until = cx.now() + list.wait + cx.rng.up_to(list.wait / 16);
                 self.waiting.insert(id, (list, until));
             }

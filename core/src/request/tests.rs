@@ -1,4 +1,4 @@
-//! Which step a request takes, and what blocking queries know.
+//! Tests of the first step of requests.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::*;
 use crate::render::{RenderJob, Rendered, Uncached};
 use crate::view::Freshness;
 
-/// The view of an agent `n1` in `dc1`. A server leads.
+/// The view of an agent `n1` in `dc1`. If it is a server, it is the leader.
 fn view(is_server: bool) -> View {
     let lease_until = Some(Instant::NEVER);
     let freshness = Freshness { leads: true, lease_until, current_as_of: Some(Instant::START) };
@@ -146,7 +146,7 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
 }
 
 #[test]
-fn a_new_row_gets_the_id_that_the_edge_draws() {
+fn a_new_row_gets_the_id_that_the_shell_draws() {
     let body = Bytes::from_static(br#"{"Name":"a","Service":{"Service":"web"}}"#);
     let request = Request::new(Method::Post, "/v1/query", "", body);
     let (view, id) = (view(true), Uuid::from_entropy(7));

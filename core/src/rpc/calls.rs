@@ -44,7 +44,7 @@ struct PendingCall {
     sent_to: Option<(ServerId, Arc<str>)>,
     /// Servers that failed since all of them were available.
     tried: BTreeSet<ServerId>,
-    /// Whether a server got a second chance after its connection broke.
+    /// Whether a server was already retried after its connection broke.
     repeated: bool,
     /// Why the last server failed.
     error: RpcError,
@@ -53,7 +53,7 @@ struct PendingCall {
     retry_at: Instant,
 }
 
-/// Who can execute a call.
+/// The agents that can execute a call.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Target {
     /// The leader. Without one, the call fails at once.
@@ -79,7 +79,7 @@ pub(crate) enum Origin {
     Proposals { proposers: Vec<Proposer>, len: usize },
     /// The agent's own services and checks: changes of the catalog.
     Sync(SyncId),
-    /// The same: a comparison with the catalog.
+    /// The agent's own services and checks: a comparison with the catalog.
     ReadCatalog(SyncId),
     /// A gossip pool.
     Exchange(PoolKind, ExchangeId),
@@ -108,7 +108,7 @@ impl Calls {
         }
     }
 
-    /// Sends a call. Its result follows before `deadline`, or then.
+    /// Sends a call. Its result follows by `deadline`.
     pub(crate) fn start(
         &mut self,
         now: Instant,
@@ -169,7 +169,7 @@ impl Calls {
         self.interrupt(now, servers, RpcError::ConnectionLost, has_it);
     }
 
-    /// Another server leads. The earlier leader can no longer commit what it has not committed.
+    /// The leader has changed. The previous one can no longer commit its pending proposals.
     pub(crate) fn on_leader_changed(
         &mut self,
         now: Instant,
@@ -177,7 +177,7 @@ impl Calls {
         leader: Option<ServerId>,
     ) {
         let is_obsolete = |it: &PendingCall| {
-            // A leader that was asked to hand over its office has done so, and will say it.
+            // A leader that was asked to transfer its leadership has done so, and will respond.
             it.target == Target::Leader
                 && !it.transfers_leadership()
                 && it.sent_to.as_ref().is_some_and(|(to, _)| Some(*to) != leader)
@@ -275,7 +275,7 @@ impl Calls {
         }
         pending.error = error;
         if let Some((server, _)) = pending.sent_to.take() {
-            // The server may be well, and only the connection broken.
+            // The server may be healthy although the connection broke.
             let second_chance = error == RpcError::ConnectionLost
                 && matches!(pending.target, Target::Datacenter(_))
                 && !std::mem::replace(&mut pending.repeated, true);
@@ -321,7 +321,7 @@ impl Calls {
 
     fn finish(&mut self, pending: PendingCall, result: Result<Reply, RpcError>) {
         let PendingCall { call, origin, target, .. } = pending;
-        // It makes no difference whether a call was executed that may be executed twice.
+        // For a repeatable call, it does not matter whether an attempt was executed.
         let simplify = |it: RpcError| {
             if it.maybe_executed() && call.is_repeatable() { RpcError::Unsent } else { it }
         };
@@ -378,7 +378,7 @@ impl PendingCall {
 }
 
 impl Origin {
-    /// The client that may lose interest.
+    /// The client request whose cancellation also cancels the call.
     const fn client(&self) -> Option<RequestId> {
         match self {
             Self::Client(id) | Self::Failover(id) => Some(*id),
@@ -395,10 +395,10 @@ impl Origin {
 /// The path of the request that makes another server the leader.
 const TRANSFER_LEADER: &str = "/raft/transfer-leader";
 
-/// How long a call waits after all servers have failed: up to twice as long.
+/// The minimum pause after all servers have failed. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The same, if they know no leader that could execute the call.
+/// The minimum pause if the servers know no leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The servers of all known datacenters: where they listen, and which one to call.
 //!
-//! The pools find them. Of the servers of its Raft configuration, a server also knows the addresses there.
+//! The addresses come from the gossip pools and, on a server, also from the Raft configuration.
 //!
 //! An agent calls the nearest server that is alive, by the pool's network coordinates. Random numbers
 //! decide between servers that are equally near, so that the agents of a datacenter call different ones.
@@ -28,7 +28,7 @@ pub(crate) struct ServerDirectory {
     servers: BTreeMap<ServerId, KnownServer>,
     /// The addresses in the Raft configuration, this server's included.
     members: BTreeMap<ServerId, Arc<str>>,
-    /// The addresses of those that vote.
+    /// The addresses of the voters.
     voters: Arc<[String]>,
     /// The cluster whose servers are called, if the pool of this datacenter has several.
     cluster: Option<ClusterId>,
@@ -51,7 +51,7 @@ pub(crate) struct KnownServer {
     /// Where it listens for calls, as `ip:port`.
     address: Arc<str>,
     tags: ServerTags,
-    /// When the pool's failure detector gave it up.
+    /// When the pool declared the server dead.
     failed_at: Option<Instant>,
     /// Until then other servers are preferred, because a call could not be delivered.
     unreachable_until: Instant,
@@ -301,7 +301,7 @@ impl ServerDirectory {
         self.rebalance_at
     }
 
-    /// Spreads the agents over the servers again: those of a server that has restarted call others now.
+    /// Rebalances the agents over the servers, because a server that has restarted has lost its callers.
     pub(crate) fn handle_timeout(&mut self, now: Instant, rng: &mut Rng) {
         if self.rebalance_at <= now {
             self.rebalance_at = next_rebalance(now, rng);
@@ -336,7 +336,7 @@ fn median(mut distances: Vec<Duration>) -> Duration {
 
 /// Equal for servers that are about equally near. Coordinates are estimates, and change all the time.
 fn distance_bucket(distance: Duration) -> u32 {
-    // Beyond a few milliseconds, a bucket is a fifth wide.
+    // Beyond a few milliseconds, the width of a bucket is a fifth of the distance.
     ((1.0 + distance.as_secs_f64() * 1_000.0).log2() * 4.0).round() as u32
 }
 

@@ -1,22 +1,22 @@
-//! Beginning a cluster: servers without a log agree which of them are its first voters.
+//! Bootstrap: servers without a log agree which of them are the first voters of a new cluster.
 //!
-//! With `bootstrap_expect = 3`, the first three servers that find each other in the pool begin
-//! together. Two groups with a common server must not both begin, because that server could help each
+//! With `bootstrap_expect = 3`, the first three servers that find each other in the pool bootstrap
+//! together. Two groups with a common server must not both bootstrap, because that server could help each
 //! to a majority. So the server with the lowest id proposes a group, and each server promises itself to
 //! one group at a time. Member tags only select the candidates: they may be old, so the agreement does
 //! not rely on them.
 //!
 //! ```text
-//!   first ── Propose ──> all    shall these servers, and no others, begin a cluster?
+//!   first ── Propose ──> all    shall these servers, and no others, bootstrap a cluster?
 //!   all ── Agree ──> first      yes, and this server joins no other group until you withdraw
 //!   first ── Begin ──> all      all of them have agreed
 //! ```
 //!
 //! All members then write the same first log entry, and Raft takes over. If a `Begin` is lost and no
-//! leader is elected without its receiver, the members that have begun propose the group again.
+//! leader is elected without its receiver, the members that have bootstrapped propose the group again.
 //!
 //! A server without a log may have lost one, and with it its votes. It ignores Raft messages until it
-//! begins a cluster here, or until the leader of an existing one admits it.
+//! bootstraps a cluster here, or until the leader of an existing one admits it.
 
 use std::collections::BTreeSet;
 
@@ -30,10 +30,10 @@ use crate::cx::Cx;
 use crate::event::Event;
 use crate::message::ServerMessage;
 
-/// What servers tell each other until all of them belong to a cluster.
+/// A message of the bootstrap protocol.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub enum BootstrapMessage {
-    /// Proposes to begin a cluster of these servers.
+    /// Proposes to bootstrap a cluster of these servers.
     #[n(1)]
     Propose {
         /// Never used for another proposal.
@@ -57,7 +57,7 @@ pub enum BootstrapMessage {
         #[n(0)]
         round: u64,
     },
-    /// The sender has not begun a cluster with this proposal and never will.
+    /// The sender has not bootstrapped a cluster with this proposal and never will.
     #[n(4)]
     Withdraw {
         /// The proposal.
@@ -84,14 +84,14 @@ pub struct ServerAddress {
     pub address: String,
 }
 
-/// This server's part in an agreement. It is in memory only: a restarted server has promised nothing.
+/// This server's state in the protocol. It is in memory only: a restarted server has promised nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Bootstrap {
     promise: Option<Promise>,
     proposal: Option<Proposal>,
 }
 
-/// The group that this server may begin a cluster with.
+/// The group that this server may bootstrap a cluster with.
 #[derive(Debug)]
 struct Promise {
     proposer: ServerId,
@@ -115,7 +115,7 @@ impl Proposal {
 }
 
 impl Bootstrap {
-    /// Proposes to begin a cluster, if this server is the one to do it.
+    /// Proposes to bootstrap a cluster, if this server is the one to do it.
     pub(super) fn propose(&mut self, cx: &mut Cx, consensus: &mut Consensus) {
         if self.proposal.as_ref().is_some_and(|it| it.is_open(cx.now())) {
             return;
@@ -263,8 +263,8 @@ fn bootstrap_group(cx: &Cx, consensus: &Consensus) -> Option<Vec<ServerAddress>>
     })
 }
 
-/// Whether the cluster has begun here, and nothing has happened since. Then a majority may have missed the
-/// beginning.
+/// Whether this server has bootstrapped, and nothing has happened since. Then a majority may have missed the
+/// `Begin` message.
 fn has_only_begun(consensus: &Consensus) -> bool {
     let raft = consensus.raft();
     (raft.last().index, raft.commit()) == (Index(1), Index(0))
@@ -307,5 +307,5 @@ fn send(cx: &mut Cx, to: ServerId, message: BootstrapMessage) {
 /// How long a proposal is open. After that, the server makes a new one.
 const PROPOSAL_MAX: Duration = Duration::from_secs(1);
 
-/// How long a failed server with a log keeps others from beginning a new cluster.
+/// How long a failed server with a log keeps others from bootstrapping a new cluster.
 const FAILED_MAX: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ use crate::output::Output;
 use crate::pending::{Pending, RequestId, ServerRequest};
 use crate::view::Freshness;
 
-/// The Raft node of this server, and what concerns it.
+/// The Raft node of this server, with the state of its disk, its cluster and its leadership.
 #[derive(Debug)]
 pub(crate) struct Consensus {
     raft: raft::Node,
@@ -58,7 +58,7 @@ impl LeaderClock {
 }
 
 impl Consensus {
-    /// Continues where `restored` ends. `recover`: the servers that remain after a quorum was lost for good.
+    /// Continues where `restored` ends. `recover`: the servers that remain after a quorum was lost permanently.
     pub(crate) fn new(
         cx: &mut Cx,
         restored: raft::Restored,
@@ -181,7 +181,7 @@ impl Consensus {
     pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
         let deadline = request.leader_deadline();
         cx.pending.wait(id, Pending::Leader(request), deadline);
-        // A known leader could not help. No event reports when it can.
+        // The known leader could not serve the request. No event reports when it can, so use a timer.
         if self.raft.leader().is_some() && self.retry_at == Instant::NEVER {
             self.retry_at = cx.now() + RETRY + cx.rng.up_to(RETRY);
         }
@@ -256,7 +256,7 @@ impl Consensus {
         self.raft.last().index == Index(0)
     }
 
-    /// The cluster that this server belongs to. `None` until it begins one or is admitted.
+    /// The cluster that this server belongs to. `None` until it bootstraps one or is admitted.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         // Entries from before a recovery still have the old id.
         self.admitted.or_else(|| self.raft.configuration().cluster())
@@ -281,5 +281,5 @@ impl Consensus {
     }
 }
 
-/// How long requests wait that a known leader could not help: up to twice as long.
+/// The minimum pause before a retry at a known leader. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);

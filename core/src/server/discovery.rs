@@ -1,4 +1,4 @@
-//! The datacenter's pool → the server directory: which servers there are, and where they listen.
+//! Discovery: fills the server directory from the members of the LAN pool.
 //!
 //! Gossip finds the servers. Raft does not depend on it: a message goes to the address that the pool
 //! knows, or else to the one in the Raft configuration. So a cluster keeps its quorum when packets are
@@ -20,7 +20,7 @@ use crate::rpc::directory::KnownServer;
 /// How a server finds the others, and what it announces to them.
 #[derive(Debug)]
 pub(super) struct Discovery {
-    /// When to look for changes again that no input reports.
+    /// When the next periodic check is due.
     next: Instant,
     /// When to join the members of the Raft configuration that are missing in the pool.
     join_at: Instant,
@@ -46,7 +46,7 @@ impl Discovery {
         self.next
     }
 
-    /// Whether it is time to [look](Self::look) for changes.
+    /// Whether [`Self::handle_timeout`] is due.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.next <= now
     }
@@ -77,7 +77,7 @@ impl Discovery {
         }
     }
 
-    /// Announces in the member tags what has changed about this server. `leaving`: it leaves for good.
+    /// Announces in the member tags what has changed about this server. `leaving`: it leaves permanently.
     pub(super) fn announce(
         &mut self,
         cx: &Cx,
@@ -167,11 +167,11 @@ pub(super) fn missing_servers<'a>(
     missing.filter_map(|id| configuration.address(id))
 }
 
-/// How often a server looks for changes.
+/// The interval of the periodic check.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often it looks while it knows no leader: a new cluster may be about to begin.
+/// The interval while no leader is known, which is shorter so that a bootstrap starts soon.
 const INTERVAL_LEADERLESS: Duration = Duration::from_millis(250);
 
-/// How often it tries to join the servers that are missing in the pool.
+/// The interval between attempts to join the servers that are missing in the pool.
 const JOIN_INTERVAL: Duration = Duration::from_secs(30);

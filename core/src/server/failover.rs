@@ -59,6 +59,6 @@ fn reply(cx: &mut Cx, consensus: &Consensus, id: RequestId, found: Box<Failover>
     cx.reply(id, Reply::FailedOver { found, meta });
 }
 
-/// How long a datacenter may take, besides the time for the way there and back. The client waits meanwhile,
+/// How long a datacenter may take, in addition to the round trip. The client waits meanwhile,
 /// and a farther datacenter may answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);

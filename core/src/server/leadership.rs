@@ -66,7 +66,7 @@ impl LeaderContext<'_> {
         self.writes.propose(self.cx, self.consensus, Permit::for_duty(&mut entry.into()), proposer)
     }
 
-    /// Changes the Raft configuration. If that is not possible now, a later comparison finds the same reason.
+    /// Changes the Raft configuration. If that is not possible now, a later comparison tries again.
     fn change_configuration(&mut self, change: Change) {
         _ = self.consensus.change(self.cx, change);
     }
@@ -191,7 +191,7 @@ impl Leadership {
         &self.expiry
     }
 
-    /// The same, to renew a session.
+    /// The timers of sessions, for a renewal.
     pub(super) const fn expiry_mut(&mut self) -> &mut Expiry {
         &mut self.expiry
     }

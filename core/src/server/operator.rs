@@ -26,7 +26,7 @@ use crate::rpc::directory::KnownServer;
 use crate::rpc::{Call, Forward, Recipient, Request};
 
 impl Server {
-    /// Executes a call of an operator here, or has the leader execute it.
+    /// Executes a call of an operator here, or forwards it to the leader.
     pub(super) fn operate(
         &mut self,
         cx: &mut Cx,
@@ -168,7 +168,7 @@ impl Server {
         }
     }
 
-    /// Another server leads. Replies to the clients that have requested that.
+    /// The leadership was transferred. Replies to the clients that have requested that.
     pub(super) fn on_leader_transferred(cx: &mut Cx) {
         for id in cx.pending.waiting(|it| matches!(it, Pending::LeaderTransfer { .. })) {
             if let Some(Pending::LeaderTransfer { pretty }) = cx.pending.take(id) {
@@ -210,7 +210,7 @@ impl Server {
     }
 }
 
-/// Has the leader execute a call.
+/// Forwards a call to the leader.
 fn forward(cx: &mut Cx, id: RequestId, call: PendingOperatorCall) {
     let Some(request) = call.request.clone().map(Request::Http) else {
         return cx.fail(id, Error::NoClusterLeader);

@@ -38,7 +38,7 @@ impl PendingRead {
         seen: Option<u64>,
         wait_max: Option<Duration>,
     ) -> Self {
-        // The random part spreads the next requests of clients that came at the same time.
+        // Jitter spreads the next requests of clients that arrived at the same time.
         let wait = read.wait + cx.rng.up_to(read.wait / 16);
         let deadline = cx.wait_deadline(wait, wait_max);
         Self { read, seen, deadline, leader_deadline: cx.leader_deadline(wait_max) }
@@ -209,7 +209,7 @@ impl Reads {
     }
 }
 
-/// Has the shell render the answers, one for all clients with the same question. `even_if_known`: the clients
+/// Emits render jobs, one for all clients with the same question. `even_if_known`: the clients
 /// get their answer even if they already have it.
 #[allow(clippy::mutable_key_type)] // A filter's regular expression has caches, but no other value.
 fn render(
@@ -232,7 +232,7 @@ fn render(
     }
 }
 
-/// The versions of answers in one state. That of a list of keys takes a look at every key, so it is
+/// The versions of answers in one state. That of a list of keys needs a scan of all its keys, so it is
 /// determined once for all clients that wait for the list.
 struct Versions {
     snapshot: Snapshot,
@@ -258,7 +258,7 @@ impl Versions {
 }
 
 #[test]
-fn a_known_version_answers_whether_a_read_waits_as_the_read_itself_does() {
+fn cached_versions_agree_with_the_read_on_whether_it_blocks() {
     use tribune_state::kv::Command::Set;
     use tribune_state::{Command, Store};
 

@@ -117,7 +117,7 @@ impl Writes {
         self.proposed.remove(&at)
     }
 
-    /// Has the leader commit an encoded entry.
+    /// Queues an encoded entry for the leader.
     fn forward(&mut self, proposal: Proposal, proposer: Proposer) {
         self.unsent.push_back((proposer, proposal));
     }
@@ -193,7 +193,7 @@ impl Writes {
                     Err(error) => cx.fail(id, error.into()),
                 }
             }
-            // Clients that have registered a service here look for it here.
+            // A client that has registered a service expects it in this server's state.
             (Proposer::Sync(id), Ok(it)) => {
                 self.unapplied.insert((it.index, id), it.outcomes);
             }
@@ -215,7 +215,7 @@ impl Writes {
         local.settle(cx);
     }
 
-    /// Another server leads, or none. The last leader commits no entry that it has not received.
+    /// The leader has changed. The previous one cannot commit entries that it has not received.
     pub(crate) fn on_leader_changed(
         &mut self,
         cx: &mut Cx,

@@ -150,9 +150,9 @@ fn a_proposal_fails_when_another_server_becomes_the_leader() {
     assert_eq!(setup.result(), Some(Err(RpcError::LeadershipLost)));
 }
 
-/// Its connection may have been broken, and the server be well.
+/// The server may be healthy although its connection broke.
 #[test]
-fn a_server_of_another_datacenter_gets_a_second_chance_once() {
+fn a_server_of_another_datacenter_is_retried_once() {
     let mut setup = Setup::start(request(Method::Get), Target::Datacenter("dc2".into()));
     for id in 1..=3 {
         setup.respond(id, Err(RpcError::ConnectionLost));

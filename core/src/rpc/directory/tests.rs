@@ -99,7 +99,7 @@ fn agents_are_spread_over_all_servers_again_after_two_or_three_minutes() {
 /// The other servers answer just as fast, so no test from outside notices this.
 #[cfg(feature = "planted-bugs")]
 #[test]
-fn a_dead_server_that_is_called_first_is_noticed() {
+fn the_planted_bug_that_calls_a_dead_server_first_is_detected() {
     bug::with(bug::Bug::D05, || {
         let (mut directory, now) = (directory(1), Instant::START);
         directory.mark_unreachable(now, ServerId(1));
@@ -109,7 +109,7 @@ fn a_dead_server_that_is_called_first_is_noticed() {
 }
 
 #[test]
-fn the_distance_of_a_datacenter_is_that_of_its_middle_server() {
+fn the_distance_of_a_datacenter_is_the_median_of_its_servers() {
     let mut directory = directory(1);
     let names = |directory: &ServerDirectory| -> Vec<String> {
         directory.other_datacenters().iter().map(ToString::to_string).collect()

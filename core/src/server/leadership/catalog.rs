@@ -1,4 +1,4 @@
-//! The members of the pool → the catalog: the leader registers the nodes that are in the pool.
+//! Reconciliation: the leader keeps the nodes of the catalog in line with the members of the pool.
 //!
 //! | a member | in the catalog |
 //! | --- | --- |

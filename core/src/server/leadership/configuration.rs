@@ -1,4 +1,4 @@
-//! Servers in the pool → Raft configuration: the leader adds servers that have joined, and removes
+//! Changes of the Raft configuration: the leader adds servers that have joined the pool, and removes
 //! those that have lost their logs.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ impl ServerChanges {
         Self { established_at: now, removed: BTreeMap::new() }
     }
 
-    /// An operator has removed a server. It must not be added again because it still runs.
+    /// An operator has removed a server. Although it is still in the pool, it must not be added again.
     pub(super) fn on_removed(&mut self, now: Instant, id: ServerId) {
         self.removed.insert(id, now);
     }
@@ -113,7 +113,7 @@ fn needs_admission(leader: &LeaderContext<'_>, id: ServerId) -> bool {
         || leader.consensus.is_behind_recovery(id, server.tags())
 }
 
-/// Whether a member has no vote and has never confirmed an entry. It has nothing to forget.
+/// Whether a member has no vote and has never confirmed an entry, so that losing its log is harmless.
 fn has_promised_nothing(leader: &LeaderContext<'_>, id: ServerId) -> bool {
     let peer = leader.consensus.raft().peers().into_iter().find(|it| it.id == id);
     peer.is_some_and(|it| !it.voter && it.matched.0 == 0)

@@ -1,10 +1,10 @@
-//! What ends because time passes: sessions, lock delays, and keys with a TTL.
+//! The expiry of sessions, lock delays, and keys with a TTL.
 //!
 //! The state contains their deadlines, and the leader commits a command when one has come. The deadlines
 //! are [`LeaderTime`]s, which every log entry carries. If no client writes anything, this duty writes an
 //! entry now and then, so that the next leader knows how far the countdowns are.
 //!
-//! The countdowns of sessions that are renewed in time are not in the state. They are here, and begin anew
+//! The countdowns of sessions that are renewed in time are not in the state. They are here, and start again
 //! with each leader.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +111,7 @@ impl Expiry {
         }
     }
 
-    /// The log takes no entry now.
+    /// The log accepts no entry now.
     fn postpone(&mut self, now: Instant) {
         self.next = now + RETRY;
         // Late sessions would be due at once.
@@ -182,7 +182,7 @@ impl Expiry {
             let reply = self.describe(now, state, session);
             return leader.cx.reply(client, Reply::Operator { reply, pretty });
         }
-        // The state counts this session down. Another leader would end it, so it has to know.
+        // The state has a countdown for this session. Commit the renewal, or a later leader would end it.
         let (command, proposer) = (Command::Renew(session), Proposer::Client(client));
         match leader.propose_for(command, proposer) {
             Ok(index) => {

@@ -182,6 +182,42 @@ fn no_source_file_has_more_than_800_lines() {
     }
 }
 
+/// A reader should find the correct algorithm without skipping faulty branches. Modules called `planted` are
+/// exempt, because they contain only faulty code.
+#[test]
+fn no_function_has_more_than_one_planted_bug() {
+    let mut offenders = Vec::new();
+    for file in sources().iter().filter(|it| !it.ends_with("planted.rs") && !it.ends_with(file!()))
+    {
+        let text = fs::read_to_string(file).unwrap();
+        let names = functions_with_several_bugs(&text);
+        offenders.extend(names.iter().map(|name| format!("{}: {name}", file.display())));
+    }
+    assert!(
+        offenders.is_empty(),
+        "split these functions, or use a module `planted`: {offenders:#?}"
+    );
+}
+
+#[test]
+fn planted_bugs_are_counted_per_function_without_comments_and_log_macros() {
+    let source = "
+        fn one() { bug!(R01); debug!(x); } // bug!(R02)
+        pub fn two() {
+            bug!(R03) || !bug!(R04)
+        }
+        fn another() { bug!(R05) }";
+    assert_eq!(functions_with_several_bugs(source), ["two"]);
+}
+
+/// Returns the names of the functions with more than one `bug!`. A function ends where the next one starts.
+fn functions_with_several_bugs(source: &str) -> Vec<String> {
+    let lines: Vec<_> = source.lines().filter_map(|it| it.split("//").next()).collect();
+    let code = lines.join("\n").replace("debug!", "");
+    let functions = code.split("fn ").skip(1).filter(|it| 1 < it.matches("bug!(").count());
+    functions.filter_map(|it| it.split(['(', '<']).next()).map(str::to_owned).collect()
+}
+
 /// These words hide the subject of a sentence. Write "the leader", "the client agent" or "this connection"
 /// instead.
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! The code checks for a bug of [`Bug`] with `bug!(R01)`. Without the cargo feature `planted-bugs`, this is
 //! the constant `false`, and the compiler removes the faulty code. With the feature, a test can switch on
-//! one bug at a time for its thread.
+//! one bug at a time for its thread. A function has at most one `bug!`, at its start or in its result. Longer
+//! faulty code belongs in a module called `planted`.
 //!
 //! The planted bug is a thread-local variable, although the crates under `core/` have no other global
 //! state. A bug can be anywhere, from a checksum to an election, and an argument for it would remain in
@@ -301,7 +302,7 @@ fn names_are_unique_and_bugs_that_cannot_be_planted_have_a_reason() {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn a_bug_is_planted_only_while_its_test_runs() {
-    let planted = || (bug!(R01), bug!(R02));
+    let planted = || (bug!(R01), is_planted(Bug::R02));
     assert_eq!(planted(), (false, false));
     assert_eq!(with(Bug::R01, planted), (true, false));
     let panicked = std::panic::catch_unwind(|| with(Bug::R02, || panic!("found")));

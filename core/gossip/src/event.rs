@@ -31,9 +31,7 @@ impl Events {
 
     /// Adds an event. Returns whether it is new.
     fn insert(&mut self, event: Event, window: u64) -> bool {
-        if !bug!(G13) {
-            self.clock.witness(event.ltime);
-        }
+        self.witness(event.ltime);
         let oldest = LTime((self.clock.time().0 + 1).saturating_sub(window)).max(self.begin);
         if event.ltime < oldest {
             return false;
@@ -45,6 +43,13 @@ impl Events {
             same.push(event);
         }
         !known || bug!(G13)
+    }
+
+    /// Advances the Lamport clock past `ltime`.
+    fn witness(&mut self, ltime: LTime) {
+        if !bug!(G13) {
+            self.clock.witness(ltime);
+        }
     }
 
     /// The times and hashes of the events. A hash of zero stands for all events before that time.

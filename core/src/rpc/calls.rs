@@ -267,7 +267,8 @@ impl Calls {
     ) {
         let repeatable = pending.call.is_repeatable()
             || !error.maybe_executed()
-            || pending.is_repeated_by_mistake();
+            || pending.repeats_proposal_by_mistake()
+            || pending.repeats_wan_call_by_mistake();
         // If two servers in a row know no leader, there is none.
         let leaderless = (pending.error, error) == (RpcError::NoLeader, RpcError::NoLeader);
         if !repeatable || leaderless || error.is_final() {
@@ -370,10 +371,14 @@ impl PendingCall {
         request.path.ends_with(TRANSFER_LEADER)
     }
 
-    /// Planted mistakes: a call that may have been executed is sent again.
-    fn is_repeated_by_mistake(&self) -> bool {
+    /// Planted bug: a proposal that may have been executed is sent again.
+    fn repeats_proposal_by_mistake(&self) -> bool {
         bug!(K12) && matches!(self.call, Call::Propose(_))
-            || bug!(D04) && self.call.channel() == Channel::Wan
+    }
+
+    /// Planted bug: a call that another datacenter may have executed is sent again.
+    fn repeats_wan_call_by_mistake(&self) -> bool {
+        bug!(D04) && self.call.channel() == Channel::Wan
     }
 }
 

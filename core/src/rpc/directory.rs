@@ -74,6 +74,14 @@ impl KnownServer {
         &self.tags
     }
 
+    /// Sorts healthy servers first, then unreachable ones, then those that the pool has declared dead.
+    fn penalty(&self, now: Instant) -> (bool, bool) {
+        if bug!(D05) {
+            return (false, false);
+        }
+        (!self.is_alive(), now < self.unreachable_until)
+    }
+
     pub(crate) const fn failed_at(&self) -> Option<Instant> {
         self.failed_at
     }
@@ -234,14 +242,12 @@ impl ServerDirectory {
         datacenter: &str,
         tried: &BTreeSet<ServerId>,
     ) -> Option<(ServerId, &Arc<str>)> {
-        let unreachable = |it: &KnownServer| now < it.unreachable_until;
         if bug!(D03) && self.has_unreachable_datacenter(now) {
             return None;
         }
         let rank = |(_, it): &(ServerId, &KnownServer)| {
             let distance = it.distance.map_or(u32::MAX, distance_bucket);
-            let avoided = (!it.is_alive() && !bug!(D05), unreachable(it) && !bug!(D05));
-            (avoided, it.tags.fresh, distance, it.tie_breaker)
+            (it.penalty(now), it.tags.fresh, distance, it.tie_breaker)
         };
         let same_cluster =
             |it: &KnownServer| it.tags.cluster.is_none_or(|it| Some(it) == self.cluster);

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use tribune_base::bug;
 
+use crate::planted;
 use crate::segment::Position;
 
 /// The kind of a frame. Zero is not a kind, so unwritten space is not a frame.
@@ -83,26 +84,12 @@ fn covered(bytes: &[u8], end: usize) -> Option<&[u8]> {
 /// The checksum of `bytes` at position `at`. It continues `chain`, the checksum of the frame
 /// before.
 pub(crate) fn checksum(chain: u32, at: Position, bytes: &[u8]) -> u32 {
-    if bug!(W02) || bug!(W03) {
-        return incomplete_checksum(chain, at, bytes);
-    }
+    let (chain, at, bytes) = planted::checksum_inputs(chain, at, bytes);
     let mut place = [0; 16];
     place[..8].copy_from_slice(&at.segment.0.to_le_bytes());
     place[8..].copy_from_slice(&at.offset.to_le_bytes());
     let mut hasher = crc32fast::Hasher::new_with_initial(chain);
     hasher.update(&place);
-    hasher.update(bytes);
-    hasher.finalize()
-}
-
-/// The planted bugs of [`checksum`]. W02: it covers only the body. W03: it neither continues the frame before
-/// nor covers the segment.
-fn incomplete_checksum(chain: u32, at: Position, bytes: &[u8]) -> u32 {
-    let (chain, segment) = if bug!(W03) { (0, 0) } else { (chain, at.segment.0) };
-    let bytes = if bug!(W02) { bytes.get(HEADER_LEN - 4..).unwrap_or_default() } else { bytes };
-    let mut hasher = crc32fast::Hasher::new_with_initial(chain);
-    hasher.update(&segment.to_le_bytes());
-    hasher.update(&at.offset.to_le_bytes());
     hasher.update(bytes);
     hasher.finalize()
 }

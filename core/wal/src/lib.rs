@@ -112,6 +112,7 @@
 #![forbid(unsafe_code)]
 
 mod frame;
+mod planted;
 mod record;
 mod recover;
 mod segment;

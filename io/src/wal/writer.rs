@@ -188,16 +188,22 @@ impl Writer {
         Ok(())
     }
 
-    /// Flushes `segment`. Contains three planted bugs. W04: a failed flush is repeated. W05: the batches are
-    /// reported before the flush. D06: nothing is flushed.
+    /// Makes the batches in `segment` durable.
     fn sync(&self, segment: &dyn Segment) -> io::Result<()> {
         if let Some(seq) = self.buffered_seq.filter(|_| bug!(W05)) {
             _ = self.events.send(Event::Persisted(seq));
         }
-        if bug!(D06) {
-            return Ok(());
-        }
-        segment.sync().or_else(|error| if bug!(W04) { segment.sync() } else { Err(error) })
+        Self::sync_once(segment).or_else(|error| Self::on_sync_error(segment, error))
+    }
+
+    fn sync_once(segment: &dyn Segment) -> io::Result<()> {
+        if bug!(D06) { Ok(()) } else { segment.sync() }
+    }
+
+    /// A failed flush is final. The kernel may have dropped the dirty pages, so a retry could succeed without
+    /// writing them.
+    fn on_sync_error(segment: &dyn Segment, error: io::Error) -> io::Result<()> {
+        if bug!(W04) { segment.sync() } else { Err(error) }
     }
 
     /// Continues in the next segment if it exists and is long enough. Otherwise requests one and

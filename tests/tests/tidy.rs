@@ -221,25 +221,20 @@ fn functions_with_several_bugs(source: &str) -> Vec<String> {
 /// These words hide the subject of a sentence. Write "the leader", "the client agent" or "this connection"
 /// instead.
 #[test]
-fn the_number_of_vague_words_does_not_increase() {
-    let own = Path::new(file!()).file_name();
-    let files = sources().into_iter().filter(|it| it.file_name() != own);
-    let count: usize = files
-        .map(|it| fs::read_to_string(it).unwrap().to_lowercase())
-        .map(|text| VAGUE_WORDS.iter().map(|it| text.matches(it).count()).sum::<usize>())
-        .sum();
-    assert!(
-        count <= VAGUE_WORDS_MAX,
-        "the sources contain {count} of the words {VAGUE_WORDS:?}, and {VAGUE_WORDS_MAX} are allowed: \
-         name the subject instead"
-    );
+fn no_source_or_document_contains_a_vague_word() {
+    let mut found = Vec::new();
+    for file in sources().into_iter().chain(documents()).filter(|it| !it.ends_with(file!())) {
+        let text = fs::read_to_string(&file).unwrap().to_lowercase();
+        for (number, line) in (1..).zip(text.lines()) {
+            let words = VAGUE_WORDS.iter().filter(|it| line.contains(**it));
+            found.extend(words.map(|word| format!("{}:{number}: {word}", file.display())));
+        }
+    }
+    assert!(found.is_empty(), "name the subject instead: {found:#?}");
 }
 
-const VAGUE_WORDS: &[&str] = &["whoever", "whatever", "somebody", "nobody", "everybody", "anybody"];
-
-/// The number of vague words in the sources. Lower it after removing some. With 0, the test prints the
-/// current number.
-const VAGUE_WORDS_MAX: usize = 199;
+const VAGUE_WORDS: &[&str] =
+    &["whoever", "whatever", "whom", "somebody", "nobody", "everybody", "anybody"];
 
 /// Returns the dependencies of `package` without its development dependencies.
 fn dependencies(package: &str) -> Vec<String> {
@@ -260,6 +255,14 @@ fn sources() -> Vec<PathBuf> {
     }
     files.sort();
     files
+}
+
+/// Returns the Markdown files of the project and of its packages.
+fn documents() -> Vec<PathBuf> {
+    let folders = LAYERS.iter().map(|(package, ..)| *package).chain([".", "docs", "fuzz"]);
+    let entries = folders.filter_map(|it| fs::read_dir(root().join(it)).ok()).flatten();
+    let paths = entries.map(|it| it.unwrap().path());
+    paths.filter(|it| it.extension().is_some_and(|it| it == "md")).collect()
 }
 
 fn walk(folder: &Path, files: &mut Vec<PathBuf>) {

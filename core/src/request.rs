@@ -84,6 +84,7 @@ pub fn step(
         }
         Plan::Write(mut write) => {
             write.identify(new_id);
+            write.set_author(request, &view.context, &view.snapshot);
             Step::Submit(Call::Write(write))
         }
         Plan::Lock(lock) => Step::Submit(Call::Lock(lock)),

@@ -16,6 +16,11 @@ fn the_commands_of_the_first_steps_succeed() {
 }
 
 #[test]
+fn the_commands_for_the_history_of_keys_succeed() {
+    run("docs/history.md");
+}
+
+#[test]
 fn the_commands_for_clusters_succeed() {
     run("server/README.md");
 }

@@ -34,7 +34,16 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (
         "core/api",
         &["acl", "base", "local", "raft", "state", "ui"],
-        &["bytes", "minicbor", "percent-encoding", "regex", "serde", "serde_json", "thiserror"],
+        &[
+            "bytes",
+            "chrono",
+            "minicbor",
+            "percent-encoding",
+            "regex",
+            "serde",
+            "serde_json",
+            "thiserror",
+        ],
     ),
     (
         "core",
@@ -95,6 +104,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "rustix",
             "serde",
             "serde_json",
+            "similar",
             "thiserror",
             "tokio",
             "tracing",

@@ -69,6 +69,7 @@ modules! {
     session Session,
     coordinate Coordinate,
     changes Changes,
+    history History,
     operator Operator,
     agent,
     event,

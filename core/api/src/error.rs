@@ -27,6 +27,7 @@ use std::borrow::Cow;
 use tribune_base::id::Index;
 use tribune_local::{MaintenanceError, RegisterError, UpdateCheckError};
 use tribune_raft::{ChangeError, ProposeError, TransferError};
+use tribune_state::kv_history::Gap;
 use tribune_state::{Reason, Refusal};
 
 use crate::http::Response;
@@ -85,6 +86,10 @@ pub enum Error {
         /// The client's index.
         after: Index,
     },
+
+    /// The history of keys does not go back to the requested moment. Nothing changed.
+    #[error("{0}")]
+    Forgotten(String),
 
     /// The endpoint does not have this method. The response's header `Allow` lists its methods.
     #[error("method {0} not allowed")]
@@ -252,7 +257,7 @@ impl Error {
             Self::UnknownPath | Self::NoWebInterface | Self::NotFound(_) => 404,
             Self::MethodNotAllowed(_) => 405,
             Self::BodyTooSlow => 408,
-            Self::Compacted { .. } => 410,
+            Self::Compacted { .. } | Self::Forgotten(_) => 410,
             Self::BodyTooLarge { .. } | Self::TooLarge(_) => 413,
             Self::Overloaded | Self::TooMany(_) => 429,
             Self::Refused(_)
@@ -334,8 +339,15 @@ impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         match refusal.reason {
             Reason::Invalid => Self::bad(refusal.text),
+            Reason::Forgotten => Self::Forgotten(refusal.text),
             Reason::Conflict | Reason::NameReserved => Self::Refused(refusal.text),
         }
+    }
+}
+
+impl From<Gap> for Error {
+    fn from(gap: Gap) -> Self {
+        Refusal::from(gap).into()
     }
 }
 

@@ -228,7 +228,7 @@ fn check_read_params(ask: &Ask<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn require_key(key: &[u8]) -> Result<(), Error> {
+pub(crate) fn require_key(key: &[u8]) -> Result<(), Error> {
     if key.is_empty() { Err(Error::bad("Missing key name")) } else { Ok(()) }
 }
 

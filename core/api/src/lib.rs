@@ -67,6 +67,7 @@ mod evaluate;
 pub mod event;
 pub mod filter;
 pub mod health;
+pub mod history;
 pub mod http;
 mod json;
 pub mod keyring;

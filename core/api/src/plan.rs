@@ -4,7 +4,10 @@ use minicbor::{Decode, Encode};
 use tribune_acl::Visibility;
 use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::time::Duration;
-use tribune_state::{Command, Entry, Outcome, Reply, Snapshot, combine, prepared_query, session};
+use tribune_state::kv_history::Rule;
+use tribune_state::{
+    Author, Command, Entry, Outcome, Reply, Snapshot, combine, prepared_query, session,
+};
 
 use crate::agent::AgentCall;
 use crate::endpoint;
@@ -49,6 +52,9 @@ pub struct Context {
     pub coordinates: bool,
     /// How many changes of health the servers keep for the web interface.
     pub health_history_max: u32,
+    /// The rules for the history of keys that this server sets when it leads. `None`: it keeps those of the
+    /// cluster.
+    pub kv_history: Option<Vec<Rule>>,
 }
 
 /// What is necessary to answer a request.
@@ -218,6 +224,7 @@ impl Context {
             discovery_max_stale: Duration::ZERO,
             coordinates: true,
             health_history_max: tribune_state::history::HEALTH_MAX,
+            kv_history: None,
         }
     }
 }
@@ -236,6 +243,16 @@ impl Remote {
 }
 
 impl Write {
+    /// Names the client of `request` as the author of the entry, if any keys have a history.
+    pub fn set_author(&mut self, request: &Request<'_>, context: &Context, state: &Snapshot) {
+        // The state of a new server does not have the rules yet.
+        if state.has_kv_history() || context.kv_history.as_ref().is_some_and(|it| !it.is_empty()) {
+            let agent = request.agent.unwrap_or(&context.node).to_owned();
+            let (accessor, address) = (self.caller.accessor, self.caller.address);
+            self.entry.author = Some(Box::new(Author { accessor, address, agent }));
+        }
+    }
+
     /// Sets the id of a new row, if the command creates one. `draw` returns a new id.
     pub fn identify(&mut self, draw: impl FnOnce() -> Uuid) {
         let ([command], WriteAnswer::Id(id @ Uuid(0))) =

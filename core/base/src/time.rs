@@ -107,11 +107,13 @@ fn add_millis(millis: u64, duration: Duration) -> u64 {
 
 impl fmt::Display for WallTime {
     /// Writes the time in UTC, without fractions of a second (RFC 3339): `2026-01-02T03:04:05Z`.
+    /// The format `{:#}` adds milliseconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0 / 1_000;
         let (year, month, day) = date(seconds / 86_400);
         let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
+        if f.alternate() { write!(f, ".{:03}Z", self.0 % 1_000) } else { f.write_str("Z") }
     }
 }
 

@@ -13,7 +13,9 @@ use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
 use tribune_gossip::MemberEvent;
 use tribune_raft::{Change, ProposeError};
-use tribune_state::{Autopilot as Settings, Entry, Permit, autopilot as settings, history};
+use tribune_state::{
+    Autopilot as Settings, Entry, Permit, autopilot as settings, history, kv_history,
+};
 
 use super::consensus::{Consensus, LeaderClock};
 use super::operator;
@@ -106,6 +108,10 @@ impl Leadership {
         let health_max = config.context.health_history_max;
         // This fails only if the server no longer leads. The history then lacks this leader.
         _ = leader.propose(history::Command::Lead { node, term, health_max });
+        if let Some(rules) = leader.cx.config().context.kv_history.clone() {
+            // This fails only if the server no longer leads. The next leader then stores its own.
+            _ = leader.propose(kv_history::Command::Configure(rules));
+        }
     }
 
     /// Executes the duties that are due.

@@ -1,8 +1,11 @@
 //! Log entries.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_base::cbor::{self, Malformed};
+use tribune_base::id::Uuid;
 use tribune_base::time::{LeaderTime, WallTime};
 
 use crate::table::Command;
@@ -22,6 +25,23 @@ pub struct Entry {
     /// The time that deadlines in the state are compared with. Zero: the leader does not know it yet.
     #[n(3)]
     pub clock: LeaderTime,
+    /// The client that made the request. Entries have it only while some keys have a history.
+    #[n(4)]
+    pub author: Option<Box<Author>>,
+}
+
+/// The client that has requested a change.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+pub struct Author {
+    /// The public id of its token, if it has one.
+    #[n(0)]
+    pub accessor: Option<Uuid>,
+    /// Its address. `None`: it uses a Unix socket.
+    #[n(1)]
+    pub address: Option<IpAddr>,
+    /// The node whose agent received the request.
+    #[n(2)]
+    pub agent: String,
 }
 
 /// Why bytes are not a log entry of this release. The server must stop: without the entry, its state
@@ -71,7 +91,7 @@ impl From<Command> for Entry {
 /// Several commands that do not depend on each other.
 impl From<Vec<Command>> for Entry {
     fn from(commands: Vec<Command>) -> Self {
-        Self { stamp: WallTime(0), atomic: false, commands, clock: LeaderTime(0) }
+        Self { stamp: WallTime(0), atomic: false, commands, clock: LeaderTime(0), author: None }
     }
 }
 

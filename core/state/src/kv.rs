@@ -8,6 +8,7 @@
 //! `lock.rs` has the locks of keys, their delays, and keys that expire. `queue.rs` has the sessions that wait
 //! for a lock.
 
+mod difference;
 mod entry;
 mod lock;
 mod queue;
@@ -24,6 +25,7 @@ use tribune_base::id::{Index, SessionId};
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::{Key, Tree};
 
+pub(crate) use self::difference::{apply_difference, differences};
 pub use self::entry::{Entry, Expiry, Lock};
 use self::entry::{Keyed, Parts, Row, SearchKey};
 pub use self::lock::Availability;

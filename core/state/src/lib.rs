@@ -42,9 +42,11 @@ pub mod autopilot;
 pub mod catalog;
 pub mod change_log;
 pub mod coordinate;
+mod difference;
 pub mod entry;
 pub mod history;
 pub mod kv;
+pub mod kv_history;
 pub mod outcome;
 mod permit;
 pub mod prepared_query;
@@ -64,7 +66,7 @@ pub use catalog::{
     Check, Definition, Deregistration, HealthInstance, Instance, Node, NodeServices, OwnedInstance,
     Registration, Service, ServiceAddress, Status, Weights, aggregate,
 };
-pub use entry::{DecodeError, Entry};
+pub use entry::{Author, DecodeError, Entry};
 pub use outcome::{Outcome, Reason, Refusal, Reply, combine, has_failed};
 pub use permit::Permit;
 pub use prepared_query::{PreparedQuery, ServiceQuery};

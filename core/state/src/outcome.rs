@@ -47,6 +47,9 @@ pub enum Reason {
     /// Another node has the name, and its agent is alive.
     #[n(2)]
     NameReserved,
+    /// The command needs versions of keys that the history does not have.
+    #[n(3)]
+    Forgotten,
 }
 
 /// Whether the command was refused, or its condition did not hold.

@@ -11,6 +11,7 @@ use tribune_base::time::{Duration, LeaderTime, WallTime};
 use crate::catalog::{
     Check, Definition, Deregistration, Registration, Service, ServiceAddress, Status, Weights, fold,
 };
+use crate::kv_history::{self, Keys, Moment, Rule};
 use crate::prepared_query::{Failover, PreparedQuery, ServiceQuery, Template};
 use crate::store::{Applied, Store};
 use crate::{
@@ -57,6 +58,29 @@ pub(crate) fn kv_command() -> impl Strategy<Value = kv::Command> {
         2 => key().prop_map(|key| Delete { key }),
         1 => (key(), index()).prop_map(|(key, index)| DeleteCas { key, index }),
         1 => "[ab]?(/[ab])?/?".prop_map(|it| DeleteTree { prefix: it.into() }),
+    ]
+}
+
+pub(crate) fn keys() -> impl Strategy<Value = Keys> {
+    prop_oneof![key().prop_map(Keys::one), "([ab]/?)?".prop_map(|it| Keys::under(it.into()))]
+}
+
+pub(crate) fn history_command() -> impl Strategy<Value = kv_history::Command> {
+    use kv_history::Command::{Configure, Expire, Rollback};
+    let rule = ("(a/?)?", 0..5_u32, 0..9_u64).prop_map(|(prefix, versions_max, seconds)| Rule {
+        prefix: prefix.into(),
+        versions_max,
+        age_max: Duration::from_secs(seconds),
+    });
+    let index = || (0..20_u64).prop_map(Index);
+    prop_oneof![
+        prop::collection::vec(rule, 0..4).prop_map(Configure),
+        (keys(), index(), prop::option::of(index())).prop_map(|(keys, to, cas)| Rollback {
+            keys,
+            to: Moment::Index(to),
+            cas
+        }),
+        Just(Expire),
     ]
 }
 
@@ -335,6 +359,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         6 => queue_command().prop_map(Command::from).boxed(),
         4 => session_command().prop_map(Command::from).boxed(),
         12 => catalog_command().prop_map(Command::from).boxed(),
+        4 => history_command().prop_map(Command::from).boxed(),
         1 => set_autopilot().prop_map(Command::from).boxed(),
         3 => query_command().prop_map(Command::from).boxed(),
         6 => operation().prop_map(Command::from).boxed(),
@@ -355,7 +380,7 @@ pub(crate) fn entry() -> impl Strategy<Value = Entry> {
     prop_oneof![
         20 => (command(), clock()).prop_map(|(it, clock)| Entry { clock, ..it.into() }),
         3 => (several, clock()).prop_map(|((commands, atomic), clock)| {
-            Entry { stamp: WallTime(7), atomic, commands, clock }
+            Entry { stamp: WallTime(7), atomic, clock, ..commands.into() }
         }),
     ]
 }
@@ -379,6 +404,7 @@ pub(crate) fn topics() -> Vec<Topic> {
         catalog.extend([Catalog::node_services(name), Catalog::node_checks(name)]);
     }
     topics.extend(catalog.into_iter().map(Topic::from));
+    topics.push(kv_history::Topic.into());
     topics.push(session::Topic::All.into());
     topics.extend(NODES.map(|it| session::Topic::node(it).into()));
     topics.extend((1..5).map(|it| session::Topic::One(SessionId(Uuid(it << 64))).into()));
@@ -414,6 +440,7 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
         Topic::PreparedQuery(prepared_query::Topic) => {
             format!("{:?}", state.all().prepared_queries().1.collect::<Vec<_>>())
         }
+        Topic::KvHistory(_) => format!("{:?}", state.kv_history),
         Topic::Coordinate(topic) => match *topic {},
         Topic::Txn(topic) => match *topic {},
         Topic::History(topic) => match *topic {},

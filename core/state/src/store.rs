@@ -8,6 +8,7 @@ use tribune_base::time::LeaderTime;
 
 use crate::entry::Entry;
 use crate::kv;
+use crate::kv_history;
 use crate::outcome::{Outcome, has_failed};
 use crate::table::{Effects, Snapshot, Tx};
 use crate::watch::ChangedTopic;
@@ -40,9 +41,14 @@ impl Store {
         self.state.index = at;
         let (state, effects) = (&mut self.state, Effects::new(at));
         let mut tx = Tx { state, stamp: entry.stamp, effects };
-        let outcomes: Vec<_> =
-            entry.commands.iter().map(|it| Snapshot::apply(&mut tx, it)).collect();
+        let execute = |command| {
+            let outcome = Snapshot::apply(&mut tx, command);
+            kv_history::record(&mut tx, entry.author.as_deref());
+            outcome
+        };
+        let outcomes: Vec<_> = entry.commands.iter().map(execute).collect();
         kv::grant_freed_locks(&mut tx);
+        kv_history::record(&mut tx, None);
         let mut effects = tx.effects;
         if let Some(before) = before
             && outcomes.iter().any(has_failed)

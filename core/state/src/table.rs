@@ -96,6 +96,7 @@ pub struct Effects {
     /// The keys with waiters whose lock or lock delay has ended.
     pub(crate) freed_locks: Vec<Key>,
     touched: Vec<ChangedTopic>,
+    taken_len: usize,
     topics: BTreeSet<Topic>,
     changes: VecDeque<Change>,
 }
@@ -110,6 +111,7 @@ impl Effects {
             former_nodes,
             freed_locks: Vec::new(),
             touched,
+            taken_len: 0,
             topics,
             changes: VecDeque::new(),
         }
@@ -119,6 +121,11 @@ impl Effects {
     /// and `new` the one after it.
     pub(crate) fn change_key(&mut self, old: Option<kv::Entry>, new: Option<kv::Entry>) {
         self.touched.push(ChangedTopic::Key { old, new });
+    }
+
+    /// The changes of keys since the last call, in their order.
+    pub(crate) fn take_key_changes(&mut self) -> &[ChangedTopic] {
+        &self.touched[std::mem::replace(&mut self.taken_len, self.touched.len())..]
     }
 
     /// Wakes the blocking queries that wait for `topic`.
@@ -280,5 +287,6 @@ tables! {
     5 autopilot      Autopilot
     6 coordinate     Coordinate
     7 txn            Txn
+    9 kv_history     KvHistory
     13 history       History
 }

@@ -11,11 +11,12 @@ use tribune_base::cbor;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{Index, NodeId, SessionId, Term, Uuid};
 use tribune_base::time::{Duration, LeaderTime, WallTime};
+use tribune_state::kv_history::{self, Keys, Moment, Rule};
 use tribune_state::prepared_query::{self, Failover, PreparedQuery, ServiceQuery, Template};
 use tribune_state::{
-    Autopilot, Check, Command, Definition, Deregistration, Entry, Node, Outcome, Reason, Refusal,
-    Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights, autopilot,
-    catalog, coordinate, history, kv, session, txn,
+    Author, Autopilot, Check, Command, Definition, Deregistration, Entry, Node, Outcome, Reason,
+    Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights,
+    autopilot, catalog, coordinate, history, kv, session, txn,
 };
 
 fn map(key: &str) -> Option<BTreeMap<String, String>> {
@@ -258,6 +259,33 @@ fn snapshot() -> Vec<u8> {
     store.view().to_chunks().concat()
 }
 
+/// The commands and records of the history of keys, with an author.
+fn history_of_keys(line: &mut impl FnMut(&str, &[u8])) {
+    use kv_history::Command::{Configure, Expire, Rollback};
+    let rule = Rule { prefix: "a".into(), versions_max: 9, age_max: Duration::from_secs(60) };
+    let rollback = |to| Rollback { keys: Keys::under("a".into()), to, cas: Some(Index(9)) };
+    let entries: [(_, Entry); _] = [
+        ("configure history", Configure(vec![rule]).into()),
+        (
+            "set with author",
+            kv::Command::Set { key: "a".into(), value: "v".into(), flags: 7 }.into(),
+        ),
+        ("roll back to index", rollback(Moment::Index(Index(1))).into()),
+        ("roll back to time", rollback(Moment::Time(WallTime(5))).into()),
+        ("expire versions", Expire.into()),
+    ];
+    let author =
+        Author { accessor: Some(Uuid(5)), address: Some([10, 0, 0, 1].into()), agent: "n1".into() };
+    let mut store = Store::default();
+    for (name, entry) in entries {
+        let entry = Entry { author: Some(author.clone().into()), ..entry };
+        line(name, &entry.encode());
+        store.apply(store.index().next(), &entry);
+    }
+    line("snapshot with versions", &store.view().to_chunks().concat());
+    line("forgotten", &cbor::encode(&Reason::Forgotten));
+}
+
 #[test]
 fn formats_keep_their_bytes() {
     let mut text = String::new();
@@ -270,10 +298,12 @@ fn formats_keep_their_bytes() {
             atomic: false,
             commands: vec![command],
             clock: LeaderTime(5_000),
+            author: None,
         };
         line(name, &entry.encode());
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }
+    history_of_keys(&mut line);
     line("atomic", &Entry { atomic: true, ..Vec::new().into() }.encode());
     let refusal = |reason| Err(Refusal { reason, text: "no".into() });
     let reasons = [Reason::Conflict, Reason::Invalid, Reason::NameReserved].map(refusal);

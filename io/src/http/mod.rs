@@ -309,6 +309,7 @@ fn write_timer(call: &Call) -> Option<Timer> {
         | Command::Autopilot(_)
         | Command::Coordinate(_)
         | Command::Txn(_)
+        | Command::KvHistory(_)
         | Command::History(_) => None,
     }
 }

@@ -194,6 +194,7 @@ pub(super) fn context(config: &Config) -> Context {
         discovery_max_stale: config.discovery_max_stale,
         coordinates: !config.disable_coordinates,
         health_history_max: config.limits.health_history,
+        kv_history: config.kv_history.clone(),
         ..Context::new(&config.datacenter, &config.node_name)
     }
 }

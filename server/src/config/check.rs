@@ -119,6 +119,7 @@ impl Checker<'_> {
             raft: self.raft(),
             autopilot: self.autopilot(),
             kv_replication,
+            kv_history: self.kv_history(),
             gossip_lan: self.gossip("gossip_lan"),
             gossip_wan: self.gossip("gossip_wan"),
             encrypt: self.encrypt(),

@@ -186,6 +186,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("raft_trailing_logs", Int),
     unneeded("raft_boltdb", Raw),
     unneeded("raft_logstore", Raw),
+    honoured("kv_history", Blocks),
     honoured("kv_replication.source_datacenter", Text),
     honoured("kv_replication.prefixes", Texts),
     honoured("autopilot.cleanup_dead_servers", Bool),

@@ -28,7 +28,10 @@ impl Settings {
     /// Merges `settings` into the existing ones, with priority over them.
     pub(crate) fn add(&mut self, origin: &str, settings: Vec<(&'static Key, Setting)>) {
         for (key, setting) in settings {
-            if let Setting::Blocks(blocks) = setting {
+            // Definitions of services, checks and watches keep their origins, for a reload.
+            if key.support != Support::Honoured
+                && let Setting::Blocks(blocks) = setting
+            {
                 let definition = |value| Definition { origin: origin.to_owned(), value };
                 let definitions = self.definitions.entry(key.path).or_default();
                 definitions.extend(blocks.into_iter().map(definition));
@@ -92,6 +95,11 @@ impl Settings {
         map.clone()
     }
 
+    pub(crate) fn blocks(&self, path: &str) -> Option<&[Value]> {
+        let Setting::Blocks(blocks) = self.setting(path)? else { panic!("{path} is not a block") };
+        Some(blocks)
+    }
+
     pub(crate) fn definitions(&self, path: &str) -> &[Definition] {
         self.definitions.get(path).map_or(&[], Vec::as_slice)
     }
@@ -140,6 +148,10 @@ fn merge_settings(before: Setting, after: Setting) -> Setting {
         (Setting::Texts(mut all), Setting::Texts(more)) => {
             all.extend(more);
             Setting::Texts(all)
+        }
+        (Setting::Blocks(mut all), Setting::Blocks(more)) => {
+            all.extend(more);
+            Setting::Blocks(all)
         }
         (Setting::TextMap(mut all), Setting::TextMap(more)) => {
             all.extend(more);

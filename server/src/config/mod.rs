@@ -13,6 +13,7 @@
 mod address;
 mod check;
 mod definition;
+mod history;
 mod host;
 mod key;
 mod merge;

@@ -14,6 +14,7 @@ use tribune_core::config::KvReplication;
 use tribune_io::gossip::Key;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
+use tribune_state::kv_history::Rule;
 
 use super::schema::Setting;
 
@@ -75,6 +76,8 @@ pub struct Config {
     pub raft: Raft,
     /// Settings for replicating keys from another datacenter, if configured.
     pub kv_replication: Option<KvReplication>,
+    /// The rules for the history of keys. `None` keeps those of the cluster.
+    pub kv_history: Option<Vec<Rule>>,
     /// The initial autopilot settings of a new cluster.
     pub autopilot: Autopilot,
     /// Timing of gossip in the LAN pool.

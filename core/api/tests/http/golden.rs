@@ -27,7 +27,9 @@ use regex::Regex;
 use tribune_api::http::{Content, Method, Response};
 use tribune_api::plan::{Caller, Plan, Query, plan};
 use tribune_base::id::Index;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, WallTime};
+use tribune_state::Entry;
+use tribune_state::kv_history::{Command::Configure, Rule};
 
 use crate::server::{Server, request};
 
@@ -74,6 +76,11 @@ fn coordinate() {
 #[test]
 fn changes() {
     check("changes.txt");
+}
+
+#[test]
+fn history() {
+    check("history.txt");
 }
 
 #[test]
@@ -142,11 +149,19 @@ struct Script {
 }
 
 impl Script {
-    /// Commands: a method and a path, `index PATH`, `pretty`, `sleep SECONDS`.
+    /// Commands: a method and a path, `index PATH`, `history PREFIX`, `pretty`, `sleep SECONDS`.
     fn run(&mut self, command: &str, body: String) -> String {
         let (word, rest) = command.split_once(' ').unwrap_or((command, ""));
         match word {
             "index" => self.index(rest),
+            "history" => {
+                let age_max = Duration::from_secs(3_600);
+                let rule = Rule { prefix: rest.to_owned().into(), versions_max: 4, age_max };
+                let entry =
+                    Entry { stamp: WallTime(1_767_323_045_678), ..Configure(vec![rule]).into() };
+                self.server.store.apply(self.server.store.index().next(), &entry);
+                "ok".into()
+            }
             "pretty" => {
                 self.server.context.pretty_always = true;
                 "ok".into()

@@ -69,6 +69,7 @@ impl Server {
                     self.id_count += 1;
                     Uuid::from_entropy(self.id_count << 96)
                 });
+                write.set_author(request, &self.context, self.store.view());
                 let index = self.store.index().next();
                 let applied = self.store.apply(index, &write.entry);
                 write.answer.response(index, applied.outcomes, write.pretty)

@@ -3,6 +3,7 @@ use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{SessionId, Uuid};
 
 use super::*;
+use crate::kv_history::{self, Keys, Moment, Rule};
 use crate::prepared_query::PreparedQuery;
 use crate::{
     Command, Registration, Service, Session, Status, Store, autopilot, coordinate, kv,
@@ -40,6 +41,8 @@ fn store() -> Store {
         let session = Session { id: SessionId(Uuid(id)), node: node.into(), ..Session::default() };
         store.next(session::Command::Create(Box::new(session)));
     }
+    let rule = Rule { prefix: "".into(), versions_max: 9, age_max: Default::default() };
+    store.next(kv_history::Command::Configure(vec![rule]));
     for key in ["a/1", "a/2", "b/1"] {
         store.next(kv::Command::Set { key: key.into(), value: key.into(), flags: 0 });
     }
@@ -98,6 +101,10 @@ fn results(reader: Reader<'_>) -> Vec<String> {
             .map(|it| key(it.key()))
             .collect(),
     );
+    let all = Keys::under("".into());
+    note("kv_versions", reader.kv_versions(&all).unwrap().iter().map(|it| key(&it.key)).collect());
+    let found = reader.kv_as_of(&all, Moment::NOW).unwrap();
+    note("kv_as_of", found.iter().map(|it| key(it.key())).collect());
     note("prepared_queries", reader.prepared_queries().1.map(|it| it.id.0.to_string()).collect());
     let found = (1..4).filter_map(|it| reader.prepared_query(Uuid(it)).1);
     note("prepared_query", found.map(|it| it.id.0.to_string()).collect());
@@ -146,6 +153,8 @@ fn a_reader_finds_only_rows_that_its_caller_may_see() {
             "passing: n1/ n1/Web",
             "kv_list: a/1",
             "kv_get: a/1",
+            "kv_versions: a/1",
+            "kv_as_of: a/1",
             "prepared_queries: 1",
             "prepared_query: 1 3",
             "sessions: n2",

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Pair, key, path};
+use super::{Pair, history, key, path};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::table;
 use crate::cli::target::Target;
@@ -11,6 +11,9 @@ use crate::cli::terminal::{Failure, Terminal};
 /// Print the value of a key, or list keys
 #[derive(Args, Debug)]
 pub(crate) struct Get {
+    /// Read the history: an index, a time such as 2026-01-02T15:04:05Z, or an age such as 90m.
+    #[arg(long, value_name = "moment", conflicts_with = "keys")]
+    at: Option<String>,
     /// Print the value encoded as base64.
     #[arg(long)]
     base64: bool,
@@ -54,7 +57,13 @@ impl Get {
             return Ok(());
         }
         let query: &[_] = if self.recurse { &[("recurse", "")] } else { &[] };
-        let reply = client.get(&path(key), query).map_err(|error| failed(error.to_string()))?;
+        let reply = match self.at.as_deref().map(history::moment) {
+            Some(at) => {
+                client.get(&format!("/v1/history/kv/{key}"), &[query, &[("at", &at)]].concat())
+            }
+            None => client.get(&path(key), query),
+        };
+        let reply = reply.map_err(|error| failed(error.to_string()))?;
         let pairs: Vec<Pair> = found(reply).map_err(failed)?;
         match pairs.as_slice() {
             [] if !self.recurse => Err(Failure::new(format!("Error! No key exists at: {key}"))),

@@ -3,6 +3,7 @@
 mod delete;
 mod export;
 mod get;
+mod history;
 mod import;
 mod put;
 mod replication;
@@ -17,22 +18,28 @@ use super::terminal::{Failure, Terminal};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Kv {
     Delete(delete::Delete),
+    Diff(history::Diff),
     Export(export::Export),
     Get(get::Get),
+    History(history::History),
     Import(import::Import),
     Put(put::Put),
     Replication(replication::Replication),
+    Rollback(history::Rollback),
 }
 
 impl Kv {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
             Self::Delete(command) => command.run(terminal),
+            Self::Diff(command) => command.run(terminal),
             Self::Export(command) => command.run(terminal),
             Self::Get(command) => command.run(terminal),
+            Self::History(command) => command.run(terminal),
             Self::Import(command) => command.run(terminal),
             Self::Put(command) => command.run(terminal),
             Self::Replication(command) => command.run(terminal),
+            Self::Rollback(command) => command.run(terminal),
         }
     }
 }

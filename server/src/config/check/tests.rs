@@ -330,3 +330,16 @@ fn gossip_encryption_is_verified_unless_switched_off() {
     assert_eq!(own.key.map(|it| it.to_base64()).as_deref(), Some(text));
     assert!(!own.verify_incoming && !own.verify_outgoing && !own.keyring_file);
 }
+
+#[test]
+fn the_rules_for_the_history_of_all_sources_apply() {
+    let count =
+        |a, b| build(&["data_dir = \"/nowhere\"", a, b]).unwrap().kv_history.map(|it| it.len());
+    let two = "kv_history { prefix = \"a\" }\nkv_history { prefix = \"b\" }";
+    assert_eq!(count(two, "kv_history = [{ prefix = \"\" }]"), Some(3));
+    assert_eq!((count("", ""), count("kv_history = []", "")), (None, Some(0)));
+    check(&[
+        ("kv_history { max_age = \"1h\" }", "kv_history: missing field `prefix`"),
+        (&two.replace('b', "a"), "kv_history: the prefix \"a\" has two rules"),
+    ]);
+}

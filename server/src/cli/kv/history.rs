@@ -1,0 +1,238 @@
+//! `tribune kv history`, `tribune kv diff` and `tribune kv rollback`
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::Args;
+use serde::Deserialize;
+use similar::TextDiff;
+use tribune_base::time::WallTime;
+use tribune_base::{duration, json};
+
+use super::{Pair, key};
+use crate::cli::client::{Client, Reply, RequestError};
+use crate::cli::table;
+use crate::cli::target::Target;
+use crate::cli::terminal::{Failure, Terminal};
+
+/// List the versions of a key with their authors, newest first
+#[derive(Args, Debug)]
+pub(crate) struct History {
+    /// List at most this many versions.
+    #[arg(long, value_name = "int")]
+    limit: Option<u64>,
+    #[command(flatten)]
+    keys: Keys,
+}
+
+/// Show how keys have changed since an index or a time
+#[derive(Args, Debug)]
+pub(crate) struct Diff {
+    /// The earlier moment: an index, a time such as 2026-01-02T15:04:05Z, or an age such as 90m.
+    #[arg(long, value_name = "moment")]
+    from: Option<String>,
+    /// The later moment. The default is now.
+    #[arg(long, value_name = "moment")]
+    to: Option<String>,
+    #[command(flatten)]
+    keys: Keys,
+}
+
+/// Give keys the values that they had at an index or a time
+#[derive(Args, Debug)]
+pub(crate) struct Rollback {
+    /// An index, a time such as 2026-01-02T15:04:05Z, or an age such as 90m.
+    #[arg(long, value_name = "moment")]
+    to: Option<String>,
+    /// Show what would change, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    keys: Keys,
+}
+
+#[derive(Args, Debug)]
+struct Keys {
+    /// Include all keys that start with the given prefix.
+    #[arg(long)]
+    recurse: bool,
+    #[command(flatten)]
+    target: Target,
+    #[arg(value_name = "KEY_OR_PREFIX")]
+    args: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Version {
+    key: String,
+    index: u64,
+    time: Option<String>,
+    author: Option<Author>,
+    deleted: bool,
+    value: Option<String>,
+    session: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Author {
+    #[serde(rename = "AccessorID")]
+    accessor: Option<String>,
+    address: Option<String>,
+    agent: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Difference {
+    key: String,
+    old: Option<Pair>,
+    new: Option<Pair>,
+}
+
+impl History {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let limit = self.limit.map(|it| it.to_string());
+        let reply = self.keys.request(terminal, "versions", &[("limit", limit)])?;
+        let versions: Vec<Version> = reply.json().map_err(failed)?;
+        if versions.is_empty() {
+            return Err(format!("Error! No versions exist at: {}", self.keys.name()?).into());
+        }
+        let heading = ["Index", "Time", "Token", "Address", "Agent", "Key", "Value"];
+        let rows = versions.into_iter().map(Version::row);
+        terminal
+            .line(table::columns([heading.map(str::to_owned).to_vec()].into_iter().chain(rows)));
+        Ok(())
+    }
+}
+
+impl Diff {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let from = self.from.as_deref().ok_or_else(|| Failure::new("Error! Missing -from flag"))?;
+        let query = [("from", Some(moment(from))), ("to", self.to.as_deref().map(moment))];
+        let reply = self.keys.request(terminal, "diff", &query)?;
+        let differences: Vec<Difference> = reply.json().map_err(failed)?;
+        differences.iter().for_each(|it| terminal.line(it.unified()));
+        Ok(())
+    }
+}
+
+impl Rollback {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let to = self.to.as_deref().ok_or_else(|| Failure::new("Error! Missing -to flag"))?;
+        let to = ("to", Some(moment(to)));
+        let reply = self.keys.request(terminal, "diff", std::slice::from_ref(&to))?;
+        let index = reply.index.unwrap_or_default();
+        let differences: Vec<Difference> = reply.json().map_err(failed)?;
+        if differences.is_empty() {
+            terminal.line("Nothing to roll back: the keys are as they were then");
+            return Ok(());
+        }
+        // With the condition, the rollback makes exactly the changes that are printed.
+        let query = [to, ("cas", Some(index.to_string()))];
+        if !self.dry_run
+            && !self.keys.request(terminal, "rollback", &query)?.applied().map_err(failed)?
+        {
+            return Err(Failure::new("Error! The keys have just changed. Nothing was rolled back"));
+        }
+        differences.iter().for_each(|it| terminal.line(it.unified()));
+        if !self.dry_run {
+            terminal
+                .line(format!("Success! Rolled back. To undo this, roll back with -to={index}"));
+        }
+        Ok(())
+    }
+}
+
+impl Keys {
+    fn name(&self) -> Result<&str, Failure> {
+        match self.args.as_slice() {
+            [] => Err(Failure::new("Error! Missing KEY argument")),
+            [argument] => Ok(key(argument)),
+            args => Err(format!("Too many arguments (expected 1, got {})", args.len()).into()),
+        }
+    }
+
+    /// Sends a request to an endpoint under `/v1/history`, with the parameters that have a value.
+    fn request(
+        &self,
+        terminal: &Terminal<'_>,
+        endpoint: &str,
+        query: &[(&str, Option<String>)],
+    ) -> Result<Reply, Failure> {
+        let path = format!("/v1/history/{endpoint}/{}", self.name()?);
+        let client = Client::new(&self.target, terminal)
+            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let query = query.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+        let query: Vec<_> = query.chain(self.recurse.then_some(("recurse", ""))).collect();
+        let is_write = endpoint == "rollback";
+        if is_write { client.put(&path, &query, "") } else { client.get(&path, &query) }
+            .map_err(failed)
+    }
+}
+
+impl Version {
+    fn row(self) -> Vec<String> {
+        let value = json::base64_decode(&self.value.unwrap_or_default()).unwrap_or_default();
+        let value = match str::from_utf8(&value) {
+            _ if self.deleted => "(deleted)".to_owned(),
+            Ok(text) if text.len() <= VALUE_LEN_MAX && !text.contains(char::is_control) => {
+                text.to_owned()
+            }
+            Ok(_) | Err(_) => format!("({} bytes)", value.len()),
+        };
+        let lock = self.session.map(|it| format!(" (locked by {it})")).unwrap_or_default();
+        let Author { accessor, address, agent } = self.author.unwrap_or_default();
+        let optional =
+            [self.time, accessor, address, agent].map(|it| it.unwrap_or_else(|| "-".to_owned()));
+        [self.index.to_string()]
+            .into_iter()
+            .chain(optional)
+            .chain([self.key, value + &lock])
+            .collect()
+    }
+}
+
+impl Difference {
+    /// The difference in the format of `diff -u`.
+    fn unified(&self) -> String {
+        let sides = [self.old.as_ref(), self.new.as_ref()];
+        let [old, new] = sides.map(|it| match it {
+            None => "absent".to_owned(),
+            Some(it) if it.flags == 0 => format!("index {}", it.modify_index),
+            Some(it) => format!("index {}, flags {}", it.modify_index, it.flags),
+        });
+        let lines = match sides.map(|it| String::from_utf8(it.map(Pair::value).unwrap_or_default()))
+        {
+            [old, new] if old == new => String::new(),
+            [Ok(old), Ok(new)] => {
+                let diff = TextDiff::configure().timeout(COMPARE_MAX).diff_lines(&old, &new);
+                diff.unified_diff().missing_newline_hint(false).to_string()
+            }
+            _ => "Binary values differ".to_owned(),
+        };
+        let key = &self.key;
+        format!("--- {key} ({old})\n+++ {key} ({new})\n{lines}").trim_end_matches('\n').to_owned()
+    }
+}
+
+/// Converts an age to a time. The agent parses indexes and times.
+pub(super) fn moment(text: &str) -> String {
+    match duration::parse(text) {
+        Ok(age) if text != "0" => {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            format!("{:#}", WallTime(0) + now.saturating_sub(age))
+        }
+        Ok(_) | Err(_) => text.to_owned(),
+    }
+}
+
+fn failed(error: RequestError) -> Failure {
+    Failure::new(format!("Error! {error}"))
+}
+
+/// The list of versions shows only the length of longer values.
+const VALUE_LEN_MAX: usize = 60;
+
+/// After this time, the comparison of two values no longer searches for the shortest difference.
+const COMPARE_MAX: Duration = Duration::from_secs(1);

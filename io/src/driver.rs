@@ -3,7 +3,7 @@
 //!
 //! The loop is the same in production and in the simulator, because it uses the disk, the network and
 //! the checks only through [`Wal`], [`Storage`], [`Net`] and [`Checks`]. One task owns the [`Agent`], and
-//! other tasks send it messages through a [`AgentHandle`]. The connections to other agents are tasks of the
+//! other tasks send it messages through an [`AgentHandle`]. The connections to other agents are tasks of the
 //! same runtime, which has one thread in production. So frames reach the [`Agent`] without a thread switch.
 
 mod snapshots;

@@ -91,7 +91,7 @@ impl Pool {
         Self::with_members(config, me, seed, now, MemberTable::default())
     }
 
-    /// A member that knows all members in `members`. For simulations that start with a complete pool.
+    /// A member that already knows `members`. For simulations that start with a complete pool.
     pub fn with_members(
         config: impl Into<Arc<Config>>,
         me: Identity,

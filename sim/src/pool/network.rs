@@ -174,7 +174,7 @@ impl Network {
         network
     }
 
-    /// Adds a member that knows the members of `members`. Returns its number.
+    /// Adds a member that already knows `members`. Returns its number.
     pub fn add(
         &mut self,
         config: impl Into<Arc<Config>>,

@@ -28,11 +28,9 @@ impl Clock {
 
     /// Waits until `deadline` in the time of the core. [`Instant::NEVER`] never arrives.
     pub async fn sleep_until(&self, deadline: Instant) {
-        // Tokio limits its timers to a few years, and the addition to its clock must not overflow.
-        let since_start = deadline.since_start().min(Duration::from_secs(365 * 86_400));
-        tokio::time::sleep_until(self.start + since_start).await;
-        if deadline == Instant::NEVER {
-            std::future::pending::<()>().await;
+        match self.start.checked_add(deadline.since_start()) {
+            Some(at) if deadline != Instant::NEVER => tokio::time::sleep_until(at).await,
+            _ => std::future::pending().await,
         }
     }
 }
@@ -52,4 +50,13 @@ pub fn wall() -> WallTime {
 pub fn age(path: &Path) -> io::Result<Duration> {
     let written = fs::metadata(path)?.modified()?;
     Ok(SystemTime::now().duration_since(written).unwrap_or_default())
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_still_wait_after_the_agent_has_run_for_years() {
+    let clock = Clock::start();
+    tokio::time::advance(Duration::from_secs(3 * 365 * 86_400)).await;
+    let deadline = clock.now() + Duration::from_secs(1);
+    clock.sleep_until(deadline).await;
+    assert!(deadline <= clock.now());
 }

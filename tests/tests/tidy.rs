@@ -142,6 +142,57 @@ fn every_package_is_in_the_table() {
     }
 }
 
+/// The components of an agent: the module in `core/src`, its type, and the components that it may call. All may
+/// use `Cx`. Information in the other direction is an event, which `agent.rs` or `server.rs` dispatches.
+const COMPONENTS: &[(&str, &str, &[&str])] = &[
+    ("membership", "Membership", &[]),
+    ("local", "LocalSync", &[]),
+    ("server/consensus", "Consensus", &[]),
+    ("server/replica", "Replica", &[]),
+    ("leave", "Leave", &["Consensus", "Membership"]),
+    ("server/bootstrap", "Bootstrap", &["Consensus"]),
+    ("server/discovery", "Discovery", &["Consensus", "Membership"]),
+    ("server/read", "Reads", &["Consensus", "Replica"]),
+    ("server/write", "Writes", &["Consensus", "LocalSync", "Replica"]),
+    ("server/leadership", "Leadership", &["Consensus", "Membership", "Replica", "Writes"]),
+];
+
+#[test]
+fn components_of_an_agent_call_only_those_below_them() {
+    let is_component = |name: &&str| {
+        ["Agent", "Server"].contains(name) || COMPONENTS.iter().any(|it| it.1 == *name)
+    };
+    for (module, own, allowed) in COMPONENTS {
+        let folder = root().join("core/src").join(module);
+        let mut files = vec![folder.with_extension("rs")];
+        walk(&folder, &mut files);
+        for file in files {
+            let text = fs::read_to_string(&file).unwrap();
+            let imports = text.split("\nuse ").filter_map(|it| it.split(';').next());
+            let imports =
+                imports.filter(|it| it.starts_with("crate::") || it.starts_with("super::"));
+            let names = imports.flat_map(|it| it.split(|it: char| !it.is_alphanumeric()));
+            for name in names.filter(is_component).filter(|it| it != own) {
+                assert!(allowed.contains(&name), "{} must not use {name}", file.display());
+            }
+        }
+    }
+}
+
+/// All other entries have a caller, whose permissions the leader checks.
+#[test]
+fn only_the_own_work_of_servers_is_proposed_without_a_caller() {
+    let permits = concat!("Permit", "::for_duty");
+    let found: Vec<_> = sources()
+        .into_iter()
+        .filter(|it| fs::read_to_string(it).unwrap().contains(permits))
+        .collect();
+    assert_eq!(
+        found,
+        ["leadership.rs", "write.rs"].map(|it| root().join("core/src/server").join(it))
+    );
+}
+
 #[test]
 fn unsafe_code_is_in_one_file() {
     let mut found = Vec::new();

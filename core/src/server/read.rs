@@ -137,7 +137,9 @@ impl Reads {
     /// A part of the state has changed.
     pub(crate) fn on_change(&mut self, cx: &mut Cx, replica: &Replica, changed: &ChangedTopic) {
         let woken = self.watches.touch(changed);
-        self.wake(cx, replica, woken, false);
+        if !woken.is_empty() {
+            self.wake(cx, replica, woken, false);
+        }
     }
 
     /// Answers the clients whose wait time has passed.
@@ -157,7 +159,7 @@ impl Reads {
 
     fn wake(&mut self, cx: &mut Cx, replica: &Replica, ids: Vec<WatchId>, expired: bool) {
         let mut woken = Vec::with_capacity(ids.len());
-        let mut versions = Versions::new(replica.snapshot());
+        let mut versions = Versions::new(replica.view());
         for WatchId(id) in ids {
             let id = RequestId(id);
             match cx.pending.take(id) {
@@ -186,7 +188,7 @@ impl Reads {
         ids: Vec<RequestId>,
         index: Index,
     ) {
-        let mut versions = Versions::new(replica.snapshot());
+        let mut versions = Versions::new(replica.view());
         let (mut changed, mut expired) = (Vec::new(), Vec::new());
         for id in ids {
             let Some(Pending::Rendering(mut pending)) = cx.pending.take(id) else { continue };
@@ -234,14 +236,14 @@ fn render(
 
 /// The versions of answers in one state. That of a list of keys needs a scan of all its keys, so it is
 /// determined once for all clients that wait for the list.
-struct Versions {
-    snapshot: Snapshot,
+struct Versions<'a> {
+    snapshot: &'a Snapshot,
     /// By prefix.
     lists: BTreeMap<Bytes, Index>,
 }
 
-impl Versions {
-    const fn new(snapshot: Snapshot) -> Self {
+impl<'a> Versions<'a> {
+    const fn new(snapshot: &'a Snapshot) -> Self {
         Self { snapshot, lists: BTreeMap::new() }
     }
 
@@ -249,10 +251,10 @@ impl Versions {
     fn waits(&mut self, read: &Read) -> bool {
         let Query::Kv(kv::Query::Prefix { prefix } | kv::Query::Names { prefix, .. }) = &read.query
         else {
-            return read.waits(&self.snapshot);
+            return read.waits(self.snapshot);
         };
         let version = self.lists.entry(prefix.clone());
-        let version = *version.or_insert_with(|| read.query.index(&self.snapshot));
+        let version = *version.or_insert_with(|| read.query.index(self.snapshot));
         read.min_index != Index(0) && version <= read.min_index
     }
 }
@@ -267,7 +269,7 @@ fn cached_versions_agree_with_the_read_on_whether_it_blocks() {
         let command = Set { key: key.into(), value: Bytes::new(), flags: 0 };
         store.apply(Index(n as u64 + 5), &Command::Kv(command).into());
     }
-    let mut versions = Versions::new(store.snapshot());
+    let mut versions = Versions::new(store.view());
     let queries = ["a/", "b/", "c/"].map(Bytes::from).into_iter().flat_map(|prefix| {
         let names = kv::Query::Names { prefix: prefix.clone(), separator: Bytes::new() };
         let one = kv::Query::One { key: prefix.clone(), raw: false };

@@ -29,7 +29,6 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::task::JoinSet;
-use tribune_api::coordinate::Coordinates;
 use tribune_api::dns::{Config, Elsewhere, ForwardedQuestion, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
@@ -38,8 +37,7 @@ use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Forward, Recipient, Request};
-use tribune_core::{Answer, Call};
-use tribune_state::Snapshot;
+use tribune_core::{Answer, Call, View};
 
 pub use self::recursor::Recursion;
 use self::wire::refuse;
@@ -71,10 +69,8 @@ pub trait Source: Send + Sync + 'static {
 /// The data for the answer to one question.
 #[derive(Clone, Debug)]
 pub struct DnsView {
-    /// The catalog.
-    pub snapshot: Snapshot,
-    /// The known network coordinates of nodes.
-    pub coordinates: Arc<Coordinates>,
+    /// The catalog and the network coordinates of nodes.
+    pub view: Arc<View>,
     /// The seconds since 1970, which are the serial number of the zone.
     pub now_unix: u64,
 }
@@ -149,11 +145,7 @@ impl Source for Catalog {
         let (view, now) = (self.agent.view(), self.agent.now());
         let is_fresh = view.satisfies(now, Consistency::Default, None)
             || allow_stale && view.satisfies(now, Consistency::Stale, None);
-        is_fresh.then(|| DnsView {
-            snapshot: view.snapshot.clone(),
-            coordinates: Arc::clone(&view.coordinates),
-            now_unix: view.wall(now).0 / 1_000,
-        })
+        is_fresh.then(|| DnsView { view: Arc::clone(&view), now_unix: view.wall(now).0 / 1_000 })
     }
 
     fn config(&self) -> Arc<Config> {

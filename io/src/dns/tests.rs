@@ -13,12 +13,18 @@ use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use proptest::prelude::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tribune_api::dns::Config;
+use tribune_api::plan::Context;
 use tribune_api::query::QuerySource;
 use tribune_base::id::Index;
+use tribune_core::View;
 use tribune_state::{Command, Registration, Service, Snapshot, Store};
 
 use super::{DnsView, Responder, Server, Source, Transport};
 use crate::net::TokioNet;
+
+fn view_of(snapshot: Snapshot) -> Arc<View> {
+    Arc::new(View { snapshot, ..View::new(Arc::new(Context::new("dc1", "n1"))) })
+}
 
 /// A source whose data and settings do not change.
 struct FixedSource {
@@ -29,7 +35,7 @@ struct FixedSource {
 impl Source for FixedSource {
     fn view(&self, _: bool) -> Option<DnsView> {
         let snapshot = self.snapshot.clone()?;
-        Some(DnsView { snapshot, coordinates: Arc::default(), now_unix: 1_700_000_000 })
+        Some(DnsView { view: view_of(snapshot), now_unix: 1_700_000_000 })
     }
 
     fn config(&self) -> Arc<Config> {

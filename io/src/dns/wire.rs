@@ -122,10 +122,10 @@ impl<S: Source> Responder<S> {
         let query_source = &client.caller(caller);
         let question = Question { name: &self.name, kind, answers_max, query_source, found };
         match self.source.view(config.allow_stale) {
-            Some(DnsView { snapshot, coordinates, now_unix }) => dns::answer(
+            Some(DnsView { view, now_unix }) => dns::answer(
                 &question,
-                snapshot.all(),
-                &coordinates,
+                view.snapshot.all(),
+                &view.coordinates,
                 config,
                 now_unix,
                 &mut self.rng,

@@ -22,7 +22,7 @@ struct Agent {
 impl Source for Agent {
     fn view(&self, _: bool) -> Option<DnsView> {
         let snapshot = self.snapshot.clone();
-        Some(DnsView { snapshot, coordinates: Arc::default(), now_unix: 0 })
+        Some(DnsView { view: view_of(snapshot), now_unix: 0 })
     }
 
     fn config(&self) -> Arc<Config> {

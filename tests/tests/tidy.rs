@@ -154,6 +154,7 @@ const COMPONENTS: &[(&str, &str, &[&str])] = &[
     ("server/discovery", "Discovery", &["Consensus", "Membership"]),
     ("server/read", "Reads", &["Consensus", "Replica"]),
     ("server/write", "Writes", &["Consensus", "LocalSync", "Replica"]),
+    ("server/lock", "LockWaits", &["Consensus", "Replica", "Writes"]),
     ("server/leadership", "Leadership", &["Consensus", "Membership", "Replica", "Writes"]),
 ];
 

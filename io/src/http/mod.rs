@@ -297,6 +297,7 @@ async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
 }
 
 /// Returns the timer that measures how long it takes to commit `call`, if it is a write.
+#[allow(clippy::wildcard_enum_match_arm)] // A new table needs no timer.
 fn write_timer(call: &Call) -> Option<Timer> {
     let Call::Write(write) = call else { return None };
     match write.entry.commands.first()? {
@@ -304,13 +305,7 @@ fn write_timer(call: &Call) -> Option<Timer> {
         Command::Kv(_) => Some(Timer::KvsApply),
         Command::Catalog(catalog::Command::Register(_)) => Some(Timer::CatalogRegister),
         Command::Catalog(catalog::Command::Deregister(_)) => Some(Timer::CatalogDeregister),
-        Command::Session(_)
-        | Command::PreparedQuery(_)
-        | Command::Autopilot(_)
-        | Command::Coordinate(_)
-        | Command::Txn(_)
-        | Command::KvHistory(_)
-        | Command::History(_) => None,
+        _ => None,
     }
 }
 

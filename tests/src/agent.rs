@@ -16,6 +16,8 @@ use crate::ports::Ports;
 #[derive(Debug)]
 pub struct Agent {
     child: Option<Child>,
+    /// The `strace` that delays the flushes of the process.
+    tracer: Option<Child>,
     place: Place,
     dir: PathBuf,
     arguments: Vec<String>,
@@ -121,6 +123,7 @@ impl Agent {
         let at = |port| SocketAddr::from((place.ip, port));
         Self {
             child: None,
+            tracer: None,
             dir,
             arguments: all,
             open_files_max: None,
@@ -212,9 +215,24 @@ impl Agent {
 
     /// Sends a signal by its name (`TERM`, `INT`, `HUP`).
     pub fn signal(&self, name: &str) {
+        signal(self.child.as_ref().expect("the agent runs"), name);
+    }
+
+    /// Simulates a slow disk. This needs `strace` and the privilege to trace the process.
+    pub fn delay_flushes(&mut self, delay: Duration) {
         let id = self.child.as_ref().expect("the agent runs").id().to_string();
-        let sent = Command::new("kill").args([&format!("-{name}"), &id]).status();
-        assert!(sent.expect("`kill` can be started").success());
+        let inject = format!("--inject=fsync,fdatasync:delay_exit={}", delay.as_micros());
+        let mut strace = Command::new("strace");
+        strace.args(["-qf", "-o/dev/null", "--trace=fsync,fdatasync", &inject, "-p", &id]);
+        self.tracer = Some(strace.spawn().expect("`strace` is installed"));
+    }
+
+    /// Ends the effect of [`delay_flushes`](Self::delay_flushes).
+    pub fn end_flush_delay(&mut self) {
+        if let Some(mut tracer) = self.tracer.take() {
+            signal(&tracer, "TERM");
+            tracer.wait().expect("the process is a child of this one");
+        }
     }
 
     /// Waits until the process ends, and returns its exit code.
@@ -396,6 +414,12 @@ impl Response {
             .and_then(|it| it.parse().ok())
             .expect("the response has an index")
     }
+}
+
+/// Sends a signal to a process by its name.
+pub fn signal(child: &Child, name: &str) {
+    let sent = Command::new("kill").args([format!("-{name}"), child.id().to_string()]).status();
+    assert!(sent.expect("`kill` can be started").success());
 }
 
 /// Waits until `condition` is true. Panics with `what` if that takes too long.

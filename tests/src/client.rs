@@ -35,7 +35,16 @@ impl Client {
     ///
     /// The connection has failed, or the response did not arrive in time.
     pub fn call(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Response, Failure> {
-        let deadline = Instant::now() + self.timeout;
+        self.send(method, path, body)?;
+        self.receive()
+    }
+
+    /// Sends a request without waiting for its response.
+    ///
+    /// # Errors
+    ///
+    /// The connection has failed.
+    pub fn send(&mut self, method: &str, path: &str, body: &[u8]) -> Result<(), Failure> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => self.connect().map_err(Failure::Unsent)?,
@@ -45,6 +54,27 @@ impl Client {
             format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len}\r\n\r\n");
         let sent = stream.get_mut().write_all(&[head.as_bytes(), body].concat());
         sent.map_err(Failure::Unanswered)?;
+        self.stream = Some(stream);
+        Ok(())
+    }
+
+    /// Returns whether the response begins or the connection ends within `wait`.
+    pub fn has_response(&mut self, wait: Duration) -> bool {
+        let Some(stream) = &mut self.stream else { return true };
+        let read =
+            set_read_deadline(stream, Instant::now() + wait).and_then(|()| stream.fill_buf());
+        !read.is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// Returns the response to the request that was sent.
+    ///
+    /// # Errors
+    ///
+    /// As [`call`](Self::call).
+    pub fn receive(&mut self) -> Result<Response, Failure> {
+        let deadline = Instant::now() + self.timeout;
+        let unsent = || Failure::Unsent(io::ErrorKind::NotConnected.into());
+        let mut stream = self.stream.take().ok_or_else(unsent)?;
         let response = receive(&mut stream, deadline).map_err(Failure::Unanswered)?;
         if response.header("connection") != Some("close") {
             self.stream = Some(stream);

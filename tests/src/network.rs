@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::{self, Command};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::agent::Place;
 
@@ -19,7 +20,9 @@ pub struct Network {
 impl Network {
     /// Creates a network with `count` places. Returns `None` without the necessary privileges.
     pub fn create(count: u8) -> Option<Self> {
-        let id = process::id();
+        // The tests of one process run at the same time, and each needs its own names and addresses.
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let id = process::id() * 4 + COUNT.fetch_add(1, Ordering::Relaxed);
         let bridge = format!("tb{id}");
         let ip = |host| Ipv4Addr::new(10, 128 + (id >> 8 & 127) as u8, (id & 255) as u8, host);
         ip_command(&format!("link add {bridge} type bridge")).then_some(())?;

@@ -1,5 +1,5 @@
 //! Tests of linearizability: clients use a real cluster while faults occur. For each key, the recorded
-//! results must be those of a single register.
+//! results must be those of a single register. `locks` has the histories of a lock.
 //!
 //! The seed determines the operations and the faults. Their exact timing depends on the machine, so that a
 //! seed does not reproduce a run exactly. `TRIBUNE_HISTORIES` sets the number of histories, and
@@ -9,6 +9,7 @@
 
 mod clients;
 mod judge;
+mod locks;
 mod nemesis;
 
 use std::env;
@@ -20,12 +21,11 @@ use std::time::{Duration, Instant};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::network::Network;
 
-use crate::clients::{Record, Workload};
+use crate::clients::Workload;
 use crate::nemesis::Plan;
 
 #[test]
 fn operations_on_a_key_are_linearizable_during_faults() {
-    let number = |name| env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
     let count = number("TRIBUNE_HISTORIES").unwrap_or(2);
     let first = number("TRIBUNE_SEED").unwrap_or(1);
     let network = Network::create(SERVERS);
@@ -42,10 +42,7 @@ fn operations_on_a_key_are_linearizable_during_faults() {
 /// Runs one history and returns its violations.
 #[allow(clippy::print_stdout, reason = "the test prints the results of each history")]
 fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
-    let mut cluster = match network {
-        Some(network) => Cluster::start_at(&network.places),
-        None => Cluster::start(SERVERS.into()),
-    };
+    let mut cluster = start_cluster(network);
     let plan = Plan::new(seed, network.is_some());
     let workload = Workload::new(seed);
     let addrs = cluster.http_addrs();
@@ -67,11 +64,7 @@ fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
     if let Err(server) = recovered {
         violations.push(format!("n{} accepts no writes after the last fault", server + 1));
     }
-    for (n, server) in cluster.servers.iter_mut().enumerate() {
-        if let Some(status) = server.ended() {
-            violations.push(format!("n{} stopped with {status}", n + 1));
-        }
-    }
+    violations.extend(stopped_servers(&mut cluster));
     println!(
         "seed {seed}: {}, longest pause {:?}, all write after {:?}; {plan}: {}",
         judge::Figures::of(&records),
@@ -80,16 +73,39 @@ fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
         if violations.is_empty() { "linearizable" } else { "FAILED" },
     );
     if !violations.is_empty() {
-        save(seed, &cluster, &records, &violations);
+        save(
+            &format!("history-{seed}"),
+            &cluster,
+            records.iter().map(ToString::to_string),
+            &violations,
+        );
     }
     violations
 }
 
+/// The number in an environment variable.
+fn number(name: &str) -> Option<u64> {
+    env::var(name).ok().map(|it| it.parse().expect(name))
+}
+
+fn start_cluster(network: Option<&Network>) -> Cluster {
+    match network {
+        Some(network) => Cluster::start_at(&network.places),
+        None => Cluster::start(SERVERS.into()),
+    }
+}
+
+/// A violation for each server that has stopped by itself.
+fn stopped_servers(cluster: &mut Cluster) -> Vec<String> {
+    let servers = cluster.servers.iter_mut().zip(1..);
+    servers.filter_map(|(it, n)| Some(format!("n{n} stopped with {}", it.ended()?))).collect()
+}
+
 /// Stores the history, its violations and the logs of the servers.
-fn save(seed: u64, cluster: &Cluster, records: &[Record], violations: &[String]) {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("history-{seed}"));
+fn save(name: &str, cluster: &Cluster, lines: impl Iterator<Item = String>, violations: &[String]) {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     fs::create_dir_all(&dir).unwrap();
-    let lines: Vec<_> = records.iter().map(ToString::to_string).collect();
+    let lines: Vec<_> = lines.collect();
     fs::write(dir.join("history"), lines.join("\n")).unwrap();
     fs::write(dir.join("violations"), violations.join("\n")).unwrap();
     for (n, server) in cluster.servers.iter().enumerate() {

@@ -38,6 +38,8 @@ enum Fault {
     CutOthers,
     /// Kills all servers at once.
     KillAll,
+    /// Delays each flush of the server's files.
+    SlowDisk,
 }
 
 /// The server that a fault affects.
@@ -62,6 +64,19 @@ impl Plan {
             steps.push(Step { pause, faults, length });
         }
         Self(steps)
+    }
+
+    /// Chooses one fault for each interval of `duration`. Each of four kinds occurs at least once.
+    pub(crate) fn periodic(seed: u64, duration: Duration, interval_max: Duration) -> Self {
+        let mut rng = Rng::stream(seed, "nemesis");
+        let kinds = [Fault::Kill, Fault::Pause, Fault::Isolate, Fault::SlowDisk];
+        let count = kinds.len().max(duration.div_duration_f64(interval_max) as usize);
+        let interval = duration / count as u32;
+        let step = |fault| {
+            let faults = vec![(fault, choose_target(&mut rng))];
+            Step { pause: interval * 2 / 5, faults, length: interval * 3 / 5 }
+        };
+        Self(kinds.into_iter().cycle().take(count).map(step).collect())
     }
 
     /// Injects the faults. Afterwards, all servers run and all links work.
@@ -89,6 +104,7 @@ impl Fault {
             (Self::Pause, _) if cluster.servers[server].is_running() => {
                 cluster.servers[server].signal("STOP");
             }
+            (Self::SlowDisk, _) => cluster.servers[server].delay_flushes(FLUSH_DELAY),
             (Self::Kill, _) => cluster.servers[server].kill(),
             (Self::KillAll, _) => cluster.servers.iter_mut().for_each(|it| it.kill()),
             (Self::Isolate, Some(network)) => {
@@ -109,9 +125,12 @@ impl Fault {
     }
 }
 
+fn choose_target(rng: &mut Rng) -> Target {
+    if rng.chance(1, 2) { Target::Leader } else { Target::After(1 + rng.below(2) as usize) }
+}
+
 fn choose_fault(rng: &mut Rng, network: bool) -> (Fault, Target) {
-    let target =
-        if rng.chance(1, 2) { Target::Leader } else { Target::After(1 + rng.below(2) as usize) };
+    let target = choose_target(rng);
     let kinds: &[Fault] = if network { &FAULTS[..] } else { &FAULTS[..PROCESS_FAULT_COUNT] };
     let fault = kinds[rng.below(kinds.len() as u64) as usize];
     (fault, target)
@@ -123,6 +142,7 @@ fn end_faults(cluster: &mut Cluster, network: Option<&Network>) {
         network.heal();
     }
     for server in &mut cluster.servers {
+        server.end_flush_delay();
         if server.ended().is_some() {
             // The server has ended by itself, which the test reports later.
         } else if server.is_running() {
@@ -159,7 +179,10 @@ impl fmt::Display for Plan {
     }
 }
 
-/// All faults. Those of processes come first, because they need no [`Network`].
+/// How much longer a slow disk takes for a flush.
+const FLUSH_DELAY: Duration = Duration::from_millis(300);
+
+/// The faults of a random plan. Those of processes come first, because they need no [`Network`].
 const FAULTS: [Fault; 7] = [
     Fault::Kill,
     Fault::Pause,

@@ -435,7 +435,7 @@ impl Server {
                     let applied = self.replica.apply(entry.id, &commands);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
-                        self.locks.on_change(topic);
+                        self.locks.on_change(cx, &mut self.consensus, topic);
                     }
                     if let Some(proposer) = self.writes.committed(entry.id) {
                         self.on_outcomes(cx, local, proposer, entry.id.index, applied.outcomes);

@@ -28,6 +28,8 @@ pub(crate) struct Leader {
     pub(crate) elected_at: Instant,
     /// When a heartbeat tells the followers the new commit index, unless an append does so before.
     send_commit_at: Instant,
+    /// Each follower learns without that delay that the entries up to this index are committed.
+    urgent_commit: Index,
     /// The transfer of leadership in progress.
     pub(crate) transfer: Option<Transfer>,
     /// How many transfers this leader has abandoned.
@@ -48,6 +50,7 @@ impl Node {
             heartbeat_at: Instant::NEVER,
             elected_at: self.now,
             send_commit_at: Instant::NEVER,
+            urgent_commit: Index(0),
             transfer: None,
             abandoned: 0,
             disk_transfer_at: Instant::START,
@@ -100,7 +103,19 @@ impl Node {
                 self.outputs.push_back(Output::Send { to, message });
             }
         }
+        if leader.progress.values().any(|it| it.commit_sent < leader.urgent_commit.min(it.matched))
+        {
+            self.broadcast_heartbeat();
+        }
         self.replicate_snapshots();
+    }
+
+    /// If this server leads, it tells each follower the current commit index as soon as the follower has those
+    /// entries, instead of after [`commit_broadcast_delay`](crate::Config::commit_broadcast_delay).
+    pub fn announce_commit(&mut self) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.urgent_commit = self.commit;
+        }
     }
 
     /// Starts a new round of heartbeats. Reads and the lease rely on its number: a follower can only have

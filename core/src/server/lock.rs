@@ -104,8 +104,15 @@ impl LockWaits {
     }
 
     /// A part of the state has changed.
-    pub(crate) fn on_change(&mut self, changed: &ChangedTopic) {
+    pub(crate) fn on_change(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        changed: &ChangedTopic,
+    ) {
         if let ChangedTopic::Topic(Topic::Kv(kv::Topic::Waiter(session))) = changed {
+            // The client may wait at a follower, and the lock is unused until it has its answer.
+            consensus.update(cx, |raft, _| raft.announce_commit());
             let of_session = (*session, RequestId(0))..=(*session, RequestId(u64::MAX));
             self.woken.extend(self.by_session.range(of_session).map(|it| it.1));
         }
@@ -134,7 +141,7 @@ impl LockWaits {
             self.woken.insert(id);
         }
         let last = RequestId(u64::MAX);
-        let applied = self.unapplied.extract_if(..=(replica.applied(), last), |_| true);
+        let applied = self.unapplied.extract_if(..=(replica.view().index(), last), |_| true);
         self.woken.extend(applied.map(|it| it.1));
         self.woken.extend(self.timers.range(..=(cx.now(), last)).map(|it| it.1));
 
@@ -178,7 +185,7 @@ impl Wait {
         let has_client = cx.pending.is_waiting(self.id);
         let is_over = !has_client || self.deadline <= now;
         if let Stage::Queued(index) = self.stage {
-            let is_applied = index <= replica.applied();
+            let is_applied = index <= replica.view().index();
             match is_applied.then(|| replica.view().lock_progress(&self.request)) {
                 Some(Progress::Granted(token)) if has_client => self.finish(cx, Ok(Some(token))),
                 Some(Progress::Queued) | None if !is_over => {}

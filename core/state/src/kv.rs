@@ -151,7 +151,7 @@ pub enum Topic {
     Key(Bytes),
     /// All keys that start with this.
     Prefix(Bytes),
-    /// The places of a session in the queues of locks.
+    /// A session that waits for locks. It is touched when the session leaves a queue.
     Waiter(SessionId),
 }
 

@@ -96,6 +96,16 @@ fn a_lock_is_passed_on_if_its_waiter_disconnects_during_the_grant() {
 }
 
 #[test]
+fn a_waiter_at_a_follower_does_not_wait_for_the_next_heartbeat() {
+    let mut world = cluster();
+    let (ids, follower) = (sessions::<2>(&mut world), world.follower());
+    let next = wait(&mut world, &follower, &ids[1], "5m");
+    world.ask(&world.leader().unwrap(), Put, &format!("/v1/kv/a?release={}", ids[0]), "");
+    world.run(Duration::from_millis(5));
+    token(&mut world, next);
+}
+
+#[test]
 fn a_waiter_whose_session_ends_gets_an_error() {
     let mut world = cluster();
     let [_, id] = sessions(&mut world);

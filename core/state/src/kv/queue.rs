@@ -123,7 +123,6 @@ pub(super) fn enqueue(tx: &mut Tx<'_>, request: &LockRequest) -> Outcome {
         let earlier = queues.remove(key, session).filter(|it| clock <= it.until);
         let since = earlier.map_or(tx.effects.at, |it| it.since);
         queues.insert(Waiter { request: request.clone(), since, until: clock + request.wait });
-        tx.effects.touch(Topic::Waiter(session));
         grant(tx, key);
     }
     let holds = tx.state.kv.holds(key, session);
@@ -157,7 +156,10 @@ fn grant(tx: &mut Tx<'_>, key: &[u8]) {
         return;
     }
     while let Some(waiter) = tx.state.kv.queues.pop(key) {
-        tx.effects.touch(Topic::Waiter(waiter.request.session));
+        // A request that has just arrived learns its result from the reply.
+        if waiter.since < tx.effects.at {
+            tx.effects.touch(Topic::Waiter(waiter.request.session));
+        }
         if tx.state.clock <= waiter.until {
             write(tx, &waiter.request, tx.effects.at);
             tx.state.kv.queues.tickets.insert(key.into(), waiter.request.ticket);

@@ -1,4 +1,4 @@
-//! `/v1/txn`: several operations on keys and the catalog, of which all take effect or none.
+//! `/v1/txn`: several operations on keys, sessions and the catalog, of which all take effect or none.
 //!
 //! A transaction that changes something is one atomic log entry. One that only reads is a query like
 //! any other, with the consistency that the client asks for.
@@ -115,7 +115,9 @@ fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {
     let commands: Vec<Command> = operations.into_iter().flatten().collect();
     let read = |it: &Command| match it {
         Command::Read(read) => Some(read.clone()),
-        Command::Kv(_) | Command::Put { .. } | Command::Remove { .. } => None,
+        Command::Kv(_) | Command::EndSession(_) | Command::Put { .. } | Command::Remove { .. } => {
+            None
+        }
     };
     if let Some(reads) = commands.iter().map(read).collect() {
         let mut plan = ask.read(Query(reads))?;

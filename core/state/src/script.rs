@@ -287,6 +287,7 @@ pub(crate) fn operation() -> impl Strategy<Value = txn::Command> {
     prop_oneof![
         read().prop_map(txn::Command::Read),
         kv_command().prop_map(txn::Command::Kv),
+        session_id().prop_map(txn::Command::EndSession),
         (row, cas()).prop_map(|(row, cas)| txn::Command::Put { row, cas }),
         (row_name(), cas()).prop_map(|(row, cas)| txn::Command::Remove { row, cas }),
     ]

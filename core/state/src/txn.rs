@@ -19,6 +19,7 @@ use crate::catalog::{self, RowName};
 use crate::kv::{self, Entry};
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
+use crate::session;
 use crate::table::{self, Snapshot, Tx};
 
 /// An operation.
@@ -51,6 +52,9 @@ pub enum Command {
         #[n(1)]
         cas: Option<Index>,
     },
+    /// Ends a session, if it exists.
+    #[n(5)]
+    EndSession(#[n(0)] SessionId),
 }
 
 /// An operation that changes nothing.
@@ -143,6 +147,9 @@ impl table::Table for Table {
                 catalog::needs::stored(state, row, Access::Read, needs);
             }
             Command::Kv(command) => kv::Table::needs(state, command, needs),
+            Command::EndSession(id) => {
+                session::Table::needs(state, &session::Command::Destroy(*id), needs);
+            }
             Command::Put { row, .. } => catalog::needs::put(state, row, needs),
             Command::Remove { row, .. } => catalog::needs::stored(state, row, Access::Write, needs),
         }
@@ -152,6 +159,7 @@ impl table::Table for Table {
         match command {
             Command::Read(read) => tx.state.all().read(read),
             Command::Kv(command) => change_keys(tx, command),
+            Command::EndSession(id) => session::Table::apply(tx, &session::Command::Destroy(*id)),
             Command::Put { row, cas } => {
                 let name = row.name();
                 if cas.is_some_and(|it| it != tx.state.modify_index(&name).unwrap_or_default()) {

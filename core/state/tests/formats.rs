@@ -140,6 +140,7 @@ fn operations() -> Vec<(&'static str, Command)> {
         ("txn put check", put(Row::Check(check.into()))),
         ("txn remove service", remove(RowName::Service { node: node.clone(), id: named.clone() })),
         ("txn remove check", remove(RowName::Check { node, id: named })),
+        ("txn end session", Command::EndSession(SESSION)),
     ];
     operations.into_iter().map(|(name, it)| (name, it.into())).collect()
 }

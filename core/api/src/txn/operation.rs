@@ -36,7 +36,10 @@ pub(super) fn parse(text: &[u8], context: &Context) -> Result<Vec<Operation>, Er
     let operations = operations(&value, context).map_err(failed)?;
     for operation in operations.iter().flatten() {
         if let Command::Kv(
-            kv::Command::Set { key, value, .. } | kv::Command::Cas { key, value, .. },
+            kv::Command::Set { key, value, .. }
+            | kv::Command::Cas { key, value, .. }
+            | kv::Command::Acquire { key, value, .. }
+            | kv::Command::Release { key, value, .. },
         ) = operation
             && context.kv_value_max < value.len()
         {
@@ -62,6 +65,7 @@ fn operations(value: &Value, context: &Context) -> Result<Vec<Operation>, Error>
                 "node" => node,
                 "service" => service,
                 "check" => check,
+                "session" => session,
                 _ => return Ok(false),
             };
             // The original ignores all operations of one object but the first.
@@ -94,7 +98,7 @@ fn keys(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
         Ok(true)
     })?;
     let key = Bytes::from(key);
-    if key.is_empty() {
+    if key.is_empty() && verb != "delete-tree" {
         return Ok(Err("Must provide key".to_owned()));
     }
     let read = |it| Ok(Command::Read(it));
@@ -210,6 +214,28 @@ fn check(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     let name = RowName::Check { node, id: row.id.clone() };
     let modify = row.modify;
     Ok(on_catalog("Check", &verb, name, modify, || Row::Check(Arc::new(row))))
+}
+
+fn session(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
+    let (mut verb, mut id) = (String::new(), String::new());
+    field.each("api.SessionTxnOp", |name, field| {
+        match name {
+            "verb" => verb = field.string()?,
+            // Clients may send the whole row.
+            "session" => field.each("api.Session", |name, field| {
+                if name == "id" {
+                    id = field.string()?;
+                }
+                Ok(true)
+            })?,
+            _ => return Ok(registration::is_ignorable(name, field)),
+        }
+        Ok(true)
+    })?;
+    if verb != "delete" {
+        return Ok(Err(unknown("Session", &verb)));
+    }
+    Ok(crate::session::parse_id(&id).map(Command::EndSession).map_err(|it| it.to_string()))
 }
 
 /// The operation on a row of the catalog that `verb` names. `modify` is the index that the client knows.

@@ -14,6 +14,7 @@ mod readiness;
 mod recovery;
 mod rejoin;
 mod reload;
+mod remote_exec;
 mod restore;
 mod settings;
 mod socket;
@@ -321,6 +322,9 @@ async fn serve(
     }
     tasks.spawn(Readiness::new(config, agent.clone()).report());
     tasks.spawn(statistics::measure(agent.clone()));
+    if !config.disable_remote_exec {
+        tasks.spawn(remote_exec::serve(watches::api_client(config), config.node_name.clone()));
+    }
     let shutdown =
         wait_for_shutdown(&agent, &mut reloader, &mut signals, &mut stopped, joining).await;
     let shutdown = shutdown.inspect_err(|_| agent.stop())?;

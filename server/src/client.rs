@@ -2,6 +2,9 @@
 //!
 //! The commands and the watches of an agent use it.
 
+pub(crate) mod kv;
+pub(crate) mod session;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
@@ -54,6 +57,8 @@ pub(crate) struct Reply {
     pub(crate) status: u16,
     /// The index for the next blocking query, if the response has one.
     pub(crate) index: Option<u64>,
+    /// The fencing token, if the request has acquired a lock.
+    pub(crate) fencing_token: Option<u64>,
     pub(crate) body: Bytes,
 }
 
@@ -102,10 +107,10 @@ impl ApiClient {
         let reply = async {
             let response = self.send(method, &target, body).await?;
             let status = response.status().as_u16();
-            let index = response.headers().get("X-Consul-Index");
-            let index = index.and_then(|it| it.to_str().ok()?.parse().ok());
+            let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
+            let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
             let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
-            Ok(Reply { status, index, body: body.to_bytes() })
+            Ok(Reply { status, index, fencing_token, body: body.to_bytes() })
         };
         reply.await.map_err(|reason| self.failed(method, &target, reason))
     }
@@ -124,7 +129,7 @@ impl ApiClient {
         let mut body = response.into_body();
         if status != 200 {
             let body = body.collect().await.map(|it| it.to_bytes()).unwrap_or_default();
-            return Reply { status, index: None, body }.ok().map(drop);
+            return Reply { status, index: None, fencing_token: None, body }.ok().map(drop);
         }
         while let Some(Ok(frame)) = body.frame().await {
             if frame.data_ref().is_some_and(|it| out(it).is_err()) {
@@ -193,6 +198,13 @@ impl Reply {
     pub(crate) fn applied(self) -> Result<bool, RequestError> {
         let body = self.ok()?.body;
         Ok(String::from_utf8_lossy(&body).contains("true"))
+    }
+}
+
+impl RequestError {
+    /// Whether the same request may succeed later.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(self, Self::Transport { .. } | Self::Status { status: 429 | 500.., .. })
     }
 }
 

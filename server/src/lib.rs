@@ -16,6 +16,8 @@ mod client;
 pub mod config;
 pub mod log;
 pub mod pid;
+mod program;
+mod remote_exec;
 pub mod signal;
 mod watch;
 

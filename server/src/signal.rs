@@ -32,8 +32,7 @@ pub enum Signal {
 /// one.
 #[derive(Debug)]
 pub struct Signals {
-    interrupt: Listener,
-    terminate: Listener,
+    stop: StopSignals,
     hangup: Listener,
     statistics: Listener,
 }
@@ -51,8 +50,7 @@ impl Signals {
             drop(signal(SignalKind::from_raw(number))?);
         }
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
+            stop: StopSignals::new()?,
             hangup: signal(SignalKind::hangup())?,
             statistics: signal(SignalKind::user_defined1())?,
         })
@@ -62,8 +60,7 @@ impl Signals {
     pub async fn next(&mut self) -> Signal {
         tokio::select! {
             biased;
-            _ = self.interrupt.recv() => Signal::Interrupt,
-            _ = self.terminate.recv() => Signal::Terminate,
+            signal = self.stop.next() => signal,
             _ = self.hangup.recv() => Signal::Hangup,
             _ = self.statistics.recv() => Signal::Statistics,
         }
@@ -71,7 +68,32 @@ impl Signals {
 
     /// Waits for the next signal that asks the process to end. Cancel safe.
     pub async fn stop(&mut self) {
-        while !matches!(self.next().await, Signal::Interrupt | Signal::Terminate) {}
+        self.stop.next().await;
+    }
+}
+
+/// Receives INT and TERM. Other signals keep their effect.
+#[derive(Debug)]
+pub(crate) struct StopSignals {
+    interrupt: Listener,
+    terminate: Listener,
+}
+
+impl StopSignals {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    /// Returns the next signal. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Signal {
+        tokio::select! {
+            biased;
+            _ = self.interrupt.recv() => Signal::Interrupt,
+            _ = self.terminate.recv() => Signal::Terminate,
+        }
     }
 }
 

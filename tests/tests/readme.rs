@@ -25,6 +25,16 @@ fn the_commands_for_clusters_succeed() {
     run("server/README.md");
 }
 
+#[test]
+fn the_commands_for_locks_succeed() {
+    run("docs/locks.md");
+}
+
+#[test]
+fn the_commands_for_remote_execution_succeed() {
+    run("docs/exec.md");
+}
+
 /// Runs the shell blocks of a page. A block with the mark `background` continues to run during the next ones.
 fn run(page: &str) {
     let text = fs::read_to_string(root().join(page)).unwrap();

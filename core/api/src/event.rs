@@ -23,6 +23,9 @@ use crate::regexp::compile;
 pub(crate) const ENDPOINTS: &[Endpoint] =
     &[(Put, "/v1/event/fire/", fire), (Get, "/v1/event/list", list)];
 
+/// The name of the events that announce a job of `exec`. They are listed only by this name.
+pub const REMOTE_EXEC: &str = "_rexec";
+
 /// An event that a client wants to send.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FireEvent {
@@ -155,7 +158,9 @@ impl EventList {
     /// The response from the `received` events, oldest first; `None` if the client `waits` and
     /// knows the list.
     pub fn answer(&self, received: &VecDeque<UserEvent>, waits: bool) -> Option<Response> {
-        let events = received.iter().filter(|it| self.name.is_empty() || it.name == self.name);
+        let events = received.iter().filter(|it| {
+            if self.name.is_empty() { it.name != REMOTE_EXEC } else { it.name == self.name }
+        });
         let events: Vec<_> = events.collect();
         // An empty list has index 1, because a client cannot wait for a change of index 0.
         let index = events.last().map_or(Index(1), |it| it.index());
@@ -211,7 +216,7 @@ fn the_index_of_a_list_is_that_of_its_last_event() {
         version: 1,
         ltime: 1,
     };
-    let received = [event(5 << 64 | 3, "a"), event(9 << 64 | 1, "b")].into();
+    let received = [event(5 << 64 | 3, "a"), event(9 << 64 | 1, "b"), event(2, REMOTE_EXEC)].into();
     let index_of = |name: &str, index, waits| {
         let (name, index) = (name.to_owned(), Index(index));
         let list = EventList { name, index, wait: Duration::ZERO, pretty: false };

@@ -48,6 +48,8 @@ pub struct Context {
     /// If not zero, queries for service discovery without an explicit consistency are answered by
     /// any server that is at most this far behind the leader.
     pub discovery_max_stale: Duration,
+    /// The shortest TTL of a session, unless it is exact.
+    pub session_ttl_min: Duration,
     /// Whether clients may read the coordinates of nodes.
     pub coordinates: bool,
     /// How many changes of health the servers keep for the web interface.
@@ -222,6 +224,7 @@ impl Context {
             query_wait_default: Duration::from_secs(300),
             query_wait_max: Duration::from_secs(600),
             discovery_max_stale: Duration::ZERO,
+            session_ttl_min: Duration::from_secs(10),
             coordinates: true,
             health_history_max: tribune_state::history::HEALTH_MAX,
             kv_history: None,

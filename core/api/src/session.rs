@@ -185,7 +185,7 @@ fn create(ask: &Ask<'_>) -> Result<Plan, Error> {
     }
     more_checks.retain(|it| !session.node_checks.contains(it));
     session.node_checks.append(&mut more_checks);
-    check_ttl(&session)?;
+    check_ttl(&session, ask.context.session_ttl_min)?;
     if session.node.is_empty() {
         ask.agent().clone_into(&mut session.node);
     }
@@ -232,13 +232,13 @@ fn read_service_checks(field: &Field<'_>) -> Result<Vec<String>, Error> {
     Ok(ids)
 }
 
-fn check_ttl(session: &Session) -> Result<(), Error> {
+fn check_ttl(session: &Session, min: Duration) -> Result<(), Error> {
     if session.ttl.is_empty() {
         return Ok(());
     }
     let ttl = duration::parse(&session.ttl)
         .map_err(|why| Error::bad(format!("Session TTL '{}' invalid: {why}", session.ttl)))?;
-    let min = Duration::from_secs(if session.exact { 1 } else { 10 });
+    let min = if session.exact { Duration::from_secs(1) } else { min };
     if ttl.is_zero() || (min..=TTL_MAX).contains(&ttl) {
         return Ok(());
     }

@@ -192,6 +192,7 @@ pub(super) fn context(config: &Config) -> Context {
         query_wait_default: config.default_query_time,
         query_wait_max: config.max_query_time,
         discovery_max_stale: config.discovery_max_stale,
+        session_ttl_min: config.session_ttl_min,
         coordinates: !config.disable_coordinates,
         health_history_max: config.limits.health_history,
         kv_history: config.kv_history.clone(),

@@ -12,7 +12,7 @@ use tribune_io::tls::{Connector, Files, FilesError};
 use tribune_local::definition::Tls;
 
 use super::target::Target;
-use super::terminal::{Terminal, describe};
+use super::terminal::{Failure, Terminal, describe};
 use crate::client::{ApiClient, Endpoint, UnknownScheme};
 pub(crate) use crate::client::{Reply, RequestError};
 
@@ -75,6 +75,18 @@ impl Client {
         let connector = Connector::new(&files(target, terminal))?;
         let tls = tls(target, terminal);
         Ok(Self { api: ApiClient { endpoint, headers, shared, connector, tls }, runtime })
+    }
+
+    /// Creates a client and checks that its agent answers. Also returns the name of the agent's node.
+    pub(crate) fn connect(
+        target: &Target,
+        terminal: &Terminal<'_>,
+    ) -> Result<(Self, String), Failure> {
+        let client = Self::new(target, terminal)
+            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let agent = client.get("/v1/agent/self", &[]).and_then(Reply::json::<serde_json::Value>);
+        let agent = agent.map_err(|error| format!("Error querying Consul agent: {error}"))?;
+        Ok((client, agent["Config"]["NodeName"].as_str().unwrap_or_default().to_owned()))
     }
 
     /// Sends a GET request.

@@ -14,6 +14,18 @@ pub(crate) struct Event {
     /// The name of the event.
     #[arg(long, default_value = "", value_name = "string", hide_default_value = true)]
     name: String,
+    #[command(flatten)]
+    recipients: Recipients,
+    #[command(flatten)]
+    target: Target,
+    /// The data that the event carries.
+    #[arg(value_name = "payload")]
+    args: Vec<String>,
+}
+
+/// The flags that select the agents for an event.
+#[derive(Args, Debug)]
+pub(super) struct Recipients {
     /// Only for nodes whose name matches this regular expression.
     #[arg(long, default_value = "", value_name = "regexp", hide_default_value = true)]
     node: String,
@@ -23,11 +35,6 @@ pub(crate) struct Event {
     /// With -service: only if the service has a tag that matches this regular expression.
     #[arg(long, default_value = "", value_name = "regexp", hide_default_value = true)]
     tag: String,
-    #[command(flatten)]
-    target: Target,
-    /// The data that the event carries.
-    #[arg(value_name = "payload")]
-    args: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -41,7 +48,25 @@ impl Event {
         if self.name.is_empty() {
             return Err(Failure::new("Event name must be specified").with_usage(Usage::Err));
         }
-        let filters = [("node", &self.node), ("service", &self.service), ("tag", &self.tag)];
+        let query = self.recipients.query()?;
+        if 1 < self.args.len() {
+            return Err(Failure::new("Too many command line arguments.").with_usage(Usage::Err));
+        }
+        let (client, _) = Client::connect(&self.target, terminal)?;
+        let payload = self.args.first().cloned().unwrap_or_default();
+        let fired = client.put(&format!("/v1/event/fire/{}", self.name), &query, payload);
+        let fired: FiredEvent = fired
+            .and_then(|it| it.json())
+            .map_err(|error| format!("Error firing event: {error}"))?;
+        terminal.line(format!("Event ID: {}", fired.id));
+        Ok(())
+    }
+}
+
+impl Recipients {
+    /// Checks the flags, and returns them as parameters.
+    pub(super) fn query(&self) -> Result<Vec<(&str, &str)>, Failure> {
+        let filters = [("node", &*self.node), ("service", &*self.service), ("tag", &*self.tag)];
         let filters: Vec<_> = filters.into_iter().filter(|it| !it.1.is_empty()).collect();
         for (name, text) in &filters {
             pattern::compile(text)
@@ -50,20 +75,6 @@ impl Event {
         if !self.tag.is_empty() && self.service.is_empty() {
             return Err(Failure::new("Cannot provide tag filter without service filter."));
         }
-        if 1 < self.args.len() {
-            return Err(Failure::new("Too many command line arguments.").with_usage(Usage::Err));
-        }
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let alive = client.get("/v1/agent/self", &[]).and_then(|it| it.ok());
-        alive.map_err(|error| format!("Error querying Consul agent: {error}"))?;
-        let query: Vec<_> = filters.iter().map(|(name, text)| (*name, text.as_str())).collect();
-        let payload = self.args.first().cloned().unwrap_or_default();
-        let fired = client.put(&format!("/v1/event/fire/{}", self.name), &query, payload);
-        let fired: FiredEvent = fired
-            .and_then(|it| it.json())
-            .map_err(|error| format!("Error firing event: {error}"))?;
-        terminal.line(format!("Event ID: {}", fired.id));
-        Ok(())
+        Ok(filters)
     }
 }

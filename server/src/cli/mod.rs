@@ -4,7 +4,9 @@ mod action;
 mod agent;
 mod catalog;
 mod client;
+mod elect;
 mod event;
+mod exec;
 mod force_leave;
 mod info;
 mod join;
@@ -12,6 +14,7 @@ mod keygen;
 mod keyring;
 mod kv;
 mod leave;
+mod lock;
 mod maint;
 mod members;
 mod monitor;
@@ -20,6 +23,7 @@ mod pattern;
 mod reload;
 mod rtt;
 mod service;
+mod shell;
 mod shim;
 mod table;
 mod target;
@@ -53,7 +57,9 @@ enum Command {
     /// List datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Catalog),
+    Elect(elect::Elect),
     Event(event::Event),
+    Exec(exec::Exec),
     ForceLeave(force_leave::ForceLeave),
     Info(info::Info),
     Join(join::Join),
@@ -63,6 +69,7 @@ enum Command {
     #[command(subcommand)]
     Kv(kv::Kv),
     Leave(leave::Leave),
+    Lock(lock::Lock),
     Maint(maint::Maint),
     Members(members::Members),
     Monitor(monitor::Monitor),
@@ -138,7 +145,9 @@ impl Command {
         match self {
             Self::Agent(command) => return command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
+            Self::Elect(command) => command.run(terminal),
             Self::Event(command) => command.run(terminal),
+            Self::Exec(command) => command.run(terminal),
             Self::ForceLeave(command) => command.run(terminal),
             Self::Info(command) => command.run(terminal),
             Self::Join(command) => command.run(terminal),
@@ -146,6 +155,7 @@ impl Command {
             Self::Keyring(command) => command.run(terminal),
             Self::Kv(command) => command.run(terminal),
             Self::Leave(command) => command.run(terminal),
+            Self::Lock(command) => command.run(terminal),
             Self::Maint(command) => command.run(terminal),
             Self::Members(command) => command.run(terminal),
             Self::Monitor(command) => command.run(terminal),

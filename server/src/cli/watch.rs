@@ -6,10 +6,11 @@ use clap::Args;
 use serde_json::{Map, Value};
 
 use super::client::Client;
+use super::shell::Shell;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
 use crate::log;
-use crate::watch::{self, HandlerError, Plan, PlanError, Program, Step, Watcher};
+use crate::watch::{self, HandlerError, Plan, PlanError, Step, Watcher};
 
 /// Wait for changes and run a program after each
 #[derive(Args, Debug)]
@@ -38,10 +39,8 @@ pub(crate) struct Watch {
     /// For -type=event: only events with this name.
     #[arg(long, value_name = "string")]
     name: Option<String>,
-    /// Run the program with a shell: the one in the variable SHELL, or /bin/sh.
-    #[arg(long, value_name = "bool", num_args = 0..=1, require_equals = true,
-          default_missing_value = "true", action = clap::ArgAction::Set)]
-    shell: Option<bool>,
+    #[command(flatten)]
+    shell: Shell,
     /// Print each change with the old and the new row, as JSON, until interrupted. For all types except
     /// checks and event.
     #[arg(long)]
@@ -57,15 +56,12 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let plan = self.plan()?;
-        let client = Client::new(&self.target, terminal)
-            .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let alive = client.get("/v1/agent/self", &[]).and_then(|it| it.ok());
-        alive.map_err(|error| format!("Error querying Consul agent: {error}"))?;
+        let (client, _) = Client::connect(&self.target, terminal)?;
 
         if self.stream {
             return self.print_changes(&client, terminal);
         }
-        let program = self.program();
+        let program = self.shell.program(&self.args);
         let mut watcher = Watcher::new(client.api.clone(), plan);
         client.runtime.block_on(async {
             loop {
@@ -128,15 +124,5 @@ impl Watch {
             | PlanError::ServiceAndState
             | PlanError::Stray(_) => Failure::new(error.to_string()),
         })
-    }
-
-    fn program(&self) -> Option<Program> {
-        if self.args.is_empty() {
-            None
-        } else if self.shell == Some(false) {
-            Some(Program::Words(self.args.clone()))
-        } else {
-            Some(Program::Shell(self.args.join(" ")))
-        }
     }
 }

@@ -376,7 +376,7 @@ pub(crate) const KEYS: &[Key] = &[
     ignored("cache.entry_fetch_max_burst", Int),
     unneeded("rpc.enable_streaming", Bool),
     unneeded("use_streaming_backend", Bool),
-    ignored("session_ttl_min", Duration),
+    honoured("session_ttl_min", Duration),
 
     // Services and checks.
     reloaded("service", Blocks),
@@ -432,7 +432,7 @@ pub(crate) const KEYS: &[Key] = &[
     // Other keys.
     honoured("disable_coordinates", Bool),
     ignored("enable_debug", Bool),
-    unneeded("disable_remote_exec", Bool),
+    honoured("disable_remote_exec", Bool),
     unneeded("disable_update_check", Bool),
     unneeded("disable_anonymous_signature", Bool),
     ignored("auto_reload_config", Bool),

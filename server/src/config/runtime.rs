@@ -111,6 +111,8 @@ pub struct Config {
     pub session_ttl_min: Duration,
     /// Whether network coordinates are disabled.
     pub disable_coordinates: bool,
+    /// Whether the agent ignores the commands of `exec`.
+    pub disable_remote_exec: bool,
     /// Whether the agent serves diagnostic endpoints.
     pub enable_debug: bool,
 

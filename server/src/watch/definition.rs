@@ -6,8 +6,9 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tribune_base::duration;
 
-use super::handler::{Handler, Http, Program};
+use super::handler::{Handler, Http};
 use super::plan::{Plan, PlanError};
+use crate::program::Program;
 
 /// A watch from the agent's configuration.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,8 +1,7 @@
 //! Handlers, which receive the changes of a watch: a program or an HTTP request.
 
 use std::collections::BTreeMap;
-use std::env;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tribune_state::Status;
 
 use super::form::write;
 use super::progress::Change;
-use crate::client::describe;
+use crate::program::{Program, ending};
 
 /// The handler of one watch. It receives one change after the other.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,15 +24,6 @@ pub(crate) enum Handler {
     Program(Program),
     /// An HTTP request per change.
     Http(Http),
-}
-
-/// A program and its arguments.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Program {
-    /// The program and its arguments. The list is not empty.
-    Words(Vec<String>),
-    /// A command line for the shell.
-    Shell(String),
 }
 
 /// An HTTP request that reports a change.
@@ -88,7 +78,7 @@ impl Program {
     async fn notify(&self, change: &Change) -> (String, Result<(), HandlerError>) {
         let mut tail = tail::Tail::new(OUTPUT_MAX);
         let started = tail::pipe().and_then(|(reader, writer)| {
-            let mut command = self.command(change.index);
+            let mut command = self.command_for(change.index);
             command.stdout(writer.try_clone()?).stderr(writer).kill_on_drop(true);
             // `command` owns the writing end of the pipe and is dropped here. Otherwise the reader would
             // never reach the end.
@@ -110,42 +100,17 @@ impl Program {
 
     /// Returns the command for a change with this index. The program reads the change from its standard
     /// input.
-    pub(crate) fn command(&self, index: u64) -> Command {
-        let mut command = match self {
-            Self::Words(words) => {
-                let mut command = Command::new(&words[0]);
-                command.args(&words[1..]);
-                command
-            }
-            Self::Shell(line) => {
-                let own = env::var_os("SHELL").filter(|it| !it.is_empty());
-                let mut command = Command::new(own.unwrap_or_else(|| "/bin/sh".into()));
-                command.arg("-c").arg(line);
-                command
-            }
-        };
+    fn command_for(&self, index: u64) -> Command {
+        let mut command = self.command();
         command.env("CONSUL_INDEX", index.to_string()).stdin(Stdio::piped());
         command
-    }
-
-    /// Describes why the program did not start, in the words of the original, because people search for
-    /// these.
-    fn explain(&self, error: &io::Error) -> String {
-        let program = match self {
-            Self::Words(words) => words[0].as_str(),
-            Self::Shell(_) => "the shell",
-        };
-        if error.kind() == ErrorKind::NotFound && !program.contains('/') {
-            return format!("exec: {program:?}: executable file not found in $PATH");
-        }
-        format!("fork/exec {program}: {}", describe(error))
     }
 }
 
 /// Runs `program` with the standard output of this process, and passes it `change`.
 pub(crate) async fn run(program: &Program, change: &Change) -> Result<(), HandlerError> {
     let failed = |error: io::Error| HandlerError::Start(program.explain(&error));
-    let mut child = program.command(change.index).spawn().map_err(failed)?;
+    let mut child = program.command_for(change.index).spawn().map_err(failed)?;
     let input = write_input(&mut child, change);
     let (status, ()) = tokio::join!(child.wait(), input);
     let status = status.map_err(failed)?;
@@ -193,29 +158,6 @@ impl Http {
         }
     }
 }
-
-/// Describes how a program ended, in the words of the original.
-fn ending(status: ExitStatus) -> String {
-    use std::os::unix::process::ExitStatusExt as _;
-    if let Some(code) = status.code() {
-        return format!("exit status {code}");
-    }
-    let signal = status.signal().unwrap_or_default();
-    let name = SIGNALS.iter().find(|it| it.0 == signal).map(|it| it.1);
-    name.map_or_else(|| format!("signal: {signal}"), |name| format!("signal: {name}"))
-}
-
-/// The numbers of signals that end programs, with their names in the original.
-const SIGNALS: &[(i32, &str)] = &[
-    (1, "hangup"),
-    (2, "interrupt"),
-    (3, "quit"),
-    (6, "aborted"),
-    (9, "killed"),
-    (11, "segmentation fault"),
-    (13, "broken pipe"),
-    (15, "terminated"),
-];
 
 /// The maximum size of the output to log, in bytes.
 const OUTPUT_MAX: usize = 4 * 1024;

@@ -20,6 +20,6 @@ mod run;
 
 pub(crate) use definition::Configured;
 pub(crate) use form::write;
-pub(crate) use handler::{Handler, HandlerError, Program, run};
+pub(crate) use handler::{Handler, HandlerError, run};
 pub(crate) use plan::{Plan, PlanError};
 pub(crate) use run::{Step, Watcher};

@@ -8,6 +8,7 @@ mod durability;
 mod first_steps;
 mod http_edge;
 mod keyring;
+mod lock;
 mod operator;
 mod pool;
 mod query;

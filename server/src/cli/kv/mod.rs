@@ -10,9 +10,9 @@ mod replication;
 
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use tribune_base::json;
 
 use super::terminal::{Failure, Terminal};
+use crate::client::kv::{Pair, path};
 
 /// Read, write, export and import keys
 #[derive(Debug, Subcommand)]
@@ -44,22 +44,6 @@ impl Kv {
     }
 }
 
-/// A key in a response of the HTTP API.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Pair {
-    key: String,
-    create_index: u64,
-    modify_index: u64,
-    lock_index: u64,
-    flags: u64,
-    #[serde(default)]
-    session: Option<String>,
-    /// Encoded as base64. `null` if empty.
-    #[serde(default)]
-    value: Option<String>,
-}
-
 /// A key as `kv export` writes it and `kv import` reads it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 struct Entry {
@@ -71,17 +55,7 @@ struct Entry {
     value: String,
 }
 
-impl Pair {
-    fn value(&self) -> Vec<u8> {
-        json::base64_decode(self.value.as_deref().unwrap_or_default()).unwrap_or_default()
-    }
-}
-
 /// Removes a leading slash, which users often write: `/web/port` means `web/port`.
 fn key(argument: &str) -> &str {
     argument.strip_prefix('/').unwrap_or(argument)
-}
-
-fn path(key: &str) -> String {
-    format!("/v1/kv/{key}")
 }

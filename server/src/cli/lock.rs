@@ -1,0 +1,144 @@
+//! `tribune lock`
+
+pub(super) mod contender;
+pub(super) mod resource;
+
+use std::io::{self, IsTerminal as _};
+use std::process::Stdio;
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use tribune_base::duration;
+
+use super::client::Client;
+use super::shell::Shell;
+use super::target::Target;
+use super::terminal::{Failure, Terminal};
+use crate::program::{Program, ending};
+use contender::{Cause, Contender, Timing};
+use resource::{LOCK_KEY, Resource, Semaphore};
+
+/// Run a command while holding a lock or a semaphore
+#[derive(Args, Debug)]
+pub(crate) struct Lock {
+    /// Exit with 2 if the command fails.
+    #[arg(long)]
+    child_exit_code: bool,
+    /// How often a failed read of the lock is repeated, a second apart, before the lock counts as lost.
+    #[arg(long, default_value_t = 3, value_name = "int")]
+    monitor_retry: u32,
+    /// How many commands may run at the same time. More than one makes the lock a semaphore.
+    #[arg(long = "n", default_value_t = 1, value_name = "int")]
+    limit: isize,
+    /// The name of the session. The default contains the command.
+    #[arg(long, value_name = "string")]
+    name: Option<String>,
+    /// Pass the standard input to the command.
+    #[arg(long)]
+    pass_stdin: bool,
+    #[command(flatten)]
+    shell: Shell,
+    /// How long to wait for the lock. The default, 0, is no limit.
+    #[arg(long, value_name = "duration", value_parser = duration::parse)]
+    timeout: Option<Duration>,
+    /// The former name of -timeout.
+    #[arg(long = "try", value_name = "duration", value_parser = duration::parse)]
+    try_for: Option<Duration>,
+    #[command(flatten)]
+    timing: Timing,
+    /// Print each step.
+    #[arg(long)]
+    verbose: bool,
+    #[command(flatten)]
+    target: Target,
+    /// The prefix of the lock's keys.
+    #[arg(value_name = "prefix")]
+    prefix: Option<String>,
+    /// The command. If the lock is lost, it gets SIGTERM, and SIGKILL up to 5s later.
+    #[arg(value_name = "child")]
+    args: Vec<String>,
+}
+
+impl Lock {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let Ok(limit @ 1..) = usize::try_from(self.limit) else {
+            return Err(Failure::new("Lock holder limit must be positive"));
+        };
+        let (prefix, args) = (
+            self.prefix.as_deref().unwrap_or_default().trim_matches('/'),
+            after_dashes(&self.args),
+        );
+        let Some(program) = self.shell.program(args).filter(|_| !prefix.is_empty()) else {
+            return Err(Failure::new("Key prefix and child command must be specified"));
+        };
+        let (client, _) = Client::connect(&self.target, terminal)?;
+        let resource = if limit == 1 {
+            self.trace(terminal, &format!("Setting up lock at path: {prefix}/{LOCK_KEY}"));
+            Resource::Lock(format!("{prefix}/{LOCK_KEY}"))
+        } else {
+            self.trace(
+                terminal,
+                &format!("Setting up semaphore (limit {limit}) at prefix: {prefix}"),
+            );
+            Resource::Semaphore(Semaphore { prefix: prefix.to_owned(), limit })
+        };
+        let default_name = || format!("Tribune lock for '{}' at '{prefix}'", args.join(" "));
+        let name = self.name.clone().unwrap_or_else(default_name);
+        client.runtime.block_on(async {
+            let mut contender = Contender::new(&client.api, resource, name, self.timing).await?;
+            let result = self.run_locked(&mut contender, &program, terminal).await;
+            let left = contender.leave().await;
+            result.and(left).inspect(|()| self.trace(terminal, "Cleanup succeeded"))
+        })
+    }
+
+    async fn run_locked(
+        &self,
+        contender: &mut Contender,
+        program: &Program,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
+        self.trace(terminal, "Attempting lock acquisition");
+        let token =
+            contender.acquire(self.timeout.or(self.try_for).filter(|it| !it.is_zero())).await?;
+        self.trace(terminal, "Starting handler");
+        let input = self.input().map_err(|error| format!("Error passing stdin: {error}"))?;
+        let (cause, status) = contender.run(program, input, token, self.monitor_retry).await?;
+        match cause {
+            Cause::Finished => self.trace(terminal, "Child terminated, releasing lock"),
+            Cause::Interrupted => self.trace(terminal, "Shutdown triggered, child terminated"),
+            Cause::Lost(why) => terminal.note(format!("Lock lost, child terminated: {why}")),
+        }
+        if status.success() {
+            return Ok(());
+        }
+        terminal.note(format!("Error running handler: {}", ending(status)));
+        if self.child_exit_code { Err(Failure::silent(2)) } else { Ok(()) }
+    }
+
+    /// The standard input of the command.
+    fn input(&self) -> io::Result<Stdio> {
+        if !self.pass_stdin {
+            return Ok(Stdio::null());
+        }
+        if !io::stdin().is_terminal() {
+            return Ok(Stdio::inherit());
+        }
+        // The command has its own process group, which may not read from the terminal.
+        let (reader, mut writer) = io::pipe()?;
+        thread::spawn(move || io::copy(&mut io::stdin(), &mut writer));
+        Ok(reader.into())
+    }
+
+    fn trace(&self, terminal: &mut Terminal<'_>, step: &str) {
+        if self.verbose {
+            terminal.line(step);
+        }
+    }
+}
+
+/// The words of a command, which may follow `--`.
+pub(super) fn after_dashes(args: &[String]) -> &[String] {
+    args.strip_prefix(&["--".to_owned()]).unwrap_or(args)
+}

@@ -1,0 +1,191 @@
+//! The steps that `lock` and `elect` share: wait for a resource, run a program while it is held, release it.
+
+use std::future::pending;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use clap::Args;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tribune_base::duration;
+
+use super::resource::{LockError, RETRY, Resource};
+use crate::cli::terminal::Failure;
+use crate::client::ApiClient;
+use crate::client::session::{Session, Settings};
+use crate::program::{ProcessGroup, Program};
+use crate::signal::StopSignals;
+
+/// The flags that determine how soon another contender follows a holder that has died.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    /// The lock is lost if the servers get no renewal for this long. At least 1s.
+    #[arg(long, default_value = "15s", value_name = "duration", value_parser = duration::parse)]
+    ttl: Duration,
+    /// How long a lost lock stays free, so that its command can stop. At most 60s.
+    #[arg(long, default_value = "15s", value_name = "duration", value_parser = duration::parse)]
+    lock_delay: Duration,
+}
+
+/// A process that wants to hold a resource.
+pub(crate) struct Contender {
+    resource: Resource,
+    settings: Settings,
+    pub(crate) session: Session,
+    signals: StopSignals,
+}
+
+/// Why a program has ended.
+#[derive(Debug)]
+pub(crate) enum Cause {
+    Finished,
+    /// This process has received SIGINT or SIGTERM.
+    Interrupted,
+    /// The resource may have another holder, for this reason.
+    Lost(String),
+}
+
+impl Contender {
+    /// Creates a session with this name.
+    pub(crate) async fn new(
+        api: &ApiClient,
+        resource: Resource,
+        name: String,
+        timing: Timing,
+    ) -> Result<Self, Failure> {
+        let Timing { ttl, lock_delay } = timing;
+        if ttl < Duration::from_secs(1) {
+            return Err(Failure::new("The TTL must be at least 1s"));
+        }
+        let deletes_keys = matches!(resource, Resource::Semaphore(_));
+        let settings = Settings { name, ttl, lock_delay, deletes_keys };
+        let mut api = api.clone();
+        // A stale answer could show a lock as held that is lost, or the reverse.
+        api.shared.retain(|it| it.0 != "stale");
+        let session = Session::create(&api, &settings).await.map_err(LockError::from)?;
+        let signals =
+            StopSignals::new().map_err(|error| format!("Error handling signals: {error}"))?;
+        Ok(Self { resource, settings, session, signals })
+    }
+
+    /// Waits for the resource, also through failures of the servers. Returns the fencing token of a lock.
+    pub(crate) async fn acquire(
+        &mut self,
+        wait_max: Option<Duration>,
+    ) -> Result<Option<u64>, LockError> {
+        let Self { resource, settings, session, signals } = self;
+        let deadline = wait_max.map(|it| Instant::now() + it);
+        let attempts = async {
+            loop {
+                let result = tokio::select! {
+                    biased;
+                    _ = session.keep_alive() => None,
+                    result = resource.acquire(session, deadline) => Some(result),
+                };
+                match result {
+                    Some(Ok(token)) if session.is_current() => return Ok(token),
+                    Some(Err(error)) if !is_transient(&error) => return Err(error),
+                    Some(_) | None => sleep(RETRY).await,
+                }
+                if !session.renew().await
+                    && let Ok(new) = Session::create(&session.api, settings).await
+                {
+                    *session = new;
+                }
+            }
+        };
+        let unanswered = async {
+            match deadline {
+                Some(deadline) => sleep_until(deadline + ANSWER_MAX).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = signals.next() => Err(LockError::GaveUp),
+            result = attempts => result,
+            () = unanswered => Err(LockError::GaveUp),
+        }
+    }
+
+    /// Runs a program, and stops it if the resource is lost. That is also assumed if more than `retries_max`
+    /// reads in a row fail.
+    pub(crate) async fn run(
+        &mut self,
+        program: &Program,
+        input: Stdio,
+        token: Option<u64>,
+        retries_max: u32,
+    ) -> Result<(Cause, ExitStatus), Failure> {
+        let Self { resource, settings, session, signals } = self;
+        let failed = |error| format!("Error starting handler: {}", program.explain(&error));
+        let mut command = program.command();
+        command.stdin(input).env("CONSUL_LOCK_HELD", "true");
+        command.envs(token.map(|it| ("TRIBUNE_FENCING_TOKEN", it.to_string())));
+        let mut group = ProcessGroup::spawn(command).map_err(failed)?;
+        let cause = tokio::select! {
+            biased;
+            status = group.wait() => return Ok((Cause::Finished, status.map_err(failed)?)),
+            why = session.keep_alive() => Cause::Lost(why.to_owned()),
+            why = monitor(resource, session, retries_max) => Cause::Lost(why),
+            _ = signals.next() => Cause::Interrupted,
+        };
+        // The program must have ended before the lock delay has.
+        let delay_ends = async {
+            if matches!(cause, Cause::Interrupted) {
+                session.keep_alive().await;
+            }
+            sleep(settings.lock_delay / 2).await;
+        };
+        let status = group.stop(timeout(GRACE_MAX, delay_ends)).await;
+        Ok((cause, status.map_err(|error| format!("Error stopping handler: {error}"))?))
+    }
+
+    /// Releases the resource if it is held, and ends the session.
+    pub(crate) async fn leave(self) -> Result<(), Failure> {
+        let requests = async {
+            let released = self.resource.release(&self.session).await;
+            self.session.destroy().await?;
+            released
+        };
+        let why = match timeout(ANSWER_MAX, requests).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the servers do not answer".to_owned(),
+        };
+        Err(Failure::new(format!("Lock release failed: {why}")))
+    }
+}
+
+/// Returns the reason as soon as the session no longer holds the resource.
+async fn monitor(resource: &Resource, session: &Session, retries_max: u32) -> String {
+    let (mut index, mut retries) = (0, 0);
+    loop {
+        match resource.is_held(session, &mut index).await {
+            Ok(true) => retries = 0,
+            Ok(false) => return "the session no longer holds the key".to_owned(),
+            Err(error) if is_transient(&error) && retries < retries_max => {
+                (index, retries) = (0, retries + 1);
+                sleep(RETRY).await;
+            }
+            Err(error) => return error.to_string(),
+        }
+    }
+}
+
+const fn is_transient(error: &LockError) -> bool {
+    matches!(error, LockError::Request(error) if error.is_transient())
+}
+
+impl From<LockError> for Failure {
+    fn from(error: LockError) -> Self {
+        let prefix =
+            if matches!(error, LockError::GaveUp) { "" } else { "Lock acquisition failed: " };
+        Self::new(format!("{prefix}{error}"))
+    }
+}
+
+/// The longest time between SIGTERM and SIGKILL.
+const GRACE_MAX: Duration = Duration::from_secs(5);
+
+/// How long a command that is about to exit waits for the servers.
+const ANSWER_MAX: Duration = Duration::from_secs(10);

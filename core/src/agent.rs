@@ -250,7 +250,9 @@ impl Agent {
             Call::Reload(reload) => return local.reload(cx, id, *reload),
             Call::Join { pool, addrs } => return membership.join(cx, pool, id, addrs),
             Call::Events(list) => return events.list(cx, id, list),
-            Call::Forward { forward, wait } => return cx.forward(id, forward, wait),
+            Call::Forward { forward, wait } => {
+                return cx.forward(id, forward, wait, |it| membership.address_of(it));
+            }
             Call::Keyring(call) if server.is_some() => {
                 return membership.query_keyring(cx, id, call);
             }

@@ -2,6 +2,7 @@
 //! a reply, and calls to other agents.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use tribune_api::error::Error;
 use tribune_base::id::ServerId;
@@ -135,7 +136,14 @@ impl Cx {
     }
 
     /// Forwards a client's request to another agent, where it may block for `wait`.
-    pub(crate) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
+    /// `address_of` finds an agent of this datacenter that is alive.
+    pub(crate) fn forward(
+        &mut self,
+        id: RequestId,
+        forward: Forward,
+        wait: Duration,
+        address_of: impl FnOnce(&str) -> Option<SocketAddr>,
+    ) {
         let (target, travel_max) = match &forward.recipient {
             Recipient::Datacenter(name) => (Target::Datacenter(name.as_str().into()), TRAVEL_MAX),
             Recipient::Leader => (Target::Leader, TRAVEL_MAX),
@@ -143,6 +151,13 @@ impl Cx {
                 (Target::AnyServer, SERVER_TRAVEL_MAX)
             }
             Recipient::AnyServer => return self.fail(id, Error::NoServers),
+            Recipient::Agent(name) => {
+                let Some(address) = address_of(name) else {
+                    let text = format!("No agent with the name '{name}' is alive");
+                    return self.fail(id, Error::not_found(text));
+                };
+                (Target::Address(address), TRAVEL_MAX)
+            }
         };
         self.pending.wait(id, Pending::Forwarded, Instant::NEVER);
         let deadline = self.now + self.config.wait_max(&forward.request, wait) + travel_max;
@@ -160,6 +175,7 @@ impl Cx {
                 Error::DatacenterUnreachable
             }
             Target::Datacenter(_) if is_unreachable => Error::NoPathToDatacenter,
+            Target::Address(_) if is_unreachable => Error::AgentUnreachable,
             Target::AnyServer
                 if error == RpcError::Unsent && !self.directory.knows_own_server() =>
             {

@@ -62,6 +62,11 @@ impl Membership {
         &self.lan
     }
 
+    /// The address of an agent of this datacenter, if it is alive.
+    pub(crate) fn address_of(&self, name: &str) -> Option<SocketAddr> {
+        self.lan.member(name).filter(|it| it.status == Status::Alive).map(|it| it.addr)
+    }
+
     /// A pool, if this agent belongs to it.
     fn pool(&self, kind: PoolKind) -> Result<&Gossip, Error> {
         match kind {

@@ -52,13 +52,20 @@ pub fn step(
 ) -> Step {
     let across = matches!(from, Some(Recipient::Datacenter(_)));
     let owned = || request.to_owned(&view.context.node);
-    match plan(request, &view.caller(request), from, &view.context) {
+    let plan = plan(request, &view.caller(request), from, &view.context);
+    let is_open = plan.is_open_to_agents();
+    match plan {
         Plan::Answer(response) => Step::Done(response.into()),
+        _ if !is_open && matches!(from, Some(Recipient::Agent(_))) => {
+            Step::Done(Error::UnknownPath.into())
+        }
         Plan::Pool(PoolCall::FireEvent(fire)) if from.is_none() || across => {
             Step::Submit(Call::FireEvent(FireEvent { id: new_id(), ..fire }))
         }
         // Each agent answers such requests for its own clients.
-        Plan::Agent(_) | Plan::Pool(_) if from.is_some() => Step::Done(Error::UnknownPath.into()),
+        Plan::Agent(_) | Plan::Pool(_) if from.is_some() && !is_open => {
+            Step::Done(Error::UnknownPath.into())
+        }
         Plan::Agent(call) => Step::Submit(Call::Agent(call)),
         Plan::Pool(call) => in_pool(call),
         // A request crosses the border of a datacenter only once.
@@ -72,6 +79,9 @@ pub fn step(
         }
         plan if !view.is_server => {
             forward(rpc::Request::Http(owned()), Recipient::AnyServer, plan.wait())
+        }
+        Plan::OtherAgent(name) => {
+            forward(rpc::Request::Http(owned()), Recipient::Agent(name), Duration::ZERO)
         }
         Plan::Status(call) => {
             let datacenters = view.coordinates.datacenter_names(&view.context);

@@ -182,6 +182,9 @@ pub enum Recipient {
     /// Any server of this datacenter, asked by a server of another one.
     #[n(3)]
     Datacenter(#[n(0)] String),
+    /// The agent with this name, asked by a server of its datacenter.
+    #[n(4)]
+    Agent(#[n(0)] String),
 }
 
 /// The result of a call.
@@ -324,6 +327,8 @@ impl Recipient {
     /// The caller should ask another agent.
     pub fn check(&self, view: &View) -> Result<(), RpcError> {
         match self {
+            Self::Agent(name) if *name == view.context.node => Ok(()),
+            Self::Agent(_) => Err(RpcError::Denied),
             _ if !view.is_server => Err(RpcError::Denied),
             Self::AnyServer => Ok(()),
             Self::Leader if view.freshness.leads => Ok(()),

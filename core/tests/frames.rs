@@ -113,6 +113,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
     [
         ("forward to any server", forward(Recipient::AnyServer)),
         ("forward to the leader", forward(Recipient::Leader)),
+        ("forward to an agent", forward(Recipient::Agent("c1".to_owned()))),
         ("forward to a datacenter", forward(Recipient::Datacenter("dc2".into()))),
         ("forward a DNS question", question),
         (

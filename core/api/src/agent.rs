@@ -47,12 +47,13 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     }),
     (Put, "/v1/agent/service/register", register_service),
     (Put, "/v1/agent/service/deregister/", |ask| {
-        plan(AgentCall::DeregisterService { id: ask.name("ServiceID missing")? })
+        let id = ask.name("ServiceID missing")?;
+        Ok(at_agent(ask, Plan::Agent(AgentCall::DeregisterService { id })))
     }),
     (Put, "/v1/agent/service/maintenance/", |ask| {
         let id = ask.name("Missing service ID")?;
         let (enable, reason) = maintenance(ask)?;
-        plan(AgentCall::ServiceMaintenance { id, enable, reason })
+        Ok(at_agent(ask, Plan::Agent(AgentCall::ServiceMaintenance { id, enable, reason })))
     }),
     (Get, "/v1/agent/health/service/id/", |ask| {
         let id = ask.name("Bad request: Missing serviceID")?;
@@ -64,7 +65,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     }),
     (Put, "/v1/agent/maintenance", |ask| {
         let (enable, reason) = maintenance(ask)?;
-        plan(AgentCall::Maintenance { enable, reason })
+        Ok(at_agent(ask, Plan::Agent(AgentCall::Maintenance { enable, reason })))
     }),
     (Get, "/v1/agent/checks", |ask| {
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
@@ -89,7 +90,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     }),
     (Put, "/v1/agent/force-leave/", |ask| {
         let (node, prune, wan) = (ask.rest_text(), ask.has("prune"), is_wan(ask));
-        Ok(Plan::Pool(PoolCall::ForceLeave { node, prune, wan }))
+        Ok(at_agent(ask, Plan::Pool(PoolCall::ForceLeave { node, prune, wan })))
     }),
 ];
 
@@ -142,6 +143,14 @@ pub enum AgentCall {
 
 const fn plan(call: AgentCall) -> Result<Plan, Error> {
     Ok(Plan::Agent(call))
+}
+
+/// Forwards the request if its parameters `agent` and `dc` name another agent. Otherwise `own` is the plan.
+fn at_agent(ask: &Ask<'_>, own: Plan) -> Plan {
+    let Some(name) = ask.filled("agent") else { return own };
+    let is_other = name != ask.context.node;
+    let here = if is_other { Plan::OtherAgent(name.to_owned()) } else { own };
+    ask.other_datacenter("").unwrap_or(here)
 }
 
 fn register_service(ask: &Ask<'_>) -> Result<Plan, Error> {

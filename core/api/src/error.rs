@@ -201,6 +201,10 @@ pub enum Error {
     #[error("Remote DC has no server currently reachable")]
     DatacenterUnreachable,
 
+    /// The agent that the request names is in the pool, but accepts no connection. Nothing changed. Retry.
+    #[error("The agent cannot be reached")]
+    AgentUnreachable,
+
     /// This agent is not in the WAN pool. Nothing changed. Ask a server.
     #[error("this agent is in no WAN pool")]
     NoWanPool,
@@ -273,6 +277,7 @@ impl Error {
             | Self::ServersOnly
             | Self::NoPathToDatacenter
             | Self::DatacenterUnreachable
+            | Self::AgentUnreachable
             | Self::LeadershipLost
             | Self::Timeout
             | Self::NotReady => 500,

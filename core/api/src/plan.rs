@@ -86,6 +86,8 @@ pub enum Plan {
     },
     /// Forward the request to another datacenter.
     Remote(Remote),
+    /// Forward the request to the agent with this name in this datacenter.
+    OtherAgent(String),
 }
 
 /// A request that another datacenter answers.
@@ -208,6 +210,19 @@ impl Plan {
         } else {
             Duration::ZERO
         }
+    }
+
+    /// Whether another agent may ask this one to execute the plan on itself. These plans only take services
+    /// and nodes out of use or back. A registration is not among them, because its checks can run programs.
+    pub const fn is_open_to_agents(&self) -> bool {
+        matches!(
+            self,
+            Self::Agent(
+                AgentCall::Maintenance { .. }
+                    | AgentCall::ServiceMaintenance { .. }
+                    | AgentCall::DeregisterService { .. }
+            ) | Self::Pool(PoolCall::ForceLeave { .. })
+        )
     }
 }
 

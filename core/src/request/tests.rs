@@ -104,6 +104,29 @@ fn a_request_takes_the_step_that_fits_its_agent_and_its_sender() {
     }
 }
 
+#[test]
+fn an_agent_accepts_maintenance_from_a_server_and_refuses_other_requests() {
+    let named = || Some(Recipient::Agent("n1".to_owned()));
+    let (own, other) =
+        ("/v1/agent/maintenance?enable=1&agent=n1", "/v1/agent/maintenance?enable=1&agent=c2");
+    let cases = [
+        (other, None, false, "forward to AnyServer"),
+        (other, Some(Recipient::AnyServer), true, "forward to Agent(\"c2\")"),
+        (own, Some(Recipient::AnyServer), true, "Agent"),
+        (own, named(), false, "Agent"),
+        ("/v1/agent/maintenance?enable=1&agent=n1&dc=dc2", None, true, "forward to Datacenter"),
+        // Clients add their datacenter to all requests.
+        ("/v1/agent/maintenance?enable=1&dc=dc2", None, true, "Agent"),
+        (other, named(), true, "404"),
+        ("/v1/agent/leave?agent=n1", named(), false, "404"),
+        ("/v1/kv/a", named(), false, "404"),
+    ];
+    for (target, from, is_server, want) in cases {
+        let step = take(Method::Put, target, from, is_server);
+        assert!(step.starts_with(want), "{target}: {step}");
+    }
+}
+
 /// The client has seen a newer state at another server. If a later change restores the state that this
 /// server has now, the client must receive it.
 #[test]

@@ -94,6 +94,7 @@ impl Server {
                 reply.map_or_else(Response::from, |it| it.response(pretty))
             }
             Plan::Pool(call) => self.execute_in_pool(call),
+            Plan::OtherAgent(name) => Response::text(599, format!("to the agent {name}")),
             Plan::Remote(remote) => Response::text(599, format!("to {}", remote.datacenter)),
         }
     }

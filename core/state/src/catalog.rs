@@ -122,6 +122,13 @@ pub enum Change {
         /// The id of the check.
         id: Name,
     },
+    /// An instance of a service no longer exists.
+    InstanceRemoved {
+        /// Its node.
+        node: Arc<Node>,
+        /// The instance before its removal.
+        service: Arc<Service>,
+    },
     /// The status of a check has changed.
     Health {
         /// The check as it is now, or as it was before its removal.

@@ -1,4 +1,4 @@
-//! The history of the cluster: the times of log entries, changes of health, and leaders.
+//! The history of the cluster: the times of log entries, changes of health and members, and leaders.
 //!
 //! Rows contain indexes but no times. This table maps an index to its approximate time. It stores samples
 //! that are at least a second apart, and removes more of them the older they are.
@@ -38,7 +38,7 @@ pub enum Command {
     },
 }
 
-/// A change of a check's status.
+/// A change of a check's status, or the removal of an instance.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct HealthChange {
     /// When it happened.
@@ -47,7 +47,7 @@ pub struct HealthChange {
     /// The name of the node.
     #[n(1)]
     pub node: String,
-    /// The id of the check.
+    /// The id of the check; empty for the removal of an instance.
     #[n(2)]
     pub check: String,
     /// The name of the check.
@@ -158,8 +158,17 @@ impl table::Table for Table {
     }
 
     fn follow(tx: &mut Tx<'_>, change: &table::Change) {
-        if let table::Change::Catalog(catalog::Change::Health { check, old, new }) = change {
+        let table::Change::Catalog(change) = change else { return };
+        if let catalog::Change::Health { check, old, new } = change {
             tx.state.history.add_health(tx.stamp, check, *old, *new);
+        } else if let catalog::Change::InstanceRemoved { node, service } = change {
+            let instance = Check {
+                node: node.name.clone(),
+                service_id: service.id.clone(),
+                service_name: service.name.clone(),
+                ..Check::default()
+            };
+            tx.state.history.add_health(tx.stamp, &instance, None, None);
         }
     }
 
@@ -217,6 +226,14 @@ impl<'a> Reader<'a> {
     /// The newest changes of a node's own checks, in their order.
     pub fn node_history(self, name: &str) -> impl Iterator<Item = &'a HealthChange> {
         self.history(Owner::Node(fold(name)))
+    }
+
+    /// When agents joined, failed, returned and left, the newest change first.
+    pub fn member_history(self) -> impl Iterator<Item = &'a HealthChange> {
+        let changes = self.state.history.health.values().rev().map(|it| &**it);
+        changes.filter(move |it| {
+            it.check == catalog::SERF_HEALTH && self.sees(Resource::Node, &it.node)
+        })
     }
 
     fn history(self, owner: Owner) -> impl Iterator<Item = &'a HealthChange> {

@@ -205,7 +205,9 @@ impl table::Table for Table {
         let (node, check) = match change {
             catalog::Change::CheckFailed { node, id } => (node, Some(id)),
             catalog::Change::NodeDeregistered(node) => (node, None),
-            catalog::Change::NodeRemoved(_) | catalog::Change::Health { .. } => return,
+            catalog::Change::NodeRemoved(_)
+            | catalog::Change::InstanceRemoved { .. }
+            | catalog::Change::Health { .. } => return,
         };
         // A later part of the same command may have made the check pass again.
         if check.is_some_and(|it| tx.state.catalog.is_healthy(node, it)) {

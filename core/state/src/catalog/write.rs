@@ -11,7 +11,7 @@ use tribune_base::bug;
 use tribune_base::id::Index;
 
 use super::row::{Check, Name, Node, Service, Status, fold};
-use super::{Change, Entry, Group, Table, Topic};
+use super::{Change, Entry, Group, SERF_HEALTH, Table, Topic};
 use crate::table::Effects;
 
 /// The kind of change that affects a service.
@@ -124,6 +124,8 @@ impl Table {
         self.index_service(key, id, Some(&old), None);
         if let Some(entry) = self.entry_mut(key) {
             entry.services.remove(id);
+            let (node, service) = (Arc::clone(&entry.node), Arc::clone(&old));
+            effects.change(Change::InstanceRemoved { node, service });
         }
         self.regroup(key, id, Some(&old), None, effects);
         self.service_changed(key, effects);
@@ -216,10 +218,14 @@ impl Table {
             effects.change(Change::CheckFailed { node, id });
         }
         let (old_status, new_status) = (old.map(|it| it.status), new.map(|it| it.status));
-        // Adding or removing a passing check does not change any health.
-        if old_status.unwrap_or(Status::Passing) != new_status.unwrap_or(Status::Passing)
-            && let Some(check) = new.or(old).cloned()
+        // Adding or removing a passing check does not change any health. But with the check of an agent, a
+        // member joins or leaves.
+        let is_changed =
+            old_status.unwrap_or(Status::Passing) != new_status.unwrap_or(Status::Passing);
+        if let Some(check) = new.or(old)
+            && (is_changed || check.id == SERF_HEALTH && old_status != new_status)
         {
+            let check = Arc::clone(check);
             effects.change(Change::Health { check, old: old_status, new: new_status });
         }
         self.newest.checks = effects.at;

@@ -2,7 +2,7 @@ use tribune_base::id::NodeId;
 
 use super::*;
 use crate::store::Store;
-use crate::{Entry, Registration, Service, kv};
+use crate::{Deregistration, Entry, Registration, Service, kv};
 
 const SECOND: u64 = 1_000;
 
@@ -71,4 +71,25 @@ fn changes_of_health_are_kept_by_service_up_to_the_limits() {
     assert_eq!(state.all().service_history("web").count(), 10);
     assert_eq!(state.leaders().map(|it| it.term).collect::<Vec<_>>(), [Term(2)]);
     assert_eq!(state.check_integrity(), Ok(()));
+}
+
+#[test]
+fn members_and_instances_stay_in_the_history_after_their_removal() {
+    let member = |status| {
+        let checks = vec![Check { id: catalog::SERF_HEALTH.into(), status, ..Check::default() }];
+        let node = "N1".into();
+        Registration { node, checks, skip_node_update: true, ..Registration::default() }
+    };
+    let mut store = Store::default();
+    store.next(at(0, register("web", Status::Passing)));
+    for status in [Status::Passing, Status::Critical, Status::Passing] {
+        store.next(at(1, member(status)));
+    }
+    store.next(at(2, Deregistration { node: "N1".into(), ..Deregistration::default() }));
+    let rows = store.view().all();
+    let (alive, failed) = (Some(Status::Passing), Some(Status::Critical));
+    let members: Vec<_> = rows.member_history().map(|it| (it.old, it.new)).collect();
+    assert_eq!(members, [(alive, None), (failed, alive), (alive, failed), (None, alive)]);
+    let instances: Vec<_> = rows.service_history("web").map(|it| (&*it.node, &*it.check)).collect();
+    assert_eq!(instances, [("N1", "")]);
 }

@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::agent::{Member as ShownMember, PoolStats};
-use tribune_api::coordinate::{Coordinates, DatacenterCoordinates};
+use tribune_api::coordinate::{Coordinates, DatacenterCoordinates, WanServer};
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringResult;
 use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::ServerId;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Change, ExchangeId, Member, MemberEvent, Status};
 
 use crate::cx::Cx;
@@ -42,6 +42,8 @@ pub(crate) struct Membership {
     join_servers_at: Instant,
     /// When to update the network coordinates. They change all the time.
     refresh_at: Instant,
+    /// When each failed member of the WAN pool failed.
+    wan_failures: BTreeMap<Arc<str>, WallTime>,
     keyring_requests: KeyringRequests,
 }
 
@@ -53,6 +55,7 @@ impl Membership {
             wan: Gossip::wan(cx.config(), wan_seed, cx.now()),
             join_servers_at: Instant::NEVER,
             refresh_at: cx.now(),
+            wan_failures: BTreeMap::new(),
             keyring_requests: KeyringRequests::default(),
         }
     }
@@ -254,10 +257,10 @@ impl Membership {
             cx.directory.set_distances(|name| wan.distance(name));
             let own: Arc<str> = cx.config().datacenter.as_str().into();
             let names = iter::once(own).chain(cx.directory.other_datacenters());
-            let mut coordinates = wan_coordinates(wan);
+            let mut coordinates = wan_coordinates(wan, &self.wan_failures);
             let row = |name: Arc<str>| {
-                let servers = coordinates.remove(&name).unwrap_or_default();
-                DatacenterCoordinates { name, servers }
+                let found = coordinates.remove(&name).unwrap_or_default();
+                DatacenterCoordinates { name, ..found }
             };
             datacenters = names.map(row).collect();
         }
@@ -268,6 +271,11 @@ impl Membership {
     pub(crate) fn on_wan_member(&mut self, cx: &mut Cx, event: &MemberEvent) {
         let MemberEvent { member, change, .. } = event;
         let id = ServerId::from(member.id);
+        if member.status == Status::Failed && *change != Change::Reap {
+            self.wan_failures.entry(Arc::clone(&member.name)).or_insert_with(|| cx.wall());
+        } else {
+            self.wan_failures.remove(&member.name);
+        }
         let datacenter = member.tags.get("dc").filter(|it| ***it != *cx.config().datacenter);
         if let Some(datacenter) = datacenter
             && let Some(tags) = ServerTags::of(member)
@@ -316,17 +324,19 @@ impl Membership {
 }
 
 /// The network coordinates in the WAN pool, by datacenter and node.
-fn wan_coordinates(wan: &Gossip) -> BTreeMap<Arc<str>, BTreeMap<Arc<str>, Coordinate>> {
-    let mut coordinates: BTreeMap<Arc<str>, BTreeMap<_, _>> = BTreeMap::new();
+fn wan_coordinates(
+    wan: &Gossip,
+    failures: &BTreeMap<Arc<str>, WallTime>,
+) -> BTreeMap<Arc<str>, DatacenterCoordinates> {
+    let mut coordinates: BTreeMap<Arc<str>, DatacenterCoordinates> = BTreeMap::new();
     for member in wan.members().filter(|it| it.status != Status::Left) {
-        let (Some(dc), Some(coordinate)) = (member.tags.get("dc"), wan.coordinate_of(&member.name))
-        else {
-            continue;
-        };
+        let Some(dc) = member.tags.get("dc") else { continue };
         let node = member.name.strip_suffix(&**dc).and_then(|it| it.strip_suffix('.'));
-        if let Some(node) = node {
-            coordinates.entry(Arc::clone(dc)).or_default().insert(node.into(), coordinate);
-        }
+        let Some(name) = node.map(Arc::<str>::from) else { continue };
+        let row = coordinates.entry(Arc::clone(dc)).or_default();
+        row.servers.extend(wan.coordinate_of(&member.name).map(|it| (Arc::clone(&name), it)));
+        let failed = failures.get(&member.name).copied();
+        row.members.push(WanServer { name, address: member.addr, failed });
     }
     coordinates
 }

@@ -10,10 +10,11 @@
 //! agent: if gossip has a coordinate of the node, that one is used.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tribune_base::coordinate::Coordinate;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, WallTime};
 use tribune_state::coordinate::Command;
 use tribune_state::{Reader, Topic, catalog};
 
@@ -63,15 +64,32 @@ pub struct DatacenterCoordinates {
     pub name: Arc<str>,
     /// Its servers, by name.
     pub servers: BTreeMap<Arc<str>, Coordinate>,
+    /// Its servers with their liveness, also those without a coordinate.
+    pub members: Vec<WanServer>,
+}
+
+/// A server in the WAN pool.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct WanServer {
+    /// The name of its node.
+    pub name: Arc<str>,
+    /// Its address for gossip.
+    pub address: SocketAddr,
+    /// When this server learned of its failure. `None`: it is alive.
+    pub failed: Option<WallTime>,
 }
 
 /// The coordinate of an agent.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeCoordinate {
     /// The coordinate.
     pub coordinate: Coordinate,
     /// Whether the agent is a server.
     pub server: bool,
+    /// Whether the agent has failed.
+    pub failed: bool,
+    /// The release of the agent, as `version:revision`.
+    pub build: Option<Arc<str>>,
 }
 
 impl Coordinates {
@@ -139,7 +157,11 @@ fn datacenters(cx: &QueryContext<'_>) -> Json {
     }
     let servers = cx.coordinates.nodes.iter().filter(|(_, it)| it.server);
     let servers = servers.map(|(name, it)| (Arc::clone(name), it.coordinate)).collect();
-    let only = DatacenterCoordinates { name: cx.context.datacenter.as_str().into(), servers };
+    let only = DatacenterCoordinates {
+        name: cx.context.datacenter.as_str().into(),
+        servers,
+        members: Vec::new(),
+    };
     Json::of(&[only][..])
 }
 

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::http::Method::{Delete, Get, Post, Put};
 use crate::keyring::{self, KeyringOperation};
 use crate::plan::Plan;
-use crate::ui::{ClusterView, Place};
+use crate::ui::{LeaderPage, LeaderView};
 use crate::{replication, session};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
@@ -65,8 +65,8 @@ pub enum OperatorCall {
     AutopilotState,
     /// The leader describes the replication of keys from another datacenter.
     KvReplication,
-    /// Describe the cluster for the web interface.
-    Cluster(Place),
+    /// Collect the data for a page of the web interface.
+    Page(Box<LeaderPage>),
 }
 
 /// The reply to an [`OperatorCall`].
@@ -86,8 +86,8 @@ pub enum OperatorReply {
     KvReplication(replication::Status),
     /// To [`OperatorCall::Session`] and [`OperatorCall::RenewSession`].
     Session(session::Status),
-    /// To [`OperatorCall::Cluster`].
-    Cluster(Box<ClusterView>),
+    /// To [`OperatorCall::Page`].
+    Page(Box<LeaderView>),
 }
 
 /// The id or the address of a server in a request.
@@ -162,11 +162,10 @@ pub struct Health {
 impl OperatorCall {
     /// Whether only the leader can answer.
     pub const fn needs_leader(&self) -> bool {
-        !matches!(
-            self,
-            Self::RaftConfiguration { stale: true }
-                | Self::Cluster(Place { is_unconfirmed: true, .. })
-        )
+        if let Self::Page(page) = self {
+            return page.needs_leader();
+        }
+        !matches!(self, Self::RaftConfiguration { stale: true })
     }
 
     /// Whether the answer is correct only if no other server can lead now.

@@ -52,6 +52,10 @@ pub struct Context {
     pub session_ttl_min: Duration,
     /// Whether clients may read the coordinates of nodes.
     pub coordinates: bool,
+    /// The DNS domain, without dots at its ends.
+    pub domain: String,
+    /// The URL of a service's dashboard, with the placeholders `{{Service.Name}}` and `{{Datacenter}}`.
+    pub dashboard_url: Option<String>,
     /// How many changes of health the servers keep for the web interface.
     pub health_history_max: u32,
     /// The rules for the history of keys that this server sets when it leads. `None`: it keeps those of the
@@ -241,6 +245,8 @@ impl Context {
             discovery_max_stale: Duration::ZERO,
             session_ttl_min: Duration::from_secs(10),
             coordinates: true,
+            domain: "consul".to_owned(),
+            dashboard_url: None,
             health_history_max: tribune_state::history::HEALTH_MAX,
             kv_history: None,
         }
@@ -302,7 +308,7 @@ impl WriteAnswer {
             Self::Bool => Json::of(&done).response(pretty),
             Self::Id(id) => Json::of(&object! { "ID": id }).response(pretty),
             Self::Empty | Self::Txn => Response::empty(200),
-            Self::Form(form) => form.response(done),
+            Self::Form(form) => form.response(done, index),
         }
     }
 }

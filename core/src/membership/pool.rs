@@ -199,7 +199,8 @@ impl Gossip {
         let row = |it: &Member| {
             let coordinate = self.pool.coordinate_of(&it.name)?;
             let server = ServerTags::of(it).is_some();
-            Some((Arc::clone(&it.name), NodeCoordinate { coordinate, server }))
+            let (failed, build) = (it.status == Status::Failed, it.tags.get("build").cloned());
+            Some((Arc::clone(&it.name), NodeCoordinate { coordinate, server, failed, build }))
         };
         self.members().filter_map(row).collect()
     }

@@ -9,7 +9,7 @@ use tribune_api::operator::{
     Health, OperatorCall, OperatorReply, PeerName, SerfStatus, Server as ShownServer, ServerHealth,
 };
 use tribune_api::session::unknown;
-use tribune_api::ui::ClusterView;
+use tribune_api::ui::{LeaderPage, LeaderView, RaftLog};
 use tribune_base::id::{LogId, ServerId, SessionId};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_raft::Change;
@@ -17,6 +17,7 @@ use tribune_raft::Change;
 use super::Server;
 use super::consensus::Consensus;
 use super::leadership::{Leadership, ServerObservation};
+use crate::config::Encryption;
 use crate::cx::Cx;
 use crate::membership::Membership;
 use crate::pending::{Pending, PendingOperatorCall, Proposer, RequestId, ServerRequest};
@@ -63,13 +64,9 @@ impl Server {
                 let status = self.leadership.as_ref().map(|it| it.replication_status(now));
                 OperatorReply::KvReplication(status.unwrap_or_default())
             }
-            OperatorCall::Cluster(place) => OperatorReply::Cluster(Box::new(ClusterView {
-                place,
-                health: self.health(cx),
-                snapshot: self.replica.snapshot(),
-                coordinates: Arc::clone(cx.directory.coordinates()),
-                context: Arc::clone(&cx.config().context),
-            })),
+            OperatorCall::Page(page) => {
+                OperatorReply::Page(Box::new(self.view_for(cx, membership, *page)))
+            }
             OperatorCall::Session(session) => match &self.leadership {
                 Some(it) => it.expiry().describe(now, self.replica.view(), session),
                 None => unreachable!("only the leader describes sessions"),
@@ -83,6 +80,34 @@ impl Server {
             OperatorCall::TransferLeader { to } => return self.transfer(cx, id, to, pretty),
         };
         cx.reply(id, Reply::Operator { reply, pretty });
+    }
+
+    /// The data for a page of the web interface.
+    fn view_for(&self, cx: &Cx, membership: &Membership, page: LeaderPage) -> LeaderView {
+        let (now, raft, snapshot) = (cx.now(), self.consensus.raft(), self.replica.snapshot());
+        let leadership = self.leadership.as_ref();
+        let expiry = leadership.map(Leadership::expiry);
+        let remaining = page
+            .timed_sessions(&snapshot)
+            .filter_map(|it| Some((it.id, expiry?.remaining(now, &snapshot, it)?)));
+        LeaderView {
+            remaining: remaining.collect(),
+            clock: expiry.map(|it| it.time(now)),
+            health: self.health(cx),
+            log: RaftLog {
+                term: raft.term(),
+                first: raft.base().index.next(),
+                commit: raft.commit(),
+                snapshot: raft.snapshot().last.index,
+            },
+            pool: membership.lan().stats(),
+            is_encrypted: cx.config().encryption == Encryption::On,
+            replication: leadership.map(|it| it.replication_status(now)).unwrap_or_default(),
+            coordinates: Arc::clone(cx.directory.coordinates()),
+            context: Arc::clone(&cx.config().context),
+            snapshot,
+            page,
+        }
     }
 
     /// The servers of the Raft configuration, in the order of their ids.

@@ -27,7 +27,13 @@ const preference = (key, value) => {
 /** Attributes that the user changes, and that an update must not overwrite. */
 const OWNED = new Set(["open", "aria-selected"]);
 const isSame = (a, b) => a.nodeName === b.nodeName && (a.id || "") === (b.id || "");
-const isEdited = (element) => element === document.activeElement && element.matches("input, textarea, select");
+const isEdited = (element) => element === document.activeElement && element.matches("input:not([type=checkbox]), textarea, select");
+
+/** The first of `at` and its later siblings that is of the same kind. A note above a table can come and go. */
+function nextLike(child, at) {
+  while (at && !isSame(at, child)) at = at.nextSibling;
+  return at;
+}
 
 /** Changes the element `old` into `next`, and keeps its child elements where possible. */
 function morph(old, next) {
@@ -45,7 +51,7 @@ function morph(old, next) {
   let at = old.firstChild;
   for (const child of [...next.childNodes]) {
     const same =
-      at && isSame(at, child) ? at : child.id && [...old.children].find((it) => isSame(it, child));
+      child.id ? [...old.children].find((it) => isSame(it, child)) : nextLike(child, at);
     if (!same) old.insertBefore(child, at);
     else {
       if (same === at) at = at.nextSibling;
@@ -60,11 +66,17 @@ function morph(old, next) {
   }
 }
 
+function parse(html) {
+  const page = new DOMParser().parseFromString(html, "text/html");
+  prepare(page);
+  return page;
+}
+const load = async (url, request) => parse(await (await fetch(url, request)).text());
+
 function show(html) {
-  const next = new DOMParser().parseFromString(html, "text/html");
+  const next = parse(html);
   const focused = document.activeElement;
-  prepare(next);
-  for (const part of ["main", ".side nav"]) if ($(part, next)) morph($(part), $(part, next));
+  for (const part of ["main", ".side"]) if ($(part, next)) morph($(part), $(part, next));
   document.title = next.title;
   // A row that moves to another place loses the focus.
   if (focused.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
@@ -114,29 +126,33 @@ async function follow() {
   let wait = 1000;
   for (let live; (live = $(".live")); ) {
     const every = live.dataset.every * 1000;
-    if (every) await pause(every); // The content changes all the time.
+    if (every && !stop.signal.aborted) await pause(every); // The content changes all the time.
     while (document.hidden)
       await new Promise((seen) =>
         document.addEventListener("visibilitychange", seen, { once: true }),
       );
     const url = new URL(location);
-    if (index && !every) url.searchParams.set("index", index);
+    if (index && !every) {
+      url.searchParams.set("index", index);
+      url.searchParams.set("wait", "10s"); // The index does not cover the navigation and other side notes.
+    }
     stop = new AbortController();
     try {
-      const answer = await fetch(url, { signal: stop.signal });
+      const answer = await fetch(url, { signal: AbortSignal.any([stop.signal, AbortSignal.timeout(45000)]) });
       const html = await answer.text();
       if (!answer.headers.has("X-Consul-Index")) throw answer.status;
       index = answer.headers.get("X-Consul-Index");
-      if (html.includes("data-unconfirmed")) index = undefined;
       skew = Date.parse(answer.headers.get("Date")) - Date.now() || 0;
       show(html);
-      wait = 1000; // Limits the rate in datacenters that change constantly.
+      if ($("[data-unconfirmed]")) index = undefined;
+      wait = 500; // Limits the rate in datacenters that change constantly.
     } catch {
       if (stop.signal.aborted) continue;
       const indicator = $(".live:not(.lost)");
       indicator?.classList.add("lost");
       if (indicator) indicator.textContent = `Not live since ${new Date().toLocaleTimeString()}, trying again`;
-      wait = Math.min(wait * 2, 30000);
+      wait = Math.min(wait * 2, 10000);
+      index = undefined; // The next response ends the warning, also without a change.
     }
     if (!every) await pause(wait);
   }
@@ -165,7 +181,7 @@ function filter(form) {
   showList(`?${new URLSearchParams(fields)}`);
 }
 document.addEventListener("input", (event) => {
-  if (!event.target.matches("[data-filter]")) return;
+  if (!event.target.matches("form:not([data-plain]) [data-filter]")) return;
   clearTimeout(typed);
   typed = setTimeout(filter, 150, event.target.form);
 });
@@ -174,6 +190,33 @@ document.addEventListener("submit", (event) => {
   event.preventDefault();
   filter(event.target);
 });
+
+// Questions before actions are pages. The script shows their form in a dialog.
+
+function showDialog(label, content) {
+  const dialog = make("dialog", { ariaLabel: label, onclose: () => dialog.remove() }, content);
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
+async function ask(url) {
+  const form = await load(url).then((page) => $("#question", page), () => null);
+  if (!form) return location.assign(url); // The page explains the error.
+  closeMenus();
+  if (!$("dialog")) showDialog($("h1", form).textContent, form);
+}
+document.addEventListener("submit", (event) => {
+  if (!event.target.matches("[data-ask]")) return;
+  event.preventDefault();
+  ask(`?${new URLSearchParams(new FormData(event.target, event.submitter))}`);
+});
+
+function closeMenus() {
+  for (const menu of $$("details.menu[open]")) {
+    menu.open = false;
+    $("summary", menu).focus();
+  }
+}
 
 // Copying. Browsers offer `navigator.clipboard` only over TLS and on localhost.
 
@@ -200,6 +243,9 @@ document.addEventListener("click", (event) => {
   for (const menu of $$("details.menu[open]")) if (!menu.contains(event.target)) menu.open = false;
   if (at("[data-copy]")) copy(at("[data-copy]"));
   if (at("[data-palette]")) (event.preventDefault(), find());
+  if (at("a[data-ask]")) (event.preventDefault(), ask(at("a").href));
+  if (at("dialog [data-cancel]")) (event.preventDefault(), at("dialog").close());
+  if (at("[data-help]")) help();
   if (at("[data-theme-next]")) {
     const next = THEMES[(THEMES.indexOf(root.dataset.theme ?? "") + 1) % THEMES.length];
     preference("theme", next);
@@ -210,27 +256,30 @@ document.addEventListener("click", (event) => {
 
 // Keyboard shortcuts. Those without Ctrl can be turned off, as WCAG 2.1.4 requires.
 
-const GO = { s: "services", n: "nodes", k: "keys", l: "locks", c: "cluster" };
+const GO = { s: "services", n: "nodes", k: "keys", l: "locks", c: "cluster", d: "datacenters" };
 let before = "";
 document.addEventListener("keydown", (event) => {
   const { key } = event;
-  if (key === "Escape")
-    for (const menu of $$("details.menu[open]")) {
-      menu.open = false;
-      $("summary", menu).focus();
-    }
+  if (key === "Escape") closeMenus();
   if (key === "k" && (event.ctrlKey || event.metaKey)) return (event.preventDefault(), find());
   const isInput = event.target.closest("input:not([type=checkbox]), textarea, select, dialog");
   if (isInput || event.ctrlKey || event.metaKey || event.altKey || preference("keys") === "off") return;
-  const rows = $$("main tbody").filter((it) => $("a.name", it));
+  const control = (row) => row && ($("a.name", row) ?? $("input, a", row));
+  const rows = $$("main tbody").filter(control);
   const row = rows.findIndex((it) => it.contains(document.activeElement));
   const actions = {
     "/": find,
     "?": help,
+    a: () => {
+      if ($("tbody :checked")) return $("#selection button")?.focus();
+      $("#actions")?.setAttribute("open", "");
+      $("#actions :is(a, button)")?.focus();
+    },
+    x: () => rows[row] && $("[type=checkbox]", rows[row])?.click(),
     e: () => $("[data-edit]")?.click(),
     f: () => $("[data-filter]")?.focus(),
-    j: () => $("a.name", rows[Math.min(row + 1, rows.length - 1)])?.focus(),
-    k: () => $("a.name", rows[Math.max(row - 1, 0)])?.focus(),
+    j: () => control(rows[Math.min(row + 1, rows.length - 1)])?.focus(),
+    k: () => control(rows[Math.max(row - 1, 0)])?.focus(),
   };
   const link = before === "g" && GO[key] && $(`.i-${GO[key]}`)?.closest("a");
   before = key;
@@ -243,8 +292,11 @@ function help() {
     ["/", "or Ctrl K", "search everything"],
     ["f", "", "filter this list"],
     ["j", "and k", "next and previous row"],
+    ["x", "", "select this row"],
+    ["a", "", "actions for the selected rows, or for this page"],
     ["e", "", "edit this key"],
-    ["g", "then s, n, k or l", "go to services, nodes, keys or locks"],
+    ["Ctrl", "and Enter", "save in the editor"],
+    ["g", "then s, n, k, l, c or d", "go to the page with this initial"],
   ];
   const off = make("input", {
     type: "checkbox",
@@ -267,9 +319,7 @@ function help() {
     make("p", {}, make("label", {}, off, " Turn off single-key shortcuts")),
     make("div", { className: "end" }, make("button", { autofocus: true }, "Close")),
   );
-  const dialog = make("dialog", { ariaLabel: "Keyboard", onclose: () => dialog.remove() }, form);
-  document.body.append(dialog);
-  dialog.showModal();
+  showDialog("Keyboard", form);
 }
 
 // Search for services, nodes, keys and pages: a combobox as in the ARIA Authoring Practices. The results
@@ -296,9 +346,9 @@ function find() {
     const url = new URL($("[data-palette]").href);
     const text = input.value;
     url.searchParams.set("q", text);
-    const html = await (await fetch(url)).text();
+    const page = await load(url);
     if (text !== input.value) return; // The user has typed more, so these results are outdated.
-    const links = $$("#found a", new DOMParser().parseFromString(html, "text/html"));
+    const links = $$("#found a", page);
     const options = links.map((link, i) => {
       const href = new URL(link.getAttribute("href"), url);
       const option = make("li", { id: `result-${i}`, role: "option" }, ...link.childNodes);
@@ -308,59 +358,15 @@ function find() {
     list.replaceChildren(...options);
     choose(0);
   };
-  input.addEventListener("input", search);
+  let searched = search();
+  input.addEventListener("input", () => (searched = search()));
   input.addEventListener("keydown", (event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step) (event.preventDefault(), choose(chosen + step));
-    if (event.key === "Enter") (event.preventDefault(), list.children[chosen]?.click());
+    if (event.key === "Enter") (event.preventDefault(), searched.then(() => list.children[chosen]?.click()));
   });
   dialog.addEventListener("close", () => dialog.remove());
   dialog.addEventListener("click", (event) => event.target === dialog && dialog.close());
   document.body.append(dialog);
   dialog.showModal();
-  search();
-}
-
-// The editor is a text area with transparent text in front of an element that shows it in colour. The
-// server checks the text and compares it with the value.
-
-const TOKEN =
-  /(?<o>(?<!\S)(?:#|\/\/).*)|(?<k>"(?:\\.|[^"\\\n])*"(?=\s*:)|[\w.-]+(?=\s*[:={]|[ \t]+"))|(?<v>"(?:\\.|[^"\\\n])*"?|'[^'\n]*'?)|(?<n>\b(?:true|false|null)\b|-?\b\d[\d.]*\b)/g;
-function paint(text) {
-  let at = 0;
-  const parts = [];
-  for (const found of text.matchAll(TOKEN)) {
-    const [kind] = Object.entries(found.groups).find(([, it]) => it !== undefined);
-    parts.push(text.slice(at, found.index), make("span", { className: kind }, found[0]));
-    at = found.index + found[0].length;
-  }
-  return [...parts, text.slice(at) + "\n"];
-}
-
-const editor = $("[data-editor]");
-if (editor) {
-  const [text, syntax] = [$("textarea", editor), $("select", editor)];
-  const start = text.value;
-  let sent = false;
-  const review = async () => {
-    const body = new URLSearchParams(new FormData(editor));
-    const answer = await fetch(`${editor.action}?do=review`, { method: "POST", body });
-    const next = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if ($("#review", next)) morph($("#review"), $("#review", next));
-  };
-  const update = () => {
-    $("[data-paint]", editor).replaceChildren(
-      ...(syntax.value === "Text" ? [`${text.value}\n`] : paint(text.value)),
-    );
-    const lines = text.value.split("\n").map((_, i) => i + 1);
-    $("[data-lines]", editor).textContent = lines.join("\n");
-  };
-  editor.addEventListener("input", () => {
-    update();
-    clearTimeout(typed);
-    typed = setTimeout(review, 250);
-  });
-  editor.addEventListener("submit", () => (sent = true));
-  addEventListener("beforeunload", (event) => !sent && text.value !== start && event.preventDefault());
-  update();
 }

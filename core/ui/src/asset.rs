@@ -20,6 +20,9 @@ pub static STYLE: Asset = Asset::new("ui", false, include_str!("../assets/ui.css
 /// The script of all pages.
 pub static SCRIPT: Asset = Asset::new("ui", true, include_str!("../assets/ui.js"));
 
+/// The script of the editor.
+pub static EDITOR: Asset = Asset::new("editor", true, include_str!("../assets/editor.js"));
+
 /// The script that sets the theme before the page is drawn.
 pub static THEME: Asset = Asset::new("theme", true, include_str!("../assets/theme.js"));
 
@@ -42,7 +45,7 @@ impl Asset {
     pub fn find(file_name: &str) -> Option<(&'static Self, bool)> {
         let (name, extension) = file_name.rsplit_once('.')?;
         let (name, _) = name.rsplit_once('-')?;
-        let found = [&STYLE, &SCRIPT, &THEME]
+        let found = [&STYLE, &SCRIPT, &EDITOR, &THEME]
             .into_iter()
             .find(|it| it.name == name && it.extension() == extension)?;
         Some((found, found.file_name() == file_name))

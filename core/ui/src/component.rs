@@ -1,6 +1,6 @@
 //! Parts that several pages share.
 
-use maud::{Markup, html};
+use maud::{Markup, Render, html};
 use tribune_base::time::{Duration, WallTime};
 
 use crate::health::Health;
@@ -87,15 +87,20 @@ fn first_names(names: &[&str]) -> Markup {
     }
 }
 
-/// A time, of which the script shows the age.
+/// A time, of which the script shows the age: `4 min`.
 pub(crate) fn time(at: Option<WallTime>) -> Markup {
-    let text = at.map(|it| it.to_string());
-    html! {
-        @if let Some(text) = &text {
-            // Without the script, the date and the minute: `2026-05-12 13:58`.
-            time datetime=(text) { (text[..16].replace('T', " ")) }
-        }
-    }
+    html! { @if let Some(at) = at { (time_element(at, false)) } }
+}
+
+/// A time in a sentence: `4 min ago`.
+pub(crate) fn ago(at: WallTime) -> Markup {
+    time_element(at, true)
+}
+
+fn time_element(at: WallTime, is_ago: bool) -> Markup {
+    let text = at.to_string();
+    // Without the script, the date and the minute: `2026-05-12 13:58`.
+    html! { time datetime=(text) data-ago[is_ago] { (text[..16].replace('T', " ")) } }
 }
 
 /// The heading of a page about one object: breadcrumbs, the title, and buttons for actions.
@@ -108,26 +113,21 @@ pub(crate) fn heading(breadcrumbs: &Markup, title: &Markup, actions: &Markup) ->
 /// A message with a symbol. `class` is that of a [`Health`], and `role` is `alert` or `status`.
 pub(crate) fn note(class: &str, role: &str, text: &Markup) -> Markup {
     html! {
-        p class={ "note " (class) } role=(role) {
+        div class={ "note " (class) } role=(role) {
             span class={ "s " (class) } aria-hidden="true" {}
-            span { (text) }
+            div { (text) }
         }
     }
 }
 
-/// A confirmation before an action that cannot be undone. A button with the attribute `popovertarget=id`
-/// opens it, also without the script. `form` has the button that executes the action.
-pub(crate) fn confirmation(id: &str, title: &str, text: &str, form: &Markup) -> Markup {
-    html! {
-        dialog id=(id) popover aria-labelledby={ (id) "-title" } {
-            h2 id={ (id) "-title" } { (title) }
-            p { (text) }
-            div.end {
-                button type="button" popovertarget=(id) popovertargetaction="hide" autofocus { "Cancel" }
-                (form)
-            }
-        }
-    }
+/// A field of a form that the user does not see.
+pub(crate) fn hidden(name: &str, value: impl Render) -> Markup {
+    html! { input type="hidden" name=(name) value=(value); }
+}
+
+/// A part of a page with a heading.
+pub(crate) fn section(id: &str, title: &str, content: &Markup) -> Markup {
+    html! { section aria-labelledby=(id) { h2 id=(id) { (title) } (content) } }
 }
 
 /// The length of a value: `183 B`, `1.1 kB`.

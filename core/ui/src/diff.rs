@@ -40,6 +40,33 @@ pub(crate) fn difference(old: &str, new: &str) -> Option<(usize, Markup)> {
     Some((added.max(removed), lines))
 }
 
+/// The first lines that differ between two texts. `None`: they are too long for a list of many changes.
+pub(crate) fn summary(old: &str, new: &str) -> Option<Markup> {
+    if SUMMARY_LEN_MAX < old.len() + new.len()
+        || LINES_MAX / 8 < old.lines().count() + new.lines().count()
+    {
+        return None;
+    }
+    let diff = TextDiff::from_lines(old, new);
+    let changes: Vec<_> =
+        diff.iter_all_changes().filter(|it| it.tag() != ChangeTag::Equal).collect();
+    Some(html! {
+        @for change in changes.iter().take(SUMMARY_LINES) {
+            @let line = change.value().trim();
+            @let start = &line[..line.floor_char_boundary(80)];
+            @let is_new = change.tag() == ChangeTag::Insert;
+            code.pass-ink[is_new].crit-ink[!is_new] {
+                (if is_new { "+ " } else { "− " }) (start) @if start != line { "…" }
+            }
+        }
+        @if SUMMARY_LINES < changes.len() { small { "and " (changes.len() - SUMMARY_LINES) " more" } }
+    })
+}
+
+/// The maximum length of both texts of a summary, and the number of lines that it shows.
+const SUMMARY_LEN_MAX: usize = 64 << 10;
+const SUMMARY_LINES: usize = 4;
+
 /// The maximum number of lines of both texts. The time of a comparison grows with its square.
 const LINES_MAX: usize = 4_000;
 

@@ -1,10 +1,14 @@
 //! The part around each page: navigation, datacenter menu and footer.
 
-use maud::{DOCTYPE, Markup, html};
-use tribune_base::time::Duration;
+use std::net::SocketAddr;
 
+use maud::{DOCTYPE, Markup, html};
+use tribune_base::time::{Duration, WallTime};
+
+use crate::action::Done;
 use crate::asset::{SCRIPT, STYLE, THEME};
-use crate::component::milliseconds;
+use crate::component::{ago, milliseconds};
+use crate::health::Health;
 use crate::link::Links;
 
 /// The part around each page.
@@ -27,15 +31,54 @@ pub struct Frame<'a> {
     pub critical_nodes: usize,
     /// Whether the leader did not confirm that the page is up to date.
     pub is_unconfirmed: bool,
+    /// Without a leader: when the state last changed.
+    pub last_change: Option<WallTime>,
+    /// Without a leader: the servers that have failed.
+    pub failed_servers: Vec<&'a str>,
+    /// The result of the form that the user has just sent.
+    pub done: Option<Done>,
 }
 
 /// A datacenter in the menu.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Datacenter<'a> {
     /// The name.
     pub name: &'a str,
     /// The round-trip time to its nearest server, if it is known.
     pub distance: Option<Duration>,
+    /// Its servers, as far as they are known.
+    pub servers: Vec<WanServer<'a>>,
+}
+
+/// A server of a datacenter.
+#[derive(Clone, Copy, Debug)]
+pub struct WanServer<'a> {
+    /// The name of its node.
+    pub name: &'a str,
+    /// Its address in the WAN pool.
+    pub address: SocketAddr,
+    /// When it failed. `None`: it is alive.
+    pub failed: Option<WallTime>,
+}
+
+impl Datacenter<'_> {
+    /// The number of servers that are alive.
+    pub(crate) fn alive(&self) -> usize {
+        self.servers.iter().filter(|it| it.failed.is_none()).count()
+    }
+
+    /// When the last server failed, if all have.
+    pub(crate) fn failed(&self) -> Option<WallTime> {
+        self.servers.iter().filter_map(|it| it.failed).max().filter(|_| self.alive() == 0)
+    }
+
+    pub(crate) fn health(&self) -> Health {
+        match self.alive() {
+            alive if alive == self.servers.len() => Health::Passing,
+            alive if self.servers.len() < 2 * alive => Health::Warning,
+            _ => Health::Critical,
+        }
+    }
 }
 
 /// An entry of the navigation.
@@ -47,12 +90,13 @@ pub enum Section {
     Keys,
     Locks,
     Cluster,
+    Datacenters,
 }
 
 impl Section {
     /// All sections, in the order of the navigation.
-    pub const ALL: [Self; 5] =
-        [Self::Services, Self::Nodes, Self::Keys, Self::Locks, Self::Cluster];
+    pub const ALL: [Self; 6] =
+        [Self::Services, Self::Nodes, Self::Keys, Self::Locks, Self::Cluster, Self::Datacenters];
 
     /// The path below the datacenter.
     pub const fn path(self) -> &'static str {
@@ -62,6 +106,7 @@ impl Section {
             Self::Keys => "kv/",
             Self::Locks => "locks",
             Self::Cluster => "cluster",
+            Self::Datacenters => "datacenters",
         }
     }
 
@@ -73,6 +118,7 @@ impl Section {
             Self::Keys => "Keys",
             Self::Locks => "Locks",
             Self::Cluster => "Cluster",
+            Self::Datacenters => "Datacenters",
         }
     }
 
@@ -84,6 +130,7 @@ impl Section {
             Self::Keys => "key",
             Self::Locks => "lock",
             Self::Cluster => "server",
+            Self::Datacenters => "datacenter",
         }
     }
 
@@ -95,6 +142,7 @@ impl Section {
             Self::Keys => "keys",
             Self::Locks => "locks",
             Self::Cluster => "cluster",
+            Self::Datacenters => "datacenters",
         }
     }
 }
@@ -139,7 +187,8 @@ impl Frame<'_> {
             nav aria-label="Main" {
                 ul {
                     @for section in Section::ALL {
-                        li {
+                        // Narrow screens have this link in the datacenter menu only.
+                        li.only-wide[section == Section::Datacenters] {
                             a href=(self.links.section(section))
                                 aria-current=[(section == self.section).then_some("page")] {
                                 i class={ "icon i-" (section.icon()) } {} (section.name())
@@ -155,6 +204,7 @@ impl Frame<'_> {
                 button.plain.script type="button" data-theme-next aria-label="Change theme" {
                     i.icon.i-theme {} span { "Theme" }
                 }
+                button.plain.script.keys type="button" data-help { kbd aria-hidden="true" { "?" } "Keyboard" }
                 small { "Tribune " (env!("CARGO_PKG_VERSION")) " on " (self.server) }
             }
         }
@@ -165,7 +215,7 @@ impl Frame<'_> {
         let count = match section {
             Section::Services => self.critical_services,
             Section::Nodes => self.critical_nodes,
-            Section::Keys | Section::Locks | Section::Cluster => 0,
+            Section::Keys | Section::Locks | Section::Cluster | Section::Datacenters => 0,
         };
         (count != 0).then_some(count)
     }
@@ -178,7 +228,11 @@ impl Frame<'_> {
                 span {
                     b { "No leader in " (self.datacenter) ". " }
                     "Nothing can be changed for now. This is the last state that " (self.server)
-                    " knows. " a href="?" { "Try again" }
+                    " knows" @if let Some(at) = self.last_change { ", last changed " (ago(at)) } ". "
+                    @if !self.failed_servers.is_empty() {
+                        "Servers that do not answer: " (self.failed_servers.join(", ")) ". "
+                    }
+                    a href=(self.links.section(Section::Cluster)) { "Servers" }
                 }
             }
         }
@@ -198,14 +252,16 @@ impl Frame<'_> {
                         li {
                             a href=(self.links.datacenter(other.name))
                                 aria-current=[is_current.then_some("true")] {
-                                (other.name)
+                                (other.health().symbol()) (other.name)
                                 small {
                                     @if is_current { "shown" }
+                                    @else if other.failed().is_some() { "unreachable" }
                                     @else if let Some(it) = other.distance { (milliseconds(it)) }
                                 }
                             }
                         }
                     }
+                    li { a href=(self.links.section(Section::Datacenters)) { "All datacenters" } }
                 }
             }
         }

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
-use crate::component::time;
+use crate::component::{ago, section};
 use crate::health::Health;
 
 /// A period in which an object was not passing.
@@ -17,16 +17,16 @@ pub struct Period {
     pub health: Health,
 }
 
-/// A change of a check.
+/// A change of a check, an instance or a member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Event<'a> {
     /// When it happened.
     pub at: WallTime,
-    /// The new health. `None`: the check was removed.
+    /// The new health. `None`: the object was removed.
     pub health: Option<Health>,
     /// The instance, or the node.
     pub place: &'a str,
-    /// The name of the check.
+    /// The name of the check, or else what happened.
     pub check: &'a str,
     /// The first line of its output.
     pub output: &'a str,
@@ -56,29 +56,20 @@ pub(crate) fn day(periods: &[Period]) -> Markup {
 }
 
 /// The newest changes, the newest first.
-pub(crate) fn log(events: &[Event<'_>]) -> Markup {
-    html! {
-        @if !events.is_empty() {
-            section aria-labelledby="history" {
-                h2 #history { "History" }
-                ol.log {
-                    @for event in events {
-                        li {
-                            (time(Some(event.at)))
-                            @if let Some(health) = event.health { (health.symbol()) }
-                            @else { span.s.none role="img" aria-label="removed" {} }
-                            p {
-                                b { (event.place) } " " (event.check) " "
-                                span.soft {
-                                    @if event.health.is_none() { "removed" } @else { (event.output) }
-                                }
-                            }
-                        }
-                    }
+pub(crate) fn log(title: &str, events: &[Event<'_>]) -> Markup {
+    let list = html! {
+        ol.log {
+            @for event in events {
+                li {
+                    (ago(event.at))
+                    @if let Some(health) = event.health { (health.symbol()) }
+                    @else { span.s.none aria-hidden="true" {} }
+                    p { b { (event.place) } " " (event.check) " " span.soft { (event.output) } }
                 }
             }
         }
-    }
+    };
+    html! { @if !events.is_empty() { (section("history", title, &list)) } }
 }
 
 /// The minimum width of a period in the picture, in minutes.

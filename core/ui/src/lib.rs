@@ -16,6 +16,7 @@
 
 #![forbid(unsafe_code)]
 
+mod action;
 pub mod asset;
 mod component;
 mod diff;
@@ -27,12 +28,13 @@ mod link;
 mod list;
 pub mod page;
 
+pub use action::{Action, Done};
 pub use component::Problem;
-pub use frame::{Datacenter, Frame, Section};
+pub use frame::{Datacenter, Frame, Section, WanServer};
 pub use health::Health;
 pub use highlight::Syntax;
 pub use history::{Event, Period};
-pub use link::{Links, key_path};
+pub use link::{Links, form_encoded, instance_anchor, key_path, segment};
 pub use list::{Counts, List, Order};
 
 /// A page of the web interface.

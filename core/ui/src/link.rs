@@ -46,7 +46,7 @@ impl Links {
     }
 
     /// The editor of a key.
-    pub(crate) fn edit(&self, key: &[u8]) -> String {
+    pub fn edit(&self, key: &[u8]) -> String {
         format!("{}kv/{}/edit", self.base, key_path(key, true))
     }
 
@@ -61,7 +61,7 @@ impl Links {
     }
 
     /// The first page of another datacenter.
-    pub(crate) fn datacenter(&self, name: &str) -> String {
+    pub fn datacenter(&self, name: &str) -> String {
         format!("{}{}/services", self.root, segment(name))
     }
 
@@ -71,8 +71,13 @@ impl Links {
 }
 
 /// A name as one segment of a path.
-pub(crate) fn segment(name: &str) -> String {
+pub fn segment(name: &str) -> String {
     utf8_percent_encode(name, UNRESERVED).to_string()
+}
+
+/// The id of an instance's element on the page of its node.
+pub fn instance_anchor(id: &str) -> String {
+    format!("i-{}", segment(id))
 }
 
 /// A key as a path. `is_followed`: another segment follows.
@@ -81,6 +86,10 @@ pub(crate) fn segment(name: &str) -> String {
 /// `create` are the names of pages. The slashes next to such segments are escaped, so that the key does not
 /// change.
 pub fn key_path(key: &[u8], is_followed: bool) -> String {
+    // This key has no slash to escape.
+    if key == b"create" && !is_followed {
+        return "%63reate".to_owned();
+    }
     let segments: Vec<_> = key.split(|it| *it == b'/').collect();
     let mut path = String::with_capacity(key.len());
     for (n, pair) in segments.windows(2).enumerate() {
@@ -98,7 +107,7 @@ pub fn key_path(key: &[u8], is_followed: bool) -> String {
 }
 
 /// Names and values as the query of a URL. Empty values are left out.
-pub(crate) fn form_encoded(pairs: &[(&str, &str)]) -> String {
+pub fn form_encoded(pairs: &[(&str, &str)]) -> String {
     let filled = pairs.iter().filter(|(_, value)| !value.is_empty());
     let pairs = filled
         .map(|(name, value)| format!("{name}={}", percent_encode(value.as_bytes(), UNRESERVED)));
@@ -125,6 +134,7 @@ fn the_path_of_a_key_has_no_segment_with_a_special_meaning() {
         ("a//b", "a%2F%2Fb", "a%2F%2Fb"),
         ("a/../b", "a%2F..%2Fb", "a%2F..%2Fb"),
         ("a/edit", "a%2Fedit", "a/edit"),
+        ("create", "%63reate", "create"),
         ("a b", "a%20b", "a%20b"),
     ];
     for (key, alone, followed) in cases {

@@ -83,19 +83,26 @@ impl List {
         }
     }
 
+    /// The field for the filter. `hint` says what the user can type.
+    pub(crate) fn input(&self, what: &str, hint: &str) -> Markup {
+        html! {
+            div.box {
+                i.icon.i-search {}
+                input name="filter" value=(self.filter) data-filter aria-label={ "Filter " (what) }
+                    placeholder=(hint) autocomplete="off" spellcheck="false";
+                kbd.script aria-hidden="true" { "f" }
+            }
+        }
+    }
+
     /// The controls above the list. `counts` are the rows that match the filter.
-    pub(crate) fn controls(&self, counts: Counts, what: &str) -> Markup {
+    pub(crate) fn controls(&self, counts: Counts, what: &str, hint: &str) -> Markup {
         // Few lists contain objects in maintenance.
         let is_usual = |it: &Health| *it != Health::Maintenance || counts.of(*it) != 0;
         let choices = [None].into_iter().chain(Health::ALL.into_iter().filter(is_usual).map(Some));
         html! {
             form.filter role="search" {
-                div.box {
-                    i.icon.i-search {}
-                    input name="filter" value=(self.filter) data-filter aria-label={ "Filter " (what) }
-                        placeholder={ "Name, " (if what == "nodes" { "address" } else { "tag" }) " or expression" } autocomplete="off" spellcheck="false";
-                    kbd.script aria-hidden="true" { "f" }
-                }
+                (self.input(what, hint))
                 @if let Some(health) = self.health {
                     input type="hidden" name="state" value=(health.word());
                 }

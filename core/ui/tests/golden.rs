@@ -10,25 +10,50 @@ use proptest::prelude::*;
 use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
-    Absent, CheckRow, Cluster, Done, Editor, Failure, Folder, Found, Hit, Instance, Keys, Lock,
-    Locks, Node, NodeRow, NodeService, Nodes, Pane, Role, Search, Server, Service, ServiceRow,
-    Services, Session, Size, TreeRow, Value,
+    Absent, Agent, Agents, CheckRow, Cluster, Comparison, Datacenters, Editor, Failure, Field,
+    Folder, Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes,
+    Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow,
+    Services, Session, Size, TreeRow, Value, Version, Versions,
 };
 use tribune_ui::{
-    Counts, Datacenter, Event, Frame, Health, Links, List, Order, Period, Problem, Section, Syntax,
-    render,
+    Action, Counts, Datacenter, Done, Event, Frame, Health, Links, List, Order, Period, Problem,
+    Section, Syntax, WanServer, render,
 };
 
 /// The pages with `text` in each field that can contain any text.
 fn pages(text: &str) -> Vec<(&'static str, String)> {
     let list = List { filter: text.to_owned(), ..List::default() };
-    let frame = |section| frame(text, section);
-    let page = |pane| keys(text, frame(Section::Keys), pane);
+    let frame = || frame(text, Section::Services);
+    let (title, similar) = (text.to_owned(), vec![(text, "a".to_owned())]);
+    let hit = Hit { section: Section::Nodes, name: text.to_owned(), link: "a".to_owned() };
+    let leaderless = Frame { is_unconfirmed: true, ..frame() };
+    let fields = vec![("value", text), (text, text)];
+    let mut pages = vec![
+        ("services", render(&services(text, &list))),
+        ("service", render(&service(text, &list))),
+        ("nodes", render(&nodes(text, &list))),
+        ("node", render(&node(text))),
+        ("locks", render(&locks(text, &list))),
+        ("cluster", render(&cluster(text))),
+        ("leaderless", render(&Cluster { frame: leaderless, ..cluster(text) })),
+        ("datacenters", render(&Datacenters { frame: frame(), unreachable: Some("dc2") })),
+        ("question", render(&question(text))),
+        ("search", render(&Search { frame: frame(), text, hits: vec![hit] })),
+        ("absent", render(&Absent { frame: frame(), title, similar, history: vec![event(text)] })),
+        ("failure", render(&Failure { frame: frame(), status: 500, text, fields })),
+    ];
+    pages.extend(panes(text).map(|(name, pane)| (name, render(&keys(text, &list, pane)))));
+    pages
+}
+
+fn panes(text: &str) -> [(&'static str, Pane<'_>); 6] {
     let editor = Editor {
         text,
         stored: Some("stored"),
         index: Index(7),
         stored_index: Index(9),
+        changed: AT,
+        author: Some(text.to_owned()),
         flags: 1,
         syntax: Syntax::Json,
         invalid: Some(text.to_owned()),
@@ -40,48 +65,82 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         flags: 1,
         session: Some(text.to_owned()),
     };
-    let folder = Folder {
-        list: list.clone(),
-        total: 1,
-        rows: vec![(row(text), AT)],
-        size: Size::Keys(2, true),
-    };
-    let found = Found { text, rows: vec![row(text)], is_incomplete: true };
-    let (title, similar) = (text.to_owned(), vec![(text, "a".to_owned())]);
-    let hit = Hit { section: Section::Nodes, name: text.to_owned(), link: "a".to_owned() };
-    vec![
-        ("services", render(&services(text, &list))),
-        ("service", render(&service(text, &list))),
-        ("nodes", render(&nodes(text, &list))),
-        ("node", render(&node(text))),
-        ("locks", render(&locks(text, &list))),
-        ("cluster", render(&cluster(text))),
-        ("folder", render(&page(Pane::Folder(folder)))),
-        ("found", render(&page(Pane::Found(found)))),
-        ("value", render(&page(Pane::Value(value(text.as_bytes()))))),
-        ("binary", render(&page(Pane::Value(value(b"\0\xff"))))),
-        ("editor", render(&page(Pane::Editor(editor)))),
-        ("search", render(&Search { frame: frame(Section::Services), text, hits: vec![hit] })),
-        ("absent", render(&Absent { frame: frame(Section::Services), title, similar })),
-        ("failure", render(&Failure { frame: frame(Section::Services), status: 500, text })),
+    let folder =
+        Folder { list: List::default(), total: 1, rows: vec![(row(text), AT)], has_history: true };
+    let found = Found { text, in_values: true, rows: vec![row(text)], is_incomplete: true };
+    let restore = Restore::Value { value: text.as_bytes(), flags: 1, cas: Index(9) };
+    let comparison = Comparison { version: version(text), current: Some(b"new"), restore };
+    [
+        ("folder", Pane::Folder(folder)),
+        ("found", Pane::Found(found)),
+        ("value", Pane::Value(value(text.as_bytes()))),
+        ("binary", Pane::Value(value(b"\0\xff"))),
+        ("editor", Pane::Editor(editor)),
+        ("comparison", Pane::Comparison(comparison)),
     ]
+}
+
+fn version(text: &str) -> Version<'_> {
+    Version {
+        key: text.as_bytes(),
+        index: Index(7),
+        at: AT,
+        author: Some(text.to_owned()),
+        value: Some(text.as_bytes()),
+        previous: Some(b"old"),
+        is_creation: false,
+        is_current: false,
+    }
+}
+
+fn question(text: &str) -> Question<'_> {
+    let options = vec![(text.to_owned(), text.to_owned())];
+    let fields = vec![
+        Field::hidden("object", text),
+        Field::text("reason", "Reason", text),
+        Field::Select { name: "server", label: "Server", options },
+    ];
+    Question {
+        frame: frame(text, Section::Services),
+        action: Action::Deregister,
+        objects: vec![text.to_owned()],
+        fields,
+    }
+}
+
+fn agent(version: &str) -> Agent<'_> {
+    Agent {
+        role: Role::Client,
+        has_failed: false,
+        version,
+        distance: Some(Duration::from_micros(1_100)),
+    }
 }
 
 const AT: Option<WallTime> = Some(WallTime(1_767_323_045_678));
 
 fn frame(text: &str, section: Section) -> Frame<'_> {
+    let servers =
+        |failed| vec![WanServer { name: text, address: ([10, 0, 0, 1], 8302).into(), failed }];
     Frame {
         links: Links::new(1, text),
         section,
         datacenter: text,
         datacenters: vec![
-            Datacenter { name: text, distance: None },
-            Datacenter { name: "dc2", distance: Some(Duration::from_millis(9)) },
+            Datacenter { name: text, distance: None, servers: servers(None) },
+            Datacenter {
+                name: "dc2",
+                distance: Some(Duration::from_millis(9)),
+                servers: servers(AT),
+            },
         ],
         server: text,
         critical_services: 1,
         critical_nodes: 0,
-        is_unconfirmed: true,
+        is_unconfirmed: false,
+        last_change: AT,
+        failed_servers: vec![text],
+        done: Some(Done::Saved),
     }
 }
 
@@ -123,6 +182,7 @@ fn services<'a>(text: &'a str, list: &'a List) -> Services<'a> {
 fn service<'a>(text: &'a str, list: &'a List) -> Service<'a> {
     let instance = Instance {
         id: text,
+        object: text.to_owned(),
         node: text,
         address: text.to_owned(),
         health: Health::Critical,
@@ -144,6 +204,10 @@ fn service<'a>(text: &'a str, list: &'a List) -> Service<'a> {
         meta: vec![(text, text)],
         queries: vec![text],
         config: Some(text.to_owned()),
+        domain: text,
+        dashboard: Some(text.to_owned()),
+        ports: vec![80],
+        weights: Some((1, 1)),
     }
 }
 
@@ -151,10 +215,9 @@ fn nodes<'a>(text: &'a str, list: &'a List) -> Nodes<'a> {
     let row = NodeRow {
         name: text,
         address: text,
-        role: Role::Client,
+        agent: agent(text),
         checks: counts(&[(Health::Critical, 1)]),
         problems: vec![problem(text)],
-        distance: Some(Duration::from_micros(1_100)),
         changed: AT,
     };
     Nodes {
@@ -172,8 +235,8 @@ fn node(text: &str) -> Node<'_> {
         name: text,
         id: Some("1fe69e6f-feb1-479b-bd82-90b71597419d".to_owned()),
         address: text,
-        role: Role::Server,
-        distance: None,
+        agent: agent(text),
+        locks: vec![(text.to_owned(), text.as_bytes())],
         health: Health::Critical,
         services: vec![NodeService {
             name: text,
@@ -189,18 +252,29 @@ fn node(text: &str) -> Node<'_> {
 
 fn locks<'a>(text: &'a str, list: &'a List) -> Locks<'a> {
     let (key, holder) = (text.as_bytes(), text.to_owned());
+    let left = Duration::from_secs(11);
     let session = Session {
         id: "1fe69e6f-feb1-479b-bd82-90b71597419d".to_owned(),
         name: text,
         node: text,
         deletes_keys: false,
         ttl: text,
-        keys: vec![key],
+        checks: vec![text],
+        lock_count: 1,
     };
     Locks {
         frame: frame(text, Section::Locks),
-        locks: vec![Lock { key, holder, node: text, since: AT, token: 14 }],
-        delayed: vec![key],
+        locks: vec![Lock {
+            key,
+            holder,
+            node: text,
+            since: AT,
+            token: 14,
+            lifetime: Some((left, left * 2)),
+            waiting: 2,
+        }],
+        lock_count: 60,
+        delayed: vec![(key, Some(left))],
         list,
         session_count: 1,
         sessions: vec![session],
@@ -219,13 +293,32 @@ fn cluster(text: &str) -> Cluster<'_> {
         stable_since: AT.unwrap(),
     };
     Cluster {
-        frame: Frame { is_unconfirmed: false, ..frame(text, Section::Cluster) },
+        frame: frame(text, Section::Cluster),
         is_healthy: true,
         voters: 3,
         tolerance: 1,
         servers: vec![server("leader", None), server("voter", Some(Duration::from_millis(12)))],
-        agents: counts(&[(Health::Passing, 3), (Health::Critical, 1)]),
-        leaders: vec![(AT.unwrap(), text, Term(14))],
+        log: RaftLog {
+            term: Term(14),
+            first: Index(30_000),
+            commit: Index(48_211),
+            snapshot: Index(40_960),
+        },
+        agents: Agents { alive: 3, failed: 1, left: 1, is_encrypted: true },
+        leaders: vec![Leader {
+            at: AT.unwrap(),
+            name: text,
+            term: Term(14),
+            cause: Some(event(text)),
+        }],
+        members: vec![event(text)],
+        replication: vec![Replication {
+            source: text,
+            prefix: text,
+            keys: 2,
+            lag: Duration::ZERO,
+            last_error: text,
+        }],
     }
 }
 
@@ -233,9 +326,20 @@ fn row(text: &str) -> TreeRow {
     TreeRow { key: text.as_bytes().to_vec(), depth: 1, size: Size::Bytes(1_100) }
 }
 
-fn keys<'a>(text: &'a str, frame: Frame<'a>, pane: Pane<'a>) -> Keys<'a> {
+fn keys<'a>(text: &'a str, list: &'a List, pane: Pane<'a>) -> Keys<'a> {
     let (key, name) = (text.as_bytes(), Cow::Borrowed(text));
-    Keys { frame, key, name, count: 3, tree: vec![row(text)], done: Some(Done::Saved), pane }
+    let limits = (100, Duration::from_secs(30 * 86_400));
+    let versions = Some(Versions { limits, list, total: 1, rows: vec![version(text)] });
+    Keys {
+        frame: frame(text, Section::Keys),
+        key,
+        name,
+        count: 3,
+        tree: vec![row(text)],
+        undo: Some(Restore::Absence { cas: Index(7) }),
+        versions,
+        pane,
+    }
 }
 
 fn counts(counts: &[(Health, usize)]) -> Counts {
@@ -248,6 +352,8 @@ fn counts(counts: &[(Health, usize)]) -> Counts {
 fn pages_have_the_expected_html() {
     for (name, html) in pages("a text") {
         let path = format!("{}/tests/testdata/{name}.html", env!("CARGO_MANIFEST_DIR"));
+        // The frame is the same on all pages.
+        let html = &html[if name == "services" { 0 } else { html.find("<main").unwrap() }..];
         // One element for each line, and no hashes of assets.
         let lines = html.replace("><", ">\n<");
         let hash =
@@ -303,5 +409,5 @@ fn check(name: &str, html: &str) {
             assert!(ids.insert(id), "{name}: two elements have the id {id:?}: {html}");
         }
     }
-    assert_eq!((open.len(), scripts), (0, 2), "{name}: {html}");
+    assert_eq!((open.len(), scripts), (0, 2 + usize::from(name == "editor")), "{name}: {html}");
 }

@@ -68,6 +68,12 @@ pub(super) fn wants_text(headers: &HeaderMap) -> bool {
     text(headers, header::ACCEPT).is_some_and(|it| it.trim_start().starts_with("text/plain"))
 }
 
+/// Returns whether `Accept-Encoding` lists `gzip` without a weight, as all browsers do.
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    text(headers, header::ACCEPT_ENCODING)
+        .is_some_and(|it| it.split(',').any(|it| it.trim() == "gzip"))
+}
+
 /// Returns the value of a header, if there is one and it is text.
 fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()

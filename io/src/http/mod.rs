@@ -9,6 +9,7 @@ mod pieces;
 mod receive;
 #[cfg(test)]
 mod tests;
+mod ui;
 
 use std::convert::Infallible;
 use std::future::{Future as _, poll_fn};
@@ -19,7 +20,6 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use hyper::body::Incoming;
-use hyper::header::HeaderMap;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -30,7 +30,6 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
-use tribune_api::ui;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Step};
@@ -185,6 +184,7 @@ async fn handle(
     } else {
         (BODY_LEN_MAX, "This release, and no configuration,")
     };
+    let is_ui = path.starts_with("/ui/");
     let mut later = None;
     let answer = match body::collect(method, body, body_max, setting).await {
         Ok(body) => {
@@ -199,10 +199,14 @@ async fn handle(
                 wants_text: convert::wants_text(&head.headers),
                 agent: None,
             };
-            match admit(&api.admission, &request, &head.headers) {
+            match api.admission.admit(&request) {
                 Ok(()) => {
                     let start = api.agent.now();
-                    let mut answer = answer_or_explain(&request, api).await;
+                    let mut answer = if is_ui {
+                        Box::pin(ui::answer(&request, &head.headers, api)).await
+                    } else {
+                        answer(&request, api).await.unwrap_or_else(Answer::from)
+                    };
                     let duration = api.agent.now().since(start);
                     api.agent.meter().request(method, request.path, duration);
                     later =
@@ -217,35 +221,6 @@ async fn handle(
     let status = answer.response.status;
     debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
     convert::response(answer, later, &api.headers, method == Method::Head, guard)
-}
-
-/// Checks whether the client may make this request.
-fn admit(
-    admission: &HttpAdmission,
-    request: &Request<'_>,
-    headers: &HeaderMap,
-) -> Result<(), Error> {
-    admission.admit(request)?;
-    // Only the web interface has forms. Other requests need no search for these headers.
-    if request.path.starts_with("/ui/") {
-        admission.admit_form(request, &convert::sender(headers))?;
-    }
-    Ok(())
-}
-
-/// Answers a request. Every error becomes a response. For the web interface, that response is a page.
-async fn answer_or_explain(request: &Request<'_>, api: &Api) -> Answer {
-    let mut response = answer(request, api).await.unwrap_or_else(Answer::from);
-    if !request.path.starts_with("/ui/") {
-        return response;
-    }
-    if let Some(query) = ui::without_leader(request, &response.response) {
-        let stale = Request { query: &query, ..request.clone() };
-        response = answer(&stale, api).await.unwrap_or_else(Answer::from);
-    }
-    let context = &api.agent.view().context;
-    response.response = ui::explain(request, context, response.response);
-    response
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.

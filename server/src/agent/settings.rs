@@ -194,6 +194,8 @@ pub(super) fn context(config: &Config) -> Context {
         discovery_max_stale: config.discovery_max_stale,
         session_ttl_min: config.session_ttl_min,
         coordinates: !config.disable_coordinates,
+        domain: config.dns.domain.clone(),
+        dashboard_url: config.ui.dashboard_url.clone(),
         health_history_max: config.limits.health_history,
         kv_history: config.kv_history.clone(),
         ..Context::new(&config.datacenter, &config.node_name)

@@ -353,7 +353,7 @@ pub(crate) const KEYS: &[Key] = &[
     ignored("ui_config.metrics_provider_files", Texts),
     ignored("ui_config.metrics_provider_options_json", Text),
     ignored("ui_config.metrics_proxy", Raw),
-    ignored("ui_config.dashboard_url_templates", TextMap),
+    honoured("ui_config.dashboard_url_templates", TextMap),
 
     // Limits for clients.
     reloaded("limits.http_max_conns_per_client", Int),

@@ -366,6 +366,8 @@ pub struct Ui {
     pub dir: Option<PathBuf>,
     /// The URL path of the web interface, which starts and ends with a slash.
     pub content_path: String,
+    /// The template for the URL of a service's dashboard.
+    pub dashboard_url: Option<String>,
 }
 
 /// Limits for clients and other agents.

@@ -222,11 +222,20 @@ impl Checker<'_> {
             );
             self.report(path, message);
         }
+        let templates = "ui_config.dashboard_url_templates";
+        let dashboard_url = settings.text_map(templates).remove("service");
+        if let Some(url) = &dashboard_url
+            && !url.starts_with("http://")
+            && !url.starts_with("https://")
+        {
+            self.report(templates, format!("{templates} needs an http or https URL: {url:?}"));
+        }
         let dir = settings.some_text("ui_config.dir").or_else(|| settings.some_text("ui_dir"));
         Ui {
             enabled: settings.flag("ui_config.enabled").unwrap_or_else(|| self.flag("ui", false)),
             dir: dir.map(PathBuf::from),
             content_path,
+            dashboard_url,
         }
     }
 

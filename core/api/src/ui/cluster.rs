@@ -1,69 +1,74 @@
-//! The page about the servers. Only the leader knows their health, so it is no query to the replicated state.
+//! The page about the servers, and the questions before actions on them.
 
-use std::sync::Arc;
+use tribune_base::duration;
+use tribune_base::id::{Index, NodeId};
+use tribune_state::Status;
+use tribune_state::history::{HealthChange, Leadership};
+use tribune_ui::page::{Agents, Cluster, Field, Leader, Replication, Server};
+use tribune_ui::{Action, Section};
 
-use tribune_base::time::Duration;
-use tribune_state::catalog::SERF_HEALTH;
-use tribune_state::{Snapshot, Status};
-use tribune_ui::page::{Cluster, Server};
-use tribune_ui::{Counts, Health, Section};
-
-use super::Place;
 use super::frame::{Unhealthy, frame};
-use crate::coordinate::Coordinates;
+use super::history::event;
+use super::{LeaderView, Place, question};
 use crate::evaluate::QueryContext;
-use crate::http::{Content, ReadMeta, Response};
-use crate::operator;
-use crate::plan::Context;
+use crate::operator::{self, SerfStatus, ServerHealth};
 
-/// The data of the page.
-#[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // See the types.
-pub struct ClusterView {
-    pub place: Place,
-    pub health: operator::Health,
-    pub snapshot: Snapshot,
-    pub coordinates: Arc<Coordinates>,
-    pub context: Arc<Context>,
+pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> String {
+    let LeaderView { health, pool, replication, .. } = view;
+    let newest = health.servers.iter().map(|it| it.server.last_index).max().unwrap_or_default();
+    let mut servers: Vec<_> = health.servers.iter().map(|it| server(it, newest.0, place)).collect();
+    servers.sort_by_key(|it| it.name);
+    let members: Vec<_> = cx.snapshot.member_history().collect();
+    let leaders: Vec<_> = view.snapshot.leaders().rev().collect();
+    let shown = leaders.iter().take(HISTORY_MAX).enumerate();
+    let prefixes = replication.prefixes.iter().map(|it| Replication {
+        source: &replication.source,
+        prefix: &it.prefix,
+        keys: it.keys,
+        lag: it.lag,
+        last_error: &it.last_error,
+    });
+    tribune_ui::render(&Cluster {
+        frame: frame(place, Section::Cluster, &Unhealthy::new(cx.snapshot), cx),
+        is_healthy: health.healthy,
+        voters: health.servers.iter().filter(|it| it.server.voter).count(),
+        tolerance: health.failure_tolerance,
+        servers,
+        log: view.log,
+        agents: Agents {
+            alive: pool.servers + pool.clients,
+            failed: pool.failed,
+            left: pool.left,
+            is_encrypted: view.is_encrypted,
+        },
+        leaders: shown.map(|(n, it)| leader(it, leaders.get(n + 1).copied(), &members)).collect(),
+        members: members.iter().take(HISTORY_MAX).map(|it| event(it)).collect(),
+        replication: prefixes.collect(),
+    })
 }
 
-impl ClusterView {
-    /// Renders the page.
-    pub(crate) fn response(&self) -> Response {
-        let rows = self.snapshot.all();
-        let cx =
-            QueryContext { snapshot: rows, coordinates: &self.coordinates, context: &self.context };
-        let unhealthy = Unhealthy::new(rows);
-        let servers = &self.health.servers;
-        let newest = servers.iter().map(|it| it.server.last_index).max().unwrap_or_default();
-        let mut agents = Counts::default();
-        for check in rows.checks_in_state(None).1.into_iter().filter(|it| it.id == SERF_HEALTH) {
-            let is_alive = check.status == Status::Passing;
-            agents.add(if is_alive { Health::Passing } else { Health::Critical }, 1);
-        }
-        let leaders = self.snapshot.leaders().rev().take(LEADERS_MAX);
-        let html = tribune_ui::render(&Cluster {
-            frame: frame(self.place, Section::Cluster, &unhealthy, &cx),
-            is_healthy: self.health.healthy,
-            voters: servers.iter().filter(|it| it.server.voter).count(),
-            tolerance: self.health.failure_tolerance,
-            servers: servers.iter().map(|it| server(it, newest.0)).collect(),
-            agents,
-            leaders: leaders.map(|it| (it.at, it.node.as_str(), it.term)).collect(),
-        });
-        // Without these headers, the script of the page would take the response for a proxy's error.
-        let known_leader = !self.place.is_unconfirmed;
-        let (index, last_contact) = (self.snapshot.index(), Duration::ZERO);
-        let meta = Some(ReadMeta { index, known_leader, last_contact, effective: None });
-        Response { content: Content::Html, meta, body: html.into(), ..Response::empty(200) }
-    }
+fn leader<'a>(
+    it: &'a Leadership,
+    previous: Option<&Leadership>,
+    members: &[&'a HealthChange],
+) -> Leader<'a> {
+    let cause = members.iter().rev().find(|change| {
+        change.at.0.abs_diff(it.at.0) < DETECTION_MAX_MS
+            && change.new != Some(Status::Passing)
+            && previous.is_some_and(|it| it.node == change.node && it.at < change.at)
+    });
+    Leader { at: it.at, name: &it.node, term: it.term, cause: cause.map(|it| event(it)) }
 }
 
-fn server(it: &operator::ServerHealth, newest: u64) -> Server<'_> {
+fn name(it: &ServerHealth) -> &str {
+    it.server.name.as_deref().unwrap_or(&it.server.address)
+}
+
+fn server(it: &ServerHealth, newest: u64, place: Place) -> Server<'_> {
     Server {
-        name: it.server.name.as_deref().unwrap_or(&it.server.address),
+        name: name(it),
         role: operator::role(it),
-        is_healthy: it.healthy,
+        is_healthy: if place.is_unconfirmed { it.status == SerfStatus::Alive } else { it.healthy },
         index: it.server.last_index,
         lag: newest.saturating_sub(it.server.last_index.0),
         contact: it.last_contact.filter(|_| !it.server.leader),
@@ -72,4 +77,67 @@ fn server(it: &operator::ServerHealth, newest: u64) -> Server<'_> {
     }
 }
 
-const LEADERS_MAX: usize = 10;
+pub(super) fn question(
+    place: Place,
+    action: Action,
+    health: &operator::Health,
+    cx: &QueryContext<'_>,
+) -> String {
+    let mut others: Vec<_> = health.servers.iter().filter(|it| !it.server.leader).collect();
+    others.retain(|it| action == Action::RemoveServer || it.healthy && it.server.voter);
+    others.sort_by_key(|it| (it.healthy, name(it)));
+    let option = |it: &&ServerHealth| {
+        let state = if it.healthy { "healthy" } else { "unhealthy" };
+        (NodeId::from(it.server.id).to_string(), format!("{} ({state})", name(it)))
+    };
+    let label = if action == Action::Transfer { "New leader" } else { "Server" };
+    let select =
+        Field::Select { name: "server", label, options: others.iter().map(option).collect() };
+    let cluster = vec![format!("Cluster {}, led by {}", cx.context.datacenter, cx.context.node)];
+    let content = if action == Action::Autopilot {
+        (cluster, autopilot(cx))
+    } else if others.is_empty() {
+        Default::default()
+    } else {
+        (cluster, vec![select])
+    };
+    question::render(place, Section::Cluster, action, content, cx)
+}
+
+/// The settings of autopilot, with the names of the API.
+fn autopilot(cx: &QueryContext<'_>) -> Vec<Field> {
+    let (_, row) = cx.snapshot.autopilot();
+    let it = row.map(|it| it.settings.clone()).unwrap_or_default();
+    let option = |it: bool| (it.to_string(), if it { "yes" } else { "no" }.to_owned());
+    let options = vec![option(it.cleanup_dead_servers), option(!it.cleanup_dead_servers)];
+    let (contact, stable) = (it.last_contact_threshold, it.server_stabilization_time);
+    vec![
+        Field::text(
+            "LastContactThreshold",
+            "Unhealthy after no contact for",
+            duration::format(contact),
+        ),
+        Field::text(
+            "MaxTrailingLogs",
+            "Unhealthy with more missing entries than",
+            it.max_trailing_logs,
+        ),
+        Field::text(
+            "ServerStabilizationTime",
+            "Promote servers that are healthy for",
+            duration::format(stable),
+        ),
+        Field::Select { name: "CleanupDeadServers", label: "Remove failed servers", options },
+        Field::text("MinQuorum", "Keep at least this many voters", it.min_quorum),
+        Field::hidden("RedundancyZoneTag", it.redundancy_zone_tag),
+        Field::hidden("DisableUpgradeMigration", it.disable_upgrade_migration),
+        Field::hidden("UpgradeVersionTag", it.upgrade_version_tag),
+        Field::hidden("cas", row.map_or(Index(0), |it| it.modify)),
+    ]
+}
+
+/// The maximum number of leaders, and of changes of members, on the page.
+const HISTORY_MAX: usize = 10;
+
+/// How long gossip may take to report the failure that has caused an election.
+const DETECTION_MAX_MS: u64 = 30_000;

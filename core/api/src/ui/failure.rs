@@ -1,9 +1,10 @@
-//! Pages about errors, and pages without a leader.
+//! Pages about errors, and pages without a leader or a datacenter.
 
 use tribune_ui::page::Failure;
-use tribune_ui::{Datacenter, Frame, Links, Section};
+use tribune_ui::{Datacenter, Frame, Links, Section, segment};
 
 use super::Path;
+use super::form::Fields;
 use crate::http::{Content, Method, Request, Response};
 use crate::plan::Context;
 
@@ -24,23 +25,45 @@ pub fn without_leader(request: &Request<'_>, response: &Response) -> Option<Stri
     Some(params.join("&"))
 }
 
+/// The path and the parameters of a page of this datacenter that replaces the page of another one, which does
+/// not answer. `None`: the response stays.
+pub fn without_datacenter(
+    request: &Request<'_>,
+    context: &Context,
+    response: &Response,
+) -> Option<(String, String)> {
+    let path = Path::parse(request.path)
+        .filter(|it| response.status == 500 && it.datacenter != context.datacenter)?;
+    // Links are relative, so both paths need the same depth.
+    let rest = "/-".repeat(path.depth - 1);
+    let own = format!("/ui/{}/datacenters{rest}", segment(&context.datacenter));
+    Some((own, format!("unreachable={}", segment(&path.datacenter))))
+}
+
 /// Replaces the text of an error by a page, if a browser has requested one.
 pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> Response {
     let is_error = 400 <= response.status && response.content == Content::Text;
     let Some(path) = Path::parse(request.path).filter(|_| is_error) else { return response };
     let own = &context.datacenter;
+    // A refused form may come from another site, which must not get a button that sends it again.
+    let body = String::from_utf8_lossy(if response.status == 403 { &[] } else { &request.body });
+    let fields = Fields::parse(if request.method == Method::Post { &body } else { "" });
     let html = tribune_ui::render(&Failure {
         frame: Frame {
             links: Links::new(path.depth, own),
             section: Section::Services,
             datacenter: own,
-            datacenters: vec![Datacenter { name: own, distance: None }],
+            datacenters: vec![Datacenter { name: own, distance: None, servers: Vec::new() }],
             server: &context.node,
             critical_services: 0,
             critical_nodes: 0,
             is_unconfirmed: false,
+            last_change: None,
+            failed_servers: Vec::new(),
+            done: None,
         },
         status: response.status,
+        fields: fields.pairs().collect(),
         text: &String::from_utf8_lossy(&response.body),
     });
     Response { content: Content::Html, body: html.into(), ..response }

@@ -1,15 +1,15 @@
-//! The forms of the web interface.
+//! The fields of forms, and the forms that change keys.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use percent_encoding::percent_decode_str;
 use tribune_base::id::Index;
-use tribune_state::{Entry, kv, session};
-use tribune_ui::Syntax;
-use tribune_ui::page::Done;
+use tribune_base::json::base64_decode;
+use tribune_state::kv_history::{self, Keys, Moment};
+use tribune_state::{Entry, kv};
+use tribune_ui::{Done, Links, Syntax};
 
-use super::keys::{Draft, KeysPage};
+use super::keys::{Draft, KeysPage, is_folder};
 use super::{Page, Path, read};
 use crate::ask::{Ask, decode};
 use crate::error::Error;
@@ -23,38 +23,53 @@ pub enum Form {
     Save,
     /// Deletes keys, unless they have changed.
     Delete,
-    /// Ends a session.
-    EndSession,
+    /// Puts an earlier value back, unless the key has changed.
+    Restore,
 }
 
 impl Form {
     /// The response. `is_done`: the condition of the command held. All locations are relative to the page.
-    pub(crate) fn response(self, is_done: bool) -> Response {
-        let done = |it: Done| (303, format!("?done={}", it.word()));
+    pub(crate) fn response(self, is_done: bool, index: Index) -> Response {
+        let done = |it: Done| (303, format!("?done={}&at={index}", it.word()));
         let (status, location) = match (self, is_done) {
             (Self::Save, true) => done(Done::Saved),
             // With this status, the browser sends the form again to the new location. The text of the user
             // therefore does not get lost.
             (Self::Save, false) => (307, "?do=review".to_owned()),
             (Self::Delete, true) => done(Done::Deleted),
-            (Self::Delete, false) => done(Done::NotDeleted),
-            (Self::EndSession, _) => (303, "?".to_owned()),
+            (Self::Restore, true) => done(Done::Restored),
+            (Self::Delete | Self::Restore, false) => {
+                (303, format!("?done={}", Done::Conflict.word()))
+            }
         };
         Response::empty(status).with_header("Location", location)
     }
 }
 
 /// The fields of a form.
-struct Fields<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+pub(super) struct Fields<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Fields<'a> {
-    fn parse(body: &'a str) -> Self {
+    pub(super) fn parse(body: &'a str) -> Self {
         let pairs = body.split('&').filter_map(|it| it.split_once('='));
         Self(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|it| it.0 == name).map(|it| &*it.1)
+    pub(super) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.pairs().filter(move |it| it.0 == name).map(|it| it.1)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.all(name).next()
+    }
+
+    /// A field in base64.
+    pub(super) fn bytes(&self, name: &str) -> Option<Bytes> {
+        base64_decode(self.get(name)?).ok().map(Bytes::from)
     }
 
     fn number(&self, name: &str) -> u64 {
@@ -78,10 +93,10 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
     let commit = |command: tribune_state::Command, form| {
         Ok(ask.commit_in(&path.datacenter, Entry::from(command), WriteAnswer::Form(form)))
     };
-    let key = Bytes::from(percent_decode_str(path.rest).collect::<Vec<_>>());
+    let key = path.key();
     let index = Index(fields.number("cas"));
     match (path.section, action) {
-        ("kv", "save") if !key.is_empty() => {
+        ("kv", "save") if !key.is_empty() && fields.get("value").is_some() => {
             let value = Bytes::from(fields.text());
             crate::kv::check_len(ask, &value)?;
             // After a conflict, the user may decide to replace the newer value, which is at this index.
@@ -103,12 +118,32 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
         ("kv", "delete-all") if key.ends_with(b"/") => {
             commit(kv::Command::DeleteTree { prefix: key }.into(), Form::Delete)
         }
-        ("locks", "end") => {
-            let id = crate::session::parse_id(fields.get("session").unwrap_or_default())?;
-            commit(session::Command::Destroy(id).into(), Form::EndSession)
+        ("kv", "restore") if !key.is_empty() => {
+            let (value, flags) =
+                (fields.bytes("bytes").ok_or_else(no_such_form)?, fields.number("flags"));
+            crate::kv::check_len(ask, &value)?;
+            commit(kv::Command::Cas { key, value, flags, index }.into(), Form::Restore)
         }
-        _ => Err(Error::bad("This form does not exist")),
+        ("kv", "restore-all") if key.ends_with(b"/") && index != Index(0) => {
+            let (keys, to) = (Keys::under(key), Moment::Index(Index(index.0 - 1)));
+            commit(
+                kv_history::Command::Rollback { keys, to, cas: Some(index) }.into(),
+                Form::Restore,
+            )
+        }
+        ("kv", "create") => {
+            let name = fields.get("name").unwrap_or_default().trim().trim_start_matches('/');
+            let (key, links) =
+                ([&key, name.as_bytes()].concat(), Links::new(path.depth, &path.datacenter));
+            let page = if is_folder(&key) { links.key(&key) } else { links.edit(&key) };
+            Ok(Plan::Answer(Response::empty(303).with_header("Location", page)))
+        }
+        _ => Err(no_such_form()),
     }
+}
+
+pub(super) fn no_such_form() -> Error {
+    Error::bad("This form does not exist, or is incomplete")
 }
 
 #[test]

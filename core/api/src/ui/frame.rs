@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tribune_base::time::Duration;
 use tribune_state::{Check, Reader, Status, aggregate, catalog};
-use tribune_ui::page::{Absent, Role};
-use tribune_ui::{Counts, Datacenter, Frame, Health, Links, Problem, Section};
+use tribune_ui::page::{Absent, Agent, Role};
+use tribune_ui::{Counts, Event, Frame, Health, Links, Problem, Section};
 
 use super::Place;
+use super::datacenters::datacenter;
 use crate::evaluate::QueryContext;
 
 /// The unhealthy instances and nodes of the catalog.
@@ -75,6 +75,12 @@ pub(super) fn frame<'a>(
 ) -> Frame<'a> {
     let context = cx.context;
     let datacenters = cx.coordinates.datacenter_names(context);
+    let (mut last_change, mut failed_servers) = (None, Vec::new());
+    if place.is_unconfirmed {
+        last_change = cx.snapshot.time_of(cx.snapshot.snapshot().index());
+        let failed = cx.coordinates.nodes.iter().filter(|(_, it)| it.server && it.failed);
+        failed_servers.extend(failed.map(|(name, _)| &**name));
+    }
     Frame {
         links: Links::new(place.depth, &context.datacenter),
         section,
@@ -84,6 +90,9 @@ pub(super) fn frame<'a>(
         critical_services: unhealthy.critical_services(),
         critical_nodes: unhealthy.nodes.values().filter(|it| **it == Health::Critical).count(),
         is_unconfirmed: place.is_unconfirmed,
+        last_change,
+        failed_servers,
+        done: place.done,
     }
 }
 
@@ -92,6 +101,7 @@ pub(super) fn frame<'a>(
 pub(super) fn absent<'a>(
     frame: Frame<'_>,
     title: String,
+    history: Vec<Event<'_>>,
     wanted: &str,
     names: impl Iterator<Item = &'a str>,
     link: impl Fn(&Links, &str) -> String,
@@ -101,27 +111,33 @@ pub(super) fn absent<'a>(
     let similar =
         names.filter(|it| !start.is_empty() && it.to_lowercase().contains(&start)).take(9);
     let similar = similar.map(|it| (it, link(&frame.links, it))).collect();
-    (404, tribune_ui::render(&Absent { frame, title, similar }))
+    (404, tribune_ui::render(&Absent { frame, title, similar, history }))
 }
 
-/// A datacenter, and the round-trip time from this server to the nearest server there.
-fn datacenter<'a>(name: &'a str, cx: &QueryContext<'a>) -> Datacenter<'a> {
-    let places = &cx.coordinates.datacenters;
-    let here = cx.coordinates.nodes.get(cx.context.node.as_str()).map(|it| it.coordinate);
-    let there = places.iter().find(|it| &*it.name == name && name != cx.context.datacenter);
-    let distance = here
-        .zip(there)
-        .and_then(|(here, there)| there.servers.values().map(|it| here.distance(it)).min());
-    Datacenter { name, distance }
-}
-
-/// The role of the agent on a node, and the round-trip time to it from this server.
-pub(super) fn agent(node: &str, cx: &QueryContext<'_>) -> (Role, Option<Duration>) {
-    let place = |name: &str| cx.coordinates.nodes.get(name);
-    let Some(there) = place(node) else { return (Role::External, None) };
-    let role = if there.server { Role::Server } else { Role::Client };
-    let here = place(&cx.context.node).filter(|_| node != cx.context.node);
-    (role, here.map(|here| here.coordinate.distance(&there.coordinate)))
+/// The agent on a node.
+pub(super) fn agent<'a>(node: &str, cx: &QueryContext<'a>) -> Agent<'a> {
+    let check =
+        cx.snapshot.node_checks(node).1.into_iter().find(|it| it.id == catalog::SERF_HEALTH);
+    let has_failed = check.is_some_and(|it| it.status == Status::Critical);
+    let there = cx.coordinates.nodes.get(node);
+    let here = cx
+        .coordinates
+        .nodes
+        .get(&*cx.context.node)
+        .filter(|_| node != cx.context.node && !has_failed);
+    // A new member has no coordinate yet.
+    let is_server = || cx.snapshot.service("consul").1.iter().any(|it| it.node.name == node);
+    let role = match there {
+        None if check.is_none() => Role::External,
+        _ if there.map_or_else(is_server, |it| it.server) => Role::Server,
+        _ => Role::Client,
+    };
+    Agent {
+        role,
+        has_failed,
+        version: there.and_then(|it| it.build.as_deref()?.split(':').next()).unwrap_or_default(),
+        distance: here.zip(there).map(|(here, there)| here.coordinate.distance(&there.coordinate)),
+    }
 }
 
 pub(super) const fn health(status: Status) -> Health {

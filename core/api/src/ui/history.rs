@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use tribune_base::time::WallTime;
-use tribune_state::catalog::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE_PREFIX};
 use tribune_state::history::HealthChange;
-use tribune_state::{Check, Status};
+use tribune_state::{Check, Service, Status};
 use tribune_ui::page::CheckRow;
 use tribune_ui::{Event, Health, Period};
 
@@ -37,21 +37,40 @@ pub(super) fn last_change(check: &Check, cx: &QueryContext<'_>) -> Option<WallTi
     last.or_else(|| cx.snapshot.time_of(check.create))
 }
 
-/// The newest changes, the newest first.
-pub(super) fn events<'a>(changes: &[&'a HealthChange]) -> Vec<Event<'a>> {
-    let mut events: Vec<_> = changes.iter().map(|it| event(it)).collect();
+/// The newest of the `changes` and of the registrations of `instances`, the newest first.
+pub(super) fn events<'a>(
+    changes: &[&'a HealthChange],
+    instances: &[&'a Service],
+    cx: &QueryContext<'_>,
+) -> Vec<Event<'a>> {
+    let registrations = instances.iter().filter_map(|it| {
+        let (at, health) = (cx.snapshot.time_of(it.create)?, Some(Health::Passing));
+        Some(Event { at, health, place: &it.id, check: "registered", output: "" })
+    });
+    let mut events: Vec<_> =
+        changes.iter().rev().map(|it| event(it)).chain(registrations).collect();
     events.sort_by_key(|it| std::cmp::Reverse(it.at));
     events.truncate(EVENTS_MAX);
     events
 }
 
-fn event(change: &HealthChange) -> Event<'_> {
+pub(super) fn event(change: &HealthChange) -> Event<'_> {
+    let name = if change.name.is_empty() { &*change.check } else { &change.name };
+    let (check, output) = match (&*change.check, change.old, change.new) {
+        ("", ..) => ("deregistered from", &*change.node),
+        (SERF_HEALTH, _, None) => ("left", ""),
+        (SERF_HEALTH, _, Some(Status::Critical)) => ("failed", ""),
+        (SERF_HEALTH, None, _) => ("joined", ""),
+        (SERF_HEALTH, ..) => ("returned", ""),
+        (_, _, None) => (name, "removed"),
+        _ => (name, change.output.trim_start().lines().next().unwrap_or_default()),
+    };
     Event {
         at: change.at,
         health: change.new.map(|it| of_check(&change.check, it)),
         place: if change.service_id.is_empty() { &change.node } else { &change.service_id },
-        check: if change.name.is_empty() { &change.check } else { &change.name },
-        output: change.output.lines().next().unwrap_or_default(),
+        check,
+        output,
     }
 }
 

@@ -2,40 +2,50 @@
 //! module selects what they show.
 //!
 //! A page is a query like any other. Blocking queries therefore keep it up to date, and requests for
-//! other datacenters are forwarded to them. Forms send a `POST` to the URL of their page, which becomes the
-//! same command as the request of the API.
+//! other datacenters are forwarded to them. Forms send a `POST` to the URL of their page, which becomes a
+//! command (`form.rs`) or requests of the API (`submission.rs`).
 
 mod cluster;
+mod condition;
+mod datacenters;
 mod failure;
+mod folder;
 mod form;
 mod frame;
 mod history;
 mod keys;
+mod leader;
 mod locks;
 mod node;
 mod nodes;
+mod question;
 mod search;
 mod service;
 mod services;
+mod submission;
+mod versions;
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_state::{Topic, catalog};
 use tribune_ui::asset::Asset;
-use tribune_ui::{Health, List, Order, Section, key_path};
+pub use tribune_ui::page::RaftLog;
+use tribune_ui::{Action, Done, Health, Links, List, Order, Section, instance_anchor, key_path};
 
-pub use self::cluster::ClusterView;
-pub use self::failure::{explain, without_leader};
+pub use self::failure::{explain, without_datacenter, without_leader};
 pub use self::form::Form;
 use self::keys::KeysPage;
+pub use self::leader::{LeaderPage, LeaderView};
+use self::question::Subject;
+pub use self::submission::{Submission, Task};
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::Method::{Get, Post};
 use crate::http::{Content, Response};
-use crate::operator::OperatorCall;
 use crate::plan::Plan;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/ui/", get), (Post, "/ui/", form::post)];
@@ -49,11 +59,23 @@ pub struct Query {
 
 /// The parameters of a page's frame.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Place {
+struct Place {
     /// The number of slashes in the path below `/ui/`, which relative links depend on.
     depth: usize,
     /// Whether any server may answer, because there is no leader.
-    pub(crate) is_unconfirmed: bool,
+    is_unconfirmed: bool,
+    /// The result of the form that the user has just sent.
+    done: Option<Done>,
+}
+
+impl Place {
+    fn new(ask: &Ask<'_>, depth: usize) -> Self {
+        Self {
+            depth,
+            is_unconfirmed: ask.has("stale"),
+            done: ask.filled("done").and_then(Done::parse),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -63,7 +85,9 @@ enum Page {
     Nodes(List),
     Node(String),
     Keys(KeysPage),
-    Locks(List),
+    /// The datacenters, and the one whose page could not be shown.
+    Datacenters(Option<String>),
+    Question(Subject, Action),
     Search(String),
     /// An asset whose URL has the hash of another release.
     Asset(String),
@@ -71,16 +95,19 @@ enum Page {
 
 impl Evaluate for Query {
     /// The numbers in the navigation depend on the whole catalog, but pages about one object do not wait for
-    /// it: otherwise each change would cost one rendering for every open page.
+    /// it: otherwise each change would cost one rendering for every open page. The script limits its wait
+    /// instead.
     fn topic(&self) -> Topic {
         match &self.page {
-            Page::Services(_) | Page::Nodes(_) | Page::Search(_) | Page::Asset(_) => {
-                catalog::Topic::All.into()
-            }
+            Page::Services(_)
+            | Page::Nodes(_)
+            | Page::Search(_)
+            | Page::Datacenters(_)
+            | Page::Question(..)
+            | Page::Asset(_) => catalog::Topic::All.into(),
             Page::Service(name, _) => catalog::Topic::health(name).into(),
             Page::Node(name) => catalog::Topic::node_checks(name).into(),
             Page::Keys(page) => page.topic(),
-            Page::Locks(_) => tribune_state::session::Topic::All.into(),
         }
     }
 
@@ -90,8 +117,9 @@ impl Evaluate for Query {
             Page::Service(name, list) => service::render(self.place, name, list, cx),
             Page::Nodes(list) => (200, nodes::render(self.place, list, cx)),
             Page::Node(name) => node::render(self.place, name, cx),
-            Page::Keys(page) => page.render(self.place, cx),
-            Page::Locks(list) => (200, locks::render(self.place, list, cx)),
+            Page::Keys(page) => return page.answer(self.place, cx),
+            Page::Datacenters(name) => datacenters::render(self.place, name.as_deref(), cx),
+            Page::Question(subject, action) => (200, subject.render(self.place, *action, cx)),
             Page::Search(text) => (200, search::render(self.place, text, cx)),
             Page::Asset(name) => {
                 let (asset, _) = Asset::find(name).ok_or(Error::UnknownPath)?;
@@ -131,6 +159,11 @@ impl<'a> Path<'a> {
         (!section.is_empty()).then_some(path)
     }
 
+    /// The rest as a key.
+    fn key(&self) -> Bytes {
+        percent_decode_str(self.rest).collect()
+    }
+
     /// The first segment of the rest, decoded. Links of the original have further segments for the tabs of a
     /// page.
     fn name(&self) -> String {
@@ -149,7 +182,15 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
     if let Some(plan) = ask.other_datacenter(&path.datacenter) {
         return Ok(plan);
     }
+    if let Some(link) = moved_page(&path) {
+        return Ok(moved(&link));
+    }
+    let of_leader = |page| Ok(leader::plan(Place::new(ask, path.depth), page));
     let page = match (path.section, path.rest) {
+        ("services" | "nodes" | "locks", _) if ask.has("ask") => {
+            let (subject, action) = Subject::parse(ask, path.section, path.name())?;
+            Page::Question(subject, action)
+        }
         ("services", "") => Page::Services(list(ask)?),
         ("services", _) => Page::Service(path.name(), list(ask)?),
         ("nodes", "") => Page::Nodes(list(ask)?),
@@ -158,11 +199,13 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
             Ok(page) => Page::Keys(page),
             Err(plan) => return Ok(plan),
         },
-        ("cluster", "") => {
-            let place = Place { depth: path.depth, is_unconfirmed: ask.has("stale") };
-            return Ok(Plan::Operator { call: OperatorCall::Cluster(place), pretty: false });
+        ("cluster", "") if ask.has("ask") => {
+            let actions = [Action::Transfer, Action::RemoveServer, Action::Autopilot];
+            return of_leader(leader::Page::Question(question::action(ask, &actions)?));
         }
-        ("locks", "") => Page::Locks(list(ask)?),
+        ("cluster", "") => return of_leader(leader::Page::Cluster),
+        ("locks", "") => return of_leader(leader::Page::Locks(list(ask)?)),
+        ("datacenters", _) => Page::Datacenters(ask.filled("unreachable").map(ToOwned::to_owned)),
         ("search", "") => Page::Search(ask.param("q").unwrap_or_default().trim().to_lowercase()),
         ("assets", name) if Asset::find(name).is_some() => Page::Asset(name.to_owned()),
         _ => return Err(Error::not_found("The web interface has no page with this address")),
@@ -171,15 +214,31 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 fn read(ask: &Ask<'_>, depth: usize, page: Page) -> Result<Plan, Error> {
-    let place = Place { depth, is_unconfirmed: ask.has("stale") };
-    ask.read(Query { place, page })
+    ask.read(Query { place: Place::new(ask, depth), page })
+}
+
+/// The link to the page with the content that the original has at `path`, if that is another page.
+fn moved_page(path: &Path<'_>) -> Option<String> {
+    let links = Links::new(path.depth, &path.datacenter);
+    let segments: Vec<_> =
+        path.rest.split('/').map(|it| percent_decode_str(it).decode_utf8_lossy()).collect();
+    match (path.section, &segments[..]) {
+        ("services", [_, tab, node, id, ..]) if tab == "instances" => {
+            Some(format!("{}#{}", links.node(node), instance_anchor(id)))
+        }
+        ("overview", _) => Some(links.section(Section::Cluster)),
+        ("kv", _) if path.depth == 1 => Some(links.section(Section::Keys)),
+        _ => None,
+    }
 }
 
 /// Sends the browser to the services, if the path names no page.
 fn first_page(ask: &Ask<'_>) -> Plan {
     let services = Section::Services.path();
     match ask.request.path.strip_prefix("/ui/").unwrap_or_default() {
-        "" => moved(&format!("{}/{services}", key_path(ask.context.datacenter.as_bytes(), true))),
+        "" | "setting" | "settings" => {
+            moved(&format!("{}/{services}", key_path(ask.context.datacenter.as_bytes(), true)))
+        }
         path if path.ends_with('/') => moved(services),
         path => moved(&format!("{path}/{services}")),
     }
@@ -201,13 +260,14 @@ pub(crate) fn same_data(path: &str) -> Vec<String> {
         "kv" => &["/v1/kv"],
         "locks" => &["/v1/session/list"],
         "cluster" => &["/v1/operator/autopilot/state"],
+        "datacenters" => &["/v1/catalog/datacenters"],
         "search" => &["/v1/catalog/services", "/v1/catalog/nodes", "/v1/kv/"],
         _ => &[],
     };
     let is_list = name.is_empty() && ["services", "nodes"].contains(&section);
     let path = |it: &&str| match name {
         _ if is_list => format!("{it}s"),
-        "" => (*it).to_owned(),
+        "" if section != "kv" => (*it).to_owned(),
         name => format!("{it}/{name}"),
     };
     paths.iter().map(path).collect()
@@ -215,13 +275,13 @@ pub(crate) fn same_data(path: &str) -> Vec<String> {
 
 /// The parameters of a list.
 fn list(ask: &Ask<'_>) -> Result<List, Error> {
-    let page = ask.filled("page").map_or(Ok(1), str::parse::<usize>);
+    let page = ask.filled("page").map_or(Ok(1), str::parse::<u32>);
     let page = page.map_err(|_| Error::bad("Invalid page"))?;
     Ok(List {
         filter: ask.param("filter").unwrap_or_default().trim().to_owned(),
         health: ask.filled("state").and_then(Health::parse),
         order: Order::parse(ask.param("sort").unwrap_or_default()),
-        page: page.saturating_sub(1),
+        page: page.saturating_sub(1) as usize,
     })
 }
 

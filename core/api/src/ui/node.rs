@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 
 use tribune_state::Check;
 use tribune_ui::page::{Node, NodeService};
-use tribune_ui::{Health, Section};
+use tribune_ui::{Health, List, Section};
 
 use super::Place;
 use super::frame::{Unhealthy, absent, agent, check_health, frame};
 use super::history::{check_row, events};
+use super::locks::holder;
 use crate::evaluate::QueryContext;
 
 pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, String) {
@@ -17,7 +18,8 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
     let Some(found) = cx.snapshot.node_services(name).1 else {
         let names = cx.snapshot.nodes().1.map(|it| it.name.as_str());
         let title = format!("No node has the name {name}");
-        return absent(frame, title, name, names, |links, it| links.node(it));
+        let history = events(&cx.snapshot.node_history(name).collect::<Vec<_>>(), &[], cx);
+        return absent(frame, title, history, name, names, |links, it| links.node(it));
     };
     let (node, (_, checks)) = (found.node, cx.snapshot.node_checks(name));
     let rows = |of: &dyn Fn(&Check) -> bool| {
@@ -26,7 +28,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
         rows.sort_by_key(|it| Reverse(it.health));
         rows
     };
-    let service = |it: &&'_ tribune_state::Service| it.id.clone();
+
     let mut services: Vec<_> = found
         .services
         .iter()
@@ -34,7 +36,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
             name: &it.name,
             id: &it.id,
             port: it.port,
-            checks: rows(&|check| check.service_id == service(it) && !check.is_of_node()),
+            checks: rows(&|check| check.service_id == it.id && !check.is_of_node()),
         })
         .collect();
     services.sort_by_key(|it| Reverse(it.checks.first().map_or(Health::Passing, |it| it.health)));
@@ -42,21 +44,21 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
     let of_services = of_services.filter(|it| it.node.eq_ignore_ascii_case(name));
     let mut changes: Vec<_> = of_services.chain(cx.snapshot.node_history(name)).collect();
     // Several services of the node can have one name.
-    changes.sort_by_key(|it| (it.at, &it.check));
+    changes.sort_by_key(|it| (it.at, &it.check, &it.service_id));
     changes.dedup();
-    let (role, distance) = agent(&node.name, cx);
+
     let worst = checks.iter().copied().map(check_health).max();
     let page = Node {
         frame,
         name: &node.name,
         id: node.id.map(|it| it.to_string()),
         address: &node.address,
-        role,
-        distance,
+        agent: agent(&node.name, cx),
         health: worst.unwrap_or(Health::Passing),
         services,
         checks: rows(&Check::is_of_node),
-        history: events(&changes),
+        history: events(&changes, &found.services, cx),
+        locks: locks(name, cx),
         meta: node
             .meta
             .iter()
@@ -66,4 +68,13 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
             .collect(),
     };
     (200, tribune_ui::render(&page))
+}
+
+/// The first keys that sessions of a node have locked, each after its holder.
+fn locks<'a>(node: &str, cx: &QueryContext<'a>) -> Vec<(String, &'a [u8])> {
+    let locks = cx.snapshot.locked_keys().filter_map(|(id, entry)| {
+        let session = cx.snapshot.session(id).1.filter(|it| it.node.eq_ignore_ascii_case(node))?;
+        Some((holder(session), entry.key()))
+    });
+    locks.take(List::PAGE_LEN).collect()
 }

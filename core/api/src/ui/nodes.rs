@@ -7,17 +7,15 @@ use tribune_ui::page::{NodeRow, Nodes};
 use tribune_ui::{Counts, Health, List, Order, Section};
 
 use super::Place;
+use super::condition::Condition;
 use super::frame::{Unhealthy, agent, check_health, frame, problems};
 use super::history::last_change;
-use super::services::{Condition, has_operator};
 use crate::evaluate::QueryContext;
 use crate::filter::Rows;
 
 pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String {
     let unhealthy = Unhealthy::new(cx.snapshot);
-    // An operator in upper case makes the filter an invalid expression, and the page shows the error.
-    let has_operator = has_operator(&list.filter.to_lowercase());
-    let (condition, invalid_filter) = Condition::parse(&list.filter, has_operator, Rows::Nodes);
+    let (condition, invalid_filter) = Condition::parse(&list.filter, Rows::Nodes);
     let accepts = |node: &Node| match &condition {
         Condition::Expression(filter) => filter.accepts(node),
         Condition::Words(words) => words.iter().all(|word| {
@@ -37,7 +35,9 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     }
     match list.order {
         Order::Name => {}
-        Order::Health => found.sort_by_key(|it| Reverse(it.1)),
+        Order::Health => found.sort_by_cached_key(|(node, health)| {
+            Reverse((*health, *health == Health::Critical && agent(&node.name, cx).has_failed))
+        }),
         Order::Size => {
             found.sort_by_cached_key(|it| Reverse(cx.snapshot.node_checks(&it.0.name).1.len()));
         }
@@ -56,7 +56,7 @@ fn row<'a>(node: &'a Node, cx: &QueryContext<'a>) -> NodeRow<'a> {
     let (_, all) = cx.snapshot.node_checks(&node.name);
     let mut checks = Counts::default();
     all.iter().for_each(|it| checks.add(check_health(it), 1));
-    let (role, distance) = agent(&node.name, cx);
+
     let newest = all.iter().filter_map(|it| last_change(it, cx)).max();
     let named = all.iter().map(|it| {
         let name = if it.is_of_node() { &it.name } else { &it.service_id };
@@ -65,10 +65,10 @@ fn row<'a>(node: &'a Node, cx: &QueryContext<'a>) -> NodeRow<'a> {
     NodeRow {
         name: &node.name,
         address: &node.address,
-        role,
+        agent: agent(&node.name, cx),
         checks,
         problems: problems(named),
-        distance,
+
         changed: newest.or_else(|| cx.snapshot.time_of(node.modify)),
     }
 }

@@ -4,8 +4,8 @@ use tribune_ui::Section;
 use tribune_ui::page::{Hit, Search};
 
 use super::Place;
+use super::folder::find;
 use super::frame::{Unhealthy, frame};
-use super::keys::find;
 use crate::evaluate::QueryContext;
 
 /// `text` is in lower case.
@@ -22,8 +22,12 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
     hits.extend(best(services, text).map(|it| hit(Section::Services, it, links.service(it))));
     let nodes = cx.snapshot.nodes().1.map(|it| it.name.as_str()).filter(|it| matches(it));
     hits.extend(best(nodes, text).map(|it| hit(Section::Nodes, it, links.node(it))));
+    let datacenters = frame.datacenters.iter().map(|it| it.name).filter(|it| matches(it));
+    hits.extend(
+        best(datacenters, text).map(|it| hit(Section::Datacenters, it, links.datacenter(it))),
+    );
     if !text.is_empty() {
-        let (keys, _) = find(b"", text, HITS_MAX, cx);
+        let (keys, _) = find(b"", text, false, HITS_MAX, cx);
         let keys = keys.iter().map(|it| &it.key);
         hits.extend(keys.map(|it| hit(Section::Keys, &String::from_utf8_lossy(it), links.key(it))));
     }

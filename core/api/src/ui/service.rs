@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_state::history::HealthChange;
 use tribune_state::{HealthInstance, Status, aggregate};
 use tribune_ui::page::{Instance, Service};
-use tribune_ui::{Counts, Health, List, Section};
+use tribune_ui::{Counts, Health, List, Section, segment};
 
 use super::Place;
 use super::frame::{Unhealthy, absent, frame, health};
 use super::history::{check_row, events, periods};
+use crate::ask::decode;
 use crate::evaluate::QueryContext;
 
 pub(super) fn render(
@@ -25,7 +26,8 @@ pub(super) fn render(
     let Some(first) = instances.first().map(|it| it.service) else {
         let names = cx.snapshot.service_sizes().map(|it| &**it.0);
         let title = format!("No service has the name {name}");
-        return absent(frame, title, name, names, |links, it| links.service(it));
+        let history = events(&changes(name, &[], cx), &[], cx);
+        return absent(frame, title, history, name, names, |links, it| links.service(it));
     };
     let mut counts = Counts::default();
     let status = |it: &HealthInstance<'_>| health(aggregate(it.checks.iter().copied()));
@@ -44,6 +46,9 @@ pub(super) fn render(
     let folder = format!("config/{}/", first.name);
     let queries = cx.snapshot.prepared_queries().1;
     let queries = queries.filter(|it| it.service.service.eq_ignore_ascii_case(name));
+    let services: Vec<_> = instances.iter().map(|it| it.service).collect();
+    let ports: BTreeSet<_> = services.iter().map(|it| it.port).filter(|it| *it != 0).collect();
+    let has_one_weight = services.iter().all(|it| it.weights == first.weights);
     let page = Service {
         frame,
         name: &first.name,
@@ -52,7 +57,11 @@ pub(super) fn render(
         versions,
         list,
         instances: shown.map(|it| instance(it, &history, cx)).collect(),
-        history: events(&history),
+        history: events(&history, &services, cx),
+        domain: &cx.context.domain,
+        dashboard: dashboard(&first.name, cx),
+        ports: ports.into_iter().take(List::PAGE_LEN).collect(),
+        weights: has_one_weight.then_some((first.weights.passing, first.weights.warning)),
         meta: first
             .meta
             .iter()
@@ -66,6 +75,29 @@ pub(super) fn render(
     (200, tribune_ui::render(&page))
 }
 
+/// What identifies an instance in a form.
+pub(super) fn object(node: &str, id: &str) -> String {
+    format!("{}/{}", segment(node), segment(id))
+}
+
+/// The node and the id in an [`object`].
+pub(super) fn parse_object(object: &str) -> Option<(String, String)> {
+    let (node, id) = object.split_once('/').filter(|it| !it.0.is_empty() && !it.1.is_empty())?;
+    Some((decode(node).into_owned(), decode(id).into_owned()))
+}
+
+/// The URL of the service's dashboard, if the configuration has a template.
+fn dashboard(service: &str, cx: &QueryContext<'_>) -> Option<String> {
+    let values = [
+        ("{{Service.Name}}", service),
+        ("{{Datacenter}}", &cx.context.datacenter),
+        ("{{Service.Namespace}}", "default"),
+        ("{{Service.Partition}}", "default"),
+    ];
+    let template = cx.context.dashboard_url.clone()?;
+    Some(values.iter().fold(template, |url, (name, value)| url.replace(name, &segment(value))))
+}
+
 /// The changes of all checks that the health of a service depends on.
 pub(super) fn changes<'a>(
     name: &str,
@@ -74,6 +106,8 @@ pub(super) fn changes<'a>(
 ) -> Vec<&'a HealthChange> {
     let nodes: BTreeSet<_> = instances.iter().map(|it| &it.node.name).collect();
     let of_nodes = nodes.into_iter().flat_map(|it| cx.snapshot.node_history(it));
+    // A node joins before it has instances.
+    let of_nodes = of_nodes.filter(|it| (it.old, it.new) != (None, Some(Status::Passing)));
     cx.snapshot.service_history(name).chain(of_nodes).collect()
 }
 
@@ -92,6 +126,7 @@ fn instance<'a>(
     let last = own.iter().map(|it| it.at).max();
     Instance {
         id: &service.id,
+        object: object(&node.name, &service.id),
         node: &node.name,
         address: match service.port {
             0 => host.clone(),

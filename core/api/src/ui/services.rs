@@ -8,11 +8,12 @@ use tribune_ui::page::{ServiceRow, Services};
 use tribune_ui::{Counts, List, Order, Section};
 
 use super::Place;
+use super::condition::Condition;
 use super::frame::{Unhealthy, frame, problems};
 use super::history::periods;
 use super::service::changes;
 use crate::evaluate::QueryContext;
-use crate::filter::{Filter, FilterError, Rows};
+use crate::filter::Rows;
 
 /// A service that matches the filter.
 struct Found<'a> {
@@ -21,18 +22,10 @@ struct Found<'a> {
     instances: Counts,
 }
 
-/// The condition in the filter of a list.
-pub(super) enum Condition {
-    /// Words in lower case, which a row must all contain. Without words, it accepts all rows.
-    Words(Vec<String>),
-    Expression(Filter),
-}
-
 pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String {
     let unhealthy = Unhealthy::new(cx.snapshot);
-    let has_operator = has_operator(&list.filter);
-    let (condition, invalid_filter) =
-        Condition::parse(&list.filter, has_operator, Rows::HealthInstances);
+
+    let (condition, invalid_filter) = Condition::parse(&list.filter, Rows::HealthInstances);
     let mut counts = Counts::default();
     let mut found = Vec::new();
     let mut has_services = false;
@@ -87,21 +80,6 @@ fn row<'a>(
     }
 }
 
-impl Condition {
-    /// Parses a filter for `rows`, which is an expression if it `has_operator`. If the expression is
-    /// invalid, the condition accepts all rows, and the second value is the reason.
-    pub(super) fn parse(text: &str, has_operator: bool, rows: Rows) -> (Self, Option<String>) {
-        if !has_operator {
-            let words = text.split_whitespace().map(str::to_lowercase).collect();
-            return (Self::Words(words), None);
-        }
-        match Filter::parse(text).and_then(|it| it.check(rows).map(|()| it)) {
-            Ok(filter) => (Self::Expression(filter), None),
-            Err(error) => (Self::Words(Vec::new()), Some(explain(&error))),
-        }
-    }
-}
-
 /// Whether an instance of the service fulfils the condition.
 fn has_match(service: &catalog::Name, condition: &Condition, cx: &QueryContext<'_>) -> bool {
     match condition {
@@ -120,46 +98,5 @@ fn has_match(service: &catalog::Name, condition: &Condition, cx: &QueryContext<'
         Condition::Expression(filter) => {
             cx.snapshot.health_service(service).1.iter().any(|it| filter.accepts(it))
         }
-    }
-}
-
-/// Whether the text of a filter has an operator. Otherwise it consists of words.
-pub(super) fn has_operator(text: &str) -> bool {
-    let is_operator = |it: &str| ["in", "contains", "matches", "is"].contains(&it);
-    text.contains("==") || text.contains("!=") || text.split_whitespace().any(is_operator)
-}
-
-/// The error of a filter as a sentence.
-fn explain(error: &FilterError) -> String {
-    match error {
-        FilterError::Syntax { at, expected } => {
-            format!("Character {} should start {expected}.", at + 1)
-        }
-        FilterError::TooLarge
-        | FilterError::Selector(_)
-        | FilterError::Operator { .. }
-        | FilterError::Value { .. }
-        | FilterError::Regex(_) => format!("{error}."),
-    }
-}
-
-#[test]
-fn text_with_an_operator_is_an_expression() {
-    let kind = |text| match Condition::parse(text, has_operator(text), Rows::HealthInstances) {
-        (_, Some(_)) => "invalid",
-        (Condition::Words(_), None) => "words",
-        (Condition::Expression(_), None) => "expression",
-    };
-    let cases = [
-        ("", "words"),
-        ("web", "words"),
-        ("10.0.1 v2", "words"),
-        ("v2 in Service.Tags", "expression"),
-        ("Node.Node==n1", "expression"),
-        ("v2 in", "invalid"),
-        ("Nothing == 1", "invalid"),
-    ];
-    for (text, want) in cases {
-        assert_eq!(kind(text), want, "{text}");
     }
 }

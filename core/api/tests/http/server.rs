@@ -14,7 +14,7 @@ use tribune_api::http::{Method, Request, Response};
 use tribune_api::operator::{self, Health, OperatorCall, OperatorReply, SerfStatus, ServerHealth};
 use tribune_api::plan::{Caller, Consistency, Context, Plan, PoolCall, Read, plan};
 use tribune_api::session;
-use tribune_api::ui::ClusterView;
+use tribune_api::ui::{LeaderPage, LeaderView, Submission};
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{Index, LogId, NodeId, ServerId, Term, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -62,6 +62,9 @@ impl Server {
 
     /// Executes a request.
     pub(crate) fn answer(&mut self, request: &Request<'_>) -> Response {
+        if let Some(submission) = Submission::parse(request, &self.context) {
+            return submission.map_or_else(Response::from, |it| self.submit(it));
+        }
         match plan(request, &Caller::UNRESTRICTED, &self.context) {
             Plan::Answer(response) => response,
             Plan::Write(mut write) => {
@@ -89,6 +92,7 @@ impl Server {
                 let peers = ["127.0.0.1:8300".to_owned()];
                 call.response(Some("127.0.0.1:8300"), &peers, &datacenters)
             }
+            Plan::Operator { call: OperatorCall::Page(page), .. } => self.page(*page),
             Plan::Operator { call, pretty } => {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
                 reply.map_or_else(Response::from, |it| it.response(pretty))
@@ -97,6 +101,44 @@ impl Server {
             Plan::OtherAgent(name) => Response::text(599, format!("to the agent {name}")),
             Plan::Remote(remote) => Response::text(599, format!("to {}", remote.datacenter)),
         }
+    }
+
+    /// Executes the requests of a form. The response lists them.
+    fn submit(&mut self, Submission { mut tasks, next_page }: Submission) -> Response {
+        let mut requests = Vec::new();
+        for task in &mut tasks {
+            while let Some(request) = task.poll_request() {
+                task.handle_response(&self.answer(&request.as_request()));
+                let (method, body) =
+                    (request.method.name(), String::from_utf8_lossy(&request.body));
+                let line = format!("{method} {}?{} {body}", request.path, request.query);
+                requests.push(("(request)", line.trim_end().to_owned()));
+            }
+        }
+        let mut response = Submission { tasks, next_page }.response();
+        response.headers.extend(requests);
+        response
+    }
+
+    /// A page with the data of a leader whose sessions were just renewed.
+    fn page(&self, page: LeaderPage) -> Response {
+        let snapshot = self.store.snapshot();
+        let remaining =
+            page.timed_sessions(&snapshot).filter_map(|it| Some((it.id, it.lifetime()?)));
+        let view = LeaderView {
+            remaining: remaining.collect(),
+            clock: Some(Default::default()),
+            health: health(),
+            log: Default::default(),
+            pool: self.facts.stats.lan.clone(),
+            is_encrypted: false,
+            replication: Default::default(),
+            coordinates: self.coordinates.clone().into(),
+            context: self.context.clone().into(),
+            snapshot,
+            page,
+        };
+        OperatorReply::Page(Box::new(view)).response(false)
     }
 
     /// The reply of a leader, if the call is about a session.
@@ -204,14 +246,9 @@ fn operate(call: &OperatorCall) -> Result<OperatorReply, Error> {
         OperatorCall::AutopilotHealth => OperatorReply::Health(health),
         OperatorCall::AutopilotState => OperatorReply::State(health),
         OperatorCall::KvReplication => OperatorReply::KvReplication(Default::default()),
-        OperatorCall::Cluster(place) => OperatorReply::Cluster(Box::new(ClusterView {
-            place: *place,
-            health,
-            snapshot: Default::default(),
-            coordinates: Default::default(),
-            context: Context::new("dc1", "n1").into(),
-        })),
-        OperatorCall::Session(_) | OperatorCall::RenewSession(_) => unreachable!(),
+        OperatorCall::Page(_) | OperatorCall::Session(_) | OperatorCall::RenewSession(_) => {
+            unreachable!()
+        }
     })
 }
 

@@ -149,13 +149,23 @@ impl Expiry {
     }
 
     /// How long a session lives without a renewal.
-    fn remaining(&self, now: Instant, state: &Snapshot, session: &Session) -> Option<Duration> {
+    pub(crate) fn remaining(
+        &self,
+        now: Instant,
+        state: &Snapshot,
+        session: &Session,
+    ) -> Option<Duration> {
         let lifetime = session.lifetime()?;
         Some(match (state.session_due(session.id), self.renewals.get(&session.id)) {
             (Some(due), _) => due.since(self.clock.time(now)),
             (None, Some(renewal)) => (renewal.at + lifetime).since(now),
             (None, None) => lifetime,
         })
+    }
+
+    /// The time on the clock that deadlines in the state refer to.
+    pub(crate) fn time(&self, now: Instant) -> LeaderTime {
+        self.clock.time(now)
     }
 
     /// Renews a session for a client. The caller has checked the lease: the countdowns of a later leader begin

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use crate::Page;
 use crate::component::live;
 use crate::frame::Frame;
+use crate::history::{Event, log};
 
 /// A page about an object that does not exist, or that the user may not see.
 #[derive(Clone, Debug)]
@@ -15,6 +16,8 @@ pub struct Absent<'a> {
     pub title: String,
     /// Objects with similar names, and their URLs.
     pub similar: Vec<(&'a str, String)>,
+    /// The last changes of the object, if it existed before.
+    pub history: Vec<Event<'a>>,
 }
 
 impl Page for Absent<'_> {
@@ -29,11 +32,13 @@ impl Page for Absent<'_> {
     fn content(&self) -> Markup {
         html! {
             div.top { h1 { (self.title) } div.end { (live()) } }
+            (self.frame.result())
             p { "This page shows it as soon as it is registered." }
+            (log("History", &self.history))
             @if !self.similar.is_empty() {
                 section {
                     h2 { "Similar names" }
-                    ul { @for (name, link) in &self.similar { li { a href=(link) { (name) } } } }
+                    ul.tree { @for (name, link) in &self.similar { li { a href=(link) { (name) } } } }
                 }
             }
         }

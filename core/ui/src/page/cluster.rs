@@ -4,11 +4,14 @@ use maud::{Markup, html};
 use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 
+use super::datacenters;
 use crate::Page;
-use crate::component::{live_every, milliseconds, note, terminal, time};
-use crate::frame::Frame;
+use crate::action::Action;
+use crate::component::{ago, live_every, milliseconds, note, section, terminal, time};
+use crate::frame::{Frame, Section};
 use crate::health::Health;
-use crate::list::Counts;
+use crate::history::{Event, log};
+use crate::link::segment;
 
 /// The state of a cluster, as its leader sees it.
 #[derive(Clone, Debug)]
@@ -23,10 +26,61 @@ pub struct Cluster<'a> {
     pub tolerance: usize,
     /// The servers.
     pub servers: Vec<Server<'a>>,
-    /// The agents: those that are alive pass, and failed ones are critical.
-    pub agents: Counts,
+    /// The log of the leader.
+    pub log: RaftLog,
+    /// The gossip pool.
+    pub agents: Agents,
     /// The last leaders, the newest first.
-    pub leaders: Vec<(WallTime, &'a str, Term)>,
+    pub leaders: Vec<Leader<'a>>,
+    /// The last changes of the pool, the newest first.
+    pub members: Vec<Event<'a>>,
+    /// The prefixes of keys that are copied from another datacenter.
+    pub replication: Vec<Replication<'a>>,
+}
+
+/// The Raft log of a server.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct RaftLog {
+    /// The current term.
+    pub term: Term,
+    /// The oldest entry that the log still has.
+    pub first: Index,
+    /// The last committed entry.
+    pub commit: Index,
+    /// The last entry in the newest snapshot. Zero: there is no snapshot.
+    pub snapshot: Index,
+}
+
+/// The number of agents in the gossip pool by their status.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)] // The words are those of `tribune members`.
+pub struct Agents {
+    pub alive: usize,
+    pub failed: usize,
+    pub left: usize,
+    pub is_encrypted: bool,
+}
+
+/// The beginning of a server's leadership.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)] // The words are those of Raft.
+pub struct Leader<'a> {
+    pub at: WallTime,
+    pub name: &'a str,
+    pub term: Term,
+    /// The previous leader's failure or departure at about that time.
+    pub cause: Option<Event<'a>>,
+}
+
+/// The replication of a prefix.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)] // The fields are those of `/v1/operator/kv/replication`.
+pub struct Replication<'a> {
+    pub source: &'a str,
+    pub prefix: &'a str,
+    pub keys: usize,
+    pub lag: Duration,
+    pub last_error: &'a str,
 }
 
 /// A server of the cluster.
@@ -61,18 +115,21 @@ impl Page for Cluster<'_> {
 
     fn content(&self) -> Markup {
         html! {
-            div.top { h1 { "Cluster " (self.frame.datacenter) } div.end { (live_every(2)) } }
-            @if !self.frame.is_unconfirmed { (self.summary()) }
-            section aria-labelledby="servers" { h2 #servers { "Servers" } (self.servers()) }
+            div.top { h1 { "Cluster " (self.frame.datacenter) } div.end { (self.actions()) } }
+            (self.frame.result())
+            @if self.frame.is_unconfirmed { (self.quorum()) } @else { (self.summary()) }
+            (section("servers", "Servers", &self.servers()))
             div.cols.even {
-                section aria-labelledby="pool" { h2 #pool { "Agents" } (self.agents()) }
-                section aria-labelledby="datacenters" {
-                    h2 #datacenters { "Datacenters" }
-                    (self.datacenters())
+                (section("log", "Raft log", &self.log()))
+                (section("pool", "Gossip pool", &self.agents()))
+                div {
+                    @if !self.leaders.is_empty() { (section("leaders", "Leader history", &self.leaders())) }
+                    (section("datacenters", "Datacenters", &datacenters::table(&self.frame, false)))
+                    @if !self.replication.is_empty() {
+                        (section("replication", "Replicated keys", &self.replication()))
+                    }
                 }
-                @if !self.leaders.is_empty() {
-                    section aria-labelledby="leaders" { h2 #leaders { "Leaders" } (self.leaders()) }
-                }
+                (log("Member history", &self.members))
             }
             (terminal(&[
                 ("API", "curl localhost:8500/v1/operator/autopilot/state".to_owned()),
@@ -83,6 +140,22 @@ impl Page for Cluster<'_> {
 }
 
 impl Cluster<'_> {
+    fn actions(&self) -> Markup {
+        let actions = [Action::Transfer, Action::Autopilot, Action::RemoveServer];
+        let name = segment(self.frame.datacenter);
+        let download = html! {
+            a.button href={ "/v1/snapshot?dc=" (name) } download={ (name) ".snap" } { "Download snapshot" }
+        };
+        html! {
+            (live_every(2)) (self.frame.if_writable(download)) (self.frame.menu(&actions.map(Action::button)))
+        }
+    }
+
+    /// What an election needs.
+    fn quorum(&self) -> Markup {
+        html! { p { "An election needs " (self.voters / 2 + 1) " of the " (self.voters) " voters." } }
+    }
+
     /// Whether the cluster survives the loss of a server.
     fn summary(&self) -> Markup {
         let class = match (self.is_healthy, self.tolerance) {
@@ -94,9 +167,13 @@ impl Cluster<'_> {
         let text = html! {
             b { (if self.is_healthy { "Healthy. " } else { "A server is unhealthy. " }) }
             @if self.voters == 1 { "This is the only server. If it fails, nothing can be changed." }
-            @else if self.tolerance == 0 { "If one more server fails, nothing can be changed." }
+            @else if self.tolerance == 0 {
+                "The cluster does not survive the loss of one more server: nothing could be changed then."
+            }
             @else { (self.tolerance) " of the " (self.voters) " servers can fail without an outage." }
-            " To survive " (more) " failure" @if more != 1 { "s" } ", run " (2 * more + 1) " servers."
+            @if self.is_healthy {
+                " To survive " (more) " failure" @if more != 1 { "s" } ", run " (2 * more + 1) " servers."
+            }
         };
         note(class, "status", &text)
     }
@@ -112,7 +189,7 @@ impl Cluster<'_> {
                         th.w2 { "Lag" }
                         th.w2 { "Last contact" }
                         th.w3 { "Version" }
-                        th.r { "Stable for" }
+                        th.r { "Unchanged for" }
                     }
                 }
                 @for server in &self.servers { (self.server(server)) }
@@ -121,6 +198,8 @@ impl Cluster<'_> {
     }
 
     fn server(&self, server: &Server<'_>) -> Markup {
+        // Only a leader knows the logs of other servers.
+        let is_known = !self.frame.is_unconfirmed || server.name == self.frame.server;
         let health = if server.is_healthy { Health::Passing } else { Health::Critical };
         html! {
             tbody {
@@ -131,46 +210,46 @@ impl Cluster<'_> {
                         }
                     }
                     td { span.tag.you[server.role == "leader"] { (server.role) } }
-                    td.num { (server.index) }
+                    td.num { @if is_known { (server.index) } }
                     td.w2.num.soft {
-                        @if server.lag == 0 { "none" } @else { (server.lag) " entries" }
+                        @if is_known { @if server.lag == 0 { "none" } @else { (server.lag) " entries" } }
                     }
                     td.w2.num.soft { @if let Some(it) = server.contact { (milliseconds(it)) } }
                     td.w3.soft { (server.version) }
-                    td.r.soft { (time(Some(server.stable_since))) }
+                    td.r.soft { @if !self.frame.is_unconfirmed { (time(Some(server.stable_since))) } }
                 }
+            }
+        }
+    }
+
+    fn log(&self) -> Markup {
+        let RaftLog { term, first, commit, snapshot } = self.log;
+        html! {
+            dl.list {
+                dt { "Committed" } dd { (commit) " " span.soft { "in term " (term.0) } }
+                dt { "Last snapshot" } dd { @if snapshot == Index(0) { "none" } @else { (snapshot) } }
+                dt { "Oldest entry" } dd { (first) }
             }
         }
     }
 
     fn agents(&self) -> Markup {
-        let [alive, failed] = [Health::Passing, Health::Critical].map(|it| self.agents.of(it));
+        let Agents { alive, failed, left, is_encrypted } = self.agents;
+        let squares = [(Some("c"), failed), (None, alive), (Some("n"), left)];
+        let squares =
+            squares.into_iter().flat_map(|(class, count)| std::iter::repeat_n(class, count));
         html! {
-            div.members role="img" aria-label={ (alive) " alive, " (failed) " failed" } {
-                @for _ in 0..failed.min(SQUARES_MAX) { i.c {} }
-                @for _ in 0..alive.min(SQUARES_MAX - failed.min(SQUARES_MAX)) { i {} }
-            }
+            div.members aria-hidden="true" { @for class in squares.take(SQUARES_MAX) { i class=[class] {} } }
             dl.list {
-                dt { "Alive" } dd { (alive) }
-                dt { "Failed" }
+                dt { "Agents" }
                 dd {
-                    @if failed == 0 { "none" } @else {
-                        a.crit-ink href={ (self.frame.links.section(crate::Section::Nodes)) "?state=critical" } {
-                            (failed)
-                        }
+                    (alive) " alive"
+                    @if failed != 0 {
+                        ", " a.crit-ink href=(self.frame.links.section(Section::Nodes)) { (failed) " failed" }
                     }
+                    @if left != 0 { ", " (left) " left" }
                 }
-            }
-        }
-    }
-
-    fn datacenters(&self) -> Markup {
-        html! {
-            dl.list {
-                @for it in &self.frame.datacenters {
-                    dt { a href=(self.frame.links.datacenter(it.name)) { (it.name) } }
-                    dd { @if let Some(far) = it.distance { (milliseconds(far)) } @else { "here" } }
-                }
+                dt { "Encryption" } dd { (if is_encrypted { "on" } else { "off" }) }
             }
         }
     }
@@ -178,11 +257,31 @@ impl Cluster<'_> {
     fn leaders(&self) -> Markup {
         html! {
             ol.log {
-                @for (at, name, term) in &self.leaders {
+                @for it in &self.leaders {
                     li {
-                        (time(Some(*at)))
+                        (ago(it.at))
                         span.s.pass aria-hidden="true" {}
-                        p { b { (name) } " in term " (term.0) }
+                        p {
+                            b { (it.name) } " in term " (it.term.0)
+                            @if let Some(cause) = it.cause {
+                                " " span.soft { (cause.place) " " (cause.check) " at that time" }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn replication(&self) -> Markup {
+        html! {
+            dl.list {
+                @for it in &self.replication {
+                    dt { code { (it.prefix) } " from " (it.source) }
+                    dd {
+                        (it.keys) " keys, "
+                        @if it.lag.is_zero() { "no known lag" } @else { (milliseconds(it.lag)) " behind" }
+                        @if !it.last_error.is_empty() { p.soft { "Last error: " (it.last_error) } }
                     }
                 }
             }

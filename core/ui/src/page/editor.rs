@@ -2,8 +2,11 @@
 
 use maud::{Markup, html};
 use tribune_base::id::Index;
+use tribune_base::time::WallTime;
 
 use super::keys::Keys;
+use crate::asset::EDITOR;
+use crate::component::ago;
 use crate::diff::difference;
 use crate::highlight::Syntax;
 
@@ -18,6 +21,10 @@ pub struct Editor<'a> {
     pub index: Index,
     /// The index of the value in the state. Zero: the key does not exist.
     pub stored_index: Index,
+    /// When the value in the state was written.
+    pub changed: Option<WallTime>,
+    /// The client that has written it.
+    pub author: Option<String>,
     /// The number that clients can store with the value. The editor does not change it.
     pub flags: u64,
     /// The syntax of the text.
@@ -55,14 +62,20 @@ impl Editor<'_> {
                             autocomplete="off" aria-describedby="verdict" autofocus { "\n" (self.text) }
                     }
                 }
-                div #review { (self.review()) }
-                section.form aria-label="Actions" {
-                    div.row {
-                        button.main name="do" value="save" { "Save" }
-                        button.no-script name="do" value="review" { "Review" }
-                        a.button href=(links.key(page.key)) { "Cancel" }
-                        small { "Not saved if another user has changed the key in the meantime." }
-                    }
+                div #review { (self.review()) (self.buttons(page)) }
+            }
+            script src=(links.asset(&EDITOR)) defer {}
+        }
+    }
+
+    fn buttons(&self, page: &Keys<'_>) -> Markup {
+        html! {
+            section.form #buttons aria-label="Actions" {
+                div.row {
+                    button.main name="do" value="save" { "Save" @if self.invalid.is_some() { " anyway" } }
+                    button.no-script name="do" value="review" { "Review" }
+                    a.button href=(page.frame.links.key(page.key)) { "Cancel" }
+                    small { "Not saved if another user has changed the key in the meantime." }
                 }
             }
         }
@@ -74,8 +87,8 @@ impl Editor<'_> {
         html! {
             p.verdict #verdict role="status" {
                 @if let Some(why) = &self.invalid {
-                    span.s.crit aria-hidden="true" {} "Not " (self.syntax.name()) ": " (why) ". You can save it anyway."
-                } @else if [Syntax::Json, Syntax::Hcl].contains(&self.syntax) {
+                    span.s.crit aria-hidden="true" {} "Not " (self.syntax.name()) ": " (why)
+                } @else if self.syntax != Syntax::Text {
                     span.s.pass aria-hidden="true" {} "Valid " (self.syntax.name())
                 }
             }
@@ -103,6 +116,9 @@ impl Editor<'_> {
                 span.s.warn aria-hidden="true" {}
                 span {
                     b { "Another user has " (what) " this key after you opened it. " }
+                    @if let Some(at) = self.changed {
+                        "It was written " (ago(at)) @if let Some(it) = &self.author { " by " (it) } ". "
+                    }
                     "Your text is kept. Below is how it differs from the new value."
                 }
                 button.end name="over" value=(self.stored_index) { "Replace the new value" }

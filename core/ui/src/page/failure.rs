@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::Page;
-use crate::component::note;
+use crate::component::{hidden, note};
 use crate::frame::{Frame, Section};
 
 /// An error instead of a page.
@@ -15,6 +15,8 @@ pub struct Failure<'a> {
     pub status: u16,
     /// The error of the API.
     pub text: &'a str,
+    /// The names and values of the form that has failed, so that the user can send it again.
+    pub fields: Vec<(&'a str, &'a str)>,
 }
 
 impl Page for Failure<'_> {
@@ -24,6 +26,7 @@ impl Page for Failure<'_> {
 
     fn title(&self) -> &str {
         match self.status {
+            _ if !self.fields.is_empty() => "The action has failed",
             403 => "Not allowed",
             404 => "There is no such page",
             500.. => "No answer",
@@ -34,12 +37,28 @@ impl Page for Failure<'_> {
     fn content(&self) -> Markup {
         html! {
             div.top { h1 { (self.title()) } }
-            (note("crit", "alert", &html! { (self.text) }))
+            (note("crit", "alert", &html! { @for line in self.text.lines() { p { (line) } } }))
+            @if !self.fields.is_empty() { (self.form()) }
             p {
-                @if 500 <= self.status { a.button href="" { "Try again" } " " }
+                @if 500 <= self.status && self.fields.is_empty() { a.button href="" { "Try again" } " " }
                 a.button href=(self.frame.links.section(Section::Services)) {
                     "Services of " (self.frame.datacenter)
                 }
+            }
+        }
+    }
+}
+
+impl Failure<'_> {
+    fn form(&self) -> Markup {
+        html! {
+            form.form.again method="post" {
+                @for (name, value) in &self.fields {
+                    @if *name == "value" {
+                        label { "Your text" textarea.mono name=(name) rows="16" { "\n" (value) } }
+                    } @else { (hidden(name, value)) }
+                }
+                div.row { button.main { "Try again" } a.button href="?" { "Back" } }
             }
         }
     }

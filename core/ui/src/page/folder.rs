@@ -4,7 +4,8 @@ use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use super::keys::{Keys, Size, TreeRow, last_name};
-use crate::component::{confirmation, time};
+use crate::action::Action;
+use crate::component::time;
 use crate::list::List;
 
 /// The content of a folder.
@@ -16,15 +17,17 @@ pub struct Folder {
     pub total: usize,
     /// The folders and keys on this page, and when each key last changed.
     pub rows: Vec<(TreeRow, Option<WallTime>)>,
-    /// The number of keys, also in inner folders.
-    pub size: Size,
+    /// Whether the history covers all keys in the folder.
+    pub has_history: bool,
 }
 
-/// The keys whose names match a search.
+/// The keys that match a search.
 #[derive(Clone, Debug)]
 pub struct Found<'a> {
     /// The text that the user searches for.
     pub text: &'a str,
+    /// Whether the search includes values.
+    pub in_values: bool,
     /// The keys that were found.
     pub rows: Vec<TreeRow>,
     /// Whether the search ended early.
@@ -33,30 +36,16 @@ pub struct Found<'a> {
 
 impl Folder {
     pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
-        let links = &page.frame.links;
+        let mut items = vec![html! { a href="?export" download="keys.json" { "Export as JSON" } }];
+        if !page.key.is_empty() {
+            items.push(Action::DeleteFolder.button());
+        }
+        let create =
+            html! { a.button href=(page.frame.links.create(page.key)) data-ask { "New key…" } };
         html! {
-            button type="button" popovertarget="create" { "New key" }
-            dialog #create popover aria-labelledby="create-title" {
-                form action=(links.create(page.key)) data-plain {
-                    h2 #create-title { "New key" }
-                    p { label for="name" { "Name in " (if page.key.is_empty() { "/" } else { &page.name }) } }
-                    p { input #name name="name" required autofocus autocomplete="off" spellcheck="false"; }
-                    div.end { button.main { "Continue" } }
-                }
-            }
-            @if !page.key.is_empty() && !self.rows.is_empty() {
-                button.danger type="button" popovertarget="gone" { "Delete…" }
-                (confirmation(
-                    "gone",
-                    &format!("Delete {}?", page.name),
-                    &format!("All {} keys in this folder are deleted, for all users.", self.size.text()),
-                    &html! {
-                        form method="post" action=(links.key(page.key)) {
-                            button.danger name="do" value="delete-all" { "Delete" }
-                        }
-                    },
-                ))
-            }
+            @if self.has_history { a.button href="?history" { "History" } }
+            (page.frame.if_writable(create))
+            (page.frame.menu(&items))
         }
     }
 
@@ -79,7 +68,10 @@ impl Folder {
                             td.fill {
                                 a.name href=(page.frame.links.key(&row.key)) { (last_name(&row.key)) }
                             }
-                            td.r.soft { (row.size.text()) @if row.is_folder() { " keys" } }
+                            td.r.soft {
+                                (row.size.text())
+                                @if row.size == Size::Keys(1, false) { " key" } @else if row.is_folder() { " keys" }
+                            }
                             td.r.soft { (time(*changed)) }
                         }
                     }
@@ -112,7 +104,7 @@ impl Found<'_> {
                 }
             }
             @if self.is_incomplete {
-                p.page { "There are more keys than a search can visit. Search for a longer text." }
+                p.page { "The search has ended early. Search in a smaller folder, or for a longer text." }
             }
         }
     }

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 
 use maud::{Markup, html};
 
-use super::{Editor, Folder, Found, Value};
+use super::versions::history;
+use super::{Comparison, Editor, Folder, Found, Restore, Value, Version, Versions};
 use crate::Page;
-use crate::component::{bytes, heading, live, live_every, note, terminal};
+use crate::component::{bytes, heading, live, live_every, terminal};
 use crate::frame::{Frame, Section};
 
 /// A folder, a key, or the editor of a key.
@@ -22,8 +23,10 @@ pub struct Keys<'a> {
     pub count: usize,
     /// The folders that contain the key, and the other rows of these folders.
     pub tree: Vec<TreeRow>,
-    /// The result of the form that the user has just sent.
-    pub done: Option<Done>,
+    /// What undoes the form that the user has just sent.
+    pub undo: Option<Restore<'a>>,
+    /// The history. `None`: it is off.
+    pub versions: Option<Versions<'a>>,
     /// The main part of the page.
     pub pane: Pane<'a>,
 }
@@ -36,6 +39,9 @@ pub enum Pane<'a> {
     Found(Found<'a>),
     Value(Value<'a>),
     Editor(Editor<'a>),
+    Comparison(Comparison<'a>),
+    /// The newest changes in a folder.
+    History,
     /// No key has this name.
     Absent,
 }
@@ -58,43 +64,6 @@ pub enum Size {
     Keys(usize, bool),
     /// The length of a value in bytes.
     Bytes(usize),
-}
-
-/// The result of a form.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[allow(missing_docs)] // See the texts below.
-pub enum Done {
-    Saved,
-    Deleted,
-    NotDeleted,
-}
-
-impl Done {
-    /// The word in URLs. The text is not part of the URL, so a link cannot make the page show a false one.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Saved => "saved",
-            Self::Deleted => "deleted",
-            Self::NotDeleted => "not-deleted",
-        }
-    }
-
-    /// The result that a URL names.
-    pub fn parse(word: &str) -> Option<Self> {
-        [Self::Saved, Self::Deleted, Self::NotDeleted].into_iter().find(|it| it.word() == word)
-    }
-
-    fn note(self) -> Markup {
-        let (class, text) = match self {
-            Self::Saved => ("pass", "Saved."),
-            Self::Deleted => ("pass", "Deleted."),
-            Self::NotDeleted => (
-                "warn",
-                "Not deleted. The key has changed after you opened it. This is its new value.",
-            ),
-        };
-        note(class, "status", &html! { (text) })
-    }
 }
 
 impl Size {
@@ -125,24 +94,30 @@ impl Page for Keys<'_> {
         let title = if self.key.is_empty() { "Keys".into() } else { last_name(self.key) };
         let end = html! {
             @match &self.pane {
-                Pane::Folder(it) => { (live_every(5)) (it.actions(self)) }
+                Pane::Folder(it) => { (live_every(2)) (it.actions(self)) }
                 Pane::Value(it) => { (live()) (it.actions(self)) }
+                Pane::Comparison(_) => a.button href="?" { "Current value" },
+                Pane::History => a.button href="?" { "Current keys" },
                 Pane::Found(_) | Pane::Editor(_) => {}
                 Pane::Absent => { (live()) a.button href=(self.frame.links.edit(self.key)) { "Create" } }
             }
         };
+        let undo = html! { @if let Some(it) = self.undo { (self.frame.if_writable(it.form("Undo", "undo"))) } };
+        let is_list = matches!(self.pane, Pane::Folder(_) | Pane::Found(_));
         html! {
             (heading(&self.breadcrumbs(), &html! { (title) }, &end))
-            @if let Some(done) = self.done { (done.note()) }
-            div.kv.leaf {
+            @if let Some(done) = self.frame.done { (done.note(&undo)) }
+            div.kv.leaf[!is_list] {
                 (self.tree())
                 div {
                     @match &self.pane {
                         Pane::Folder(it) => (it.content(self)),
                         Pane::Found(it) => (it.content(self)),
-                        Pane::Value(it) => (it.content(self)),
+                        Pane::Value(it) => { (it.content(self)) (history(self)) }
+                        Pane::Comparison(it) => { (it.content(self)) (history(self)) }
+                        Pane::History => (history(self)),
                         Pane::Editor(it) => (it.content(self)),
-                        Pane::Absent => { div.empty { h2 { "No key has this name" } } }
+                        Pane::Absent => { div.empty { h2 { "No key has this name" } } (history(self)) }
                     }
                 }
             }
@@ -173,13 +148,7 @@ impl Keys<'_> {
         let links = &self.frame.links;
         html! {
             nav.tree aria-label="Keys" {
-                form.filter role="search" action=(links.section(Section::Keys)) data-plain {
-                    div.box {
-                        i.icon.i-search {}
-                        input name="find" aria-label="Find in all keys" autocomplete="off"
-                            spellcheck="false" placeholder={ "Find in all " (self.count) " keys" };
-                    }
-                }
+                (self.search())
                 ul {
                     @for row in &self.tree {
                         li {
@@ -197,6 +166,30 @@ impl Keys<'_> {
         }
     }
 
+    /// The search in this folder, or else in all keys.
+    fn search(&self) -> Markup {
+        let found = if let Pane::Found(it) = &self.pane { Some(it) } else { None };
+        let (folder, label) = if self.key.ends_with(b"/") {
+            (self.key, format!("Find in {}", self.name))
+        } else {
+            (&b""[..], format!("Find in all {} keys", self.count))
+        };
+        html! {
+            form.filter role="search" action=(self.frame.links.key(folder)) data-plain {
+                div.box {
+                    i.icon.i-search {}
+                    input name="find" value=[found.map(|it| it.text)] aria-label=(label) placeholder=(label)
+                        autocomplete="off" spellcheck="false" data-filter;
+                }
+                label {
+                    input type="checkbox" name="values" checked[found.is_some_and(|it| it.in_values)];
+                    " Also find in values"
+                }
+                button hidden { "Find" }
+            }
+        }
+    }
+
     fn commands(&self) -> Vec<(&'static str, String)> {
         let path = crate::link::key_path(self.key, false);
         let key = shell_word(&self.name);
@@ -209,6 +202,12 @@ impl Keys<'_> {
                 ("API", format!("curl 'localhost:8500/v1/kv/{path}?raw'")),
                 ("Command", format!("tribune kv get {key}")),
             ],
+            Pane::History => {
+                vec![("API", format!("curl 'localhost:8500/v1/history/versions/{path}?recurse'"))]
+            }
+            Pane::Comparison(Comparison { version: Version { index, .. }, .. }) => {
+                vec![("API", format!("curl 'localhost:8500/v1/history/diff/{path}?from={index}'"))]
+            }
             Pane::Editor(it) => vec![
                 (
                     "API",

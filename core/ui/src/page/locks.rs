@@ -1,11 +1,12 @@
 //! Locks and the sessions that hold them.
 
 use maud::{Markup, html};
-use tribune_base::time::WallTime;
+use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
-use crate::component::{confirmation, copy, live_every, terminal, time};
-use crate::frame::{Frame, Section};
+use crate::action::Action;
+use crate::component::{copy, live_every, note, section, terminal, time};
+use crate::frame::Frame;
 use crate::list::List;
 
 /// The locks and sessions of a datacenter.
@@ -13,13 +14,15 @@ use crate::list::List;
 pub struct Locks<'a> {
     /// The part around the page.
     pub frame: Frame<'a>,
-    /// Locked keys.
+    /// The first locked keys that match the filter.
     pub locks: Vec<Lock<'a>>,
-    /// Keys whose last holder has ended, and that no session can lock yet.
-    pub delayed: Vec<&'a [u8]>,
-    /// The number of the page of sessions.
+    /// The number of all locked keys that match the filter.
+    pub lock_count: usize,
+    /// Keys whose last holder has ended, and the time until another session can lock them.
+    pub delayed: Vec<(&'a [u8], Option<Duration>)>,
+    /// The filter, and the number of the page of sessions.
     pub list: &'a List,
-    /// The number of all sessions.
+    /// The number of all sessions that match the filter.
     pub session_count: usize,
     /// The sessions on this page.
     pub sessions: Vec<Session<'a>>,
@@ -38,6 +41,10 @@ pub struct Lock<'a> {
     pub since: Option<WallTime>,
     /// The fencing token: it grows with each holder.
     pub token: u64,
+    /// How long the session lives without a renewal: from now on, and after a renewal.
+    pub lifetime: Option<(Duration, Duration)>,
+    /// The number of sessions that wait for the lock.
+    pub waiting: usize,
 }
 
 /// A session.
@@ -53,8 +60,10 @@ pub struct Session<'a> {
     pub deletes_keys: bool,
     /// The time without a renewal after which it ends; empty if it needs none.
     pub ttl: &'a str,
-    /// The keys that it has locked.
-    pub keys: Vec<&'a [u8]>,
+    /// The node and the checks whose failure ends it.
+    pub checks: Vec<&'a str>,
+    /// The number of keys that it has locked.
+    pub lock_count: usize,
 }
 
 impl Page for Locks<'_> {
@@ -69,56 +78,70 @@ impl Page for Locks<'_> {
     fn content(&self) -> Markup {
         html! {
             div.top { h1 { "Locks" } div.end { (live_every(2)) } }
-            @for key in &self.delayed {
-                p.note.warn {
-                    span.s.warn aria-hidden="true" {}
-                    span {
-                        b { (text(key)) } " cannot be locked yet. Its last holder has ended, and may not know "
-                        "it. The lock delay passes first."
-                    }
-                }
-            }
-            @if self.locks.is_empty() && self.session_count == 0 {
+            (self.frame.result())
+            @for (key, left) in &self.delayed { (delay(key, *left)) }
+            @if self.session_count == 0 && self.list.filter.is_empty() {
                 div.empty {
                     h2 { "No locks" }
                     p { "A lock makes sure that one program at a time does something, also if others fail." }
                     pre.block tabindex="0" { code { "tribune lock jobs/report ./report.sh" } }
                 }
             } @else {
-                (self.locks())
-                (self.sessions())
+                form.filter #filter role="search" { (self.list.input("locks", "Key, session or node")) }
+                div #locks { (self.locks()) }
+                div.later #all-sessions { (section("sessions", "Sessions", &self.sessions())) }
             }
-            (terminal(&[("API", "curl localhost:8500/v1/session/list".to_owned())]))
+            (terminal(&[
+                ("API", "curl localhost:8500/v1/session/list".to_owned()),
+                ("Command", "tribune lock jobs/report ./report.sh".to_owned()),
+            ]))
         }
     }
 }
 
 impl Locks<'_> {
     fn locks(&self) -> Markup {
-        let links = &self.frame.links;
         html! {
-            @if self.locks.is_empty() { p.soft { "No key is locked." } } @else {
+            @if self.locks.is_empty() { p.page { "No locks" } } @else {
                 table {
                     thead {
                         tr {
                             th { "Key" }
                             th { "Held by" }
                             th.w2 { "Node" }
+                            th.w2 { "Held for" }
+                            th.w2 { "Expires in" }
                             th.w2.r { "Fencing token" }
-                            th.r { "Held for" }
+                            th.r { "Waiting" }
                         }
                     }
-                    @for lock in &self.locks {
-                        tbody {
-                            tr {
-                                td.fill { a.name href=(links.key(lock.key)) { (text(lock.key)) } }
-                                td.fill { (lock.holder) }
-                                td.w2 { a href=(links.node(lock.node)) { (lock.node) } }
-                                td.w2.r.num { (lock.token) }
-                                td.r.soft { (time(lock.since)) }
-                            }
-                        }
+                    @for lock in &self.locks { (self.lock(lock)) }
+                }
+            }
+            @if self.locks.len() < self.lock_count {
+                p.page { (self.locks.len()) " of " (self.lock_count) " locks. The filter finds the others." }
+            }
+        }
+    }
+
+    fn lock(&self, lock: &Lock<'_>) -> Markup {
+        let links = &self.frame.links;
+        html! {
+            tbody {
+                tr {
+                    td.fill { a.name href=(links.key(lock.key)) { (text(lock.key)) } }
+                    td.fill { (lock.holder) }
+                    td.w2 { a href=(links.node(lock.node)) { (lock.node) } }
+                    td.w2.soft { (time(lock.since)) }
+                    td.w2 {
+                        @if let Some((left, all)) = lock.lifetime {
+                            meter aria-label="Time left" max=(all.as_secs()) optimum=(all.as_secs())
+                                low=(all.as_secs() / 5) value=(left.as_secs()) {}
+                            (left.as_secs()) " s"
+                        } @else { span.soft { "–" } }
                     }
+                    td.w2.r { (lock.token) }
+                    td.r.soft[lock.waiting == 0] { (lock.waiting) }
                 }
             }
         }
@@ -126,65 +149,56 @@ impl Locks<'_> {
 
     fn sessions(&self) -> Markup {
         html! {
-            section aria-labelledby="sessions" {
-                h2 #sessions { "Sessions" }
-                @if self.sessions.is_empty() { p.soft { "There are no sessions." } } @else {
-                    table {
-                        thead {
-                            tr {
-                                th { "Session" }
-                                th.w2 { "Id" }
-                                th { "Node" }
-                                th.w2 { "Ends if" }
-                                th.w2 { "Locks" }
-                                th.r { span.vh { "Actions" } }
-                            }
+            @if self.sessions.is_empty() { (self.list.no_match("sessions")) } @else {
+                table {
+                    thead {
+                        tr {
+                            th.select { span.vh { "Select" } }
+                            th { "Session" }
+                            th.w2 { "Id" }
+                            th { "Node" }
+                            th.w2 { "Behaviour" }
+                            th.w2 { "Ends if" }
+                            th.r { "Locks" }
                         }
-                        @for session in &self.sessions { (self.session(session)) }
                     }
-                    (self.list.pager(self.session_count, "session"))
+                    @for session in &self.sessions { (self.session(session)) }
                 }
+                (self.frame.selection(&[Action::EndSessions]))
+                (self.list.pager(self.session_count, "session"))
             }
         }
     }
 
     fn session(&self, session: &Session<'_>) -> Markup {
-        let links = &self.frame.links;
         let name = if session.name.is_empty() { "unnamed" } else { session.name };
-        let keys: Vec<_> = session.keys.iter().map(|it| text(it)).collect();
-        let effect = match keys.len() {
-            0 => "It holds no lock.".to_owned(),
-            _ if session.deletes_keys => format!("These keys are deleted: {}.", keys.join(", ")),
-            _ => format!("These keys are unlocked: {}.", keys.join(", ")),
-        };
-        let (dialog, title) = (format!("end-{}", session.id), format!("End the session {name}?"));
         html! {
-            tbody {
+            tbody id=(session.id) {
                 tr {
+                    td { (self.frame.checkbox(&session.id, name)) }
                     td.fill { (name) }
                     td.w2 { code { (session.id[..8]) } " " (copy(&session.id, "id")) }
-                    td { a href=(links.node(session.node)) { (session.node) } }
-                    td.w2.soft {
-                        @if !session.ttl.is_empty() { "not renewed for " (session.ttl) ", or " }
-                        (session.node) " fails"
+                    td { a href=(self.frame.links.node(session.node)) { (session.node) } }
+                    td.w2 { (if session.deletes_keys { "delete" } else { "release" }) }
+                    td.w2.soft.fill {
+                        @if !session.ttl.is_empty() { "not renewed within " (session.ttl) ", or " }
+                        @if session.checks.is_empty() { (session.node) " is removed" }
+                        @else { (session.checks.join(" or ")) " fails" }
                     }
-                    td.w2.soft {
-                        @if keys.is_empty() { "none" } @else { (keys.len()) }
-                        @if session.deletes_keys { ", deletes its keys" }
-                    }
-                    td.r {
-                        button.plain.danger type="button" popovertarget=(dialog) { "End…" }
-                        (confirmation(&dialog, &title, &effect, &html! {
-                            form method="post" action=(links.section(Section::Locks)) {
-                                input type="hidden" name="session" value=(session.id);
-                                button.danger name="do" value="end" { "End" }
-                            }
-                        }))
-                    }
+                    td.r { (session.lock_count) }
                 }
             }
         }
     }
+}
+
+fn delay(key: &[u8], left: Option<Duration>) -> Markup {
+    let text = html! {
+        b { (text(key)) } " can be locked again "
+        @if let Some(left) = left { "in " (left.as_secs()) " s" } @else { "after its lock delay" }
+        ". The session of its last holder has ended, and the holder may not know it yet."
+    };
+    note("warn", "note", &text)
 }
 
 fn text(key: &[u8]) -> String {

@@ -1,15 +1,16 @@
 //! One node with its services and checks.
 
 use maud::{Markup, html};
-use tribune_base::time::{Duration, WallTime};
+use tribune_base::time::WallTime;
 
-use super::nodes::Role;
+use super::nodes::{Agent, Role};
 use crate::Page;
-use crate::component::{copy, heading, live, milliseconds, terminal, time};
+use crate::action::Action;
+use crate::component::{copy, heading, live, milliseconds, section, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, log};
-use crate::link::segment;
+use crate::link::{instance_anchor, segment};
 
 /// One node.
 #[derive(Clone, Debug)]
@@ -22,10 +23,8 @@ pub struct Node<'a> {
     pub id: Option<String>,
     /// The address.
     pub address: &'a str,
-    /// The kind of agent.
-    pub role: Role,
-    /// The round-trip time from the server that renders the page.
-    pub distance: Option<Duration>,
+    /// The agent.
+    pub agent: Agent<'a>,
     /// The worst health of all checks.
     pub health: Health,
     /// The services, the worst first.
@@ -34,6 +33,8 @@ pub struct Node<'a> {
     pub checks: Vec<CheckRow<'a>>,
     /// The newest changes of its checks.
     pub history: Vec<Event<'a>>,
+    /// The keys that sessions of the node have locked, each after the name of its holder.
+    pub locks: Vec<(String, &'a [u8])>,
     /// The metadata.
     pub meta: Vec<(&'a str, &'a str)>,
 }
@@ -91,12 +92,14 @@ impl Page for Node<'_> {
         let title = html! { (self.health.symbol()) (self.name) };
         let name = segment(self.name);
         html! {
-            (heading(&breadcrumbs, &title, &live()))
+            (heading(&breadcrumbs, &title, &self.actions()))
+            (self.frame.result())
             (self.facts())
             div.cols {
                 div { (self.services()) (self.own_checks()) }
                 div {
-                    (log(&self.history))
+                    (log("History", &self.history))
+                    @if !self.locks.is_empty() { (section("locks", "Locks", &self.locks())) }
                     @if !self.meta.is_empty() {
                         section aria-labelledby="meta" {
                             h2 #meta { "Meta" }
@@ -116,12 +119,40 @@ impl Page for Node<'_> {
 }
 
 impl Node<'_> {
+    fn actions(&self) -> Markup {
+        let is_off = self.checks.iter().any(|it| it.health == Health::Maintenance);
+        let maintenance = if is_off { Action::MaintenanceOff } else { Action::MaintenanceOn };
+        let has_agent = self.agent.role != Role::External && !self.agent.has_failed;
+        html! {
+            (live())
+            @if has_agent { (self.frame.if_writable(maintenance.button())) }
+            (self.frame.menu(&[Action::RemoveNode.button()]))
+        }
+    }
+
+    fn locks(&self) -> Markup {
+        html! {
+            dl.list {
+                @for (holder, key) in &self.locks {
+                    dt { (holder) }
+                    dd { a href=(self.frame.links.key(key)) { (String::from_utf8_lossy(key)) } }
+                }
+            }
+        }
+    }
+
     fn facts(&self) -> Markup {
         html! {
             dl.facts {
                 div { dt { "Address" } dd { code { (self.address) } " " (copy(self.address, "address")) } }
-                div { dt { "Agent" } dd { (self.role.word()) } }
-                @if let Some(distance) = self.distance {
+                div {
+                    dt { "Agent" }
+                    dd {
+                        @if self.agent.has_failed { span.crit-ink { "failed" } " " }
+                        (self.agent.role.word()) " " small { (self.agent.version) }
+                    }
+                }
+                @if let Some(distance) = self.agent.distance {
                     div {
                         dt { "Round trip" }
                         dd { (milliseconds(distance)) " " small { "from " (self.frame.server) } }
@@ -163,7 +194,7 @@ impl Node<'_> {
             @if service.port != 0 { " " small { ":" (service.port) } }
         };
         html! {
-            tbody id=(segment(service.id)) {
+            tbody id=(instance_anchor(service.id)) {
                 @for (n, check) in service.checks.iter().enumerate() {
                     tr {
                         td.fill { @if n == 0 { (name) } }

@@ -31,16 +31,27 @@ pub struct NodeRow<'a> {
     pub name: &'a str,
     /// The address.
     pub address: &'a str,
-    /// The kind of agent.
-    pub role: Role,
+    /// The agent.
+    pub agent: Agent<'a>,
     /// The checks of the node and its services.
     pub checks: Counts,
     /// The failing checks, the worst first.
     pub problems: Vec<Problem<'a>>,
-    /// The round-trip time from the server that renders the page.
-    pub distance: Option<Duration>,
     /// When a check last changed.
     pub changed: Option<WallTime>,
+}
+
+/// The agent on a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Agent<'a> {
+    /// Its kind.
+    pub role: Role,
+    /// Whether it does not answer.
+    pub has_failed: bool,
+    /// Its release; empty if it is unknown.
+    pub version: &'a str,
+    /// The round-trip time from the server that renders the page.
+    pub distance: Option<Duration>,
 }
 
 /// The kind of agent on a node.
@@ -77,7 +88,7 @@ impl Page for Nodes<'_> {
         let total = self.list.total(self.counts);
         html! {
             div.top { h1 { "Nodes" } div.end { (live()) } }
-            (self.list.controls(self.counts, "nodes"))
+            (self.list.controls(self.counts, "nodes", "Name, address or expression"))
             @if let Some(why) = &self.invalid_filter { (invalid_filter(why)) }
             @if self.rows.is_empty() {
                 (self.list.no_match("nodes"))
@@ -89,6 +100,7 @@ impl Page for Nodes<'_> {
                             (self.list.column("Checks", Order::Size))
                             th.w2 { "Address" }
                             th.w2 { "Agent" }
+                            th.w3 { "Version" }
                             th.w2.r { "Round trip" }
                             th.r { "Changed" }
                         }
@@ -116,11 +128,14 @@ impl Nodes<'_> {
                     }
                     td { (row.checks.bars()) }
                     td.w2 { code { (row.address) } " " (copy(row.address, "address")) }
-                    td.w2.soft { (row.role.word()) }
-                    td.w2.r.soft { @if let Some(it) = row.distance { (milliseconds(it)) } }
+                    td.w2.soft {
+                        (row.agent.role.word()) @if row.agent.has_failed { ", " span.crit-ink { "failed" } }
+                    }
+                    td.w3.soft { (row.agent.version) }
+                    td.w2.r.soft { @if let Some(it) = row.agent.distance { (milliseconds(it)) } }
                     td.r.soft { (time(row.changed)) }
                 }
-                (problems(&row.problems, 6))
+                (problems(&row.problems, 7))
             }
         }
     }

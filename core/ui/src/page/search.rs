@@ -53,7 +53,7 @@ impl Page for Search<'_> {
                         a href=(hit.link) {
                             i class={ "icon i-" (hit.section.icon()) } {}
                             span { (hit.name) }
-                            small { (hit.section.object()) }
+                            small { @if hit.name == hit.section.name() { "page" } @else { (hit.section.object()) } }
                         }
                     }
                 }

@@ -5,11 +5,12 @@ use tribune_base::time::WallTime;
 
 use super::node::CheckRow;
 use crate::Page;
-use crate::component::{copy, heading, live, terminal, time};
+use crate::action::Action;
+use crate::component::{ago, copy, heading, live, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, Period, day, log};
-use crate::link::segment;
+use crate::link::{instance_anchor, segment};
 use crate::list::{Counts, List};
 
 /// One service.
@@ -37,6 +38,14 @@ pub struct Service<'a> {
     pub queries: Vec<&'a str>,
     /// The folder `config/NAME/`, if it exists.
     pub config: Option<String>,
+    /// The DNS domain.
+    pub domain: &'a str,
+    /// The URL of the service's dashboard.
+    pub dashboard: Option<String>,
+    /// The ports of the instances.
+    pub ports: Vec<i64>,
+    /// The weights of passing instances and of those with a warning, if all have the same.
+    pub weights: Option<(i64, i64)>,
 }
 
 /// An instance of the service.
@@ -46,6 +55,8 @@ pub struct Instance<'a> {
     pub id: &'a str,
     /// The name of the node.
     pub node: &'a str,
+    /// What identifies the instance in a form.
+    pub object: String,
     /// The address with the port.
     pub address: String,
     /// The worst health of its checks.
@@ -77,11 +88,13 @@ impl Page for Service<'_> {
         let title = html! { (self.counts.worst().symbol()) (self.name) };
         let name = segment(self.name);
         html! {
-            (heading(&breadcrumbs, &title, &live()))
+            (heading(&breadcrumbs, &title, &self.actions()))
+            (self.frame.result())
             (self.facts())
             table {
                 thead {
                     tr {
+                        th.select { span.vh { "Select" } }
                         th { "Instance" }
                         th { "Node" }
                         th.w2 { "Address" }
@@ -93,8 +106,9 @@ impl Page for Service<'_> {
                 }
                 @for instance in &self.instances { (self.row(instance)) }
             }
+            (self.frame.selection(&ACTIONS))
             (self.list.pager(self.counts.total(), "instance"))
-            div.cols { div { (log(&self.history)) } (self.definition()) }
+            div.cols { div { (log("History", &self.history)) } (self.definition()) }
             (terminal(&[
                 ("API", format!("curl 'localhost:8500/v1/health/service/{name}?passing'")),
                 ("DNS", format!("dig @localhost -p 8600 {} SRV +short", self.dns())),
@@ -105,8 +119,22 @@ impl Page for Service<'_> {
 }
 
 impl Service<'_> {
+    /// Whether these are the servers themselves, which the leader registers.
+    fn is_built_in(&self) -> bool {
+        self.name == "consul"
+    }
+
+    fn actions(&self) -> Markup {
+        let for_all = |it: Action| it.link(&format!("{}: all", it.label()), &[("all", "1")]);
+        html! {
+            (live())
+            @if let Some(url) = &self.dashboard { a.button href=(url) { "Dashboard" } }
+            @if !self.is_built_in() { (self.frame.menu(&ACTIONS.map(for_all))) }
+        }
+    }
+
     fn dns(&self) -> String {
-        format!("{}.service.consul", self.name)
+        format!("{}.service.{}.{}", self.name, self.frame.datacenter, self.domain)
     }
 
     fn has_versions(&self) -> bool {
@@ -155,15 +183,17 @@ impl Service<'_> {
     fn row(&self, instance: &Instance<'_>) -> Markup {
         let links = &self.frame.links;
         let node = links.node(instance.node);
+        let name = format!("{} on {}", instance.id, instance.node);
         let columns = if self.has_versions() { 7 } else { 6 };
         // The newest version, if it differs from that of most instances.
         let is_rare = self.versions.first().is_some_and(|it| Some(it.0) != instance.version);
         html! {
-            tbody id={ "i-" (segment(instance.node)) "-" (segment(instance.id)) }
+            tbody id={ "i-" (instance.object) }
                 data-state=(instance.health.class()) {
                 tr {
+                    td { @if !self.is_built_in() { (self.frame.checkbox(&instance.object, &name)) } }
                     td {
-                        a.name href={ (node) "#" (segment(instance.id)) } {
+                        a.name href={ (node) "#" (instance_anchor(instance.id)) } {
                             (instance.health.symbol()) (instance.id)
                         }
                     }
@@ -184,7 +214,11 @@ impl Service<'_> {
                 }
                 @for check in &instance.failing {
                     tr.why.w[check.health == Health::Warning] {
-                        td colspan=(columns) { (check.name) " " (check.output()) }
+                        td {}
+                        td colspan=(columns) {
+                            (check.name) @if let Some(at) = check.changed { " · began " (ago(at)) }
+                            " " (check.output())
+                        }
                     }
                 }
             }
@@ -192,13 +226,17 @@ impl Service<'_> {
     }
 
     fn definition(&self) -> Markup {
-        if self.meta.is_empty() && self.queries.is_empty() && self.config.is_none() {
-            return html! {};
-        }
+        let ports: Vec<_> = self.ports.iter().map(i64::to_string).collect();
         html! {
             section aria-labelledby="definition" {
                 h2 #definition { "Definition" }
                 dl.list {
+                    dt { "Ports" }
+                    dd { @if ports.is_empty() { "none" } @else { (ports.join(", ")) } }
+                    @if let Some((passing, warning)) = self.weights {
+                        dt { "Weights" }
+                        dd { (passing) " passing, " (warning) " warning" }
+                    }
                     @if !self.meta.is_empty() {
                         dt { "Meta" }
                         dd { @for (name, value) in &self.meta { code { (name) "=" (value) } " " } }
@@ -216,3 +254,5 @@ impl Service<'_> {
         }
     }
 }
+
+const ACTIONS: [Action; 3] = [Action::MaintenanceOn, Action::MaintenanceOff, Action::Deregister];

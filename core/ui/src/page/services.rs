@@ -69,7 +69,7 @@ impl Services<'_> {
     fn table(&self) -> Markup {
         let total = self.list.total(self.counts);
         html! {
-            (self.list.controls(self.counts, "services"))
+            (self.list.controls(self.counts, "services", "Name, tag or expression"))
             @if let Some(why) = &self.invalid_filter { (invalid_filter(why)) }
             @if self.rows.is_empty() {
                 (self.list.no_match("services"))

@@ -4,9 +4,13 @@ use maud::{Markup, html};
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
-use super::keys::Keys;
-use crate::component::{bytes, confirmation, time};
+use super::Restore;
+use super::keys::{Keys, last_name};
+use crate::action::Action;
+use crate::component::{ago, bytes};
+use crate::frame::Section;
 use crate::highlight::{Syntax, highlight};
+use crate::link::segment;
 
 /// A key with its value.
 #[derive(Clone, Debug)]
@@ -19,82 +23,99 @@ pub struct Value<'a> {
     pub changed: Option<WallTime>,
     /// The number that clients can store with the value.
     pub flags: u64,
-    /// The session that holds the lock of the key.
+    /// The name or else the id of the session that holds the lock of the key.
     pub session: Option<String>,
 }
 
 impl Value<'_> {
     pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
         let links = &page.frame.links;
+        let mut items =
+            vec![html! { a href="?raw" download=(last_name(page.key)) { "Download the value" } }];
+        if 1 < page.frame.datacenters.len() {
+            items.push(Action::CopyKey.button());
+        }
+        items.push(match page.versions {
+            Some(_) => {
+                Restore::Absence { cas: self.index }.form(Action::DeleteKey.label(), "danger")
+            }
+            None => Action::DeleteKey.button(),
+        });
         html! {
-            @if self.is_text() {
+            @if as_text(self.value).is_some() && !page.frame.is_unconfirmed {
                 a.button href=(links.edit(page.key)) data-edit {
                     "Edit" kbd.only-wide.script aria-hidden="true" { "e" }
                 }
             }
-            button.danger type="button" popovertarget="gone" { "Delete…" }
-            (confirmation(
-                "gone",
-                &format!("Delete {}?", page.name),
-                "The key and its value are deleted for all users.",
-                &html! {
-                    form method="post" action=(links.key(page.key)) {
-                        input type="hidden" name="cas" value=(self.index);
-                        button.danger name="do" value="delete" { "Delete" }
-                    }
-                },
-            ))
+            (page.frame.menu(&items))
         }
-    }
-
-    fn is_text(&self) -> bool {
-        str::from_utf8(self.value).is_ok_and(|it| !it.contains('\0'))
     }
 
     pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
-        let is_text = self.is_text();
+        let locks = page.frame.links.section(Section::Locks);
         html! {
             dl.facts.thin {
-                @if self.changed.is_some() { div { dt { "Changed" } dd { (time(self.changed)) } } }
+                @if let Some(at) = self.changed { div { dt { "Changed" } dd { (ago(at)) } } }
                 div { dt { "Index" } dd { (self.index) } }
                 div { dt { "Flags" } dd { (self.flags) } }
-                div { dt { "Lock" } dd { (self.session.as_deref().unwrap_or("none")) } }
+                div {
+                    dt { "Lock" }
+                    dd {
+                        @if let Some(holder) = &self.session {
+                            "held by " a href={ (locks) "?filter=" (segment(&page.name)) } { (holder) }
+                        } @else { "none" }
+                    }
+                }
                 div { dt { "Size" } dd { (bytes(self.value.len())) } }
             }
-            @if self.value.is_empty() { p.empty { "The value is empty." } }
-            @else if is_text { (self.text(page)) }
-            @else { (self.binary()) }
-            @if (if is_text { SHOWN_MAX } else { BYTES_MAX }) < self.value.len() {
-                p.page {
-                    "Only the beginning is shown. "
-                    a href="?raw" download=(super::keys::last_name(page.key)) { "Download the value" }
-                }
+            (show(page.key, self.value))
+        }
+    }
+}
+
+/// The value, unless it is binary.
+pub fn as_text(value: &[u8]) -> Option<&str> {
+    str::from_utf8(value).ok().filter(|it| !it.contains('\0'))
+}
+
+/// A value, or its beginning.
+pub(super) fn show(key: &[u8], value: &[u8]) -> Markup {
+    let is_text = as_text(value).is_some();
+    let shown = &value[..value.len().min(if is_text { SHOWN_MAX } else { BYTES_MAX })];
+    html! {
+        @if value.is_empty() { p.empty { "The value is empty." } }
+        @else if is_text { (text(key, shown)) }
+        @else { (binary(shown)) }
+        @if shown.len() < value.len() {
+            p.page {
+                "Only the beginning is shown. "
+                a href="?raw" download=(last_name(key)) { "Download the current value" }
             }
         }
     }
+}
 
-    fn text(&self, page: &Keys<'_>) -> Markup {
-        let shown = String::from_utf8_lossy(&self.value[..self.value.len().min(SHOWN_MAX)]);
-        let syntax = Syntax::guess(page.key, &shown);
-        let lines = shown.lines().count().max(1);
-        html! {
-            figure.code aria-label={ "Value, " (syntax.name()) } {
-                pre.lines aria-hidden="true" { @for n in 1..=lines { (n) "\n" } }
-                pre.value #value tabindex="0" { (highlight(&shown, syntax)) }
-            }
+fn text(key: &[u8], value: &[u8]) -> Markup {
+    let shown = String::from_utf8_lossy(value);
+    let syntax = Syntax::guess(key, &shown);
+    let lines = shown.lines().count().max(1);
+    html! {
+        figure.code aria-label={ "Value, " (syntax.name()) } {
+            pre.lines aria-hidden="true" { @for n in 1..=lines { (n) "\n" } }
+            pre.value #value tabindex="0" { (highlight(&shown, syntax)) }
         }
     }
+}
 
-    /// The bytes as hexadecimal numbers, and those that are printable as text.
-    fn binary(&self) -> Markup {
-        let lines = self.value[..self.value.len().min(BYTES_MAX)].chunks(16).enumerate();
-        html! {
-            figure.code aria-label="Value, binary" {
-                pre.lines aria-hidden="true" {
-                    @for (n, _) in lines.clone() { (format!("{:04x}\n", n * 16)) }
-                }
-                pre.value #value tabindex="0" { @for (_, line) in lines { (dump(line)) "\n" } }
+/// The bytes as hexadecimal numbers, and those that are printable as text.
+fn binary(value: &[u8]) -> Markup {
+    let lines = value.chunks(16).enumerate();
+    html! {
+        figure.code aria-label="Value, binary" {
+            pre.lines aria-hidden="true" {
+                @for (n, _) in lines.clone() { (format!("{:04x}\n", n * 16)) }
             }
+            pre.value #value tabindex="0" { @for (_, line) in lines { (dump(line)) "\n" } }
         }
     }
 }

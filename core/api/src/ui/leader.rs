@@ -1,0 +1,93 @@
+//! Pages with data that only the leader has. They are no queries to the replicated state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribune_base::id::SessionId;
+use tribune_base::time::{Duration, LeaderTime};
+use tribune_state::{Session, Snapshot};
+use tribune_ui::page::RaftLog;
+use tribune_ui::{Action, List};
+
+use super::{Place, cluster, locks};
+use crate::agent::PoolStats;
+use crate::coordinate::Coordinates;
+use crate::evaluate::QueryContext;
+use crate::http::{Content, ReadMeta, Response};
+use crate::operator::{self, OperatorCall};
+use crate::plan::{Context, Plan};
+use crate::replication;
+
+/// A request for such a page.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LeaderPage {
+    place: Place,
+    page: Page,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Page {
+    Cluster,
+    /// The question before an action on the cluster.
+    Question(Action),
+    Locks(List),
+}
+
+/// The data of the page.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)] // See the types.
+pub struct LeaderView {
+    pub page: LeaderPage,
+    pub health: operator::Health,
+    pub log: RaftLog,
+    pub pool: PoolStats,
+    /// Whether gossip is encrypted.
+    pub is_encrypted: bool,
+    pub replication: replication::Status,
+    /// How long the [timed sessions](LeaderPage::timed_sessions) live without a renewal.
+    pub remaining: BTreeMap<SessionId, Duration>,
+    /// `None`: the server does not lead.
+    pub clock: Option<LeaderTime>,
+    pub snapshot: Snapshot,
+    pub coordinates: Arc<Coordinates>,
+    pub context: Arc<Context>,
+}
+
+pub(super) fn plan(place: Place, page: Page) -> Plan {
+    let call = OperatorCall::Page(Box::new(LeaderPage { place, page }));
+    Plan::Operator { call, pretty: false }
+}
+
+impl LeaderPage {
+    pub(crate) const fn needs_leader(&self) -> bool {
+        !self.place.is_unconfirmed
+    }
+
+    /// The sessions whose remaining time the page can show.
+    pub fn timed_sessions<'a>(&self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Session> {
+        let max = if matches!(self.page, Page::Locks(_)) { TIMED_MAX } else { 0 };
+        let rows = snapshot.all();
+        rows.locked_keys().take(max).filter_map(move |(id, _)| rows.session(id).1)
+    }
+}
+
+impl LeaderView {
+    /// Renders the page.
+    pub(crate) fn response(&self) -> Response {
+        let (place, snapshot) = (self.page.place, self.snapshot.all());
+        let cx = QueryContext { snapshot, coordinates: &self.coordinates, context: &self.context };
+        let html = match &self.page.page {
+            Page::Cluster => cluster::render(place, self, &cx),
+            Page::Question(action) => cluster::question(place, *action, &self.health, &cx),
+            Page::Locks(list) => locks::render(place, list, self, &cx),
+        };
+        // Without these headers, the script of the page would take the response for a proxy's error.
+        let known_leader = !place.is_unconfirmed;
+        let (index, last_contact) = (self.snapshot.index(), Duration::ZERO);
+        let meta = Some(ReadMeta { index, known_leader, last_contact, effective: None });
+        Response { content: Content::Html, meta, body: html.into(), ..Response::empty(200) }
+    }
+}
+
+/// The maximum number of sessions whose timers the agent's thread reads for a page.
+const TIMED_MAX: usize = 2_000;

@@ -1,0 +1,99 @@
+//! Earlier values of keys.
+
+use bytes::Bytes;
+use tribune_base::id::Index;
+use tribune_state::kv::Entry;
+use tribune_state::kv_history::{self, Keys};
+use tribune_ui::List;
+use tribune_ui::page::{Comparison, Restore, Version, Versions};
+
+use super::keys::is_folder;
+use crate::evaluate::QueryContext;
+
+/// The versions of a key or of the keys in a folder, the newest first.
+#[derive(Default)]
+pub(super) struct History(Vec<kv_history::Version>);
+
+impl History {
+    pub(super) fn of(key: &Bytes, cx: &QueryContext<'_>) -> Self {
+        let keys = Keys { name: key.clone(), is_prefix: is_folder(key) };
+        Self(cx.snapshot.kv_versions(&keys).unwrap_or_default())
+    }
+
+    /// One page of the versions. A folder has only the first. `None`: the history is off.
+    pub(super) fn page<'a>(
+        &'a self,
+        key: &[u8],
+        list: &'a List,
+        cx: &QueryContext<'_>,
+    ) -> Option<Versions<'a>> {
+        let rule = cx.snapshot.snapshot().kv_history_rule(key)?;
+        let rows: Vec<_> = list.on_page(0..self.0.len()).map(|n| self.row(n, cx)).collect();
+        let total = if is_folder(key) { rows.len() } else { self.0.len() };
+        Some(Versions { limits: (rule.versions_max, rule.age_max), list, total, rows })
+    }
+
+    /// The version at `index` beside the `current` one. `None`: the history has no such value.
+    pub(super) fn compare<'a>(
+        &'a self,
+        index: Index,
+        current: Option<&'a Entry>,
+        cx: &QueryContext<'_>,
+    ) -> Option<Comparison<'a>> {
+        let n = self.0.iter().position(|it| it.index == index)?;
+        let restore = restore(self.0[n].entry.as_ref()?, current);
+        Some(Comparison { version: self.row(n, cx), current: current.map(Entry::value), restore })
+    }
+
+    /// The client that has made the newest change.
+    pub(super) fn last_author(&self) -> Option<String> {
+        author(self.0.first()?)
+    }
+
+    fn row(&self, n: usize, cx: &QueryContext<'_>) -> Version<'_> {
+        let it = &self.0[n];
+        let previous = self.0[n + 1..].iter().find(|other| other.key == it.key);
+        Version {
+            key: &it.key,
+            index: it.index,
+            at: it.time.or_else(|| cx.snapshot.time_of(it.index)),
+            author: author(it),
+            value: it.entry.as_ref().map(Entry::value),
+            previous: previous.and_then(|it| it.entry.as_ref()).map(Entry::value),
+            is_creation: it.entry.as_ref().is_some_and(|row| row.create() == it.index),
+            is_current: cx.snapshot.kv_get(&it.key).1.is_some_and(|row| row.modify() == it.index),
+        }
+    }
+}
+
+fn author(version: &kv_history::Version) -> Option<String> {
+    let it = version.author.as_ref()?;
+    Some(match it.address {
+        Some(address) => format!("{address} via {}", it.agent),
+        None => it.agent.clone(),
+    })
+}
+
+/// What undoes the change of a key or folder at the index `at`. A key needs no history, because the change
+/// log has its row for a while.
+pub(super) fn undo<'a>(key: &[u8], at: Index, cx: &QueryContext<'a>) -> Option<Restore<'a>> {
+    let state = cx.snapshot.snapshot();
+    if is_folder(key) {
+        return state.kv_history_rule(key).map(|_| Restore::Folder { cas: at });
+    }
+    let mut changes = state.kv_changes().back_to(Index(at.0.checked_sub(1)?)).take(CHANGES_MAX);
+    let newest = changes.find(|it| it.key() == key).filter(|it| it.at == at)?;
+    let [old, new] = newest.rows(cx.snapshot)?;
+    Some(old.map_or(Restore::Absence { cas: at }, |old| restore(old, new)))
+}
+
+fn restore<'a>(old: &'a Entry, current: Option<&Entry>) -> Restore<'a> {
+    Restore::Value {
+        value: old.value(),
+        flags: old.flags(),
+        cas: current.map_or(Index(0), Entry::modify),
+    }
+}
+
+/// After this many changes of other keys, a page no longer offers to undo its own.
+const CHANGES_MAX: usize = 100_000;

@@ -1,0 +1,100 @@
+//! Requests of the web interface. One of them can take several requests to the agent.
+
+use std::cell::RefCell;
+use std::io::Write as _;
+use std::mem;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use hyper::header::HeaderMap;
+use tokio::task::JoinSet;
+use tribune_api::error::Error;
+use tribune_api::http::{Method, Request, Response};
+use tribune_api::ui::{self, Submission, Task};
+use tribune_core::Answer;
+
+use super::{Api, convert};
+
+/// Answers a request below `/ui/`. Every error becomes a page.
+pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc<Api>) -> Answer {
+    let mut response = if request.method == Method::Post {
+        form(request, headers, api).await.unwrap_or_else(Response::from)
+    } else {
+        page(request, api).await
+    };
+    response = ui::explain(request, &api.agent.view().context, response);
+    if COMPRESSED_LEN.contains(&response.body.len()) && convert::accepts_gzip(headers) {
+        response.body = compress(response.body);
+        response.headers.push(("Content-Encoding", "gzip".to_owned()));
+    }
+    response.into()
+}
+
+async fn page(request: &Request<'_>, api: &Api) -> Response {
+    let mut response = call(request, api).await;
+    if let Some(query) = ui::without_leader(request, &response) {
+        response = call(&Request { query: &query, ..request.clone() }, api).await;
+    }
+    let substitute = ui::without_datacenter(request, &api.agent.view().context, &response);
+    if let Some((path, query)) = substitute {
+        response = call(&Request { path: &path, query: &query, ..request.clone() }, api).await;
+    }
+    response
+}
+
+async fn form(
+    request: &Request<'_>,
+    headers: &HeaderMap,
+    api: &Arc<Api>,
+) -> Result<Response, Error> {
+    api.admission.admit_form(request, &convert::sender(headers))?;
+    let submission = Submission::parse(request, &api.agent.view().context).transpose()?;
+    let Some(mut submission) = submission else { return Ok(call(request, api).await) };
+    let mut waiting = mem::take(&mut submission.tasks).into_iter().peekable();
+    while waiting.peek().is_some() {
+        let batch = waiting.by_ref().take(RUNNING_MAX);
+        let running: JoinSet<_> =
+            batch.map(|it| run(it, request.remote, Arc::clone(api))).collect();
+        submission.tasks.extend(running.join_all().await);
+    }
+    Ok(submission.response())
+}
+
+/// Executes the requests of a task as if the client at `remote` had sent them to the API.
+async fn run(mut task: Task, remote: Option<IpAddr>, api: Arc<Api>) -> Task {
+    while let Some(request) = task.poll_request() {
+        let request = Request { remote, ..request.as_request() };
+        task.handle_response(&match api.admission.admit(&request) {
+            Ok(()) => call(&request, &api).await,
+            Err(error) => error.into(),
+        });
+    }
+    task
+}
+
+async fn call(request: &Request<'_>, api: &Api) -> Response {
+    super::answer(request, api).await.map_or_else(Response::from, Response::from)
+}
+
+/// Compresses a body. After a change, all open pages get the same one, so each thread keeps its last result.
+fn compress(body: Bytes) -> Bytes {
+    thread_local!(static LAST: RefCell<(Bytes, Bytes)> = RefCell::default());
+    LAST.with_borrow_mut(|(plain, compressed)| {
+        if *plain != body {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::new(3));
+            let result = encoder.write_all(&body).and_then(|()| encoder.finish());
+            (*plain, *compressed) = (body, result.expect("a vector takes all bytes").into());
+        }
+        compressed.clone()
+    })
+}
+
+/// The lengths of bodies that are compressed. Shorter ones fit into a packet, and longer ones would delay
+/// other connections.
+const COMPRESSED_LEN: std::ops::Range<usize> = 1 << 10..1 << 20;
+
+/// The maximum number of objects of one form that are changed at the same time.
+const RUNNING_MAX: usize = 32;

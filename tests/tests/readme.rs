@@ -35,6 +35,11 @@ fn the_commands_for_remote_execution_succeed() {
     run("docs/exec.md");
 }
 
+#[test]
+fn the_commands_for_the_web_interface_succeed() {
+    run("docs/ui.md");
+}
+
 /// Runs the shell blocks of a page. A block with the mark `background` continues to run during the next ones.
 fn run(page: &str) {
     let text = fs::read_to_string(root().join(page)).unwrap();

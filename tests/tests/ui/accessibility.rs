@@ -1,0 +1,97 @@
+//! All pages with axe-core, and without JavaScript.
+
+use std::fs;
+
+use serde_json::json;
+use tribune_tests::agent::{Agent, root};
+
+use crate::browser::{Browser, ESCAPE, skip};
+use crate::{HISTORY, lock, register};
+
+/// Starts an agent with objects for all pages. Returns each page with a text that it shows.
+fn pages() -> (Agent, Vec<(String, &'static str)>) {
+    let agent = Agent::start(&["-dev", HISTORY]);
+    register(&agent, "web", "critical");
+    lock(&agent);
+    agent.put("/v1/kv/app/limits.json", r#"{ "a": [1, "old"] }"#);
+    let version =
+        format!("kv/app/limits.json?version={}", agent.get("/v1/kv/app/limits.json").index());
+    agent.put("/v1/kv/app/limits.json", r#"{ "a": [1, "new"] }"#);
+    let pages = [
+        ("services", "refused"),
+        ("services/web", "refused"),
+        ("services/wet", "No service"),
+        ("nodes", "n9"),
+        ("nodes/n9", "10.0.0.9"),
+        ("kv/app/", "limits.json"),
+        ("kv/app/limits.json", "new"),
+        (&version, "Restore this value"),
+        ("kv/app/limits.json/edit", "Valid JSON"),
+        ("kv/?find=new&values", "app/limits.json"),
+        ("locks", "reporter"),
+        ("cluster", "only server"),
+        ("cluster?ask=autopilot", "Remove failed servers"),
+        ("datacenters", "dc1"),
+        ("search?q=w", "web"),
+        ("none", "no such page"),
+    ];
+    (agent, pages.map(|(page, text)| (format!("dc1/{page}"), text)).into())
+}
+
+#[test]
+fn pages_and_actions_work_without_javascript() {
+    let (agent, pages) = pages();
+    let Some(browser) = Browser::start(&agent, false) else { return };
+    for (page, text) in pages {
+        browser.open(&page);
+        browser.wait_for(":root:not([data-script]) main", text);
+    }
+    browser.open("dc1/services/web#main");
+    browser.tab_to("Select web");
+    browser.press(" ");
+    browser.act("Deregister", "", "Deregistered.");
+    assert_eq!(agent.get("/v1/catalog/service/web").text().trim(), "[]");
+}
+
+#[test]
+fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
+    let Ok(axe) = fs::read_to_string(root().join("target/axe/node_modules/axe-core/axe.min.js"))
+    else {
+        return skip("axe-core");
+    };
+    let (agent, pages) = pages();
+    let Some(browser) = Browser::start(&agent, true) else { return };
+    browser.devtools("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": axe }));
+    let mut findings = Vec::new();
+    let mut check = |name: &str| {
+        for (theme, width) in [("light", 360), ("dark", 1280)] {
+            let size =
+                json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+            browser.devtools("Emulation.setDeviceMetricsOverride", &size);
+            browser.eval(&format!("document.documentElement.dataset.theme = '{theme}'"));
+            let found = browser.eval(FINDINGS);
+            findings.extend(
+                found.as_array().unwrap().iter().map(|it| format!("{name}, {theme}: {it}")),
+            );
+        }
+    };
+    for (page, text) in pages {
+        browser.open(&page);
+        browser.wait_for("main", text);
+        check(&page);
+    }
+    browser.open("dc1/services/web");
+    for (keys, text) in [("/", "web"), ("?", "Keyboard"), ("jxa ", "Reason")] {
+        browser.press(keys);
+        browser.wait_for("dialog", text);
+        check(keys);
+        browser.press(ESCAPE);
+        browser.wait_until("!document.querySelector('dialog')");
+    }
+    assert!(findings.is_empty(), "{}", findings.join("\n"));
+}
+
+/// An expression for the violations of axe-core's default rules and those for WCAG 2.2.
+const FINDINGS: &str = "axe.run({ preload: false, resultTypes: ['violations'], rules: { 'target-size': { enabled: true } } })
+    .then(({ violations }) => violations.flatMap((rule) => rule.nodes.map((it) => `${rule.id}: ${it.html}`)))
+    .then((all) => (innerWidth < document.documentElement.scrollWidth ? [...all, 'scrolls sideways'] : all))";

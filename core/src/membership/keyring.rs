@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   operator ──> query_keyring ──┬── LAN, WAN: query `keys` to all members ──────────> their shells
-//!                                └── WAN: query `keys-there` to one server of each other datacenter
+//!                                └── WAN: query `remote-keys` to one server of each other datacenter
 //!                                           └─> its LAN: query `keys` to all members ─> their shells
 //! ```
 //!
@@ -357,7 +357,7 @@ fn invalid_key(operation: &KeyringOperation) -> Option<String> {
 /// The name of a query for the keys of each member.
 const KEYS: &str = "keys";
 /// The name of a query for the keys of a whole datacenter.
-const REMOTE_KEYS: &str = "keys-there";
+const REMOTE_KEYS: &str = "remote-keys";
 
 /// How long a datacenter may take. This is more than the timeout of a query in a large pool.
 const REMOTE_MAX: Duration = Duration::from_secs(20);

@@ -148,12 +148,12 @@ const METRICS: &[Metric] = &[
     Metric("raft.state.leader", "Elections that this server has won.", Count(Counter::RaftLeader)),
     Metric("raft.term", "The current term.", Gauge(|it| Some(it.server()?.term.0 as f64))),
     Metric(
-        "rpc.closed.crowded",
+        "rpc.closed.limit",
         "Connections of other agents that were closed, because there were too many.",
         Count(Counter::RpcOverLimit),
     ),
     Metric(
-        "rpc.closed.unfit",
+        "rpc.closed.refused",
         "Connections between agents that failed, because the two do not fit each other.",
         Count(Counter::RpcInvalid),
     ),

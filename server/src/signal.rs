@@ -45,9 +45,10 @@ impl Signals {
     ///
     /// The error of the system. The agent cannot start then.
     pub fn new() -> io::Result<Self> {
-        // Once a signal has had a listener, it no longer ends the process.
+        // Once a signal has had a listener, it no longer ends the process. Some environments, such as
+        // Valgrind, reserve a real-time signal, so an error is no reason to stop.
         for number in IGNORED.into_iter().chain(REAL_TIME) {
-            drop(signal(SignalKind::from_raw(number))?);
+            drop(signal(SignalKind::from_raw(number)));
         }
         Ok(Self {
             stop: StopSignals::new()?,

@@ -13,6 +13,7 @@ use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
 use tribune_api::plan::{self, Context, Plan, PoolCall, Read};
+use tribune_api::snapshot::Download;
 use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
@@ -31,6 +32,8 @@ pub enum Step {
     Done(Answer),
     /// Submit the call to the agent, and send its reply to the client.
     Submit(Call),
+    /// Begin or continue the download of a backup. The edge writes the archive.
+    Download(Download),
     /// Resolve a host name, and submit [`Call::Join`] with its addresses.
     Join {
         /// The host, with or without a port.
@@ -98,6 +101,7 @@ pub fn step(
             Step::Submit(Call::Write(write))
         }
         Plan::Lock(lock) => Step::Submit(Call::Lock(lock)),
+        Plan::Download(download) => Step::Download(download),
         Plan::Read(read) => self::read(read, view, now, answers),
     }
 }

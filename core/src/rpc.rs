@@ -216,7 +216,7 @@ pub enum Reply {
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
 #[cbor(map)]
 pub struct Committed {
-    /// Its position in the log.
+    /// Its [index](tribune_state::Snapshot::index) in the state.
     #[n(1)]
     pub index: Index,
     /// The outcome of each of its commands.

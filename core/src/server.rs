@@ -438,7 +438,8 @@ impl Server {
                         self.locks.on_change(cx, &mut self.consensus, topic);
                     }
                     if let Some(proposer) = self.writes.committed(entry.id) {
-                        self.on_outcomes(cx, local, proposer, entry.id.index, applied.outcomes);
+                        let index = self.replica.view().index();
+                        self.on_outcomes(cx, local, proposer, index, applied.outcomes);
                     }
                 }
                 Payload::Configuration(_) => {
@@ -584,6 +585,7 @@ impl Server {
     pub(crate) fn show(&self, cx: &Cx, view: &mut View) {
         let leader = self.consensus.raft().leader();
         view.snapshot = self.replica.snapshot();
+        view.term = self.consensus.raft().term();
         view.freshness = self.consensus.freshness();
         view.leader_addr = leader.and_then(|it| cx.directory.member_address(it));
         view.peers = cx.directory.voter_addresses();

@@ -29,6 +29,8 @@ pub struct View {
     pub snapshot: Snapshot,
     /// How fresh the state is.
     pub freshness: Freshness,
+    /// The current Raft term.
+    pub term: Term,
     /// The address of the leader, if it is known.
     pub leader_addr: Option<Arc<str>>,
     /// The addresses of the voters.
@@ -118,6 +120,7 @@ impl View {
             started: WallTime::default(),
             snapshot: Snapshot::default(),
             freshness: Freshness::default(),
+            term: Term(0),
             leader_addr: None,
             peers: Arc::default(),
             coordinates: Arc::default(),

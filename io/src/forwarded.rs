@@ -14,6 +14,7 @@ use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Forward, IncomingId, Reply, Request, RpcError};
 use tribune_core::{Answer, Step, request};
 
+use crate::backup::download;
 use crate::dns::{self, Settings};
 use crate::handle::AgentHandle;
 use crate::rpc::Responses;
@@ -119,6 +120,7 @@ async fn answer(
     let answer = match step {
         Step::Done(answer) => Ok(answer),
         Step::Submit(call) => agent.submit_within(call, Some(wait)).await.map(Answer::from),
+        Step::Download(step) => Box::pin(download::answer(agent, step)).await,
         Step::Join { .. } => unreachable!("agents do not forward join requests"),
     };
     Reply::to_forward(match answer {

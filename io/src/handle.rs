@@ -8,10 +8,12 @@ use tokio::sync::{mpsc, oneshot};
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_base::hash::fnv1a;
+use tribune_base::id::Uuid;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::Recipient;
 use tribune_core::{Call, Input, Reply, RequestId, Step, View, request};
 
+use crate::backup::download::Downloads;
 use crate::cache::AnswerCache;
 use crate::clock::Clock;
 use crate::entropy::Ids;
@@ -31,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) answers: AnswerCache,
     pub(crate) clock: Clock,
     ids: Ids,
+    pub(crate) downloads: Downloads,
     pub(crate) meter: Meter,
     next_id: AtomicU64,
     pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
@@ -66,7 +69,8 @@ impl AgentHandle {
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
         let (answers, meter) = (AnswerCache::default(), Meter::default());
-        let shared = Shared { view, answers, clock, ids, meter, next_id, messages };
+        let downloads = Downloads::default();
+        let shared = Shared { view, answers, clock, ids, downloads, meter, next_id, messages };
         (Self { shared: Arc::new(shared) }, queue)
     }
 
@@ -93,8 +97,13 @@ impl AgentHandle {
     /// Takes the first step of a client's request, with the newest view. If another agent has forwarded the
     /// request, `from` says which agents may answer it.
     pub fn step(&self, request: &Request<'_>, from: Option<&Recipient>) -> Step {
-        let new_id = || self.shared.ids.draw();
+        let new_id = || self.new_id();
         request::step(request, from, &self.view(), self.now(), self.answers(), new_id)
+    }
+
+    /// Returns an unpredictable id.
+    pub(crate) fn new_id(&self) -> Uuid {
+        self.shared.ids.draw()
     }
 
     /// Submits a call to the agent and waits for its reply. Dropping the future cancels the call.

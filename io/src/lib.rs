@@ -20,6 +20,7 @@
 
 #![deny(unsafe_code)]
 
+pub mod backup;
 pub mod cache;
 pub mod check;
 pub mod clock;

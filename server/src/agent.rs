@@ -5,6 +5,7 @@
 //!   data directory ──> restore ───┴──> [ Node ] in its own thread <── [ edge ] HTTP, DNS
 //! ```
 
+mod backups;
 mod checks;
 mod edge;
 mod files;
@@ -321,6 +322,9 @@ async fn serve(
         tasks.spawn(stored.keep_updated(agent.clone()));
     }
     tasks.spawn(Readiness::new(config, agent.clone()).report());
+    if let Some(schedule) = &config.backup {
+        tasks.spawn(backups::run(schedule.clone(), agent.clone()));
+    }
     tasks.spawn(statistics::measure(agent.clone()));
     if !config.disable_remote_exec {
         tasks.spawn(remote_exec::serve(watches::api_client(config), config.node_name.clone()));

@@ -6,12 +6,13 @@ pub(crate) mod kv;
 pub(crate) mod session;
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt::Write as _;
 use std::io;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
@@ -50,6 +51,14 @@ pub(crate) enum Endpoint {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("Unknown protocol scheme: {0}")]
 pub(crate) struct UnknownScheme(String);
+
+/// The body of a request.
+pub(crate) trait RequestBody:
+    Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static
+{
+}
+
+impl<T: Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static> RequestBody for T {}
 
 /// A response of an agent.
 #[derive(Clone, Debug)]
@@ -103,6 +112,17 @@ impl ApiClient {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Reply, RequestError> {
+        self.upload(method, path, query, Full::new(body)).await
+    }
+
+    /// Sends a request like [`request`](Self::request), with a body that need not be in memory.
+    pub(crate) async fn upload(
+        &self,
+        method: &Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: impl RequestBody,
+    ) -> Result<Reply, RequestError> {
         let target = self.target(path, query);
         let reply = async {
             let response = self.send(method, &target, body).await?;
@@ -123,7 +143,7 @@ impl ApiClient {
         mut out: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<(), RequestError> {
         let target = self.target(path, query);
-        let response = self.send(&Method::GET, &target, Bytes::new()).await;
+        let response = self.send(&Method::GET, &target, Full::<Bytes>::default()).await;
         let response = response.map_err(|reason| self.failed(&Method::GET, &target, reason))?;
         let status = response.status().as_u16();
         let mut body = response.into_body();
@@ -156,14 +176,14 @@ impl ApiClient {
         &self,
         method: &Method,
         uri: &str,
-        body: Bytes,
+        body: impl RequestBody,
     ) -> Result<Response<Incoming>, String> {
         let mut request = Request::builder().method(method).uri(uri);
         request = request.header("Host", self.endpoint.host()).header("User-Agent", AGENT);
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        let request = request.body(Full::new(body)).map_err(|error| error.to_string())?;
+        let request = request.body(body).map_err(|error| error.to_string())?;
         match &self.endpoint {
             Endpoint::Tcp(address) | Endpoint::Tls(address) => {
                 let tls = matches!(self.endpoint, Endpoint::Tls(_)).then_some(&self.tls);
@@ -248,7 +268,10 @@ fn with_port(address: &str, port: u16) -> String {
     if named { format!("{host}{address}") } else { format!("{address}:{port}") }
 }
 
-async fn send<S>(stream: S, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String>
+async fn send<S>(
+    stream: S,
+    request: Request<impl RequestBody>,
+) -> Result<Response<Incoming>, String>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {

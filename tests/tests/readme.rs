@@ -21,6 +21,11 @@ fn the_commands_for_the_history_of_keys_succeed() {
 }
 
 #[test]
+fn the_commands_for_backups_succeed() {
+    run("docs/backups.md");
+}
+
+#[test]
 fn the_commands_for_clusters_succeed() {
     run("server/README.md");
 }

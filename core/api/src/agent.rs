@@ -146,7 +146,7 @@ const fn plan(call: AgentCall) -> Result<Plan, Error> {
 }
 
 /// Forwards the request if its parameters `agent` and `dc` name another agent. Otherwise `own` is the plan.
-fn at_agent(ask: &Ask<'_>, own: Plan) -> Plan {
+pub(crate) fn at_agent(ask: &Ask<'_>, own: Plan) -> Plan {
     let Some(name) = ask.filled("agent") else { return own };
     let is_other = name != ask.context.node;
     let here = if is_other { Plan::OtherAgent(name.to_owned()) } else { own };

@@ -73,6 +73,7 @@ modules! {
     operator Operator,
     agent,
     event,
+    snapshot,
     status,
     txn Txn,
     ui Ui,
@@ -227,7 +228,6 @@ fn redirect(path: String, query: &str) -> Response {
 
 /// Endpoints of the original that this release does not have, with everything below them.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("/v1/snapshot", "backups over HTTP are"),
     ("/v1/config", "configuration entries are"),
     ("/v1/connect", "the service mesh is"),
     ("/v1/agent/connect", "the service mesh is"),

@@ -18,7 +18,7 @@
 //! | catalog/register that conflicts with the state | 500 | 500 | clients retry it |
 //! | an invalid prepared query | 500 | 400 | the request is invalid |
 //! | a prepared query that conflicts with the state | 500 | 500 | as catalog/register |
-//! | endpoints that only the original has, such as backups | 200 | 501 | clients need the result |
+//! | endpoints that only the original has, such as peering | 200 | 501 | clients need the result |
 //! | `/v1/changes` after an index that is too old | – | 410 | the client has to list the rows again |
 //! | unknown datacenter, no leader | 500 | 500 | clients recognise the text and retry |
 
@@ -132,7 +132,7 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
 
-    /// The agent has the maximum number of services or checks. Nothing changed.
+    /// The agent has the maximum number of services, checks or backups in progress. Nothing changed.
     #[error("{0}")]
     TooMany(String),
 

@@ -156,6 +156,9 @@ pub enum Content {
     /// `text/event-stream`: server-sent events.
     #[n(8)]
     Events,
+    /// `application/x-gzip`: a backup.
+    #[n(12)]
+    Archive,
 }
 
 /// The headers `X-Consul-Index`, `X-Consul-Knownleader`, `X-Consul-Lastcontact` and, where the

@@ -79,6 +79,7 @@ pub mod query;
 mod regexp;
 pub mod replication;
 pub mod session;
+pub mod snapshot;
 mod status;
 pub mod txn;
 pub mod ui;

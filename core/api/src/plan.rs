@@ -18,6 +18,7 @@ use crate::json::{Json, object};
 use crate::keyring::KeyringCall;
 use crate::kv::{LockWait, lock_response};
 use crate::operator::OperatorCall;
+use crate::snapshot::Download;
 use crate::{txn, wan};
 
 pub use tribune_acl::Caller;
@@ -77,6 +78,8 @@ pub enum Plan {
     /// Read or change this agent's own services and checks:
     /// [`agent::perform`](crate::agent::perform).
     Agent(AgentCall),
+    /// Begin or continue the download of a backup from this server.
+    Download(Download),
     /// Ask this agent for the servers that it knows.
     Status(StatusCall),
     /// Ask or change the gossip pools.
@@ -217,7 +220,8 @@ impl Plan {
     }
 
     /// Whether another agent may ask this one to execute the plan on itself. These plans only take services
-    /// and nodes out of use or back. A registration is not among them, because its checks can run programs.
+    /// and nodes out of use or back, or continue a download. A registration is not among them, because its
+    /// checks can run programs.
     pub const fn is_open_to_agents(&self) -> bool {
         matches!(
             self,
@@ -226,6 +230,7 @@ impl Plan {
                     | AgentCall::ServiceMaintenance { .. }
                     | AgentCall::DeregisterService { .. }
             ) | Self::Pool(PoolCall::ForceLeave { .. })
+                | Self::Download(Download::Piece(_))
         )
     }
 }

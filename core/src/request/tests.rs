@@ -39,7 +39,7 @@ fn take(method: Method, target: &str, from: Option<Recipient>, is_server: bool) 
             let text = format!("{call:?}");
             text.split(|it: char| !it.is_alphanumeric()).next().unwrap_or_default().to_owned()
         }
-        step @ Step::Join { .. } => format!("{step:?}"),
+        step @ (Step::Join { .. } | Step::Download(_)) => format!("{step:?}"),
     }
 }
 
@@ -151,7 +151,9 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
         let read = Read { query, visibility, consistency, max_stale, min_index, wait, pretty };
         match super::read(read, view, Instant::START, &Uncached) {
             Step::Submit(Call::Read { seen, .. }) => seen,
-            step @ (Step::Done(_) | Step::Join { .. } | Step::Submit(_)) => panic!("{step:?}"),
+            step @ (Step::Done(_) | Step::Download(_) | Step::Join { .. } | Step::Submit(_)) => {
+                panic!("{step:?}")
+            }
         }
     };
     let tell = |view: &View, seen| {

@@ -207,7 +207,7 @@ impl Writes {
     /// This server has applied more entries. Reports changes of this agent's services that are among them.
     pub(crate) fn on_applied(&mut self, cx: &mut Cx, replica: &Replica, local: &mut LocalSync) {
         while let Some(first) = self.unapplied.first_entry()
-            && first.key().0 <= replica.applied()
+            && first.key().0 <= replica.view().index()
         {
             let ((_, id), outcomes) = first.remove_entry();
             local.synced(cx.now(), id, Ok(outcomes));

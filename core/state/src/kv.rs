@@ -25,7 +25,7 @@ use tribune_base::id::{Index, SessionId};
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::{Key, Tree};
 
-pub(crate) use self::difference::{apply_difference, differences};
+pub(crate) use self::difference::{apply_difference, differences, restore_keys};
 pub use self::entry::{Entry, Expiry, Lock};
 use self::entry::{Keyed, Parts, Row, SearchKey};
 pub use self::lock::Availability;

@@ -9,6 +9,7 @@
 //!
 //! `read.rs` has the look-ups.
 
+mod adopt;
 mod read;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use tribune_base::id::Index;
 use tribune_base::time::{Duration, LeaderTime, WallTime};
 use tribune_base::tree::Tree;
 
+pub(crate) use self::adopt::adopt;
 pub use self::read::{Gap, Keys, Moment};
 use crate::entry::Author;
 use crate::kv::{self, Entry};
@@ -190,6 +192,9 @@ impl table::Table for Table {
         let history = &state.kv_history;
         if !history.scopes.is_sorted_by(|a, b| a.rule.prefix < b.rule.prefix) {
             return Err("the rules of the history are not sorted");
+        }
+        if history.versions.iter().any(|((_, n), it)| it.index.0 < *n || state.index < it.index) {
+            return Err("the index of a version is wrong");
         }
         for key in history.keys_from(&Bytes::new()) {
             let newest = history.of(key).next_back().and_then(|(_, it)| it.entry.as_ref());

@@ -51,6 +51,7 @@ pub mod outcome;
 mod permit;
 pub mod prepared_query;
 mod reader;
+pub mod restore;
 pub mod session;
 pub mod snapshot;
 pub mod store;

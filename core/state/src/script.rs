@@ -443,6 +443,7 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
         }
         Topic::KvHistory(_) => format!("{:?}", state.kv_history),
         Topic::Coordinate(topic) => match *topic {},
+        Topic::Restore(topic) => match *topic {},
         Topic::Txn(topic) => match *topic {},
         Topic::History(topic) => match *topic {},
     }

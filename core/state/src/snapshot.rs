@@ -23,8 +23,7 @@ use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
 use crate::store::Store;
-use crate::table::NUMBERS;
-use crate::table::Snapshot;
+use crate::table::{NUMBERS, Record, Snapshot};
 
 #[derive(Decode, Encode)]
 struct Header {
@@ -115,30 +114,54 @@ impl Store {
     ///
     /// The chunks are damaged, incomplete, or written by a later release.
     pub fn restore(chunks: impl IntoIterator<Item = Bytes>) -> Result<Self, RestoreError> {
-        let mut restore = Restore::default();
-        for chunk in chunks {
-            let mut decoder = Decoder::new(&chunk);
-            while decoder.position() < chunk.len() {
-                restore.value(&mut decoder)?;
-            }
-        }
-        if !restore.is_complete {
-            return Err(RestoreError::Truncated);
-        }
-        restore.state.check_integrity().map_err(RestoreError::Inconsistent)?;
-        Ok(Self::from(restore.state))
+        let mut loader = Loader::default();
+        chunks.into_iter().try_for_each(|it| loader.add(&it))?;
+        loader.finish().map(Self::from)
     }
 }
 
-#[derive(Default)]
-struct Restore {
+/// Builds a state from the chunks of a snapshot.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Loader {
     state: Snapshot,
     has_header: bool,
     count: u64,
     is_complete: bool,
+    is_backup: bool,
 }
 
-impl Restore {
+impl Loader {
+    /// A loader for the chunks of [`Snapshot::to_backup`].
+    pub fn for_backup() -> Self {
+        Self { is_backup: true, ..Self::default() }
+    }
+
+    /// Adds the next chunk.
+    ///
+    /// # Errors
+    ///
+    /// The chunk is damaged, or a later release wrote it. Discard the loader.
+    pub fn add(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        let mut decoder = Decoder::new(chunk);
+        while decoder.position() < chunk.len() {
+            self.value(&mut decoder)?;
+        }
+        Ok(())
+    }
+
+    /// Checks and returns the state. O(size).
+    ///
+    /// # Errors
+    ///
+    /// Chunks are missing, or their records contradict each other.
+    pub fn finish(self) -> Result<Snapshot, RestoreError> {
+        if !self.is_complete {
+            return Err(RestoreError::Truncated);
+        }
+        self.state.check_integrity().map_err(RestoreError::Inconsistent)?;
+        Ok(self.state)
+    }
+
     /// Reads the next value of the sequence.
     fn value(&mut self, decoder: &mut Decoder<'_>) -> Result<(), RestoreError> {
         if self.is_complete {
@@ -155,6 +178,10 @@ impl Restore {
             self.has_header = true;
         } else if matches!(decoder.datatype(), Ok(Type::Array)) {
             let record = decode(decoder)?;
+            // Backups inside of backups could exhaust the stack.
+            if self.is_backup && matches!(record, Record::Restore(_)) {
+                return Err(RestoreError::Inconsistent("a backup contains an upload"));
+            }
             self.state.restore_record(record).map_err(RestoreError::Inconsistent)?;
             self.count += 1;
         } else {

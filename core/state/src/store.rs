@@ -29,11 +29,12 @@ pub struct Applied {
 }
 
 impl Store {
-    /// Applies the log entry at `at`.
+    /// Applies the log entry at the position `at` of the log.
     ///
     /// All commands run even after one has failed, because a transaction reports every failure. If the entry
     /// is atomic and one command has failed, only the index changes.
     pub fn apply(&mut self, at: Index, entry: &Entry) -> Applied {
+        let at = self.state.index_at(at);
         assert!(self.state.index < at, "applied {at} after {}", self.state.index);
         self.state.clock = self.state.clock.max(entry.clock);
         self.state.history.record_time(at, entry.stamp);
@@ -57,6 +58,8 @@ impl Store {
             self.state = Snapshot { index: at, ..before };
             return Applied { outcomes, touched: Vec::new() };
         }
+        // A restore may have skipped indexes.
+        let at = effects.at;
         self.state.set_last_changes(&effects);
         self.state.catalog.record_changes(at, take(&mut effects.former_nodes));
         let touched = effects.into_touched();
@@ -74,14 +77,15 @@ impl Store {
         &self.state
     }
 
-    /// The index of the last entry that was applied. Zero: none.
+    /// The position in the log of the last entry that was applied. Zero: none.
     pub const fn index(&self) -> Index {
-        self.state.index
+        self.state.log_index()
     }
 }
 
 impl Snapshot {
-    /// The index of the last entry that was applied. Zero: none.
+    /// The index of the last entry that was applied, as rows and clients have it. Zero: none. After a
+    /// [restore](crate::restore), it is greater than the position in the log.
     pub const fn index(&self) -> Index {
         self.index
     }

@@ -288,5 +288,6 @@ tables! {
     6 coordinate     Coordinate
     7 txn            Txn
     9 kv_history     KvHistory
+    10 restore       Restore
     13 history       History
 }

@@ -16,7 +16,7 @@ use tribune_state::prepared_query::{self, Failover, PreparedQuery, ServiceQuery,
 use tribune_state::{
     Author, Autopilot, Check, Command, Definition, Deregistration, Entry, Node, Outcome, Reason,
     Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights,
-    autopilot, catalog, coordinate, history, kv, session, txn,
+    autopilot, catalog, coordinate, history, kv, restore, session, txn,
 };
 
 fn map(key: &str) -> Option<BTreeMap<String, String>> {
@@ -287,6 +287,24 @@ fn history_of_keys(line: &mut impl FnMut(&str, &[u8])) {
     line("forgotten", &cbor::encode(&Reason::Forgotten));
 }
 
+/// The commands and records of restores.
+fn restores(line: &mut impl FnMut(&str, &[u8])) {
+    use restore::Command::{Abort, Chunk, Commit};
+    let mut store = Store::default();
+    let bytes = store.view().to_chunks().remove(0);
+    let commands = [
+        ("upload", Chunk { id: Uuid(1), number: 0, bytes: bytes.clone() }),
+        ("commit upload", Commit { id: Uuid(1), parts: restore::Part::ALL.into() }),
+        ("abort upload", Abort(Uuid(1))),
+        ("second upload", Chunk { id: Uuid(2), number: 0, bytes }),
+    ];
+    for (name, entry) in commands.map(|(name, it)| (name, Entry::from(it))) {
+        line(name, &entry.encode());
+        store.apply(store.index().next(), &entry);
+    }
+    line("snapshot with upload", &store.view().to_chunks().concat());
+}
+
 #[test]
 fn formats_keep_their_bytes() {
     let mut text = String::new();
@@ -305,6 +323,7 @@ fn formats_keep_their_bytes() {
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }
     history_of_keys(&mut line);
+    restores(&mut line);
     line("atomic", &Entry { atomic: true, ..Vec::new().into() }.encode());
     let refusal = |reason| Err(Refusal { reason, text: "no".into() });
     let reasons = [Reason::Conflict, Reason::Invalid, Reason::NameReserved].map(refusal);

@@ -18,7 +18,7 @@ use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
 /// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long.
 pub(super) async fn collect(
     method: Method,
-    mut body: Incoming,
+    body: &mut Incoming,
     max: u64,
     setting: &'static str,
 ) -> Result<Bytes, Error> {
@@ -34,7 +34,7 @@ pub(super) async fn collect(
     let mut first = Bytes::new();
     let (mut deadline, mut len_next) = (Instant::now() + BODY_PAUSE_MAX, BODY_STEP as u64);
     loop {
-        let frame = timeout_at(deadline, poll_fn(|cx| Pin::new(&mut body).poll_frame(cx))).await;
+        let frame = timeout_at(deadline, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
         let Some(frame) = frame.map_err(|_| Error::BodyTooSlow)? else { break };
         let frame = frame.map_err(|_| Error::bad("the body ended early"))?;
         let Ok(data) = frame.into_data() else { continue };

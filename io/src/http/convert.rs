@@ -105,6 +105,7 @@ pub(super) fn response(
         Content::Json => Some("application/json"),
         Content::Text => Some("text/plain; charset=utf-8"),
         Content::Events => Some("text/event-stream"),
+        Content::Archive => Some("application/x-gzip"),
         Content::Raw => {
             headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
             headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));

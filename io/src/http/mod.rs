@@ -7,6 +7,7 @@ mod escaping;
 mod limit;
 mod pieces;
 mod receive;
+mod restore;
 #[cfg(test)]
 mod tests;
 mod ui;
@@ -19,6 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -30,11 +32,13 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
+use tribune_api::snapshot;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Step};
 use tribune_state::{Command, catalog};
 
+use crate::backup::download;
 use crate::handle::AgentHandle;
 use crate::join;
 use crate::limit::Connections;
@@ -169,7 +173,7 @@ async fn handle(
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
-    let (head, body) = request.into_parts();
+    let (head, mut incoming) = request.into_parts();
     let method = convert::method(&head.method);
     let path = match api.admission.locate(head.uri.path()) {
         Ok(path) => path,
@@ -186,7 +190,14 @@ async fn handle(
     };
     let is_ui = path.starts_with("/ui/");
     let mut later = None;
-    let answer = match body::collect(method, body, body_max, setting).await {
+    // A backup has any length, so it is not collected.
+    let is_restore = method == Method::Put && *path == *snapshot::PATH;
+    let body = if is_restore {
+        Ok(Bytes::new())
+    } else {
+        body::collect(method, &mut incoming, body_max, setting).await
+    };
+    let answer = match body {
         Ok(body) => {
             let request = Request {
                 method,
@@ -200,6 +211,9 @@ async fn handle(
                 agent: None,
             };
             match api.admission.admit(&request) {
+                Ok(()) if is_restore => {
+                    Box::pin(restore::restore(&request, incoming, api)).await.into()
+                }
                 Ok(()) => {
                     let start = api.agent.now();
                     let mut answer = if is_ui {
@@ -254,6 +268,7 @@ async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
             Call::Agent(AgentCall::Metrics(call))
         }
         Step::Submit(call) => call,
+        Step::Download(step) => return Box::pin(download::answer(agent, step)).await,
         Step::Join { address, pool } => {
             let port = match pool {
                 PoolKind::Lan => api.join_port,

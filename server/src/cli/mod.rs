@@ -25,6 +25,7 @@ mod rtt;
 mod service;
 mod shell;
 mod shim;
+mod snapshot;
 mod table;
 mod target;
 mod terminal;
@@ -81,6 +82,9 @@ enum Command {
     /// Register and deregister services with the local agent
     #[command(subcommand)]
     Services(service::Services),
+    /// Save, restore and inspect backups of the servers' state
+    #[command(subcommand)]
+    Snapshot(snapshot::Snapshot),
     Validate(validate::Validate),
     Version(version::Version),
     Watch(watch::Watch),
@@ -163,6 +167,7 @@ impl Command {
             Self::Reload(command) => command.run(terminal),
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
+            Self::Snapshot(command) => command.run(terminal),
             Self::Validate(command) => command.run(terminal),
             Self::Version(command) => command.run(terminal),
             Self::Watch(command) => command.run(terminal),

@@ -216,7 +216,7 @@ fn an_unknown_command_is_reported_with_the_most_similar_one() {
     let cases = [
         ("agnet", 127, "Unknown command \"tribune agnet\". Did you mean \"tribune agent\"?"),
         ("qqq", 127, "Unknown command \"tribune qqq\"."),
-        ("snapshot save x", 127, "\"tribune snapshot\" is not available in this release."),
+        ("peering list", 127, "\"tribune peering\" is not available in this release."),
         ("operator usage", 1, "\"tribune operator usage\" is not available in this release."),
         (
             "kv delte a",

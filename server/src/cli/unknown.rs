@@ -40,7 +40,6 @@ const UNAVAILABLE: &[&str] = &[
     "tribune resource",
     "tribune services exported-services",
     "tribune services imported-services",
-    "tribune snapshot",
     "tribune tls",
     "tribune troubleshoot",
 ];

@@ -87,7 +87,6 @@ impl Checker<'_> {
         let watches = self.watches(!addresses.http.is_empty());
         self.check_default_policy();
         self.check_unguarded();
-        let kv_replication = self.kv_replication(&datacenter, server);
         Config {
             dev,
             node_name: self.node_name(),
@@ -95,6 +94,8 @@ impl Checker<'_> {
             disable_host_node_id: self.flag("disable_host_node_id", true),
             node_meta: self.node_meta(),
             tagged_addresses: self.tagged_addresses(),
+            kv_replication: self.kv_replication(&datacenter, server),
+            backup: self.backup(&datacenter).filter(|_| server),
             primary_datacenter: primary.unwrap_or_else(|| datacenter.clone()),
             datacenter,
             data_dir: self.data_dir(dev),
@@ -118,7 +119,6 @@ impl Checker<'_> {
             },
             raft: self.raft(),
             autopilot: self.autopilot(),
-            kv_replication,
             kv_history: self.kv_history(),
             gossip_lan: self.gossip("gossip_lan"),
             gossip_wan: self.gossip("gossip_wan"),

@@ -11,6 +11,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::LogLevel;
 use tribune_base::id::NodeId;
 use tribune_core::config::KvReplication;
+use tribune_io::backup::file::Schedule;
 use tribune_io::gossip::Key;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
@@ -78,6 +79,8 @@ pub struct Config {
     pub kv_replication: Option<KvReplication>,
     /// The rules for the history of keys. `None` keeps those of the cluster.
     pub kv_history: Option<Vec<Rule>>,
+    /// The backups that this server takes while it leads, if configured.
+    pub backup: Option<Schedule>,
     /// The initial autopilot settings of a new cluster.
     pub autopilot: Autopilot,
     /// Timing of gossip in the LAN pool.

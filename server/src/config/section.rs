@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tribune_api::admission::{HttpAdmission, Network};
 use tribune_core::config::KvReplication;
+use tribune_io::backup::file::Schedule;
 use tribune_state::history::HEALTH_MAX;
 
 use super::address;
@@ -122,6 +123,24 @@ impl Checker<'_> {
             self.report(path, format!("{path} is missing. To copy all keys, set it to [\"\"]"));
         }
         server.then_some(KvReplication { source, prefixes })
+    }
+
+    /// Returns the schedule of backups, if there is one.
+    pub(crate) fn backup(&mut self, datacenter: &str) -> Option<Schedule> {
+        let (settings, path) = (self.settings, "backup.directory");
+        let Some(directory) = settings.some_text(path).map(PathBuf::from) else {
+            if settings.span("backup.interval").is_some() || settings.int("backup.retain").is_some()
+            {
+                self.report(path, format!("{path} is missing"));
+            }
+            return None;
+        };
+        let interval = self.span("backup.interval", Schedule::INTERVAL);
+        if interval.as_secs() == 0 {
+            self.report("backup.interval", "backup.interval must be at least 1s");
+        }
+        let retain = self.limit("backup.retain", Schedule::RETAIN);
+        Some(Schedule { directory, datacenter: datacenter.to_owned(), interval, retain })
     }
 
     pub(crate) fn gossip(&self, pool: &str) -> Gossip {

@@ -54,7 +54,7 @@ fn a_path_leads_to_an_endpoint_a_redirect_or_an_error() {
 #[test]
 fn an_endpoint_that_only_the_original_has_is_not_a_404() {
     let cases = [
-        ("/v1/snapshot", "501 backups over HTTP are not supported by this release of Tribune"),
+        ("/v1/peerings", "501 peering is not supported by this release of Tribune"),
         ("/v1/txns", "404 Invalid URL path: not a recognized HTTP API endpoint"),
         ("/v1/acl/tokens", "401 ACL support disabled"),
         ("/v1/agent/token/default", "401 ACL support disabled"),

@@ -232,6 +232,7 @@ fn show(response: &Response) -> String {
         Content::Html => " html",
         Content::Style => " style",
         Content::Script => " script",
+        Content::Archive => " archive",
         Content::Events => " events",
     };
     let mut text = format!("{}{content}", response.status);

@@ -92,7 +92,7 @@ fn check(request: &Request<'_>, response: &Response) {
         Content::None => assert!(response.body.is_empty(), "{request:?} -> {}", text()),
         Content::Text => assert!(!response.body.is_empty(), "{request:?} -> nothing"),
         Content::Html => assert!(response.body.ends_with(b"</html>"), "{request:?} -> {}", text()),
-        Content::Raw | Content::Events | Content::Style | Content::Script => {}
+        Content::Raw | Content::Archive | Content::Events | Content::Style | Content::Script => {}
     }
 }
 

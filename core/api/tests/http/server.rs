@@ -97,6 +97,7 @@ impl Server {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
                 reply.map_or_else(Response::from, |it| it.response(pretty))
             }
+            Plan::Download(step) => Response::text(599, format!("{step:?}")),
             Plan::Pool(call) => self.execute_in_pool(call),
             Plan::OtherAgent(name) => Response::text(599, format!("to the agent {name}")),
             Plan::Remote(remote) => Response::text(599, format!("to {}", remote.datacenter)),

@@ -77,7 +77,7 @@ impl Expiry {
 
     /// Finds the next deadline, after the state has changed.
     pub(super) fn schedule(&mut self, state: &Snapshot) {
-        self.is_proposing = state.index() < self.proposed;
+        self.is_proposing = state.log_index() < self.proposed;
         let due = state.expiries().map(|(at, _)| at).min();
         self.next = due.map_or(Instant::NEVER, |due| {
             let saved = state.clock();

@@ -46,7 +46,7 @@ impl Tombstones {
     /// Reaps the tombstones that are old enough.
     pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
         let (now, ttl) = (leader.cx.now(), leader.cx.config().tombstone_ttl);
-        let Some(through) = self.advance(now, leader.replica.applied(), ttl) else { return };
+        let Some(through) = self.advance(now, leader.replica.view().index(), ttl) else { return };
         if leader.replica.view().tombstone_count() != 0 && !leader.consensus.is_disk_full() {
             // This fails only if the log is full or the server no longer leads. A later round reaps them.
             _ = leader.propose(Command::ReapTombstones { through });

@@ -1,9 +1,9 @@
 //! The differences between two sets of keys.
 
-use super::Entry;
+use super::entry::{Entry, Expiry, Parts};
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
-use crate::table::Tx;
+use crate::table::{Snapshot, Tx};
 
 /// The rows of the keys whose existence, value or flags differ between two sorted lists.
 pub(crate) fn differences<'a>(
@@ -20,5 +20,29 @@ pub(crate) fn apply_difference(tx: &mut Tx<'_>, difference: BeforeAfter<&Entry>)
         [_, Some(new)] => tx.state.kv.set(new.key(), new.value(), new.flags(), &mut tx.effects),
         [Some(old), None] => tx.state.kv.delete(old.key(), &mut tx.effects),
         [None, None] => {}
+    }
+}
+
+/// Makes the keys equal to those of a backup whose sessions have ended. Keys that are locked stay as they are.
+pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
+    let current = tx.state.kv.clone();
+    let holder = |it: &Entry| backup.all().session(it.session()?).1;
+    let saved = backup.kv.list(b"").filter(|it| holder(it).is_none_or(|it| !it.delete_keys));
+    for rows in pairs(current.list(b""), saved, |it| it.key()) {
+        match rows {
+            [Some(old), _] if old.lock().is_some() => {}
+            [old, Some(saved)] => {
+                let saved = saved.parts();
+                let before = old.map_or(saved, Entry::parts);
+                let ttl = saved.expiry.map(|it| it.due.since(backup.clock));
+                let expiry =
+                    ttl.map(|ttl| Expiry { due: tx.state.clock + ttl, at: tx.stamp + ttl });
+                let lock_index = before.lock_index.max(saved.lock_index.min(backup.index.0));
+                let Parts { value, flags, .. } = saved;
+                let new = Parts { value, flags, lock_index, lock: None, expiry, ..before };
+                tx.state.kv.put(old, new, &mut tx.effects);
+            }
+            [_, None] => apply_difference(tx, rows),
+        }
     }
 }

@@ -100,7 +100,7 @@ impl World {
                 let wait_max = from.map(|(_, wait)| wait);
                 self.input(name, Input::Request { id, call, wait_max });
             }
-            Step::Join { .. } => panic!("{step:?}"),
+            Step::Download(_) | Step::Join { .. } => panic!("{step:?}"),
         }
     }
 

@@ -111,7 +111,9 @@ impl World {
                 self.respond_from_view(n, sender, (&view, now), response);
             }
             Step::Submit(call) => self.submit(n, sender, call),
-            step @ Step::Join { .. } => unreachable!("no request causes {step:?}"),
+            step @ (Step::Join { .. } | Step::Download(_)) => {
+                unreachable!("no request causes {step:?}")
+            }
         }
     }
 

@@ -1,0 +1,32 @@
+//! The history in a backup.
+
+use super::{Table, Topic, Version};
+use crate::table::{Snapshot, Tx};
+
+/// Gives a new cluster the history of a backup, as far as its own rules allow. A cluster that has versions,
+/// or keys under its rules, keeps its own history. The caller restores the keys next.
+pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) {
+    let (own, saved) = (&tx.state.kv_history, &backup.kv_history);
+    let rules: Vec<_> = own.scopes.iter().map(|it| it.rule.clone()).collect();
+    let has_keys =
+        rules.iter().any(|it| tx.state.all().kv_from(&it.prefix, &it.prefix).next().is_some());
+    if rules.is_empty() || has_keys || !own.versions.is_empty() || saved.versions.is_empty() {
+        return;
+    }
+    let (index, clock, newest) = (tx.effects.at, tx.state.clock, saved.newest.max(tx.stamp));
+    let mut history = Table { scopes: saved.scopes.clone(), newest, ..Table::default() };
+    // Each cluster has its own clock, so the ages of the versions begin again.
+    for (id, version) in saved.versions.iter() {
+        let version = Version { clock, ..Version::clone(version) };
+        history.update(&id.0, |it| _ = it.versions.insert(id.clone(), version.into()));
+    }
+    history.configure(&rules, index, tx.stamp);
+    // None of the keys exists here. For those that are restored, the new row replaces this deletion.
+    for (_, row) in backup.all().kv_list(b"").1.filter(|(key, _)| own.scope(key).is_some()) {
+        let deletion =
+            Version { index, time: Some(newest), entry: None, clock, ..Version::initial(row) };
+        history.add(Some(row), deletion);
+    }
+    tx.state.kv_history = history;
+    tx.effects.touch(Topic);
+}

@@ -1,0 +1,289 @@
+//! Restores a backup on a running cluster.
+//!
+//! A backup is a [snapshot](crate::snapshot). Its chunks arrive as log entries and fill a second state.
+//! [`Command::Commit`] then writes the rows that differ, as a client would, at one index. So blocking
+//! queries, streams of changes and the history of keys need no special case, and an interrupted upload
+//! changes nothing. `rows.rs` decides which rows are written.
+//!
+//! # Indexes
+//!
+//! The backup may come from a lost cluster, whose clients still know its indexes and fencing tokens, also
+//! those from after the backup. Therefore the commit skips all indexes that this cluster can have used. From
+//! then on, [`Snapshot::index`] is greater than [`Snapshot::log_index`].
+
+mod preview;
+mod rows;
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minicbor::{Decode, Encode};
+use tribune_acl::Needs;
+use tribune_base::cbor;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::time::{Duration, LeaderTime};
+use tribune_base::tree::Tree;
+
+pub use self::preview::{Difference, preview};
+use crate::outcome::{Outcome, Reason, Refusal, Reply};
+use crate::snapshot::{Loader, RestoreError};
+use crate::table::{self, Snapshot, Tx};
+
+/// A step of a restore. Each may be repeated if its outcome is unknown.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+#[cbor(flat)]
+#[allow(missing_docs)] // `id` identifies the upload.
+pub enum Command {
+    /// Adds the next chunk. The one with the number zero begins an upload, and ends any other.
+    #[n(1)]
+    Chunk {
+        #[n(0)]
+        id: Uuid,
+        #[n(1)]
+        number: u64,
+        #[cbor(n(2), with = "cbor::bytes")]
+        bytes: Bytes,
+    },
+    /// Restores these parts of a complete upload.
+    #[n(2)]
+    Commit {
+        #[n(0)]
+        id: Uuid,
+        #[n(1)]
+        parts: Vec<Part>,
+    },
+    /// Discards an upload.
+    #[n(3)]
+    Abort(#[n(0)] Uuid),
+}
+
+/// A part of a backup that can be restored without the others.
+#[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
+#[cbor(index_only)]
+pub enum Part {
+    /// Keys and their history.
+    #[n(1)]
+    Kv,
+    /// Nodes with their services, checks and coordinates.
+    #[n(2)]
+    Catalog,
+    /// Prepared queries.
+    #[n(3)]
+    Query,
+    /// The settings of autopilot.
+    #[n(4)]
+    Autopilot,
+}
+
+/// A word is not the name of a [`Part`].
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("unknown part {0:?}: a backup has kv, catalog, query and autopilot")]
+pub struct UnknownPart(String);
+
+/// No table reacts to uploads.
+#[derive(Clone, Debug)]
+pub enum Change {}
+
+/// No query waits for uploads.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Topic {}
+
+/// A record of a snapshot, so that a server can restart during an upload.
+#[derive(Decode, Encode)]
+#[cbor(flat)]
+pub(crate) enum Record {
+    #[n(1)]
+    Committed(#[n(0)] Uuid, #[n(1)] u64),
+    #[n(2)]
+    Upload(#[n(0)] Uuid, #[n(1)] LeaderTime),
+    #[n(3)]
+    Chunk(#[cbor(n(0), with = "cbor::bytes")] Bytes),
+}
+
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Table {
+    upload: Option<Arc<Upload>>,
+    /// The last upload that was restored.
+    committed: Option<Uuid>,
+    /// The number of indexes that all restores have skipped.
+    skipped: u64,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Upload {
+    id: Uuid,
+    /// When the leader discards the upload, unless another chunk arrives.
+    due: LeaderTime,
+    chunks: Tree<usize, Bytes>,
+    /// The rows of `chunks`.
+    loader: Loader,
+}
+
+impl table::Table for Table {
+    type Command = Command;
+    type Record = Record;
+    type Change = Change;
+    type Topic = Topic;
+
+    fn needs(_: &Snapshot, _: &Command, needs: &mut Needs<'_>) {
+        needs.management();
+    }
+
+    fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
+        let (due, table) = (tx.state.clock + PAUSE_MAX, &mut tx.state.restore);
+        match command {
+            Command::Chunk { id, number, bytes } => {
+                let mut upload = match table.upload(*id) {
+                    Err(_) if *number == 0 => Upload::new(*id, due),
+                    found => Upload { due, ..found?.clone() },
+                };
+                match number.checked_sub(upload.chunks.len() as u64) {
+                    None => {}
+                    Some(0) => upload.add(bytes.clone()).map_err(invalid)?,
+                    Some(_) => return Err(invalid("a part of the backup is missing")),
+                }
+                table.upload = Some(upload.into());
+            }
+            Command::Commit { id, .. } if table.committed == Some(*id) => {}
+            Command::Commit { id, parts } => {
+                let backup = table.upload(*id)?.loader.clone().finish().map_err(invalid)?;
+                skip_indexes(tx, &backup)?;
+                (tx.state.restore.upload, tx.state.restore.committed) = (None, Some(*id));
+                rows::write(tx, &backup, parts);
+            }
+            Command::Abort(id) => _ = table.upload.take_if(|it| it.id == *id),
+        }
+        Ok(Reply::Done)
+    }
+
+    fn expiry(&self) -> Option<(LeaderTime, Command)> {
+        self.upload.as_ref().map(|it| (it.due, Command::Abort(it.id)))
+    }
+
+    fn save(&self, out: &mut dyn FnMut(Record)) {
+        if let Some(id) = self.committed {
+            out(Record::Committed(id, self.skipped));
+        }
+        if let Some(upload) = &self.upload {
+            out(Record::Upload(upload.id, upload.due));
+            upload.chunks.values().for_each(|it| out(Record::Chunk(it.clone())));
+        }
+    }
+
+    fn restore(&mut self, record: Record) -> Result<(), &'static str> {
+        match record {
+            Record::Committed(id, skipped) => (self.committed, self.skipped) = (Some(id), skipped),
+            Record::Upload(id, due) => self.upload = Some(Upload::new(id, due).into()),
+            Record::Chunk(bytes) => {
+                let upload = self.upload.as_mut().ok_or("a chunk belongs to no upload")?;
+                Arc::make_mut(upload).add(bytes).map_err(|_| "a chunk of an upload is damaged")?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(state: &Snapshot) -> Result<(), &'static str> {
+        if state.index.0 < state.restore.skipped {
+            Err("too many indexes were skipped")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Moves the index of the current entry beyond those of the backup's cluster.
+fn skip_indexes(tx: &mut Tx<'_>, backup: &Snapshot) -> Result<(), Refusal> {
+    let written = backup.all().time_of(backup.index);
+    let age_ms = written.map_or(0, |it| tx.stamp.0.saturating_sub(it.0));
+    let used = backup.index.0.saturating_add(age_ms.saturating_mul(ENTRIES_PER_MS_MAX));
+    if INDEX_MAX <= used {
+        return Err(invalid("the index or the age of the backup is too great"));
+    }
+    let at = tx.effects.at.max(Index(used + 1));
+    tx.state.restore.skipped += at.0 - tx.effects.at.0;
+    (tx.state.index, tx.effects.at) = (at, at);
+    Ok(())
+}
+
+fn invalid(problem: impl ToString) -> Refusal {
+    Refusal { reason: Reason::Invalid, text: problem.to_string() }
+}
+
+impl Snapshot {
+    /// The state as a backup contains it: without an upload in progress.
+    #[must_use]
+    pub fn to_backup(&self) -> Self {
+        Self { restore: Table::default(), ..self.clone() }
+    }
+
+    /// The position in the log of the last entry that was applied. Compare only this with Raft's indexes.
+    pub const fn log_index(&self) -> Index {
+        Index(self.index.0 - self.restore.skipped)
+    }
+
+    /// The index that clients see for a later position in the log.
+    pub(crate) const fn index_at(&self, log_index: Index) -> Index {
+        Index(log_index.0 + self.restore.skipped)
+    }
+}
+
+impl Table {
+    fn upload(&self, id: Uuid) -> Result<&Upload, Refusal> {
+        let upload = self.upload.as_deref().filter(|it| it.id == id);
+        upload
+            .ok_or_else(|| invalid("another restore has begun, or the upload paused for too long"))
+    }
+}
+
+impl Upload {
+    fn new(id: Uuid, due: LeaderTime) -> Self {
+        Self { id, due, chunks: Tree::default(), loader: Loader::for_backup() }
+    }
+
+    fn add(&mut self, chunk: Bytes) -> Result<(), RestoreError> {
+        self.loader.add(&chunk)?;
+        self.chunks.insert(self.chunks.len(), chunk);
+        Ok(())
+    }
+}
+
+impl Part {
+    /// All parts.
+    pub const ALL: [Self; 4] = [Self::Kv, Self::Catalog, Self::Query, Self::Autopilot];
+
+    /// Parses names that are separated by commas. `None` stands for all parts.
+    ///
+    /// # Errors
+    ///
+    /// A name is unknown or empty.
+    pub fn list(names: Option<&str>) -> Result<Vec<Self>, UnknownPart> {
+        names.map_or_else(|| Ok(Self::ALL.to_vec()), |it| it.split(',').map(str::parse).collect())
+    }
+}
+
+impl FromStr for Part {
+    type Err = UnknownPart;
+
+    fn from_str(name: &str) -> Result<Self, UnknownPart> {
+        match name {
+            "kv" => Ok(Self::Kv),
+            "catalog" => Ok(Self::Catalog),
+            "query" => Ok(Self::Query),
+            "autopilot" => Ok(Self::Autopilot),
+            _ => Err(UnknownPart(name.to_owned())),
+        }
+    }
+}
+
+/// The longest pause between two steps of an upload.
+const PAUSE_MAX: Duration = Duration::from_secs(120);
+
+/// No cluster commits more log entries in a millisecond.
+const ENTRIES_PER_MS_MAX: u64 = 1_000;
+
+/// Indexes stay well below 2^53, because many clients read the numbers of JSON as floating-point numbers.
+const INDEX_MAX: u64 = 1 << 52;
+
+#[cfg(test)]
+mod tests;

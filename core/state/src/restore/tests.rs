@@ -1,0 +1,185 @@
+use proptest::prelude::*;
+use tribune_base::id::SessionId;
+use tribune_base::time::WallTime;
+
+use super::*;
+use crate::catalog::SERF_HEALTH;
+use crate::kv_history::{self, Keys, Moment, Rule};
+use crate::script::{answer, entry, topics};
+use crate::{Check, Entry, Registration, Session, Status, Store, kv, session};
+
+const ID: Uuid = Uuid(1);
+
+fn store(entries: impl IntoIterator<Item = Entry>) -> Store {
+    let mut store = Store::default();
+    entries.into_iter().for_each(|it| _ = store.next(it));
+    store
+}
+
+fn upload(backup: &Snapshot) -> Vec<Command> {
+    (0..)
+        .zip(backup.to_chunks())
+        .map(|(number, bytes)| Command::Chunk { id: ID, number, bytes })
+        .collect()
+}
+
+fn commit() -> Command {
+    Command::Commit { id: ID, parts: Part::ALL.into() }
+}
+
+fn restore(store: &mut Store, backup: &Store) {
+    for command in upload(backup.view()).into_iter().chain([commit()]) {
+        assert_eq!(store.next(command).outcomes, [Ok(Reply::Done)]);
+    }
+}
+
+fn set(key: &'static str, value: impl Into<Bytes>) -> Entry {
+    kv::Command::Set { key: key.into(), value: value.into(), flags: 0 }.into()
+}
+
+fn node(name: &str, check: &str, status: Status) -> Entry {
+    let checks = vec![Check { id: check.into(), status, ..Check::default() }];
+    crate::Command::from(Registration { node: name.into(), checks, ..Default::default() }).into()
+}
+
+/// The entries with which a new session locks a key.
+fn lock(id: u128, key: &'static str, delete_keys: bool) -> [Entry; 3] {
+    let session = SessionId(Uuid(id));
+    let row = Session { id: session, node: "n1".into(), delete_keys, ..Session::default() };
+    let acquire =
+        kv::Command::Acquire { key: key.into(), value: id.to_string().into(), flags: 0, session };
+    [
+        node("n1", SERF_HEALTH, Status::Passing),
+        session::Command::Create(row.into()).into(),
+        acquire.into(),
+    ]
+}
+
+fn values(state: &Snapshot) -> Vec<(&[u8], &[u8])> {
+    state.all().kv_list(b"").1.map(|(key, it)| (key, it.value())).collect()
+}
+
+proptest! {
+    #[test]
+    fn a_restore_is_one_ordinary_change_and_leaves_no_difference(
+        saved in prop::collection::vec(entry(), 0..20), current in prop::collection::vec(entry(), 0..20),
+    ) {
+        let (backup, mut store) = (store(saved), store(current));
+        let before = store.snapshot();
+        restore(&mut store, &backup);
+        let (backup, after) = (backup.view(), store.view());
+        prop_assert!(backup.index() < after.index());
+        for topic in topics() {
+            let has_changed = answer(&before, &topic) != answer(after, &topic);
+            let least = if has_changed { after.index() } else { before.index_of(&topic) };
+            prop_assert!(least <= after.index_of(&topic), "{topic:?}");
+        }
+        if before.session_count() + backup.session_count() == 0 {
+            prop_assert_eq!(values(after), values(backup));
+            prop_assert_eq!(after.all().prepared_queries().1.count(), backup.all().prepared_queries().1.count());
+            prop_assert_eq!(preview(after, backup, &Part::ALL), []);
+        }
+        prop_assert_eq!(Store::restore(after.to_chunks()), Ok(store));
+    }
+}
+
+#[test]
+fn an_upload_survives_restarts_and_repeated_steps_and_changes_nothing_before_its_commit() {
+    let backup = store(["a", "b", "c"].map(|key| set(key, vec![7; 70_000])));
+    let mut store = store([set("d", "1")]);
+    for chunk in upload(backup.view()) {
+        assert!(store.next(commit()).outcomes[0].is_err());
+        store.next(chunk.clone());
+        store = Store::restore(store.view().to_chunks()).unwrap();
+        assert_eq!(store.next(chunk).outcomes, [Ok(Reply::Done)]);
+        assert_eq!(store.view().key_count(), 1);
+    }
+    store.next(commit());
+    assert_eq!(values(store.view()), values(backup.view()));
+    store.next(set("e", "1"));
+    assert_eq!(store.next(commit()).outcomes, [Ok(Reply::Done)]);
+    assert_eq!(store.view().key_count(), 4);
+}
+
+#[test]
+fn an_abandoned_upload_expires_and_is_in_no_backup() {
+    let mut store = store(upload(&Snapshot::default()).into_iter().map(Entry::from));
+    let accepts = |it: &Snapshot| Store::default().next(upload(it).remove(0)).outcomes[0].is_ok();
+    assert!(accepts(&store.view().to_backup()) && !accepts(store.view()));
+    let (_, abort) = store.view().expiries().next().unwrap();
+    store.next(abort);
+    assert_eq!(store.view().restore, Table::default());
+}
+
+#[test]
+fn a_new_cluster_continues_after_the_indexes_that_the_lost_one_can_have_used() {
+    let mut lost = Store::default();
+    lost.apply(Index(500), &Entry { stamp: WallTime(1_000), ..set("a", "1") });
+    let mut store = store(upload(lost.view()).into_iter().map(Entry::from));
+    store.next(Entry { stamp: WallTime(3_000), ..commit().into() });
+    lock(1, "a", false).into_iter().for_each(|it| _ = store.next(it));
+    let token = store.view().all().kv_get(b"a").1.unwrap().lock().unwrap().acquired;
+    assert_eq!((token, store.index()), (Index(2_000_504), Index(5)));
+}
+
+#[test]
+fn a_restore_neither_takes_a_lock_from_its_holder_nor_returns_one() {
+    let backup =
+        store([lock(1, "held", false), lock(2, "freed", false), lock(3, "gone", true)].concat());
+    let mut store = store(lock(4, "held", false));
+    let held = store.view().all().kv_get(b"held").1.cloned().unwrap();
+    restore(&mut store, &backup);
+    let locked: Vec<_> = store.view().all().locked_keys().map(|it| it.1).collect();
+    assert_eq!((locked, store.view().session_count()), (vec![&held], 1));
+    assert_eq!(values(store.view()), [(&b"freed"[..], &b"2"[..]), (b"held", b"4")]);
+}
+
+#[test]
+fn a_restore_makes_no_dead_node_healthy() {
+    use Status::{Critical, Passing};
+    let agents = ["alive", "failed", "gone"].map(|it| node(it, SERF_HEALTH, Passing));
+    let backup = store(agents.into_iter().chain([node("external", "ping", Passing)]));
+    let mut store = store([
+        node("alive", SERF_HEALTH, Passing),
+        node("failed", SERF_HEALTH, Critical),
+        node("joined", SERF_HEALTH, Passing),
+        node("external", "ping", Critical),
+        node("surplus", "ping", Passing),
+    ]);
+    restore(&mut store, &backup);
+    let nodes = |status| -> Vec<_> {
+        store
+            .view()
+            .all()
+            .checks_in_state(Some(status))
+            .1
+            .iter()
+            .map(|it| it.node.as_str())
+            .collect()
+    };
+    assert_eq!(nodes(Passing), ["alive", "joined"]);
+    assert_eq!(nodes(Critical), ["external", "failed", "gone"]);
+}
+
+#[test]
+fn a_restored_key_has_the_rest_of_its_ttl() {
+    let limit = kv::Command::Limit { key: "a".into(), ttl: Duration::from_secs(10) };
+    let at = |millis| Entry { clock: LeaderTime(millis), ..Vec::new().into() };
+    let backup = store([set("a", "1"), limit.into(), at(4_000)]);
+    let mut store = store([at(100_000)]);
+    restore(&mut store, &backup);
+    assert_eq!(store.view().expiries().next().unwrap().0, LeaderTime(106_000));
+}
+
+#[test]
+fn a_cluster_keeps_its_history_and_a_new_one_takes_that_of_the_backup() {
+    let rule = Rule { prefix: "".into(), versions_max: 9, age_max: Duration::from_secs(9) };
+    let on = Entry::from(kv_history::Command::Configure(vec![rule]));
+    let backup = store([on.clone(), set("a", "saved"), set("a", "2")]);
+    for (mut store, want) in [(store([on.clone()]), "saved"), (store([on, set("a", "own")]), "own")]
+    {
+        restore(&mut store, &backup);
+        let then = store.view().all().kv_as_of(&Keys::under("".into()), Moment::Index(Index(2)));
+        assert_eq!(then.unwrap()[0].value(), want.as_bytes());
+    }
+}

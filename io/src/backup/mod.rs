@@ -1,0 +1,31 @@
+//! Backups: the replicated state at one index, in a file that operators keep.
+//!
+//! [`archive`] has the format, and [`file`](mod@file) stores archives on disk. `download` writes an archive
+//! for an HTTP client, and `http::restore` reads one. [`tribune_state::restore`] decides what a restore
+//! changes.
+
+pub mod archive;
+pub(crate) mod download;
+pub mod file;
+
+use std::io;
+use std::thread;
+
+/// Runs `work` in a new thread with a low priority, so that a backup does not delay the requests of clients.
+///
+/// # Errors
+///
+/// The system cannot start another thread.
+pub fn in_background(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let thread = thread::Builder::new().name("backup".into()).spawn(|| {
+        // On Linux, this affects only the calling thread. If it fails, the backup still works.
+        if cfg!(target_os = "linux") {
+            _ = rustix::process::nice(NICENESS);
+        }
+        work();
+    });
+    thread.map(drop)
+}
+
+/// On a busy processor, the thread gets about a tenth of the time of another one.
+const NICENESS: i32 = 10;

@@ -1,0 +1,47 @@
+//! The scheduled backups of a server, which it takes while it leads.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tracing::{error, info};
+use tribune_api::plan::Consistency;
+use tribune_io::backup::archive::Backup;
+use tribune_io::backup::file::Schedule;
+use tribune_io::backup::in_background;
+use tribune_io::clock;
+use tribune_io::handle::AgentHandle;
+
+/// Takes the backups that are due, until the task is cancelled.
+pub(super) async fn run(schedule: Schedule, agent: AgentHandle) {
+    loop {
+        let mut pause = LEADER_POLL;
+        if agent.view().satisfies(agent.now(), Consistency::Default, None) {
+            let (backup, schedule) = (Backup::of(&agent.view(), agent.now()), schedule.clone());
+            let (done, next) = oneshot::channel();
+            if let Err(error) =
+                in_background(move || _ = done.send(save_if_due(&schedule, &backup)))
+            {
+                error!(%error, "cannot start the scheduled backup");
+            }
+            pause = next.await.unwrap_or(Schedule::RETRY_MAX);
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Returns the time until the next attempt.
+fn save_if_due(schedule: &Schedule, backup: &Backup) -> Duration {
+    if schedule.remaining(clock::wall()).is_zero() {
+        match schedule.save(clock::wall(), |file| backup.write(file)) {
+            Ok((path, meta)) => info!(path = %path.display(), index = meta.index, "saved a backup"),
+            Err(error) => {
+                error!(directory = %schedule.directory.display(), %error, "the scheduled backup failed");
+                return schedule.interval.min(Schedule::RETRY_MAX);
+            }
+        }
+    }
+    schedule.remaining(clock::wall())
+}
+
+/// How often a follower checks whether it has become the leader.
+const LEADER_POLL: Duration = Duration::from_secs(1);

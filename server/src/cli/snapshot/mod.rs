@@ -1,0 +1,90 @@
+//! `tribune snapshot`: backups.
+
+mod agent;
+mod inspect;
+mod restore;
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use clap::{Args, Subcommand};
+use tribune_api::snapshot::PATH;
+use tribune_io::backup::archive::{self, Meta};
+use tribune_io::backup::file;
+
+use super::client::Client;
+use super::target::Target;
+use super::terminal::{Failure, Terminal, describe};
+
+/// Save, restore and inspect backups of the servers' state
+#[derive(Debug, Subcommand)]
+pub(crate) enum Snapshot {
+    Agent(agent::Agent),
+    Inspect(inspect::Inspect),
+    Restore(restore::Restore),
+    Save(Save),
+}
+
+/// Save a backup of the servers' state in a file, and verify it
+#[derive(Args, Debug)]
+pub(crate) struct Save {
+    #[command(flatten)]
+    target: Target,
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+}
+
+impl Snapshot {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Agent(command) => command.run(terminal),
+            Self::Inspect(command) => command.run(terminal),
+            Self::Restore(command) => command.run(terminal),
+            Self::Save(command) => command.run(terminal),
+        }
+    }
+}
+
+impl Save {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let (path, client) = (path(&self.args)?, connect(&self.target, terminal)?);
+        let meta = file::save(Path::new(path), |file| download(&client, file));
+        let meta = meta.map_err(|error| format!("Error saving snapshot: {error}"))?;
+        terminal.line(format!("Saved and verified snapshot to index {}", meta.index));
+        Ok(())
+    }
+}
+
+/// Writes a backup to `out`. It ends early if the connection breaks, so the caller must verify it.
+fn download(client: &Client, mut out: impl Write) -> io::Result<()> {
+    let mut failure = None;
+    let write = |bytes: &[u8]| out.write_all(bytes).map_err(|it| failure.insert(it).kind().into());
+    client.runtime.block_on(client.api.follow(PATH, &[], write)).map_err(io::Error::other)?;
+    failure.map_or(Ok(()), Err)
+}
+
+fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<Client, String> {
+    Client::new(target, terminal)
+        .map_err(|error| format!("Error connecting to Consul agent: {error}"))
+}
+
+fn path(args: &[String]) -> Result<&str, String> {
+    match args {
+        [] => Err("Missing FILE argument".to_owned()),
+        [path] => Ok(path),
+        _ => Err(format!("Too many arguments (expected 1, got {})", args.len())),
+    }
+}
+
+fn open(args: &[String]) -> Result<File, String> {
+    let path = path(args)?;
+    let is_directory = Path::new(path).is_dir();
+    let file =
+        if is_directory { Err(io::ErrorKind::IsADirectory.into()) } else { File::open(path) };
+    file.map_err(|it| format!("Error opening snapshot file: open {path}: {}", describe(&it)))
+}
+
+fn load(input: impl io::Read) -> Result<(Meta, tribune_state::Snapshot), String> {
+    archive::load(input).map_err(|error| format!("Error verifying snapshot: {error}"))
+}

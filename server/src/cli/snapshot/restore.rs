@@ -1,0 +1,80 @@
+//! `tribune snapshot restore`
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use clap::Args;
+use hyper::Method;
+use hyper::body::{Body, Frame};
+use tribune_api::snapshot::PATH;
+use tribune_state::restore::{Difference, Part, preview};
+
+use super::{connect, download, load, open};
+use crate::cli::client::Reply;
+use crate::cli::target::Target;
+use crate::cli::terminal::{Failure, Terminal};
+
+/// Restore a backup on the running servers
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    /// Restore only these parts, separated by commas: kv, catalog, query, autopilot.
+    #[arg(long, value_name = "parts")]
+    only: Option<String>,
+    /// List what would change, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    target: Target,
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+}
+
+impl Restore {
+    pub(super) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let parts =
+            Part::list(self.only.as_deref()).map_err(|it| format!("Invalid -only: {it}"))?;
+        let (file, client) = (open(&self.args)?, connect(&self.target, terminal)?);
+        if self.dry_run {
+            let ((_, backup), mut current) = (load(file)?, Vec::new());
+            download(&client, &mut current)
+                .map_err(|it| format!("Error reading the current state: {it}"))?;
+            show(&preview(&load(&*current)?.1, &backup, &parts), terminal);
+            return Ok(());
+        }
+        let query = self.only.as_deref().map(|it| ("only", it));
+        let upload = client.api.upload(&Method::PUT, PATH, query.as_slice(), FileBody(file));
+        let reply = client.runtime.block_on(upload).and_then(Reply::ok);
+        reply.map_err(|error| format!("Error restoring snapshot: {error}"))?;
+        terminal.line("Restored snapshot");
+        Ok(())
+    }
+}
+
+fn show(differences: &[Difference], terminal: &mut Terminal<'_>) {
+    for Difference { action, kind, name } in differences {
+        terminal.line(format!("{action} {kind} {name}"));
+    }
+    let [create, update, delete] = ["create", "update", "delete"]
+        .map(|action| differences.iter().filter(|it| it.action == action).count());
+    terminal.line(format!("Dry run: {create} to create, {update} to update, {delete} to delete"));
+}
+
+/// A file as the body of a request. Reading blocks the runtime, which has no other work.
+struct FileBody(File);
+
+impl Body for FileBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let mut piece = Vec::new();
+        let len = self.0.by_ref().take(64 << 10).read_to_end(&mut piece)?;
+        Poll::Ready((len != 0).then(|| Ok(Frame::data(piece.into()))))
+    }
+}

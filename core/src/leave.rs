@@ -168,6 +168,7 @@ fn request_removal(cx: &mut Cx) {
         token: None,
         body: Bytes::new(),
         query_source: Default::default(),
+        remote: None,
     });
     let call = Call::Forward(Forward { request, recipient: Recipient::Leader });
     cx.call(call, Target::Leader, Origin::Removal, cx.now() + CONSENSUS_MAX);

@@ -91,6 +91,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         token: Some(Secret("secret".into())),
         body: Bytes::from_static(b"body"),
         query_source: QuerySource { agent: "c1".into(), ip: Some([10, 0, 0, 9].into()) },
+        remote: None,
     };
     let request = Request::Http(request);
     let forward = |recipient| Call::Forward(Forward { request: request.clone(), recipient });

@@ -58,6 +58,9 @@ pub struct OwnedRequest {
     /// The client, and the agent that received the request first.
     #[n(6)]
     pub query_source: QuerySource,
+    /// The address of the client's connection. Unlike that in `query_source`, no header can change it.
+    #[n(7)]
+    pub remote: Option<IpAddr>,
 }
 
 /// HTTP methods.
@@ -232,6 +235,7 @@ impl<'a> Request<'a> {
             query: self.query.to_owned(),
             token: self.token.map(|it| Secret(it.0.to_owned())),
             body: self.body.clone(),
+            remote: self.remote,
             query_source: QuerySource {
                 agent: self.agent.unwrap_or(node).to_owned(),
                 ip: self.forwarded_for.or(self.remote),
@@ -259,7 +263,8 @@ impl OwnedRequest {
     pub fn as_request(&self) -> Request<'_> {
         Request {
             token: self.token.as_ref().map(|it| Secret(it.0.as_str())),
-            remote: self.query_source.ip,
+            remote: self.remote,
+            forwarded_for: self.query_source.ip,
             agent: Some(self.query_source.agent.as_str()).filter(|it| !it.is_empty()),
             ..Request::new(self.method, &self.path, &self.query, self.body.clone())
         }

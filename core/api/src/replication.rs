@@ -74,6 +74,7 @@ pub fn request(prefix: &[u8], index: Index, wait: Duration) -> OwnedRequest {
         token: None,
         body: Bytes::new(),
         query_source: Default::default(),
+        remote: None,
     }
 }
 

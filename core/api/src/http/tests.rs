@@ -22,6 +22,15 @@ fn debug_output_of_a_request_shows_no_token() {
     }
 }
 
+#[test]
+fn a_header_cannot_change_the_address_of_a_forwarded_request() {
+    let (remote, forwarded_for) = (Some([10, 0, 0, 1].into()), Some([6, 6, 6, 6].into()));
+    let request =
+        Request { remote, forwarded_for, ..Request::new(Method::Put, "/", "", Bytes::new()) };
+    let twice = request.to_owned("c1").as_request().to_owned("n1");
+    assert_eq!((twice.as_request().remote, twice.query_source.ip), (remote, forwarded_for));
+}
+
 /// Agents of the next release must read these bytes.
 #[test]
 fn requests_and_responses_keep_their_bytes() {
@@ -33,6 +42,7 @@ fn requests_and_responses_keep_their_bytes() {
         token: Some(Secret("t".into())),
         body: Bytes::from_static(b"x"),
         query_source,
+        remote: Some([10, 0, 0, 2].into()),
     };
     let effective = Some(Effective::Leader);
     let last_contact = Duration::from_millis(1);
@@ -45,8 +55,7 @@ fn requests_and_responses_keep_their_bytes() {
     assert_eq!(decode(&encode(&response)), Ok(response));
 }
 
-const REQUEST: &str =
-    "a6010202682f76312f6b762f6103657374616c6504617405417806a201626331028200440a000001";
+const REQUEST: &str = "a7010202682f76312f6b762f6103657374616c6504617405417806a201626331028200440a000001078200440a000002";
 const RESPONSE: &str =
     "a50118c8020203a4010702f50382001a000f4240040104818265416c6c6f776347455405425b5d";
 
@@ -91,7 +100,7 @@ fn request() -> impl Strategy<Value = OwnedRequest> {
     (select(&METHODS[..]), texts, body(), query_source).prop_map(
         |(method, (path, query, token), body, query_source)| {
             let token = token.map(Secret);
-            OwnedRequest { method, path, query, token, body, query_source }
+            OwnedRequest { method, path, query, token, body, remote: query_source.ip, query_source }
         },
     )
 }

@@ -72,6 +72,7 @@ fn request(method: Method) -> Call {
         token: None,
         body: Bytes::new(),
         query_source: Default::default(),
+        remote: None,
     };
     Call::Forward(Forward { request: Request::Http(request), recipient: Recipient::AnyServer })
 }

@@ -130,5 +130,6 @@ pub(super) fn http_request(method: Method, target: &str, body: &str) -> OwnedReq
         token: None,
         body: Bytes::copy_from_slice(body.as_bytes()),
         query_source: Default::default(),
+        remote: None,
     }
 }

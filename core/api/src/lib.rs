@@ -20,7 +20,10 @@
 //! 2. For a new query, add a variant to the module's `Query`, its topic and its answer. `object!`
 //!    writes rows as JSON.
 //! 3. Add requests to `tests/testdata`. `UPDATE_GOLDEN=1 cargo test -p tribune-api` writes their
-//!    responses.
+//!    responses. A new file there needs a test in `tests/http/golden.rs`.
+//!
+//! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and
+//! client agents.
 //!
 //! A new URL prefix is a new file with two lines: one in `modules!` in `endpoint.rs`, and its `mod`
 //! here. If `UNSUPPORTED` in `endpoint.rs` contains the path, remove it there. This is the whole file

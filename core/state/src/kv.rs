@@ -155,7 +155,7 @@ pub enum Topic {
     Waiter(SessionId),
 }
 
-/// No table reacts to keys.
+/// Changes of keys are too frequent to be sent to all tables. The history of keys reads them from [`Effects`].
 #[derive(Clone, Debug)]
 pub enum Change {}
 

@@ -23,8 +23,9 @@
 //! # Where to start reading
 //!
 //! [`Store::apply`] executes log entries. [`table`] has the list of tables and the trait that they
-//! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`] and
-//! [`history`]. [`txn`] has the operations of transactions. [`watch`] parks blocking queries,
+//! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`],
+//! [`history`] (of health and leaders) and [`kv_history`] (of keys). [`txn`] has the operations of
+//! transactions, and [`restore`] those that restore a backup. [`watch`] parks blocking queries,
 //! [`change_log`] keeps the newest changes, and [`snapshot`] describes the format of snapshots.
 //!
 //! # Adding a table
@@ -33,8 +34,14 @@
 //!    `Table` that implements [`table::Table`], and its look-ups as methods of [`Reader`]. They check each
 //!    row with `Reader::sees`.
 //! 2. Declare the module here, and add a line with an unused number to `tables!` in `table.rs`.
-//! 3. For the tests, add its commands and its topic to `script.rs`, and its bytes to
-//!    `tests/formats.rs`.
+//! 3. If clients write its rows, add a [`restore::Part`] for them. Backups contain all tables, but a restore
+//!    writes only those parts.
+//! 4. For the tests, add its commands and its topic to `script.rs`, its look-ups to `reader/tests.rs`, and
+//!    its bytes to `tests/formats.rs`.
+//!
+//! A table reads no configuration, because that may differ between servers. The leader commits its settings
+//! as a command, in `Leadership::begin` of `tribune-core`. For deadlines, [`table::Table::expiry`] is
+//! sufficient. The documentation of `tribune-api` explains how to add endpoints.
 
 #![forbid(unsafe_code)]
 

@@ -9,6 +9,9 @@
 //!
 //! Later sources have priority: scalars are replaced, lists are appended, and maps are merged. All problems
 //! are reported at once, each with its origin, so that an operator can fix them before the next restart.
+//!
+//! A new setting needs a row in `key.rs`, a field in `runtime.rs`, and a line in `check.rs` that fills the
+//! field. `agent/settings.rs` passes it on to the core.
 
 mod address;
 mod check;

@@ -26,7 +26,7 @@ async function review() {
   const request = { method: "POST", body: new URLSearchParams(new FormData(editor)) };
   const page = document.hidden ? null : await load(`${editor.action}?do=review`, request).catch(() => null);
   if (number !== reviews || isSent) return;
-  if (page && $("#review", page)) morph($("#review"), $("#review", page));
+  if (page && $("#review", page)) show(page, "#review");
   reviewAfter(3000);
 }
 

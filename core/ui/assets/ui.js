@@ -27,7 +27,8 @@ const preference = (key, value) => {
 /** Attributes that the user changes, and that an update must not overwrite. */
 const OWNED = new Set(["open", "aria-selected"]);
 const isSame = (a, b) => a.nodeName === b.nodeName && (a.id || "") === (b.id || "");
-const isEdited = (element) => element === document.activeElement && element.matches("input:not([type=checkbox]), textarea, select");
+const isEdited = (element) =>
+  element === document.activeElement && element.matches("input:not([type=checkbox]), textarea, select");
 
 /** The first of `at` and its later siblings that is of the same kind. A note above a table can come and go. */
 function nextLike(child, at) {
@@ -73,10 +74,10 @@ function parse(html) {
 }
 const load = async (url, request) => parse(await (await fetch(url, request)).text());
 
-function show(html) {
-  const next = parse(html);
+/** Takes these parts from the page `next`. */
+function show(next, ...parts) {
   const focused = document.activeElement;
-  for (const part of ["main", ".side"]) if ($(part, next)) morph($(part), $(part, next));
+  for (const part of parts) if ($(part, next)) morph($(part), $(part, next));
   document.title = next.title;
   // A row that moves to another place loses the focus.
   if (focused.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
@@ -109,7 +110,7 @@ function prepare(page = document) {
     time.textContent = text;
   }
   // Health history is drawn in minutes since 1970. Move the visible window, so that it ends now.
-  const end = Math.floor((Date.now() + skew) / 60000);
+  const end = Math.floor((Date.now() + skew) / 60000) + 10; // A problem that has just begun needs room.
   for (const day of $$("svg.day", page)) day.setAttribute("viewBox", `${end - 1440} 0 1440 12`);
 }
 const localised = (text) =>
@@ -143,7 +144,7 @@ async function follow() {
       if (!answer.headers.has("X-Consul-Index")) throw answer.status;
       index = answer.headers.get("X-Consul-Index");
       skew = Date.parse(answer.headers.get("Date")) - Date.now() || 0;
-      show(html);
+      show(parse(html), "main", ".side");
       if ($("[data-unconfirmed]")) index = undefined;
       wait = 500; // Limits the rate in datacenters that change constantly.
     } catch {

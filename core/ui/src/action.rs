@@ -30,7 +30,7 @@ const ACTIONS: [(Action, &str, &str); 12] = [
     (Action::MaintenanceOn, "maintenance-on", "Start maintenance"),
     (Action::MaintenanceOff, "maintenance-off", "End maintenance"),
     (Action::Deregister, "deregister", "Deregister"),
-    (Action::RemoveNode, "remove-node", "Remove the node"),
+    (Action::RemoveNode, "remove-node", "Remove from the pool"),
     (Action::EndSessions, "end", "End sessions"),
     (Action::Transfer, "transfer", "Transfer leadership"),
     (Action::RemoveServer, "remove-server", "Remove a server"),

@@ -139,6 +139,14 @@ pub(crate) fn bytes(len: usize) -> String {
     }
 }
 
+/// A long duration, rounded down: `90 s`, `3 h`, `30 days`.
+pub(crate) fn period(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let units = [(86_400, "days"), (3_600, "h"), (60, "min")];
+    let (size, unit) = units.into_iter().find(|it| 2 * it.0 <= seconds).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}
+
 /// A short duration: `9 ms`, `1.1 ms`.
 pub(crate) fn milliseconds(duration: Duration) -> String {
     let micros = duration.as_micros();

@@ -193,7 +193,8 @@ impl Frame<'_> {
                                 aria-current=[(section == self.section).then_some("page")] {
                                 i class={ "icon i-" (section.icon()) } {} (section.name())
                                 @if let Some(count) = self.critical(section) {
-                                    span.count.crit aria-label={ (count) " critical" } { (count) }
+                                    @let label = format!("{count} with a critical check");
+                                    span.count.crit aria-label=(label) title=(label) { (count) }
                                 }
                             }
                         }

@@ -73,7 +73,7 @@ pub(crate) fn log(title: &str, events: &[Event<'_>]) -> Markup {
 }
 
 /// The minimum width of a period in the picture, in minutes.
-const PERIOD_MIN: u64 = 8;
+const PERIOD_MIN: u64 = 16;
 
 /// The end of the time axis, in minutes since 1970: the year 2160.
 const LAST_MINUTE: u64 = 100_000_000;

@@ -87,7 +87,7 @@ fn version(text: &str) -> Version<'_> {
         at: AT,
         author: Some(text.to_owned()),
         value: Some(text.as_bytes()),
-        previous: Some(b"old"),
+        previous: Some((Index(5), b"old")),
         is_creation: false,
         is_current: false,
     }
@@ -374,6 +374,12 @@ fn a_list_keeps_its_filter_when_its_order_changes() {
     let html = render(&services("web", &list));
     assert!(html.contains(r#"href="?filter=a%26b&amp;sort=size""#), "{html}");
     assert!(html.contains(r#"<input type="hidden" name="sort" value="name">"#), "{html}");
+}
+
+#[test]
+fn the_page_of_a_key_in_many_folders_stays_small() {
+    let html = render(&keys(&"a/".repeat(1_000), &List::default(), Pane::Absent));
+    assert!(html.len() < 500_000, "{} bytes", html.len());
 }
 
 proptest! {

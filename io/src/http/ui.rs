@@ -34,15 +34,26 @@ pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc
 }
 
 async fn page(request: &Request<'_>, api: &Api) -> Response {
-    let mut response = call(request, api).await;
-    if let Some(query) = ui::without_leader(request, &response) {
-        response = call(&Request { query: &query, ..request.clone() }, api).await;
-    }
+    let response = newest_page(request, api).await;
     let substitute = ui::without_datacenter(request, &api.agent.view().context, &response);
-    if let Some((path, query)) = substitute {
-        response = call(&Request { path: &path, query: &query, ..request.clone() }, api).await;
-    }
-    response
+    let Some((path, query)) = substitute else { return response };
+    newest_page(&Request { path: &path, query: &query, ..request.clone() }, api).await
+}
+
+/// A page that the leader has confirmed, or else one from any server.
+async fn newest_page(request: &Request<'_>, api: &Api) -> Response {
+    // During an outage, the operator must not wait for an election with each click.
+    let is_leaderless = {
+        let view = api.agent.view();
+        view.is_server && view.leader_addr.is_none() && ui::is_local(request, &view.context)
+    };
+    let at_once =
+        ui::without_leader(request, &Error::NoClusterLeader.into()).filter(|_| is_leaderless);
+    let query = at_once.as_deref().unwrap_or(request.query);
+    let request = Request { query, ..request.clone() };
+    let response = call(&request, api).await;
+    let Some(query) = ui::without_leader(&request, &response) else { return response };
+    call(&Request { query: &query, ..request.clone() }, api).await
 }
 
 async fn form(

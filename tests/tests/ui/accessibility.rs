@@ -10,7 +10,8 @@ use crate::{HISTORY, lock, register};
 
 /// Starts an agent with objects for all pages. Returns each page with a text that it shows.
 fn pages() -> (Agent, Vec<(String, &'static str)>) {
-    let agent = Agent::start(&["-dev", HISTORY]);
+    let dashboard = r#"-hcl=ui_config { dashboard_url_templates { service = "http://graphs/{{Service.Name}}" } }"#;
+    let agent = Agent::start(&["-dev", HISTORY, dashboard]);
     register(&agent, "web", "critical");
     lock(&agent);
     agent.put("/v1/kv/app/limits.json", r#"{ "a": [1, "old"] }"#);
@@ -47,6 +48,7 @@ fn pages_and_actions_work_without_javascript() {
         browser.wait_for(":root:not([data-script]) main", text);
     }
     browser.open("dc1/services/web#main");
+    browser.wait_for("[href='http://graphs/web']", "Dashboard");
     browser.tab_to("Select web");
     browser.press(" ");
     browser.act("Deregister", "", "Deregistered.");

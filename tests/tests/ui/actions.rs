@@ -30,12 +30,14 @@ fn a_client_agent_changes_objects_of_another_datacenter() {
     browser.act("End sessions", "", "have ended");
     assert_eq!(two.get("/v1/session/list").text(), "[]");
 
-    browser.open("dc2/nodes/c2#main");
+    browser.open("dc2/nodes?filter=c2");
+    browser.press("jxa");
     browser.act("Start maintenance", "", "has started");
     assert!(owner.get("/v1/agent/checks").text().contains("_node_maintenance"));
     owner.kill();
+    browser.open("dc2/nodes/c2");
     browser.press("a");
-    browser.act("Remove the node", "", "Removed.");
+    browser.act("Remove from the pool", "", "Removed.");
     browser.wait_for("h1", "No node");
     browser.press("gc");
     browser.wait_for("main", "c2 left");
@@ -77,7 +79,7 @@ fn change_keys(browser: &Browser, server: &Agent) {
     server.put("/v1/kv/app/colour", "red");
     browser.wait_for("#value", "red");
     browser.press("j");
-    browser.choose("Compare");
+    browser.choose("Revert");
     browser.wait_for(".diff", "blue");
     browser.choose("Restore this value");
     browser.wait_for(".note", "Restored.");
@@ -101,9 +103,15 @@ fn change_keys(browser: &Browser, server: &Agent) {
 
 #[test]
 fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
-    let mut cluster = Cluster::start(3);
-    let here = client("c1", "dc1", &cluster.servers[0]);
-    let Some(browser) = Browser::start(&here, true) else { return };
+    let mut cluster = Cluster { servers: Vec::new() };
+    for _ in 0..3 {
+        let server = cluster.prepare(&["-bootstrap-expect=3", "-ui"]);
+        cluster.servers[server].spawn();
+    }
+    cluster.wait_until_ready();
+    // The questions select the first follower by name, so the last server remains.
+    let here = &cluster.servers[2];
+    let Some(browser) = Browser::start(here, true) else { return };
     browser.open("dc1/cluster");
     browser.press("a");
     // The cursor is in front of `200ms`.
@@ -118,11 +126,10 @@ fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
 
     browser.press("a");
     browser.act("Remove a server", "", "Removed.");
-    let leader = cluster.leader();
-    assert_eq!(cluster.voters(leader), 2);
+    eventually("two voters remain", || cluster.voters(2) == 2);
     browser.wait_for("main", "does not survive");
 
-    cluster.servers[leader].kill();
+    cluster.servers[..2].iter_mut().for_each(Agent::kill);
     browser.wait_for(".note", "No leader in dc1");
     browser.wait_until("!document.querySelector('#actions')");
 }

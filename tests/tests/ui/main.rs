@@ -41,6 +41,8 @@ fn a_row_follows_the_health_of_its_service_and_keeps_the_focus() {
     let Some(browser) = Browser::start(&agent, true) else { return };
     ["api", "web"].iter().for_each(|it| register(&agent, it, "passing"));
     browser.open("dc1/services");
+    let is_compressed = "performance.getEntriesByType('navigation').map((it) => it.encodedBodySize < it.decodedBodySize)";
+    assert_eq!(browser.eval(is_compressed), json!([true]));
     browser.tab_to("web");
     register(&agent, "web", "critical");
     browser.wait_until(

@@ -25,6 +25,11 @@ pub fn without_leader(request: &Request<'_>, response: &Response) -> Option<Stri
     Some(params.join("&"))
 }
 
+/// Whether a request is for a page of this agent's datacenter.
+pub fn is_local(request: &Request<'_>, context: &Context) -> bool {
+    Path::parse(request.path).is_some_and(|it| it.datacenter == context.datacenter)
+}
+
 /// The path and the parameters of a page of this datacenter that replaces the page of another one, which does
 /// not answer. `None`: the response stays.
 pub fn without_datacenter(

@@ -132,11 +132,16 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
             )
         }
         ("kv", "create") => {
-            let name = fields.get("name").unwrap_or_default().trim().trim_start_matches('/');
+            let name = fields.get("name").unwrap_or_default().trim();
+            if name.starts_with('/') || is_folder(name.as_bytes()) {
+                return Err(Error::bad(
+                    "A key needs a name that neither starts nor ends with a slash",
+                ));
+            }
             let (key, links) =
                 ([&key, name.as_bytes()].concat(), Links::new(path.depth, &path.datacenter));
-            let page = if is_folder(&key) { links.key(&key) } else { links.edit(&key) };
-            Ok(Plan::Answer(Response::empty(303).with_header("Location", page)))
+
+            Ok(Plan::Answer(Response::empty(303).with_header("Location", links.edit(&key))))
         }
         _ => Err(no_such_form()),
     }

@@ -34,7 +34,7 @@ use tribune_ui::asset::Asset;
 pub use tribune_ui::page::RaftLog;
 use tribune_ui::{Action, Done, Health, Links, List, Order, Section, instance_anchor, key_path};
 
-pub use self::failure::{explain, without_datacenter, without_leader};
+pub use self::failure::{explain, is_local, without_datacenter, without_leader};
 pub use self::form::Form;
 use self::keys::KeysPage;
 pub use self::leader::{LeaderPage, LeaderView};
@@ -257,7 +257,7 @@ pub(crate) fn same_data(path: &str) -> Vec<String> {
     let paths: &[&str] = match section {
         "services" => &["/v1/catalog/service", "/v1/health/service"],
         "nodes" => &["/v1/catalog/node", "/v1/health/node"],
-        "kv" => &["/v1/kv"],
+        "kv" => &["/v1/kv", "/v1/history/versions"],
         "locks" => &["/v1/session/list"],
         "cluster" => &["/v1/operator/autopilot/state"],
         "datacenters" => &["/v1/catalog/datacenters"],

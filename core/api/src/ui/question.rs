@@ -16,7 +16,7 @@ use crate::evaluate::QueryContext;
 pub(super) enum Subject {
     /// The selected instances of a service. `None`: all.
     Instances(String, Option<BTreeSet<String>>),
-    Node(String),
+    Nodes(BTreeSet<String>),
     Sessions(BTreeSet<String>),
 }
 
@@ -43,7 +43,10 @@ impl Subject {
                 let selected = (!ask.has("all")).then_some(selected);
                 (Self::Instances(name, selected), &[MaintenanceOn, MaintenanceOff, Deregister])
             }
-            "nodes" => (Self::Node(name), &[MaintenanceOn, MaintenanceOff, RemoveNode]),
+            "nodes" => {
+                let names = if name.is_empty() { selected } else { BTreeSet::from([name]) };
+                (Self::Nodes(names), &[MaintenanceOn, MaintenanceOff, RemoveNode])
+            }
             _ => (Self::Sessions(selected), &[EndSessions]),
         };
         Ok((subject, action(ask, actions)?))
@@ -54,7 +57,7 @@ impl Subject {
             Self::Instances(name, selected) => {
                 (Section::Services, instances(name, selected.as_ref(), cx))
             }
-            Self::Node(name) => (Section::Nodes, node(name, cx)),
+            Self::Nodes(names) => (Section::Nodes, nodes(names, cx)),
             Self::Sessions(ids) => (Section::Locks, sessions(ids, cx)),
         };
         if action == Action::MaintenanceOn {
@@ -85,12 +88,16 @@ fn instances(name: &str, selected: Option<&BTreeSet<String>>, cx: &QueryContext<
     instances.unzip()
 }
 
-fn node(name: &str, cx: &QueryContext<'_>) -> Content {
-    let Some(found) = cx.snapshot.node_services(name).1 else { return Content::default() };
-    let name = &found.node.name;
-    let mut objects = vec![format!("Node {name}")];
-    objects.extend(found.services.iter().map(|it| format!("{} on {name}", it.id)));
-    (objects, vec![Field::hidden("object", name), Field::hidden("server", &cx.context.node)])
+fn nodes(names: &BTreeSet<String>, cx: &QueryContext<'_>) -> Content {
+    let nodes = names.iter().filter_map(|it| cx.snapshot.node_services(it).1).map(|it| {
+        let (name, count) = (&it.node.name, it.services.len());
+        let plural = if count == 1 { "" } else { "s" };
+        (format!("{name} with {count} service{plural}"), Field::hidden("object", name))
+    });
+    let (objects, mut fields): Content = nodes.unzip();
+    // A member of this datacenter's pool has to remove the nodes from it.
+    fields.push(Field::hidden("server", &cx.context.node));
+    (objects, fields)
 }
 
 fn sessions(ids: &BTreeSet<String>, cx: &QueryContext<'_>) -> Content {

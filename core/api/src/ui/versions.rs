@@ -59,7 +59,7 @@ impl History {
             at: it.time.or_else(|| cx.snapshot.time_of(it.index)),
             author: author(it),
             value: it.entry.as_ref().map(Entry::value),
-            previous: previous.and_then(|it| it.entry.as_ref()).map(Entry::value),
+            previous: previous.and_then(|it| Some((it.index, it.entry.as_ref()?.value()))),
             is_creation: it.entry.as_ref().is_some_and(|row| row.create() == it.index),
             is_current: cx.snapshot.kv_get(&it.key).1.is_some_and(|row| row.modify() == it.index),
         }

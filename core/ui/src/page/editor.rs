@@ -43,7 +43,9 @@ impl Editor<'_> {
                 // Browsers send all line ends of a form as `\r\n`.
                 @if self.text.contains("\r\n") { input type="hidden" name="newline" value="crlf"; }
                 div.head {
-                    label for="text" { "Value" }
+                    label for="text" {
+                        "Value of the " (if self.stored.is_some() { "existing" } else { "new" }) " key"
+                    }
                     div.end {
                         label.vh for="syntax" { "Syntax" }
                         select #syntax name="syntax" {

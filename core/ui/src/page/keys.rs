@@ -130,16 +130,18 @@ impl Keys<'_> {
     /// Links to the folders that contain the key.
     fn breadcrumbs(&self) -> Markup {
         let inner = self.key.strip_suffix(b"/").unwrap_or(self.key);
-        let ends = inner.iter().enumerate().filter(|(_, it)| **it == b'/').map(|(at, _)| at + 1);
+        let mut ends =
+            inner.iter().enumerate().filter(|(_, it)| **it == b'/').map(|(at, _)| at + 1);
         html! {
             @if !self.key.is_empty() {
                 a href=(self.frame.links.section(Section::Keys)) { "Keys" } " / "
-                @for end in ends {
+                @for end in ends.by_ref().take(BREADCRUMBS_MAX) {
                     a href=(self.frame.links.key(&self.key[..end])) {
                         (last_name(&self.key[..end]).trim_end_matches('/'))
                     }
                     " / "
                 }
+                @if ends.next().is_some() { "… / " }
             }
         }
     }
@@ -236,3 +238,6 @@ fn shell_word(text: &str) -> Cow<'_, str> {
     }
     format!("'{}'", text.replace('\'', r"'\''")).into()
 }
+
+/// The maximum number of links to parent folders. Their total length grows with the square of their number.
+const BREADCRUMBS_MAX: usize = 32;

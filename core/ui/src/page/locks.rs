@@ -5,7 +5,7 @@ use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
 use crate::action::Action;
-use crate::component::{copy, live_every, note, section, terminal, time};
+use crate::component::{copy, live_every, note, period, section, terminal, time};
 use crate::frame::Frame;
 use crate::list::List;
 
@@ -137,8 +137,8 @@ impl Locks<'_> {
                         @if let Some((left, all)) = lock.lifetime {
                             meter aria-label="Time left" max=(all.as_secs()) optimum=(all.as_secs())
                                 low=(all.as_secs() / 5) value=(left.as_secs()) {}
-                            (left.as_secs()) " s"
-                        } @else { span.soft { "–" } }
+                            (period(left))
+                        } @else { span.soft { "no TTL" } }
                     }
                     td.w2.r { (lock.token) }
                     td.r.soft[lock.waiting == 0] { (lock.waiting) }
@@ -166,6 +166,7 @@ impl Locks<'_> {
                 }
                 (self.frame.selection(&[Action::EndSessions]))
                 (self.list.pager(self.session_count, "session"))
+                p.page { "By default, a session expires twice its TTL after its last renewal." }
             }
         }
     }
@@ -181,7 +182,7 @@ impl Locks<'_> {
                     td { a href=(self.frame.links.node(session.node)) { (session.node) } }
                     td.w2 { (if session.deletes_keys { "delete" } else { "release" }) }
                     td.w2.soft.fill {
-                        @if !session.ttl.is_empty() { "not renewed within " (session.ttl) ", or " }
+                        @if !session.ttl.is_empty() { "not renewed (TTL " (session.ttl) "), or " }
                         @if session.checks.is_empty() { (session.node) " is removed" }
                         @else { (session.checks.join(" or ")) " fails" }
                     }

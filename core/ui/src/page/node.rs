@@ -98,7 +98,6 @@ impl Page for Node<'_> {
             div.cols {
                 div { (self.services()) (self.own_checks()) }
                 div {
-                    (log("History", &self.history))
                     @if !self.locks.is_empty() { (section("locks", "Locks", &self.locks())) }
                     @if !self.meta.is_empty() {
                         section aria-labelledby="meta" {
@@ -108,6 +107,7 @@ impl Page for Node<'_> {
                             }
                         }
                     }
+                    (log("History", &self.history))
                 }
             }
             (terminal(&[

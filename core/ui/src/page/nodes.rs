@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
+use crate::action::Action;
 use crate::component::{Problem, copy, live, milliseconds, problems, terminal, time};
 use crate::frame::Frame;
 use crate::link::segment;
@@ -88,6 +89,7 @@ impl Page for Nodes<'_> {
         let total = self.list.total(self.counts);
         html! {
             div.top { h1 { "Nodes" } div.end { (live()) } }
+            (self.frame.result())
             (self.list.controls(self.counts, "nodes", "Name, address or expression"))
             @if let Some(why) = &self.invalid_filter { (invalid_filter(why)) }
             @if self.rows.is_empty() {
@@ -96,6 +98,7 @@ impl Page for Nodes<'_> {
                 table {
                     thead {
                         tr {
+                            th.select { span.vh { "Select" } }
                             (self.list.column("Node", Order::Name))
                             (self.list.column("Checks", Order::Size))
                             th.w2 { "Address" }
@@ -107,6 +110,7 @@ impl Page for Nodes<'_> {
                     }
                     @for row in &self.rows { (self.row(row)) }
                 }
+                (self.frame.selection(&[Action::MaintenanceOn, Action::MaintenanceOff, Action::RemoveNode]))
                 (self.list.pager(total, "node"))
             }
             (terminal(&[
@@ -123,19 +127,21 @@ impl Nodes<'_> {
         html! {
             tbody id={ "n-" (segment(row.name)) } data-state=(health.class()) {
                 tr {
+                    td { (self.frame.checkbox(row.name, row.name)) }
                     td {
                         a.name href=(self.frame.links.node(row.name)) { (health.symbol()) (row.name) }
                     }
                     td { (row.checks.bars()) }
                     td.w2 { code { (row.address) } " " (copy(row.address, "address")) }
                     td.w2.soft {
-                        (row.agent.role.word()) @if row.agent.has_failed { ", " span.crit-ink { "failed" } }
+                        span.tag[row.agent.role == Role::Server] { (row.agent.role.word()) }
+                        @if row.agent.has_failed { ", " span.crit-ink { "failed" } }
                     }
                     td.w3.soft { (row.agent.version) }
                     td.w2.r.soft { @if let Some(it) = row.agent.distance { (milliseconds(it)) } }
                     td.r.soft { (time(row.changed)) }
                 }
-                (problems(&row.problems, 7))
+                (problems(&row.problems, 8))
             }
         }
     }

@@ -124,7 +124,7 @@ const fn effect(action: Action) -> &'static str {
              returns only if its agent is down now, or reads it from a configuration file again."
         }
         Action::RemoveNode => {
-            "The node is removed from the pool and the catalog, and its sessions end. An agent that \
+            "These nodes leave the pool and the catalog, and their sessions end. An agent that \
              still runs rejoins, so stop it first."
         }
         Action::EndSessions => {
@@ -139,7 +139,7 @@ const fn effect(action: Action) -> &'static str {
         Action::Autopilot => {
             "Autopilot promotes new servers once they are stable, and removes failed ones."
         }
-        Action::CreateKey => "Slashes in the name create folders.",
+        Action::CreateKey => "A name such as app/colour also creates its folder.",
         Action::CopyKey => "The copy replaces a key with the same name there.",
         Action::DeleteFolder => {
             "All keys in the folder are deleted. They can be restored only if the folder has a history."

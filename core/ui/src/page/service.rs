@@ -234,8 +234,8 @@ impl Service<'_> {
                     dt { "Ports" }
                     dd { @if ports.is_empty() { "none" } @else { (ports.join(", ")) } }
                     @if let Some((passing, warning)) = self.weights {
-                        dt { "Weights" }
-                        dd { (passing) " passing, " (warning) " warning" }
+                        dt { "DNS weight" }
+                        dd { (passing) ", or " (warning) " during a warning" }
                     }
                     @if !self.meta.is_empty() {
                         dt { "Meta" }
@@ -247,7 +247,8 @@ impl Service<'_> {
                     }
                     @if let Some(folder) = &self.config {
                         dt { "Keys" }
-                        dd { a href=(self.frame.links.key(folder.as_bytes())) { (folder) } }
+                        @let link = self.frame.links.key(folder.as_bytes());
+                        dd { a href=(link) { (folder) } ", " a href={ (link) "?history" } { "their changes" } }
                     }
                 }
             }

@@ -7,7 +7,7 @@ use tribune_base::time::{Duration, WallTime};
 
 use super::keys::Keys;
 use super::value::{as_text, show};
-use crate::component::{ago, bytes, hidden, section};
+use crate::component::{ago, bytes, hidden, period, section};
 use crate::diff::{difference, summary};
 use crate::list::List;
 
@@ -37,8 +37,8 @@ pub struct Version<'a> {
     pub author: Option<String>,
     /// `None`: the change deleted the key.
     pub value: Option<&'a [u8]>,
-    /// The value before the change, if the history has one.
-    pub previous: Option<&'a [u8]>,
+    /// The index and the value before the change, if the history has one.
+    pub previous: Option<(Index, &'a [u8])>,
     /// Whether the change created the key.
     pub is_creation: bool,
     /// Whether the key has this version now.
@@ -92,12 +92,12 @@ impl Comparison<'_> {
         let old = self.version.value.unwrap_or_default();
         let texts = as_text(old).zip(as_text(self.current.unwrap_or_default()));
         let changes = html! {
-            @match texts.and_then(|(old, new)| difference(old, new)) {
-                _ if self.current.is_none() => p { "The key was deleted." },
+            @match texts.and_then(|(old, new)| difference(new, old)) {
+                _ if self.current.is_none() => p { "The key was deleted, and is created again." },
                 _ if self.current == Some(old) => p { "The current value is the same." },
                 Some((_, lines)) => {
                     (lines)
-                    p.page { "Lines with − are in the earlier value, lines with + in the current one." }
+                    p.page { "Lines with − are in the current value, lines with + in the earlier one." }
                 }
                 None => p { "The values are binary or too long to compare." },
             }
@@ -111,7 +111,7 @@ impl Comparison<'_> {
                 div.end { (page.frame.if_writable(self.restore.form("Restore this value", "main"))) }
             }
             (show(page.key, old))
-            (section("changes", "Changes since then", &changes))
+            (section("changes", "What restoring changes", &changes))
         }
     }
 }
@@ -145,7 +145,10 @@ impl Version<'_> {
         html! {
             tbody {
                 tr {
-                    td { @if let Some(at) = self.at { (ago(at)) } }
+                    td {
+                        @if let Some(at) = self.at { (ago(at)) }
+                        @if self.is_current { " " span.tag.only-wide { "current" } }
+                    }
                     td.w2.soft { (self.author.as_deref().unwrap_or_default()) }
                     td.fill.change {
                         @if self.key != page.key { p { a href=(link) { (String::from_utf8_lossy(self.key)) } } }
@@ -153,9 +156,10 @@ impl Version<'_> {
                     }
                     td.w3.soft { (self.index) }
                     td.r.soft {
-                        @if self.is_current { "current" }
-                        @else if self.value.is_some() {
-                            a href={ (link) "?version=" (self.index) } { "Compare, restore" }
+                        @if !self.is_current && self.value.is_some() {
+                            a href={ (link) "?version=" (self.index) } { "Compare" }
+                        } @else if let Some((index, _)) = self.previous {
+                            a href={ (link) "?version=" (index) } { "Revert…" }
                         }
                     }
                 }
@@ -166,7 +170,7 @@ impl Version<'_> {
     fn change(&self) -> Markup {
         let lines = |old, new| summary(as_text(old)?, as_text(new)?);
         html! {
-            @match (self.previous, self.value) {
+            @match (self.previous.map(|it| it.1), self.value) {
                 (_, None) => "deleted",
                 (None, _) if self.is_creation => "created",
                 (None, _) => "oldest known value",
@@ -177,12 +181,5 @@ impl Version<'_> {
                 }
             }
         }
-    }
-}
-
-fn period(age: Duration) -> String {
-    match age.as_secs() / 86_400 {
-        0 | 1 => tribune_base::duration::format(age),
-        days => format!("{days} days"),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tribune_state::{Check, Reader, Status, aggregate, catalog};
 use tribune_ui::page::{Absent, Agent, Role};
@@ -16,6 +17,8 @@ use crate::evaluate::QueryContext;
 pub(super) struct Unhealthy<'a> {
     /// The unhealthy instances, by the name of their service in lower case, and then by node and id.
     services: BTreeMap<catalog::Name, BTreeMap<(&'a str, &'a str), Health>>,
+    /// The failing checks of the instances and their nodes, by the name of the service in lower case.
+    checks: BTreeMap<catalog::Name, Vec<&'a Check>>,
     /// The worst health of the checks on each node, without those that pass.
     pub(super) nodes: BTreeMap<&'a str, Health>,
 }
@@ -23,27 +26,30 @@ pub(super) struct Unhealthy<'a> {
 impl<'a> Unhealthy<'a> {
     /// Reads the failing checks only, because most checks pass.
     pub(super) fn new(snapshot: Reader<'a>) -> Self {
-        let mut it = Self { services: BTreeMap::new(), nodes: BTreeMap::new() };
+        let mut it =
+            Self { services: BTreeMap::new(), checks: BTreeMap::new(), nodes: BTreeMap::new() };
         for status in [Status::Warning, Status::Critical] {
             for check in snapshot.checks_in_state(Some(status)).1 {
                 let health = check_health(check);
                 let worst = it.nodes.entry(&check.node).or_insert(health);
                 *worst = health.max(*worst);
                 if !check.is_of_node() {
-                    it.add(&check.service_name, &check.node, &check.service_id, health);
+                    it.add(&check.service_name, check, &check.service_id, health);
                     continue;
                 }
                 let services = snapshot.node_services(&check.node).1;
                 for service in services.into_iter().flat_map(|it| it.services) {
-                    it.add(&service.name, &check.node, &service.id, health);
+                    it.add(&service.name, check, &service.id, health);
                 }
             }
         }
         it
     }
 
-    fn add(&mut self, service: &str, node: &'a str, id: &'a str, health: Health) {
-        let instances = self.services.entry(catalog::fold(service)).or_default();
+    fn add(&mut self, service: &str, check: &'a Check, id: &'a str, health: Health) {
+        let (service, node) = (catalog::fold(service), check.node.as_str());
+        self.checks.entry(Arc::clone(&service)).or_default().push(check);
+        let instances = self.services.entry(service).or_default();
         let worst = instances.entry((node, id)).or_insert(health);
         // Maintenance explains all other failures of an instance.
         if *worst != Health::Maintenance {
@@ -58,6 +64,11 @@ impl<'a> Unhealthy<'a> {
         unhealthy.for_each(|it| counts.add(*it, 1));
         counts.add(Health::Passing, len.saturating_sub(counts.total()));
         counts
+    }
+
+    /// The checks that make instances of a service unhealthy.
+    pub(super) fn checks(&self, service: &str) -> &[&'a Check] {
+        self.checks.get(service).map_or(&[], Vec::as_slice)
     }
 
     fn critical_services(&self) -> usize {

@@ -26,13 +26,13 @@ pub(super) fn render(
     let Some(first) = instances.first().map(|it| it.service) else {
         let names = cx.snapshot.service_sizes().map(|it| &**it.0);
         let title = format!("No service has the name {name}");
-        let history = events(&changes(name, &[], cx), &[], cx);
+        let history = events(&changes(name, BTreeSet::new(), cx), &[], cx);
         return absent(frame, title, history, name, names, |links, it| links.service(it));
     };
     let mut counts = Counts::default();
     let status = |it: &HealthInstance<'_>| health(aggregate(it.checks.iter().copied()));
     instances.iter().for_each(|it| counts.add(status(it), 1));
-    let history = changes(name, &instances, cx);
+    let history = changes(name, instances.iter().map(|it| &*it.node.name).collect(), cx);
     let versions = versions(&instances, status);
     instances.sort_by_cached_key(|it| Reverse(status(it)));
     let shown = list.on_page(instances.iter());
@@ -98,13 +98,12 @@ fn dashboard(service: &str, cx: &QueryContext<'_>) -> Option<String> {
     Some(values.iter().fold(template, |url, (name, value)| url.replace(name, &segment(value))))
 }
 
-/// The changes of all checks that the health of a service depends on.
+/// The changes of all checks that the health of a service on these `nodes` depends on.
 pub(super) fn changes<'a>(
     name: &str,
-    instances: &[HealthInstance<'_>],
+    nodes: BTreeSet<&str>,
     cx: &QueryContext<'a>,
 ) -> Vec<&'a HealthChange> {
-    let nodes: BTreeSet<_> = instances.iter().map(|it| &it.node.name).collect();
     let of_nodes = nodes.into_iter().flat_map(|it| cx.snapshot.node_history(it));
     // A node joins before it has instances.
     let of_nodes = of_nodes.filter(|it| (it.old, it.new) != (None, Some(Status::Passing)));

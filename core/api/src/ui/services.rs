@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tribune_state::{HealthInstance, Status, catalog};
+use tribune_state::{Check, catalog};
 use tribune_ui::page::{ServiceRow, Services};
 use tribune_ui::{Counts, List, Order, Section};
 
@@ -46,27 +46,20 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
         Order::Size => found.sort_by_key(|it| Reverse(it.instances.total())),
     }
     let shown = list.on_page(found.iter());
-    let rows: Vec<_> = shown.map(|it| (it, cx.snapshot.health_service(it.name).1)).collect();
     tribune_ui::render(&Services {
         frame: frame(place, Section::Services, &unhealthy, cx),
         list,
         invalid_filter,
         has_services,
         counts,
-        rows: rows.iter().map(|(found, instances)| row(found, instances, cx)).collect(),
+        rows: shown.map(|it| row(it, unhealthy.checks(it.name), cx)).collect(),
     })
 }
 
-fn row<'a>(
-    found: &Found<'a>,
-    instances: &'a [HealthInstance<'a>],
-    cx: &QueryContext<'_>,
-) -> ServiceRow<'a> {
-    let changes = changes(found.name, instances, cx);
-    let checks = instances.iter().flat_map(|it| it.checks.iter().copied());
-    let named = instances
-        .iter()
-        .flat_map(|it| it.checks.iter().map(move |check| (it.node.name.as_str(), *check)));
+fn row<'a>(found: &Found<'a>, failing: &[&'a Check], cx: &QueryContext<'a>) -> ServiceRow<'a> {
+    let (_, instances) = cx.snapshot.service(found.name);
+    let changes = changes(found.name, instances.iter().map(|it| &*it.node.name).collect(), cx);
+    let named = failing.iter().map(|it| (it.node.as_str(), *it));
     let newest = instances.iter().map(|it| it.service.modify).max();
     let newest = newest.and_then(|it| cx.snapshot.time_of(it));
     let tags: BTreeSet<_> = instances.iter().flat_map(|it| &it.service.tags).collect();
@@ -76,7 +69,7 @@ fn row<'a>(
         instances: found.instances,
         problems: problems(named),
         changed: changes.iter().map(|it| it.at).max().max(newest),
-        day: periods(&changes, checks.filter(|it| it.status != Status::Passing)),
+        day: periods(&changes, failing.iter().copied()),
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
             [Some(old), _] if old.lock().is_some() => {}
             [old, Some(saved)] => {
                 let saved = saved.parts();
-                let before = old.map_or(saved, Entry::parts);
+                let before = old.map_or_else(|| Parts::absent(saved.key), Entry::parts);
                 let ttl = saved.expiry.map(|it| it.due.since(backup.clock));
                 let expiry =
                     ttl.map(|ttl| Expiry { due: tx.state.clock + ttl, at: tx.stamp + ttl });
@@ -45,4 +45,17 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
             [_, None] => apply_difference(tx, rows),
         }
     }
+}
+
+#[test]
+fn a_lock_index_that_would_overflow_is_not_restored() {
+    use crate::table::Effects;
+    use tribune_base::id::Index;
+
+    let mut backup = Snapshot { index: Index(5), ..Snapshot::default() };
+    let row = Parts { lock_index: u64::MAX, ..Parts::absent(b"a") };
+    backup.kv.put(None, row, &mut Effects::new(Index(5)));
+    let (mut state, effects) = (Snapshot::default(), Effects::new(Index(6)));
+    restore_keys(&mut Tx { state: &mut state, stamp: Default::default(), effects }, &backup);
+    assert_eq!(state.kv.get(b"a").map(Entry::lock_index), Some(5));
 }

@@ -153,7 +153,7 @@ impl Agent {
 
     /// The next output. `None`: the caller can wait for the next input.
     pub fn poll_output(&mut self) -> Option<Output> {
-        if !self.cx.has_output() {
+        if !self.cx.has_output() && self.cx.take_unsettled() {
             self.settle();
             if let Some(server) = &self.server {
                 server.check_invariants(&self.cx);

@@ -24,6 +24,8 @@ use crate::rpc::{self, Call, CallId, Forward, Recipient, Request, RpcError};
 pub(crate) struct Cx {
     config: Config,
     now: Instant,
+    /// Whether the components may have events for each other, because there was an input.
+    is_unsettled: bool,
     outputs: VecDeque<Output>,
     /// For timers and load balancing. The shell draws ids and secrets from the operating system.
     pub(crate) rng: Rng,
@@ -39,6 +41,7 @@ impl Cx {
             calls: Calls::new(calls_rng.draw()),
             config,
             now,
+            is_unsettled: true,
             outputs: VecDeque::new(),
             rng,
             pending: PendingRequests::default(),
@@ -62,6 +65,12 @@ impl Cx {
     pub(crate) fn advance(&mut self, now: Instant) {
         assert!(self.now <= now, "the time went back");
         self.now = now;
+        self.is_unsettled = true;
+    }
+
+    /// Returns whether a step has begun since the last call.
+    pub(crate) fn take_unsettled(&mut self) -> bool {
+        std::mem::take(&mut self.is_unsettled)
     }
 
     pub(crate) fn push(&mut self, output: Output) {

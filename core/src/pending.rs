@@ -147,8 +147,8 @@ pub(crate) enum Proposer {
 /// All requests without a reply.
 #[derive(Debug, Default)]
 pub(crate) struct PendingRequests {
-    /// What each request waits for, and its deadline.
-    pending: BTreeMap<RequestId, (Pending, Instant)>,
+    /// What each request waits for, and its deadline. The map moves its values often, so they are boxed.
+    pending: BTreeMap<RequestId, (Box<Pending>, Instant)>,
     /// Invariant: exactly the deadlines of `pending` that are not [`Instant::NEVER`].
     deadlines: BTreeSet<(Instant, RequestId)>,
     /// How many requests wait for `Pending::Apply`. With this, a commit costs nothing while there are none.
@@ -161,7 +161,7 @@ impl PendingRequests {
     /// Stores what a request waits for, until `deadline`.
     pub(crate) fn wait(&mut self, id: RequestId, pending: Pending, deadline: Instant) {
         self.count(&pending, 1);
-        let before = self.pending.insert(id, (pending, deadline));
+        let before = self.pending.insert(id, (Box::new(pending), deadline));
         assert!(before.is_none(), "{id:?} waits for two things");
         if deadline != Instant::NEVER {
             self.deadlines.insert((deadline, id));
@@ -190,7 +190,7 @@ impl PendingRequests {
         let (pending, deadline) = self.pending.remove(&id)?;
         self.deadlines.remove(&(deadline, id));
         self.count(&pending, -1);
-        Some(pending)
+        Some(*pending)
     }
 
     fn count(&mut self, pending: &Pending, change: isize) {
@@ -249,7 +249,7 @@ impl PendingRequests {
 
     /// Whether a request waits for a change of the state.
     pub(crate) fn is_parked(&self, id: RequestId) -> bool {
-        matches!(self.pending.get(&id), Some((Pending::Change(_), _)))
+        self.pending.get(&id).is_some_and(|(it, _)| matches!(**it, Pending::Change(_)))
     }
 
     /// Whether a request has no reply.
@@ -264,7 +264,7 @@ impl PendingRequests {
 
     /// The number of requests that wait for a change of the state.
     pub(crate) fn count_changes(&self) -> usize {
-        self.pending.values().filter(|(it, _)| matches!(it, Pending::Change(_))).count()
+        self.pending.values().filter(|(it, _)| matches!(**it, Pending::Change(_))).count()
     }
 
     /// The requests whose deadline has passed.

@@ -8,9 +8,10 @@
 
 mod snapshots;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::id::LogId;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
 use tribune_core::{
     Agent, Answer, Input, Output, PoolKind, RenderJob, Rendered, RequestId, ViewVersion,
@@ -135,7 +136,7 @@ pub struct Driver<W, S, C, N: Net> {
     render_jobs: Arc<Semaphore>,
     /// The clients that wait for a reply.
     clients: BTreeMap<RequestId, Client>,
-    outputs: Vec<Output>,
+    outputs: VecDeque<Output>,
     /// The version of the published view.
     version: Option<ViewVersion>,
 }
@@ -229,7 +230,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             edge,
             render_jobs: Arc::new(Semaphore::new(RENDER_JOBS_MAX)),
             clients: BTreeMap::new(),
-            outputs: Vec::new(),
+            outputs: VecDeque::new(),
             version: None,
         };
         (driver, handle)
@@ -263,6 +264,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     async fn run_until_stopped(&mut self) -> Stopped {
         let mut requests = Vec::with_capacity(BATCH_MAX);
         let mut received = Vec::with_capacity(RECEIVED_MAX);
+        let (clock, mut deadline) = (self.clock, None);
+        let mut timer = pin!(clock.sleep_until(Instant::NEVER));
         loop {
             // Execute all outputs before waiting. An output that stays behind would be delayed until the
             // next input.
@@ -274,12 +277,19 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 tokio::task::yield_now().await;
             }
 
+            // Most inputs leave the next deadline as it is, so the timer is kept.
+            let next = self.agent.poll_timeout();
+            if deadline.replace(next) != Some(next) {
+                timer.set(clock.sleep_until(next));
+            }
+
             // `biased` polls the branches in this order. Without it, tokio starts at a random branch, which
             // does not follow from the seed of a simulation. The most urgent input comes first: a late
             // heartbeat can cause an election.
             tokio::select! {
                 biased;
-                () = self.clock.sleep_until(self.agent.poll_timeout()) => {
+                () = &mut timer => {
+                    deadline = None;
                     self.agent.handle_timeout(self.clock.now());
                 }
                 Some(event) = self.wal_events.recv() => {
@@ -495,7 +505,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 self.measure(batch);
                 self.wal.submit(raft_log::batch(batch));
             } else {
-                self.outputs.push(output);
+                self.outputs.push_back(output);
             }
         }
         // Publish the view before any reply, so that a client sees its own write in its next read.
@@ -508,7 +518,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             self.raft_times.applied(now, version.applied, version.leads, meter);
         }
         let mut stop = false;
-        for output in std::mem::take(&mut self.outputs) {
+        while let Some(output) = self.outputs.pop_front() {
             stop |= matches!(output, Output::Stop);
             self.execute(output);
         }

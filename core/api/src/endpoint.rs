@@ -152,12 +152,7 @@ struct Route {
 
 /// Finds the endpoint of a path that is still percent-encoded.
 fn find(path: &str) -> Result<Found<'_>, Error> {
-    // A client with an invalid escape must get an error. Otherwise its mistake would become part of
-    // a key.
-    if let Some(escape) = invalid_escape(path) {
-        return Err(Error::bad(format!("invalid URL escape {escape:?}")));
-    }
-    let decoded: Cow<'_, [u8]> = percent_decode_str(path).into();
+    let decoded = decode(path)?;
     if !is_printable(&decoded) {
         return Err(Error::UnprintablePath);
     }
@@ -177,6 +172,18 @@ fn find(path: &str) -> Result<Found<'_>, Error> {
     match module.iter().find(|(_, it, _)| it.strip_suffix('/') == Some(path)) {
         Some((_, path, _)) => Ok(Found::Moved((*path).to_owned())),
         None => Err(unsupported(path)),
+    }
+}
+
+/// Replaces the escapes in a path.
+fn decode(path: &str) -> Result<Cow<'_, [u8]>, Error> {
+    if !path.contains('%') {
+        return Ok(Cow::Borrowed(path.as_bytes()));
+    }
+    // A client with an invalid escape must get an error. Otherwise its mistake would become part of a key.
+    match invalid_escape(path) {
+        Some(escape) => Err(Error::bad(format!("invalid URL escape {escape:?}"))),
+        None => Ok(percent_decode_str(path).into()),
     }
 }
 

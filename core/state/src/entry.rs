@@ -62,10 +62,11 @@ pub enum DecodeError {
 impl Entry {
     /// The bytes for the log: the version of the format, and the entry.
     pub fn encode(&self) -> Bytes {
-        let mut buf = Vec::with_capacity(128);
+        // Most entries fit without growing. The log keeps a copy without spare capacity.
+        let mut buf = Vec::with_capacity(1_000);
         cbor::encode_to(&mut buf, &VERSION);
         cbor::encode_to(&mut buf, self);
-        buf.into()
+        Bytes::copy_from_slice(&buf)
     }
 
     /// Reads what [`encode`](Self::encode) wrote.

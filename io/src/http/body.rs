@@ -33,7 +33,7 @@ pub(super) async fn collect(
     let mut bytes = BytesMut::new();
     let mut first = Bytes::new();
     let (mut deadline, mut len_next) = (Instant::now() + BODY_PAUSE_MAX, BODY_STEP as u64);
-    loop {
+    while !body.is_end_stream() {
         let frame = timeout_at(deadline, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
         let Some(frame) = frame.map_err(|_| Error::BodyTooSlow)? else { break };
         let frame = frame.map_err(|_| Error::bad("the body ended early"))?;

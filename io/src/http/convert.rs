@@ -26,27 +26,63 @@ pub(super) fn method(method: &hyper::Method) -> Method {
     }
 }
 
-/// Returns the value of `X-Consul-Token`, or else the bearer token of `Authorization`. The name of the scheme
-/// is case-insensitive.
-pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
-    if let Some(token) = headers.get("x-consul-token") {
-        return token.to_str().ok();
-    }
-    let (scheme, token) = text(headers, header::AUTHORIZATION)?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+/// The headers that matter for every request. One pass over all headers is faster than a look-up of each.
+#[derive(Debug, Default)]
+pub(super) struct RequestHeaders<'a> {
+    token: Option<&'a str>,
+    authorization: Option<&'a str>,
+    accept: Option<&'a str>,
+    forwarded_for: Option<&'a str>,
+    last_event_id: Option<&'a str>,
 }
 
-/// Returns the parameters of a request. A browser that reconnects to an event stream (`EventSource`) repeats
-/// the same URL and adds headers. These headers become the parameters `index` and `stream`.
-pub(super) fn parameters(head: &http::request::Parts) -> Cow<'_, str> {
-    let query = head.uri.query().unwrap_or_default();
-    let accepted = text(&head.headers, header::ACCEPT);
-    if !accepted.is_some_and(|it| it.contains("text/event-stream")) {
-        return Cow::Borrowed(query);
+impl<'a> RequestHeaders<'a> {
+    /// Finds the first value of each header that is text.
+    pub(super) fn new(headers: &'a HeaderMap) -> Self {
+        let mut found = Self::default();
+        for (name, value) in headers {
+            let field = match name.as_str() {
+                "x-consul-token" => &mut found.token,
+                "authorization" => &mut found.authorization,
+                "accept" => &mut found.accept,
+                "x-forwarded-for" => &mut found.forwarded_for,
+                "last-event-id" => &mut found.last_event_id,
+                _ => continue,
+            };
+            *field = field.or_else(|| value.to_str().ok());
+        }
+        found
     }
-    let index = text(&head.headers, "last-event-id").and_then(|it| it.parse::<u64>().ok());
-    let index = index.map_or_else(String::new, |it| format!("index={it}&"));
-    Cow::Owned(format!("{index}stream&{query}"))
+
+    /// Returns the value of `X-Consul-Token`, or else the bearer token of `Authorization`. The name of the
+    /// scheme is case-insensitive.
+    pub(super) fn token(&self) -> Option<&'a str> {
+        self.token.or_else(|| {
+            let (scheme, token) = self.authorization?.split_once(' ')?;
+            scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+        })
+    }
+
+    /// Returns the parameters of a request. A browser that reconnects to an event stream (`EventSource`)
+    /// repeats the same URL and adds headers. These headers become the parameters `index` and `stream`.
+    pub(super) fn parameters(&self, query: &'a str) -> Cow<'a, str> {
+        if !self.accept.is_some_and(|it| it.contains("text/event-stream")) {
+            return Cow::Borrowed(query);
+        }
+        let index = self.last_event_id.and_then(|it| it.parse::<u64>().ok());
+        let index = index.map_or_else(String::new, |it| format!("index={it}&"));
+        Cow::Owned(format!("{index}stream&{query}"))
+    }
+
+    /// Returns the first address in `X-Forwarded-For`.
+    pub(super) fn forwarded_for(&self) -> Option<IpAddr> {
+        self.forwarded_for?.split(',').next()?.trim().parse().ok()
+    }
+
+    /// Returns whether the `Accept` header starts with `text/plain`.
+    pub(super) fn wants_text(&self) -> bool {
+        self.accept.is_some_and(|it| it.trim_start().starts_with("text/plain"))
+    }
 }
 
 /// Returns the headers that identify the page that has sent the request.
@@ -56,16 +92,6 @@ pub(super) fn sender(headers: &HeaderMap) -> Sender<'_> {
         origin: text(headers, header::ORIGIN),
         host: text(headers, header::HOST),
     }
-}
-
-/// Returns the first address in `X-Forwarded-For`.
-pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
-    text(headers, "x-forwarded-for")?.split(',').next()?.trim().parse().ok()
-}
-
-/// Returns whether the `Accept` header starts with `text/plain`.
-pub(super) fn wants_text(headers: &HeaderMap) -> bool {
-    text(headers, header::ACCEPT).is_some_and(|it| it.trim_start().starts_with("text/plain"))
 }
 
 /// Returns whether `Accept-Encoding` lists `gzip` without a weight, as all browsers do.
@@ -80,17 +106,17 @@ fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
 }
 
 /// Returns the response for hyper. `later_pieces` follow the body of `response`. `configured` are the
-/// additional headers from the configuration. `is_head`: the response has no body, because the method is
-/// `HEAD`.
+/// additional headers from the configuration. `request` is the head of the request, whose memory for headers
+/// is used again.
 pub(super) fn response(
     Answer { response, pieces }: Answer,
     later_pieces: Option<LaterPieces>,
     configured: &[(String, String)],
-    is_head: bool,
+    request: http::request::Parts,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
     let body = match (pieces, later_pieces) {
-        _ if is_head => Body::Full(Bytes::new()),
+        _ if request.method == hyper::Method::HEAD => Body::Full(Bytes::new()),
         (Some(pieces), _) => Body::List(pieces),
         (None, Some(later)) => Body::Stream { first: response.body, later },
         (None, None) => Body::Full(response.body),
@@ -99,7 +125,8 @@ pub(super) fn response(
     *out.status_mut() =
         hyper::StatusCode::from_u16(response.status).expect("the API uses known status codes");
     let headers = out.headers_mut();
-    headers.reserve(8);
+    *headers = request.headers;
+    headers.clear();
     let content = match response.content {
         Content::None => None,
         Content::Json => Some("application/json"),

@@ -178,10 +178,11 @@ async fn handle(
     let path = match api.admission.locate(head.uri.path()) {
         Ok(path) => path,
         Err(response) => {
-            return convert::response(response.into(), None, &api.headers, false, guard);
+            return convert::response(response.into(), None, &api.headers, head, guard);
         }
     };
-    let parameters = convert::parameters(&head);
+    let headers = convert::RequestHeaders::new(&head.headers);
+    let parameters = headers.parameters(head.uri.query().unwrap_or_default());
     let is_value = head.uri.path().starts_with("/v1/kv/");
     let (body_max, setting) = if is_value {
         (api.agent.view().context.kv_value_max as u64, "limits.kv_max_value_size")
@@ -203,11 +204,11 @@ async fn handle(
                 method,
                 path: &path,
                 query: &parameters,
-                token: convert::token(&head.headers).map(Secret),
+                token: headers.token().map(Secret),
                 body,
                 remote,
-                forwarded_for: convert::forwarded_for(&head.headers),
-                wants_text: convert::wants_text(&head.headers),
+                forwarded_for: headers.forwarded_for(),
+                wants_text: headers.wants_text(),
                 agent: None,
             };
             match api.admission.admit(&request) {
@@ -234,7 +235,7 @@ async fn handle(
     };
     let status = answer.response.status;
     debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
-    convert::response(answer, later, &api.headers, method == Method::Head, guard)
+    convert::response(answer, later, &api.headers, head, guard)
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.

@@ -11,19 +11,20 @@
 //! # Where to start reading
 //!
 //! [`endpoint`] has the list of modules, one for each URL prefix. `health.rs` is a typical one. The
-//! DNS zone is in [`dns`]. Each status code other than 200 comes from [`error`].
+//! DNS zone is in [`dns`]. Errors get their status codes in [`error`].
 //!
 //! # How to add an endpoint
 //!
 //! 1. Add a line to `ENDPOINTS` in the module of its URL prefix: method, path, and a function that
 //!    makes a plan.
 //! 2. For a new query, add a variant to the module's `Query`, its topic and its answer. `object!`
-//!    writes rows as JSON.
+//!    writes rows as JSON. The defaults of `Evaluate` suit lists of services: return `false` from
+//!    `is_discovery` for other data, and from `is_cacheable` for single rows.
 //! 3. Add requests to `tests/testdata`. `UPDATE_GOLDEN=1 cargo test -p tribune-api` writes their
 //!    responses. A new file there needs a test in `tests/http/golden.rs`.
 //!
 //! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and
-//! client agents.
+//! client agents. The body is `ask.request.body`, and `ask.rs` has the methods for parameters.
 //!
 //! A new URL prefix is a new file with two lines: one in `modules!` in `endpoint.rs`, and its `mod`
 //! here. If `UNSUPPORTED` in `endpoint.rs` contains the path, remove it there. This is the whole file

@@ -32,12 +32,15 @@
 //!
 //! 1. Write its module like [`autopilot`], the smallest one: `Command`, `Change`, `Topic`, `Record`, a
 //!    `Table` that implements [`table::Table`], and its look-ups as methods of [`Reader`]. They check each
-//!    row with `Reader::sees`.
-//! 2. Declare the module here, and add a line with an unused number to `tables!` in `table.rs`.
+//!    row with `Reader::sees`. If no resource of the access rules fits, use `Resource::Operator`. For many
+//!    rows, use a `Tree` as [`coordinate`] does. A topic for each row needs [`table::Table::index`].
+//! 2. Declare the module here, and add a line to `tables!` in `table.rs`. Any number from 1 to 15 that is
+//!    not listed there is free.
 //! 3. If clients write its rows, add a [`restore::Part`] for them. Backups contain all tables, but a restore
 //!    writes only those parts.
 //! 4. For the tests, add its commands and its topic to `script.rs`, its look-ups to `reader/tests.rs`, and
-//!    its bytes to `tests/formats.rs`.
+//!    new cases to `tests/formats.rs`. `UPDATE_GOLDEN=1 cargo test -p tribune-state --test formats` records
+//!    their bytes.
 //!
 //! A table reads no configuration, because that may differ between servers. The leader commits its settings
 //! as a command, in `Leadership::begin` of `tribune-core`. For deadlines, [`table::Table::expiry`] is

@@ -1,10 +1,11 @@
 //! Programs that users name: the handlers of watches, and the commands of `lock`, `elect` and `exec`.
 
 use std::env;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, PipeWriter, Write as _};
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 
 use crate::client::describe;
@@ -61,21 +62,25 @@ impl Program {
 #[derive(Debug)]
 pub(crate) struct ProcessGroup {
     id: Pid,
-    /// A shell that kills the group at the end of its standard input.
+    /// A shell that reads the id of the group, and kills the group at the end of its standard input.
     guard: Child,
+    _guard_input: PipeWriter,
     child: Child,
 }
 
 impl ProcessGroup {
     pub(crate) fn spawn(mut command: Command) -> io::Result<Self> {
+        let (reader, mut writer) = io::pipe()?;
+        let script = "trap '' HUP INT TERM; read id || exit; read end; kill -KILL -$id";
         let mut guard = Command::new("/bin/sh");
-        guard.args(["-c", "trap '' HUP INT TERM; read line; kill -KILL 0"]).process_group(0);
-        let guard =
-            guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let id = guard.id().and_then(|it| Pid::from_raw(it.cast_signed()));
+        guard.args(["-c", script]).process_group(0);
+        let guard = guard.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        // The program leads the group, so it stays there if it starts a group of its own, as `timeout` does.
+        let child = command.process_group(0).spawn()?;
+        let id = child.id().and_then(|it| Pid::from_raw(it.cast_signed()));
         let id = id.expect("a new process has an id");
-        let child = command.process_group(id.as_raw_pid()).spawn()?;
-        Ok(Self { id, guard, child })
+        writeln!(writer, "{}", id.as_raw_pid())?;
+        Ok(Self { id, guard, _guard_input: writer, child })
     }
 
     /// Waits for the end of the program. The daemons that it has started continue. Cancel safe.
@@ -85,20 +90,31 @@ impl ProcessGroup {
         Ok(status)
     }
 
-    /// Sends SIGTERM to all processes, and SIGKILL when the program has ended or `grace` completes.
+    /// Sends SIGTERM to all processes, and SIGKILL to those that still run when `grace` completes.
     pub(crate) async fn stop(mut self, grace: impl Future) -> io::Result<ExitStatus> {
-        kill_process_group(self.id, Signal::TERM)?;
+        // Signals fail if their processes have already ended.
+        _ = kill_process_group(self.id, Signal::TERM);
+        let all_ended = async {
+            _ = self.child.wait().await;
+            while test_kill_process_group(self.id).is_ok() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
         tokio::select! {
             biased;
-            _ = self.child.wait() => {}
-            _ = grace => {}
+            () = all_ended => {}
+            _ = grace => {
+                _ = kill_process_group(self.id, Signal::KILL);
+            }
         }
-        kill_process_group(self.id, Signal::KILL)?;
-        // The program may have left the group. This fails if it has already ended.
+        // The program may have left the group.
         _ = self.child.start_kill();
-        self.child.wait().await
+        self.wait().await
     }
 }
+
+/// How often a group is tested for processes. No event reports the end of its last one.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Describes how a program ended, in the words of the original.
 pub(crate) fn ending(status: ExitStatus) -> String {
@@ -122,3 +138,19 @@ const SIGNALS: &[(i32, &str)] = &[
     (13, "broken pipe"),
     (15, "terminated"),
 ];
+
+#[tokio::test]
+async fn the_children_of_a_stopped_program_get_sigterm_and_time_to_clean_up() {
+    use std::io::Read as _;
+
+    let job = "sh -c 'trap \"sleep 0.1; echo done; exit\" TERM; echo; for i in 1 2 3 4 5; do sleep 1; done'";
+    for line in [format!("{job}; true"), format!("exec timeout 60 {job}")] {
+        let (mut output, writer) = io::pipe().unwrap();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", &line]).stdout(writer).stderr(Stdio::null());
+        let group = ProcessGroup::spawn(command).unwrap();
+        output.read_exact(&mut [0]).unwrap();
+        group.stop(tokio::time::sleep(Duration::from_secs(10))).await.unwrap();
+        assert!(io::read_to_string(output).unwrap().starts_with("done"), "{line}");
+    }
+}

@@ -98,6 +98,12 @@ impl StopSignals {
     }
 }
 
+/// Ignores Ctrl-Z (TSTP). It would suspend the holder of a lock, while its command continues in another process
+/// group.
+pub(crate) fn ignore_suspend() -> io::Result<()> {
+    signal(SignalKind::from_raw(rustix::process::Signal::TSTP.as_raw())).map(drop)
+}
+
 impl Signal {
     /// Returns the name of the signal for the log.
     pub const fn name(self) -> &'static str {

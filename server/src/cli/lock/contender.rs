@@ -13,7 +13,7 @@ use crate::cli::terminal::Failure;
 use crate::client::ApiClient;
 use crate::client::session::{Session, Settings};
 use crate::program::{ProcessGroup, Program};
-use crate::signal::StopSignals;
+use crate::signal::{self, StopSignals};
 
 /// The flags that determine how soon another contender follows a holder that has died.
 #[derive(Args, Clone, Copy, Debug)]
@@ -62,8 +62,9 @@ impl Contender {
         // A stale answer could show a lock as held that is lost, or the reverse.
         api.shared.retain(|it| it.0 != "stale");
         let session = Session::create(&api, &settings).await.map_err(LockError::from)?;
-        let signals =
-            StopSignals::new().map_err(|error| format!("Error handling signals: {error}"))?;
+        let signals = signal::ignore_suspend()
+            .and_then(|()| StopSignals::new())
+            .map_err(|error| format!("Error handling signals: {error}"))?;
         Ok(Self { resource, settings, session, signals })
     }
 

@@ -428,6 +428,7 @@ impl Server {
         entries: Vec<raft::Entry>,
     ) {
         let (mut has_configuration, mut has_new_term) = (false, false);
+        let restored_at = self.replica.view().restored_at();
         for entry in entries {
             self.replica.advance(entry.id.index);
             match entry.payload {
@@ -448,6 +449,9 @@ impl Server {
                 }
                 Payload::Empty => has_new_term = true,
             }
+        }
+        if restored_at != self.replica.view().restored_at() {
+            self.reads.recheck_parked(cx, &self.replica);
         }
         if has_configuration {
             self.consensus.update_directory(cx);

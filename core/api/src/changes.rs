@@ -140,6 +140,9 @@ impl Query {
         if snapshot.index() < after {
             return !self.may_lag;
         }
+        if after < snapshot.restored_at() {
+            return true;
+        }
         let is_covered = match &self.rows {
             Followed::Keys { .. } => snapshot.kv_changes().covers(after),
             Followed::Nodes { .. } | Followed::Services { .. } | Followed::Health { .. } => {

@@ -28,9 +28,14 @@ pub(crate) trait Evaluate {
         snapshot.index_of(&self.topic())
     }
 
+    /// The least index of the answer. A client of a lost cluster may know any index before the restore.
+    fn index_min(&self, snapshot: &Snapshot) -> Index {
+        snapshot.restored_at()
+    }
+
     /// Whether a client that knows the answer with the index `known` waits for a change.
     fn waits(&self, snapshot: &Snapshot, known: Index) -> bool {
-        self.index(snapshot) <= known
+        self.index(snapshot).max(self.index_min(snapshot)) <= known
     }
 
     /// Whether the server keeps the answer until the state changes. This does not pay for a single
@@ -153,7 +158,7 @@ impl Query {
 
     /// The version of the answer in `snapshot`. Never zero.
     pub fn index(&self, snapshot: &Snapshot) -> Index {
-        self.module().index(snapshot)
+        self.module().index(snapshot).max(self.module().index_min(snapshot))
     }
 
     /// Whether the answer is worth caching until the state changes.
@@ -184,6 +189,7 @@ impl Query {
         match module.evaluate(&QueryContext { snapshot, coordinates, context }) {
             Ok(answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
+                let index = index.max(module.index_min(snapshot.snapshot()));
                 let (status, next) = (answer.status, answer.next.clone());
                 let (content, body) = answer.finish(pretty);
                 Evaluation { index, status, content, body, next }
@@ -191,7 +197,7 @@ impl Query {
             Err(error) => {
                 let Response { status, content, body, .. } = error.into();
                 Evaluation {
-                    index: module.index(snapshot.snapshot()),
+                    index: self.index(snapshot.snapshot()),
                     status,
                     content,
                     body,

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
-use tribune_state::Topic;
 use tribune_state::kv::{self, Command, Entry};
+use tribune_state::{Snapshot, Topic};
 
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
@@ -95,6 +95,14 @@ impl Evaluate for Query {
                 Ok(Answer::from(Json::of(&names)).at(index))
             }
         }
+    }
+
+    /// Clients use the index of a key and its `ModifyIndex` interchangeably, so the two stay equal.
+    fn index_min(&self, snapshot: &Snapshot) -> Index {
+        let restored = snapshot.restored_at();
+        let exists =
+            || matches!(self, Self::One { key, .. } if snapshot.all().kv_get(key).1.is_some());
+        if restored == Index(0) || exists() { Index(0) } else { restored }
     }
 
     fn is_cacheable(&self) -> bool {

@@ -95,7 +95,7 @@ impl Reads {
         consensus.hold(cx, id, ServerRequest::Read(read));
     }
 
-    /// A snapshot of the leader has replaced the state, so every answer may be different.
+    /// A snapshot of the leader or a backup has replaced the state, so every answer may be different.
     pub(crate) fn recheck_parked(&mut self, cx: &mut Cx, replica: &Replica) {
         let woken = self.watches.restored();
         self.wake(cx, replica, woken, false);

@@ -1,15 +1,18 @@
 //! Restores a backup on a running cluster.
 //!
 //! A backup is a [snapshot](crate::snapshot). Its chunks arrive as log entries and fill a second state.
-//! [`Command::Commit`] then writes the rows that differ, as a client would, at one index. So blocking
-//! queries, streams of changes and the history of keys need no special case, and an interrupted upload
-//! changes nothing. `rows.rs` decides which rows are written.
+//! [`Command::Commit`] then writes the rows that differ, as a client would, at one index. So the history
+//! of keys records them, and an interrupted upload changes nothing.
+//! `rows.rs` decides which rows are written.
 //!
 //! # Indexes
 //!
 //! The backup may come from a lost cluster, whose clients still know its indexes and fencing tokens, also
 //! those from after the backup. Therefore the commit skips all indexes that this cluster can have used. From
 //! then on, [`Snapshot::index`] is greater than [`Snapshot::log_index`].
+//!
+//! Those clients may also know rows that this cluster has never had. So an answer from before
+//! [`Snapshot::restored_at`] counts as outdated.
 
 mod preview;
 mod rows;
@@ -26,6 +29,7 @@ use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
 pub use self::preview::{Difference, preview};
+use crate::kv_history;
 use crate::outcome::{Outcome, Reason, Refusal, Reply};
 use crate::snapshot::{Loader, RestoreError};
 use crate::table::{self, Snapshot, Tx};
@@ -99,6 +103,8 @@ pub(crate) enum Record {
     Upload(#[n(0)] Uuid, #[n(1)] LeaderTime),
     #[n(3)]
     Chunk(#[cbor(n(0), with = "cbor::bytes")] Bytes),
+    #[n(4)]
+    Jump(#[n(0)] Index, #[n(1)] Index),
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -108,6 +114,8 @@ pub(crate) struct Table {
     committed: Option<Uuid>,
     /// The number of indexes that all restores have skipped.
     skipped: u64,
+    /// For the index of each restore, the last index before it that the history of keys knows.
+    jumps: Tree<Index, Index>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -148,7 +156,13 @@ impl table::Table for Table {
             Command::Commit { id, .. } if table.committed == Some(*id) => {}
             Command::Commit { id, parts } => {
                 let backup = table.upload(*id)?.loader.clone().finish().map_err(invalid)?;
+                let previous = Index(tx.effects.at.0 - 1);
                 skip_indexes(tx, &backup)?;
+                let has_adopted = parts.contains(&Part::Kv) && kv_history::adopt(tx, &backup);
+                tx.state
+                    .restore
+                    .jumps
+                    .insert(tx.effects.at, if has_adopted { backup.index } else { previous });
                 (tx.state.restore.upload, tx.state.restore.committed) = (None, Some(*id));
                 rows::write(tx, &backup, parts);
             }
@@ -165,6 +179,7 @@ impl table::Table for Table {
         if let Some(id) = self.committed {
             out(Record::Committed(id, self.skipped));
         }
+        self.jumps.iter().for_each(|(at, known)| out(Record::Jump(*at, *known)));
         if let Some(upload) = &self.upload {
             out(Record::Upload(upload.id, upload.due));
             upload.chunks.values().for_each(|it| out(Record::Chunk(it.clone())));
@@ -174,6 +189,7 @@ impl table::Table for Table {
     fn restore(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Committed(id, skipped) => (self.committed, self.skipped) = (Some(id), skipped),
+            Record::Jump(at, known) => _ = self.jumps.insert(at, known),
             Record::Upload(id, due) => self.upload = Some(Upload::new(id, due).into()),
             Record::Chunk(bytes) => {
                 let upload = self.upload.as_mut().ok_or("a chunk belongs to no upload")?;
@@ -220,6 +236,23 @@ impl Snapshot {
     /// The position in the log of the last entry that was applied. Compare only this with Raft's indexes.
     pub const fn log_index(&self) -> Index {
         Index(self.index.0 - self.restore.skipped)
+    }
+
+    /// The index of the last restore. Zero: there was none.
+    pub fn restored_at(&self) -> Index {
+        if self.restore.committed.is_none() {
+            return Index(0);
+        }
+        self.restore.jumps.range(Index(0)..).next_back().map_or(Index(0), |(at, _)| *at)
+    }
+
+    /// Whether only a lost cluster can have used an index. The one right before a restore stands for the state
+    /// that the restore has replaced.
+    pub(crate) fn is_skipped(&self, index: Index) -> bool {
+        self.restore
+            .jumps
+            .iter()
+            .any(|(at, known)| *known < index && index.0 < at.0.saturating_sub(1))
     }
 
     /// The index that clients see for a later position in the log.

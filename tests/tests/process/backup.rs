@@ -64,6 +64,23 @@ fn a_backup_travels_through_a_client_agent_and_between_datacenters() {
 }
 
 #[test]
+fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
+    let (lost, new) = (Agent::start(&["-dev"]), Agent::start(&["-dev"]));
+    let backup = lost.get("/v1/snapshot").body;
+    (0..20).for_each(|it| _ = lost.put("/v1/kv/later", it.to_string()));
+    lost.put("/v1/agent/service/register", r#"{"Name": "web"}"#);
+    let index = |agent: &Agent, parameters: &str| -> u64 {
+        let response = agent.get(&format!("/v1/health/service/web?{parameters}"));
+        response.header("x-consul-index").unwrap().parse().unwrap()
+    };
+    let known = index(&lost, "");
+
+    assert_eq!(new.put("/v1/snapshot?only=kv", &backup).status, 200);
+    assert!(known < index(&new, &format!("index={known}&wait=1s")));
+    assert_eq!(new.get(&format!("/v1/changes/kv/?index={known}&wait=1s")).status, 410);
+}
+
+#[test]
 fn the_leader_saves_backups_and_keeps_the_newest() {
     let dir = scratch();
     let block = format!("backup {{ directory = {dir:?} interval = \"1s\" retain = 2 }}");

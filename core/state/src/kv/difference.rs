@@ -1,8 +1,10 @@
 //! The differences between two sets of keys.
 
 use super::entry::{Entry, Expiry, Parts};
+use super::{Availability, Table};
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
+use crate::session::LOCK_DELAY_MAX;
 use crate::table::{Snapshot, Tx};
 
 /// The rows of the keys whose existence, value or flags differ between two sorted lists.
@@ -23,14 +25,14 @@ pub(crate) fn apply_difference(tx: &mut Tx<'_>, difference: BeforeAfter<&Entry>)
     }
 }
 
-/// Makes the keys equal to those of a backup whose sessions have ended. Keys that are locked stay as they are.
+/// Makes the keys equal to those of a backup whose sessions have ended. Keys that are in use stay as they are.
 pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
     let current = tx.state.kv.clone();
     let holder = |it: &Entry| backup.all().session(it.session()?).1;
     let saved = backup.kv.list(b"").filter(|it| holder(it).is_none_or(|it| !it.delete_keys));
     for rows in pairs(current.list(b""), saved, |it| it.key()) {
         match rows {
-            [Some(old), _] if old.lock().is_some() => {}
+            [Some(old), _] if is_in_use(&current, old) => {}
             [old, Some(saved)] => {
                 let saved = saved.parts();
                 let before = old.map_or_else(|| Parts::absent(saved.key), Entry::parts);
@@ -45,6 +47,20 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
             [_, None] => apply_difference(tx, rows),
         }
     }
+    // A holder in the backup may still be working, because it has not noticed the loss of its cluster.
+    for (_, row) in backup.all().locked_keys() {
+        let delay = holder(row).map(|it| it.lock_delay.min(LOCK_DELAY_MAX)).unwrap_or_default();
+        if !delay.is_zero() && tx.state.lock_availability(row.key()) == Availability::Free {
+            tx.state.kv.delay_lock(row.key(), tx.state.clock + delay);
+        }
+    }
+}
+
+/// Whether a key is locked, or lists the holders of a semaphore. Clients keep that list in the key `.lock`, and
+/// each of them locks a key beside it.
+fn is_in_use(kv: &Table, entry: &Entry) -> bool {
+    let semaphore = entry.key().strip_suffix(b".lock").filter(|it| it.ends_with(b"/"));
+    entry.lock().is_some() || semaphore.is_some_and(|it| kv.list(it).any(|it| it.lock().is_some()))
 }
 
 #[test]

@@ -4,14 +4,15 @@ use super::{Table, Topic, Version};
 use crate::table::{Snapshot, Tx};
 
 /// Gives a new cluster the history of a backup, as far as its own rules allow. A cluster that has versions,
-/// or keys under its rules, keeps its own history. The caller restores the keys next.
-pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) {
+/// or keys under its rules, keeps its own history. The caller restores the keys next. Returns whether
+/// the history was replaced.
+pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) -> bool {
     let (own, saved) = (&tx.state.kv_history, &backup.kv_history);
     let rules: Vec<_> = own.scopes.iter().map(|it| it.rule.clone()).collect();
     let has_keys =
         rules.iter().any(|it| tx.state.all().kv_from(&it.prefix, &it.prefix).next().is_some());
     if rules.is_empty() || has_keys || !own.versions.is_empty() || saved.versions.is_empty() {
-        return;
+        return false;
     }
     let (index, clock, newest) = (tx.effects.at, tx.state.clock, saved.newest.max(tx.stamp));
     let mut history = Table { scopes: saved.scopes.clone(), newest, ..Table::default() };
@@ -29,4 +30,5 @@ pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) {
     }
     tx.state.kv_history = history;
     tx.effects.touch(Topic);
+    true
 }

@@ -130,7 +130,8 @@ impl<'a> Reader<'a> {
     pub fn kv_as_of(self, keys: &Keys, at: Moment) -> Result<Vec<&'a Entry>, Gap> {
         let since = self.state.kv_history.since(keys)?;
         let known = self.known_keys(keys);
-        if (keys.is_prefix || known.is_empty()) && !at.includes(since) {
+        let is_skipped = matches!(at, Moment::Index(it) if self.state.is_skipped(it));
+        if is_skipped || (keys.is_prefix || known.is_empty()) && !at.includes(since) {
             return Err(Gap::Forgotten(keys.name.clone()));
         }
         known.into_iter().filter_map(|it| self.key_as_of(it, at, since).transpose()).collect()

@@ -7,7 +7,7 @@ use super::Part;
 use crate::catalog::{self, Check, Deregistration, Node, Registration, SERF_HEALTH, Status};
 use crate::reader::Reader;
 use crate::table::{Command, Snapshot, Tx};
-use crate::{autopilot, coordinate, kv, kv_history, prepared_query};
+use crate::{autopilot, coordinate, kv, prepared_query};
 
 /// Writes the rows of these parts in which the backup differs from the state.
 pub(super) fn write(tx: &mut Tx<'_>, backup: &Snapshot, parts: &[Part]) {
@@ -15,7 +15,6 @@ pub(super) fn write(tx: &mut Tx<'_>, backup: &Snapshot, parts: &[Part]) {
         let (current, saved) = (tx.state.all(), backup.all());
         let commands = match part {
             Part::Kv => {
-                kv_history::adopt(tx, backup);
                 kv::restore_keys(tx, backup);
                 continue;
             }

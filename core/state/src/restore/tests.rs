@@ -183,3 +183,35 @@ fn a_cluster_keeps_its_history_and_a_new_one_takes_that_of_the_backup() {
         assert_eq!(then.unwrap()[0].value(), want.as_bytes());
     }
 }
+
+#[test]
+fn the_history_refuses_the_indexes_of_a_lost_cluster() {
+    let rule = Rule { prefix: "".into(), versions_max: 9, age_max: Duration::from_secs(9) };
+    let mut store = store([kv_history::Command::Configure(vec![rule]).into(), set("probe", "1")]);
+    let mut lost = Store::default();
+    lost.apply(Index(500), &set("a", "1"));
+    restore(&mut store, &lost);
+    let knows =
+        |at| store.view().all().kv_as_of(&Keys::under("".into()), Moment::Index(Index(at))).is_ok();
+    assert_eq!([2, 400, 501].map(knows), [true, false, true]);
+    assert_eq!(store.view().restored_at(), Index(501));
+}
+
+#[test]
+fn a_lock_that_is_held_in_the_backup_gets_its_delay() {
+    let [node, _, acquire] = lock(1, "a", false);
+    let (id, lock_delay) = (SessionId(Uuid(1)), Duration::from_secs(15));
+    let row = Session { id, node: "n1".into(), lock_delay, ..Session::default() };
+    let backup = store([node, session::Command::Create(row.into()).into(), acquire]);
+    let mut store = Store::default();
+    restore(&mut store, &backup);
+    assert_eq!(store.view().lock_availability(b"a"), kv::Availability::Delayed(LeaderTime(15_000)));
+}
+
+#[test]
+fn a_restore_keeps_the_holders_of_a_semaphore_that_is_in_use() {
+    let lists = [set("used/.lock", "1"), set("unused/.lock", "")];
+    let mut store = store(lock(1, "used/1", true).into_iter().chain(lists));
+    restore(&mut store, &Store::default());
+    assert_eq!(values(store.view()), [(&b"used/.lock"[..], &b"1"[..]), (b"used/1", b"1")]);
+}

@@ -20,7 +20,7 @@ use tribune_base::time::Duration;
 use crate::plan::Plan;
 use crate::swarm::thread_time;
 use crate::turmoil::tap::Tap;
-use crate::turmoil::wan::{Size, Story};
+use crate::turmoil::wan::{Size, WanScenario};
 use crate::world;
 
 pub use tribune_base::bug::PLANTABLE;
@@ -114,7 +114,7 @@ pub fn search(bug: Bug, budget: Duration) -> Score {
 /// Runs a scenario of several datacenters with `bug` planted. Returns the first violation.
 fn search_scenario(bug: Bug, scenario: &str, seed: u64) -> Option<Found> {
     let (size, tap) = (Size { servers: 3, agents: 1 }, Tap::default());
-    let run = || Some(Story::find(scenario)?.run(seed, size, &tap, &mut |_| {}));
+    let run = || Some(WanScenario::find(scenario)?.run(seed, size, &tap, &mut |_| {}));
     let violation = with_planted(bug, run)?.verdicts.violations().into_iter().next()?;
     Some(Found {
         place: DATACENTERS,

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use tribune_base::time::Duration;
 
 use crate::trace::{Line, Place};
-use crate::turmoil::wan::{Event, LANES, Letter, Run};
+use crate::turmoil::wan::{AgentMessage, CHANNELS, Event, Run};
 use crate::world::Outcome;
 
 /// Draws a run of level A whose trace lines were kept.
@@ -68,11 +68,16 @@ pub fn draw_run(run: &Run, title: &str) -> String {
         write_string(data, text);
         let _ = write!(data, ",{affected:?}]");
     });
-    let _ = write!(data, "],\"lanes\":{LANES:?},\"messages\":[");
-    write_list(&mut data, &run.letters, |data, Letter { from, to, sent, arrived, lane }| {
-        let arrived = arrived.map_or(-1, |it| it.as_micros() as i64);
-        let _ = write!(data, "{},{},{},{arrived},{lane}", from + 1, to + 1, sent.as_micros());
-    });
+    let _ = write!(data, "],\"channels\":{CHANNELS:?},\"messages\":[");
+    write_list(
+        &mut data,
+        &run.messages,
+        |data, AgentMessage { from, to, sent, arrived, channel }| {
+            let arrived = arrived.map_or(-1, |it| it.as_micros() as i64);
+            let _ =
+                write!(data, "{},{},{},{arrived},{channel}", from + 1, to + 1, sent.as_micros());
+        },
+    );
     data.push_str("],\"events\":[");
     let column = |it: &str| places.iter().position(|own| *own == it).map_or(0, |n| n + 1);
     write_list(&mut data, &events, |data, Event { at, since, place, kind, text }| {
@@ -101,7 +106,7 @@ pub fn draw_run(run: &Run, title: &str) -> String {
 /// Returns the beginning, the end and the description of each fault. A fault that was not healed
 /// lasts until `end`.
 fn bands(events: &[Event], end: Duration) -> Vec<(Duration, Duration, &str)> {
-    let faults = events.iter().enumerate().filter(|(_, it)| it.kind == "strike");
+    let faults = events.iter().enumerate().filter(|(_, it)| it.kind == "inject");
     let healed_at = |n: usize, fault: &Event| {
         let heals = |it: &&Event| it.kind == "heal" && it.text == fault.text;
         events[n..].iter().find(heals).map_or(end, |it| it.at)

@@ -25,7 +25,7 @@ use tribune_sim::pool;
 use tribune_sim::pool::measure::{self, Setting};
 use tribune_sim::shrink::{self, ReducedPlan};
 use tribune_sim::swarm::{Summary, Swarm, cpu_time, thread_time};
-use tribune_sim::turmoil::stories;
+use tribune_sim::turmoil::scenarios;
 use tribune_sim::turmoil::tap::Tap;
 use tribune_sim::turmoil::wan::{self, Progress};
 use tribune_sim::world::{self, Outcome};
@@ -208,7 +208,7 @@ impl Size {
 }
 
 fn scenario_names() -> clap::builder::PossibleValuesParser {
-    stories::all().into_iter().map(|it| it.0).collect::<Vec<_>>().into()
+    scenarios::all().into_iter().map(|it| it.0).collect::<Vec<_>>().into()
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -222,7 +222,7 @@ enum Level {
 fn main() -> ExitCode {
     match Arguments::parse().task {
         Task::List => {
-            for (name, what) in stories::all() {
+            for (name, what) in scenarios::all() {
                 println!("{name:<15} {what}");
             }
             ExitCode::SUCCESS
@@ -245,10 +245,10 @@ fn main() -> ExitCode {
             let longest = minutes.map(|it| Duration::from_secs(60 * it));
             let processors = || thread::available_parallelism().map_or(1, Into::into);
             let threads = threads.unwrap_or_else(processors);
-            if let Some(story) = level.scenario() {
+            if let Some(scenario) = level.scenario() {
                 let size = size.of_each();
-                return scenario_swarm(&stories::Swarm {
-                    story,
+                return scenario_swarm(&scenarios::Swarm {
+                    scenario,
                     first,
                     seeds,
                     size,
@@ -352,11 +352,11 @@ fn run_scenario(
     let mut progress = |it: Progress<'_>| {
         bar.set_length(it.expected.as_secs().max(it.elapsed.as_secs()));
         bar.set_position(it.elapsed.as_secs());
-        let shown = it.events.iter().filter(|it| !hash && (all || it.is_news()));
+        let shown = it.events.iter().filter(|it| !hash && (all || it.is_notable()));
         shown.for_each(|it| bar.suspend(|| println!("{it}")));
     };
     let tap = if html.is_some() { Tap::open() } else { Tap::default() };
-    let outcome = stories::run(scenario, seed, size.of_each(), &tap, &mut progress);
+    let outcome = scenarios::run(scenario, seed, size.of_each(), &tap, &mut progress);
     bar.finish_and_clear();
     if hash {
         println!("{:016x}", outcome.hash);
@@ -400,7 +400,7 @@ fn command_of(scenario: &str, seed: u64, size: wan::Size) -> String {
     command
 }
 
-fn scenario_swarm(swarm: &stories::Swarm<'_>) -> ExitCode {
+fn scenario_swarm(swarm: &scenarios::Swarm<'_>) -> ExitCode {
     let (bar, cpu) = (bar(swarm.seeds), cpu_time());
     let summary = swarm.run(|done| bar.set_position(done));
     bar.finish_and_clear();
@@ -409,7 +409,7 @@ fn scenario_swarm(swarm: &stories::Swarm<'_>) -> ExitCode {
     println!(
         "{}: {} seeds, {} failed: {} checks, {simulated:.0} simulated seconds in {real:.1} s, \
          {:.1} per CPU-second",
-        swarm.story,
+        swarm.scenario,
         summary.seeds,
         summary.failures.len(),
         summary.checked,
@@ -417,7 +417,7 @@ fn scenario_swarm(swarm: &stories::Swarm<'_>) -> ExitCode {
     );
     for (seed, id, text) in &summary.failures {
         eprintln!("seed {seed}: {id} {text}");
-        eprintln!("    {}", command_of(swarm.story, *seed, swarm.size));
+        eprintln!("    {}", command_of(swarm.scenario, *seed, swarm.size));
     }
     if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

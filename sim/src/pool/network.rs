@@ -222,7 +222,7 @@ impl Network {
     pub fn with<T>(&mut self, host: usize, act: impl FnOnce(&mut Pool, Instant) -> T) -> Option<T> {
         let now = self.now;
         let result = self.hosts[host].pool.as_mut().map(|it| act(it, now));
-        self.pump(host);
+        self.drain_outputs(host);
         result
     }
 
@@ -249,7 +249,7 @@ impl Network {
         let pool = Pool::with_members(it.config.clone(), it.identity.clone(), seed, now, members);
         self.oracle.up(host, &pool, now);
         it.pool = Some(pool);
-        self.pump(host);
+        self.drain_outputs(host);
     }
 
     /// Stalls a member for `duration`, like a long pause of a runtime or a virtual machine.
@@ -366,7 +366,7 @@ impl Network {
             }
             Event::Stall { .. } | Event::Resume { .. } => {}
         }
-        self.pump(host);
+        self.drain_outputs(host);
     }
 
     fn begin_stall(&mut self, host: usize) {
@@ -390,7 +390,7 @@ impl Network {
     }
 
     /// Processes the outputs of a member, and queues its next timer event.
-    fn pump(&mut self, host: usize) {
+    fn drain_outputs(&mut self, host: usize) {
         let Some(config) = self.hosts[host].pool.as_ref().map(Pool::config) else { return };
         let budget = config.packet_len_max - config.packet_overhead;
         while let Some(output) = self.hosts[host].pool.as_mut().and_then(Pool::poll_output) {

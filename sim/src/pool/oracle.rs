@@ -382,7 +382,7 @@ impl Oracle {
     }
 
     /// Whether a member has been running without stalls for at least `since`.
-    pub fn is_well(&self, host: usize, now: Instant, since: Duration) -> bool {
+    pub fn is_healthy(&self, host: usize, now: Instant, since: Duration) -> bool {
         let truth = &self.truths[host];
         truth.up && since <= now.since(truth.since) && since <= now.since(truth.stalled_until)
     }

@@ -5,7 +5,7 @@
 //! [`scenario`] tests a single server, [`cluster`] several servers with [`fault`]s, [`datacenter`]
 //! servers with client agents, and [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
 //! simulates its disk, [`oracle`] checks responses, and [`client`] and [`dns_client`] send requests.
-//! [`stories`] lists all scenarios by name.
+//! [`scenarios`] lists all scenarios by name.
 
 pub mod checks;
 pub mod client;
@@ -18,8 +18,7 @@ pub mod host;
 pub mod net;
 pub mod oracle;
 pub mod scenario;
-#[path = "scenarios.rs"]
-pub mod stories;
+pub mod scenarios;
 pub mod tap;
 pub mod trace;
 pub mod wan;

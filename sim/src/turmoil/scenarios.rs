@@ -7,7 +7,7 @@ use tribune_base::time::Duration;
 
 use super::cluster::{SCENARIOS, Scenario};
 use super::tap::Tap;
-use super::wan::{Progress, Run, STORIES, Size, Story};
+use super::wan::{Progress, Run, Size, WAN_SCENARIOS, WanScenario};
 use super::{datacenter, scenario};
 use crate::swarm::each_seed;
 
@@ -37,7 +37,7 @@ pub fn all() -> Vec<(&'static str, String)> {
         let what = if kinds.is_empty() { "no faults".to_owned() } else { kinds.join(", ") };
         (it.name, format!("{} servers: {what}", it.servers))
     });
-    let wan = STORIES.iter().map(|it| (it.name, it.what.to_owned()));
+    let wan = WAN_SCENARIOS.iter().map(|it| (it.name, it.what.to_owned()));
     single.into_iter().chain(clusters).chain(wan).collect()
 }
 
@@ -50,7 +50,7 @@ pub fn run(
     tap: &Tap,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> RunResult {
-    if let Some(scenario) = Story::find(name) {
+    if let Some(scenario) = WanScenario::find(name) {
         let run = scenario.run(seed, size, tap, progress);
         let violations = run.verdicts.violations().into_iter();
         let at = |it: Duration| it.as_secs_f64();
@@ -85,7 +85,7 @@ pub fn run(
 #[derive(Clone, Copy, Debug)]
 pub struct Swarm<'a> {
     /// The name of the scenario.
-    pub story: &'a str,
+    pub scenario: &'a str,
     /// The first seed.
     pub first: u64,
     /// The number of seeds.
@@ -115,7 +115,7 @@ pub struct Summary {
 
 impl Swarm<'_> {
     fn run_seed(&self, seed: u64) -> RunResult {
-        run(self.story, seed, self.size, &Tap::default(), &mut |_| {})
+        run(self.scenario, seed, self.size, &Tap::default(), &mut |_| {})
     }
 
     /// Runs all seeds, and continues after failures. Calls `progress` with the number of completed

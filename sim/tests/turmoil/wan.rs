@@ -1,19 +1,24 @@
 //! Several datacenters with faults between them.
 
 use tribune_sim::turmoil::tap::Tap;
-use tribune_sim::turmoil::wan::{Run, STORIES, Size, Story};
+use tribune_sim::turmoil::wan::{Run, Size, WAN_SCENARIOS, WanScenario};
 
 use crate::for_each_seed;
 
 const SMALL: Size = Size { servers: 3, agents: 1 };
 
 fn run(name: &str, seed: u64) -> Run {
-    Story::find(name).expect("the scenario exists").run(seed, SMALL, &Tap::default(), &mut |_| {})
+    WanScenario::find(name).expect("the scenario exists").run(
+        seed,
+        SMALL,
+        &Tap::default(),
+        &mut |_| {},
+    )
 }
 
 #[test]
 fn invariants_between_datacenters_hold_in_every_scenario() {
-    for scenario in STORIES {
+    for scenario in WAN_SCENARIOS {
         for_each_seed(1, |seed| {
             let run = run(scenario.name, seed);
             let broken = run.verdicts.violations();

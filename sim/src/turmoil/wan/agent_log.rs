@@ -118,7 +118,7 @@ impl Line {
         let wan = self.fields.get("pool").is_some_and(|it| it == "wan");
         match self.message.as_str() {
             "cluster leadership acquired" => Some("leads"),
-            "election started" => Some("stands"),
+            "election started" => Some("candidate"),
             "this server follows the leader" => Some("follows"),
             "no leader is known: an election follows" => Some("alone"),
             "member failed" if wan => Some("wan-lost"),

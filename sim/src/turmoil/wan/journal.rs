@@ -83,7 +83,7 @@ impl Journal {
 
 impl Event {
     /// Whether the event is about a cluster or a fault, and not a request of a client.
-    pub fn is_news(&self) -> bool {
+    pub fn is_notable(&self) -> bool {
         !REQUESTS.contains(&self.kind)
     }
 }

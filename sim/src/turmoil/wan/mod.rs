@@ -29,7 +29,7 @@ use tribune_base::time::Duration;
 
 use forecast::Dc;
 pub use journal::{Event, Journal};
-pub use scenario::{STORIES, Story};
+pub use scenario::{WAN_SCENARIOS, WanScenario};
 pub use verdict::{Verdicts, Violation};
 
 /// The size of each datacenter.
@@ -57,7 +57,7 @@ pub struct Run {
     /// The names of the agents and clients, by datacenter.
     pub places: Vec<(String, Vec<String>)>,
     /// The messages between agents, if they were recorded.
-    pub letters: Vec<Letter>,
+    pub messages: Vec<AgentMessage>,
     /// Simulated time.
     pub elapsed: Duration,
     /// The number of acknowledged writes.
@@ -66,7 +66,7 @@ pub struct Run {
 
 /// A message between two agents.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Letter {
+pub struct AgentMessage {
     /// The sender. Agents and clients are numbered across all datacenters.
     pub from: usize,
     /// The receiver.
@@ -75,13 +75,13 @@ pub struct Letter {
     pub sent: Duration,
     /// When it arrived, if it did.
     pub arrived: Option<Duration>,
-    /// The kind of traffic, as an index into [`LANES`].
-    pub lane: usize,
+    /// The kind of traffic, as an index into [`CHANNELS`].
+    pub channel: usize,
 }
 
 /// The kinds of traffic between agents: consensus and requests within a datacenter, requests between
 /// datacenters, gossip within a datacenter, and gossip between datacenters.
-pub const LANES: [&str; 4] = ["rpc", "across", "gossip", "wan"];
+pub const CHANNELS: [&str; 4] = ["rpc", "across", "gossip", "wan"];
 
 /// The progress of a run.
 #[derive(Debug)]

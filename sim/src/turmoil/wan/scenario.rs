@@ -12,7 +12,7 @@ use crate::turmoil::tap::Tap;
 
 /// A scenario with several datacenters.
 #[derive(Clone, Copy, Debug)]
-pub struct Story {
+pub struct WanScenario {
     /// The name on the command line.
     pub name: &'static str,
     /// A description in one line.
@@ -58,52 +58,60 @@ pub(super) enum Fault {
 }
 
 /// All scenarios.
-pub const STORIES: &[Story] = &[
-    Story { name: "wan-calm", what: "three datacenters without faults", plan: calm },
-    Story { name: "wan-cut", what: "one datacenter's links to the others are cut", plan: cut },
-    Story {
+pub const WAN_SCENARIOS: &[WanScenario] = &[
+    WanScenario { name: "wan-calm", what: "three datacenters without faults", plan: calm },
+    WanScenario {
+        name: "wan-cut",
+        what: "one datacenter's links to the others are cut",
+        plan: cut,
+    },
+    WanScenario {
         name: "wan-asymmetric",
         what: "messages from or to one datacenter are lost",
         plan: one_way,
     },
-    Story { name: "dark", what: "a datacenter loses power and restarts", plan: dark },
-    Story {
+    WanScenario { name: "dark", what: "a datacenter loses power and restarts", plan: dark },
+    WanScenario {
         name: "headless",
         what: "the leaders of all datacenters are isolated at the same time",
         plan: |rng, _| vec![step(Fault::IsolateLeaders, seconds(rng, 10, 25))],
     },
-    Story {
+    WanScenario {
         name: "flapping",
         what: "the link between two datacenters fails repeatedly",
         plan: flapping,
     },
-    Story {
+    WanScenario {
         name: "slow-wan",
         what: "all links between datacenters take 300 ms one way",
         plan: |rng, _| vec![step(Fault::Slow(SLOW_LATENCY), seconds(rng, 15, 30))],
     },
-    Story {
+    WanScenario {
         name: "lan-split",
         what: "a datacenter is partitioned, while the WAN works",
         plan: |rng, _| vec![step(Fault::Split(random_dc(rng)), seconds(rng, 10, 30))],
     },
-    Story { name: "rolling", what: "all servers restart, one after the other", plan: rolling },
-    Story {
+    WanScenario {
+        name: "rolling",
+        what: "all servers restart, one after the other",
+        plan: rolling,
+    },
+    WanScenario {
         name: "storm",
         what: "many clients send requests at once after a datacenter was isolated",
         plan: storm,
     },
-    Story {
+    WanScenario {
         name: "worst-day",
         what: "three other scenarios, one after the other",
         plan: worst_day,
     },
 ];
 
-impl Story {
+impl WanScenario {
     /// Returns the scenario with this name.
     pub fn find(name: &str) -> Option<Self> {
-        STORIES.iter().find(|it| it.name == name).copied()
+        WAN_SCENARIOS.iter().find(|it| it.name == name).copied()
     }
 
     /// Runs the scenario. `seed` determines all random choices, `progress` receives the events during
@@ -160,7 +168,7 @@ fn storm(rng: &mut Rng, _: Size) -> Vec<Step> {
 
 fn worst_day(rng: &mut Rng, size: Size) -> Vec<Step> {
     let scenarios: Vec<_> =
-        STORIES.iter().filter(|it| !WORST_DAY_OMITS.contains(&it.name)).collect();
+        WAN_SCENARIOS.iter().filter(|it| !WORST_DAY_OMITS.contains(&it.name)).collect();
     let draw =
         |rng: &mut Rng| (scenarios[rng.below(scenarios.len() as u64) as usize].plan)(rng, size);
     (0..3).flat_map(|_| draw(rng)).collect()
@@ -210,9 +218,9 @@ const WORST_DAY_OMITS: &[&str] = &["wan-calm", "storm", "rolling", "worst-day"];
 
 #[test]
 fn scenarios_have_unique_names_and_plans_that_depend_only_on_the_seed() {
-    let names: std::collections::BTreeSet<_> = STORIES.iter().map(|it| it.name).collect();
-    assert_eq!(names.len(), STORIES.len());
-    for scenario in STORIES {
+    let names: std::collections::BTreeSet<_> = WAN_SCENARIOS.iter().map(|it| it.name).collect();
+    assert_eq!(names.len(), WAN_SCENARIOS.len());
+    for scenario in WAN_SCENARIOS {
         let plan = |seed| (scenario.plan)(&mut Rng::stream(seed, scenario.name), Size::default());
         assert_eq!(plan(7), plan(7), "{}", scenario.name);
         assert!(!plan(1).is_empty(), "{}", scenario.name);

@@ -17,7 +17,9 @@ use super::key_oracle::KeyOracle;
 use super::local_latency::LocalLatency;
 use super::scenario::{Fault, Step};
 use super::verdict::{Verdicts, Violation};
-use super::{DATACENTERS, Letter, Progress, Run, Size, agent_name, dc_name, port, server_name};
+use super::{
+    AgentMessage, DATACENTERS, Progress, Run, Size, agent_name, dc_name, port, server_name,
+};
 use crate::turmoil::host::{Host, RPC_PORT, WAN_PORT};
 use crate::turmoil::net::TurmoilNet;
 use crate::turmoil::scenario::network;
@@ -80,9 +82,9 @@ pub(super) fn run(
         (dc_name(dc), servers.chain(agents).chain(clients).collect())
     };
     let places = (0..DATACENTERS).map(place).collect();
-    let letters = agent_messages(&tap.messages(), &addresses.into_inner(), size);
+    let messages = agent_messages(&tap.messages(), &addresses.into_inner(), size);
     let acknowledged = key_oracle.acknowledged();
-    Run { verdicts, journal, places, letters, elapsed: elapsed.get(), acknowledged }
+    Run { verdicts, journal, places, messages, elapsed: elapsed.get(), acknowledged }
 }
 
 /// Converts recorded messages from addresses to the numbers of agents.
@@ -90,17 +92,17 @@ fn agent_messages(
     messages: &[Message],
     addresses: &BTreeMap<IpAddr, usize>,
     size: Size,
-) -> Vec<Letter> {
+) -> Vec<AgentMessage> {
     let dc = |place: usize| place / (size.servers + size.agents + 1);
     let convert = |it: &Message| {
         let (from, to) = (*addresses.get(&it.from)?, *addresses.get(&it.to.ip())?);
-        let lane = match it.to.port() {
+        let channel = match it.to.port() {
             WAN_PORT => 3,
             _ if dc(from) != dc(to) => 1,
             RPC_PORT => 0,
             _ => 2,
         };
-        Some(Letter { from, to, sent: it.sent, arrived: it.arrived, lane })
+        Some(AgentMessage { from, to, sent: it.sent, arrived: it.arrived, channel })
     };
     messages.iter().filter_map(convert).collect()
 }
@@ -249,7 +251,7 @@ impl World<'_> {
     ) -> Result<bool, Violation> {
         let Step { fault, length } = step;
         let end = self.sim.elapsed() + *length;
-        self.note("strike", fault.to_string());
+        self.note("inject", fault.to_string());
         self.forecast.set_faulty(!matches!(fault, Fault::Calm | Fault::Burst));
         let affected = self.begin_fault(fault);
         if let Fault::Flap(one, other) = fault {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tribune_api::http::{Method, Request, Response};
-use tribune_base::id::Index;
+use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
 use tribune_core::RequestId;
 
-use crate::oracle::{ClientRequest, Observation};
+use crate::oracle::{ClientRequest, Observation, Outcome};
 use crate::time::SimTime;
-use crate::workload::{Action, Local, Lookup, Mode, Op, Script, WaitTime};
+use crate::workload::{Action, Coordination, Local, Lookup, Mode, Op, Script, WaitTime};
 
 /// How a request ended, as seen by its client.
 #[derive(Debug)]
@@ -28,8 +28,6 @@ pub(crate) enum Reply {
 pub struct Record {
     /// The request.
     pub request: ClientRequest,
-    /// When the client sent it.
-    pub invoked: SimTime,
     /// When the client received the response, if it did.
     pub returned: Option<SimTime>,
     /// The content of the response.
@@ -51,6 +49,8 @@ pub(crate) struct Client {
     /// The last index that this client has seen, by the kind and the subject of the request.
     /// Blocking queries wait for a newer one.
     seen: BTreeMap<(u8, &'static str), u64>,
+    /// The session of the client, until it learns that the session has ended.
+    session: Option<SessionId>,
     pub(crate) history: Vec<Record>,
 }
 
@@ -58,7 +58,6 @@ pub(crate) struct Client {
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
     pub(crate) request: ClientRequest,
-    pub(crate) invoked: SimTime,
     /// The id of the request at the agent, if the edge has submitted it.
     pub(crate) id: Option<RequestId>,
 }
@@ -87,6 +86,7 @@ impl Client {
             pending: None,
             known: BTreeMap::new(),
             seen: BTreeMap::new(),
+            session: None,
             history: Vec::new(),
         }
     }
@@ -109,8 +109,17 @@ impl Client {
     ) -> &Pending {
         self.next += 1;
         self.generation += 1;
-        let action = op.action;
-        let writes = matches!(action, Action::Set(_) | Action::Cas(_) | Action::Create(_));
+        let lacks_session = self.session.is_none()
+            && matches!(op.action, Action::Coordination(it) if it.needs_session());
+        let action = if lacks_session {
+            Action::Coordination(Coordination::Create(self.script.session))
+        } else {
+            op.action
+        };
+        let writes = matches!(
+            action,
+            Action::Set(_) | Action::Cas(_) | Action::Create(_) | Action::Coordination(_)
+        );
         let value = if writes { format!("c{client}.{}", op.serial).into() } else { Bytes::new() };
         let serial = op.serial;
         let subject = action.subject();
@@ -120,7 +129,11 @@ impl Client {
             | Action::WatchKeys(..)
             | Action::Lookup(_, _, Some(_)) => self.seen.get(&(action.kind(), subject)),
             Action::Create(_) | Action::Local(_) | Action::Lookup(_, _, None) => None,
-            Action::Set(_)
+            Action::Coordination(Coordination::AsOf(age) | Coordination::Rollback(age)) => {
+                Some(&floor.0.saturating_sub(age.into()).max(1))
+            }
+            Action::Coordination(_)
+            | Action::Set(_)
             | Action::Cas(_)
             | Action::Delete(_)
             | Action::DeleteCas(_)
@@ -140,8 +153,10 @@ impl Client {
             value,
             known,
             floor,
+            session: self.session.unwrap_or_default(),
+            sent: now,
         };
-        self.pending.insert(Pending { request, invoked: now, id: None })
+        self.pending.insert(Pending { request, id: None })
     }
 
     /// Records the outcome of the pending request.
@@ -152,7 +167,7 @@ impl Client {
         observation: Observation,
         seen: Option<String>,
     ) {
-        let Some(Pending { request, invoked, .. }) = self.pending.take() else { return };
+        let Some(Pending { request, .. }) = self.pending.take() else { return };
         let subject = request.action.subject();
         if let Some(modify) = observation.modify {
             self.known.insert(subject, modify);
@@ -160,8 +175,14 @@ impl Client {
         if let Some(index) = observation.index {
             self.seen.insert((request.action.kind(), subject), index);
         }
+        self.session = match (request.action, observation.outcome) {
+            (Action::Coordination(Coordination::Create(_)), _) => observation.session,
+            (Action::Coordination(Coordination::Renew), Outcome::Done(false))
+            | (Action::Coordination(Coordination::Destroy), Outcome::Done(true)) => None,
+            _ => self.session,
+        };
         let returned = returned.then_some(now);
-        self.history.push(Record { request, invoked, returned, observation, seen });
+        self.history.push(Record { request, returned, observation, seen });
     }
 
     /// Skips the next request of the script.
@@ -177,26 +198,9 @@ impl Client {
 
 /// Returns how long a client waits for the response to `action`.
 pub(crate) fn timeout(action: Action) -> Duration {
-    match action {
-        Action::Watch(_, _, it)
-        | Action::WatchTree(_, _, it)
-        | Action::WatchKeys(_, _, it)
-        | Action::Lookup(_, _, Some(it)) => {
-            // A server with a slow clock responds later than the client asked for.
-            it.disconnects.unwrap_or_else(|| (it.wait + it.wait / 16) * 2 + Duration::from_secs(9))
-        }
-        Action::Set(_)
-        | Action::Cas(_)
-        | Action::Create(_)
-        | Action::Delete(_)
-        | Action::DeleteCas(_)
-        | Action::DeleteTree(_)
-        | Action::Get(..)
-        | Action::List(..)
-        | Action::Keys(..)
-        | Action::Local(_)
-        | Action::Lookup(_, _, None) => Duration::from_secs(8),
-    }
+    let Some(it) = action.wait_time() else { return Duration::from_secs(8) };
+    // A server with a slow clock responds later than the client asked for.
+    it.disconnects.unwrap_or_else(|| (it.wait + it.wait / 16) * 2 + Duration::from_secs(9))
 }
 
 /// The parts of an HTTP request.
@@ -227,6 +231,16 @@ impl Http {
             }
             Action::WatchKeys(_, it, time) => {
                 (Method::Get, format!("keys&index={known}{}{}", wait(time.wait), mode(it)))
+            }
+            Action::Coordination(it) => {
+                let (method, target, body) = it.http(request);
+                let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+                return Self {
+                    method,
+                    path: format!("/v1/{path}"),
+                    query: query.into(),
+                    body: body.into(),
+                };
             }
             Action::Local(it) => return Self::of_local(it, request),
             Action::Lookup(lookup, mode, time) => {

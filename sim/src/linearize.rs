@@ -197,7 +197,7 @@ pub fn histories(records: &[Record], trust_leases: bool) -> BTreeMap<&'static st
     let mut histories: BTreeMap<&'static str, Vec<Operation>> = BTreeMap::new();
     let seen: BTreeSet<&str> = records.iter().filter_map(|it| it.seen.as_deref()).collect();
     for record in records {
-        let (invoked, returned) = (record.invoked, record.returned);
+        let (invoked, returned) = (record.request.sent, record.returned);
         let mut note = |key: &'static str, returned, call| {
             let operation = Operation { invoked, returned, call };
             histories.entry(key).or_default().push(operation);
@@ -239,12 +239,15 @@ pub fn histories(records: &[Record], trust_leases: bool) -> BTreeMap<&'static st
                 | Action::Watch(..)
                 | Action::WatchTree(..)
                 | Action::WatchKeys(..)
+                | Action::Coordination(_)
                 | Action::Local(_)
                 | Action::Lookup(..),
                 _,
             ) => {}
         }
     }
+    // Other keys also change without a request, as when a session ends.
+    histories.retain(|key, _| KEYS.contains(key));
     histories
 }
 

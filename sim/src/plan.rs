@@ -12,6 +12,7 @@ mod agents;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_raft::Config;
+use tribune_state::kv_history::Rule;
 
 use crate::time::SimTime;
 use crate::workload::{self, Script};
@@ -68,6 +69,8 @@ pub struct Knobs {
     pub render_max: Duration,
     /// The speed of each server's clock, in thousandths.
     pub rates: Vec<u64>,
+    /// No clock is ever faster than this.
+    pub rate_max: u32,
     /// Whether the clocks differ by more than leases allow for. Then only consistent reads, which
     /// ask a quorum, are guaranteed to be fresh.
     pub drift_exceeded: bool,
@@ -75,6 +78,8 @@ pub struct Knobs {
     pub sync: (Duration, Duration),
     /// How often members of the pool try to reach failed members.
     pub reconnect: Duration,
+    /// The keys that have a history.
+    pub history: Option<Rule>,
     /// Whether messages are encoded and decoded.
     pub through_bytes: bool,
     /// Whether disks confirm batches that are not durable. Plans never have this fault: a test sets
@@ -238,6 +243,7 @@ impl Plan {
         // The longest time lets the state change while a response is rendered.
         let renders = &mut Rng::stream(seed, "renders");
         knobs.render_max = millis(renders, &[2, 2, 30]);
+        knobs.history = draw_history(&mut Rng::stream(seed, "history"));
         let mut items = Vec::new();
         draw_network(rng, servers, heal_at, &mut items);
         draw_process(rng, servers, heal_at, &mut items);
@@ -288,7 +294,9 @@ impl Knobs {
             disk_tail: 0,
             render_max: Duration::from_millis(2),
             rates: vec![1_000; servers],
+            rate_max: 1_000,
             drift_exceeded: false,
+            history: None,
             sync: (Duration::from_secs(60), Duration::from_secs(15)),
             reconnect: Duration::from_secs(30),
             through_bytes: false,
@@ -297,7 +305,7 @@ impl Knobs {
     }
 
     fn draw(rng: &mut Rng, servers: usize) -> Self {
-        let (rates, drift_exceeded) = draw_rates(rng, servers);
+        let (rates, rate_max) = draw_rates(rng, servers);
         let millis = Duration::from_millis;
         Self {
             raft: draw_raft(rng),
@@ -313,7 +321,9 @@ impl Knobs {
             disk_tail: pick(rng, &[0, 0, 20]),
             render_max: millis(2),
             rates,
-            drift_exceeded,
+            rate_max,
+            drift_exceeded: 1_300 < rate_max,
+            history: None,
             sync: (Duration::from_secs(60), Duration::from_secs(15)),
             reconnect: Duration::from_secs(30),
             through_bytes: rng.chance(1, 8),
@@ -340,14 +350,24 @@ fn draw_raft(rng: &mut Rng) -> Config {
     }
 }
 
-fn draw_rates(rng: &mut Rng, servers: usize) -> (Vec<u64>, bool) {
+fn draw_history(rng: &mut Rng) -> Option<Rule> {
+    let rule = Rule {
+        prefix: pick(rng, &["", "x", "x", "x", "x"]).into(),
+        versions_max: pick(rng, &[1, 3, 10]),
+        age_max: millis(rng, &[2_000, 6_000, 600_000]),
+    };
+    rng.chance(1, 2).then_some(rule)
+}
+
+/// Draws the speeds of the clocks, and the limit for later changes.
+fn draw_rates(rng: &mut Rng, servers: usize) -> (Vec<u64>, u32) {
     match rng.below(8) {
         // A lease lasts half an election timeout, so no clock may run twice as fast as another.
-        0 => ((0..servers).map(|_| 800 + rng.below(500)).collect(), false),
+        0 => ((0..servers).map(|_| 800 + rng.below(500)).collect(), 1_300),
         // The largest difference that leases allow for, such as a slow leader and fast followers.
-        1 => ((0..servers).map(|_| pick(rng, &[800, 1_299])).collect(), false),
-        2 => ((0..servers).map(|_| pick(rng, &[500, 1_000, 2_000])).collect(), true),
-        _ => (vec![1_000; servers], false),
+        1 => ((0..servers).map(|_| pick(rng, &[800, 1_299])).collect(), 1_300),
+        2 => ((0..servers).map(|_| pick(rng, &[500, 1_000, 2_000])).collect(), 2_000),
+        _ => (vec![1_000; servers], 1_000),
     }
 }
 
@@ -501,11 +521,11 @@ fn draw_times(rng: &mut Rng, gap: Duration, end: SimTime) -> Vec<SimTime> {
     times
 }
 
-fn millis(rng: &mut Rng, choices: &[u64]) -> Duration {
+pub(crate) fn millis(rng: &mut Rng, choices: &[u64]) -> Duration {
     Duration::from_millis(pick(rng, choices))
 }
 
-fn pick<T: Clone>(rng: &mut Rng, choices: &[T]) -> T {
+pub(crate) fn pick<T: Clone>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.below(choices.len() as u64) as usize].clone()
 }
 

@@ -1,6 +1,7 @@
 //! The scripts of clients. They are drawn before the run, so that each request can be left out.
 
 mod catalog;
+mod coordination;
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
@@ -8,12 +9,17 @@ use tribune_base::time::Duration;
 pub use self::catalog::{
     Local, Lookup, NODES, Name, OUTSIDE, SERVICES, STATES, ServiceChecks, TTL,
 };
+use self::coordination::SHARED_KEYS;
+pub(crate) use self::coordination::SHARED_PREFIX;
+pub use self::coordination::{Coordination, SessionOptions};
 
 /// The requests of one client.
 #[derive(Clone, Debug, Default)]
 pub struct Script {
     /// The requests, in the order in which the client sends them.
     pub ops: Vec<Op>,
+    /// The options of the sessions that the client creates when it needs one.
+    pub session: SessionOptions,
 }
 
 /// One request.
@@ -61,6 +67,8 @@ pub enum Action {
     Local(Local),
     /// Reads a part of the catalog, or waits until it changes.
     Lookup(Lookup, Mode, Option<WaitTime>),
+    /// A request about sessions, locks, transactions, TTLs or history.
+    Coordination(Coordination),
 }
 
 /// The position of a key in [`KEYS`], or of a prefix in [`PREFIXES`].
@@ -86,11 +94,18 @@ pub struct WaitTime {
     pub disconnects: Option<Duration>,
 }
 
-/// All keys that requests use.
+/// The keys that only plain writes change.
 pub const KEYS: [&str; 8] = ["a", "a/b", "a/b/c", "a/d", "b", "b/e", "c", "d/f/g"];
 
 /// All prefixes that requests use.
 pub const PREFIXES: [&str; 6] = ["", "a", "a/", "a/b", "d/", "x"];
+
+const fn key_name(key: Key) -> &'static str {
+    match (key as usize).checked_sub(KEYS.len()) {
+        Some(shared) => SHARED_KEYS[shared],
+        None => KEYS[key as usize],
+    }
+}
 
 impl Action {
     /// Returns the name of the request in a trace.
@@ -109,6 +124,7 @@ impl Action {
             Self::WatchTree(..) => "watch-tree",
             Self::WatchKeys(..) => "watch-keys",
             Self::Local(it) => it.name(),
+            Self::Coordination(it) => it.name(),
             Self::Lookup(it, ..) => it.name(),
         }
     }
@@ -122,13 +138,14 @@ impl Action {
             | Self::Delete(key)
             | Self::DeleteCas(key)
             | Self::Get(key, _)
-            | Self::Watch(key, ..) => KEYS[key as usize % KEYS.len()],
+            | Self::Watch(key, ..) => key_name(key),
             Self::DeleteTree(key)
             | Self::List(key, _)
             | Self::Keys(key, _)
             | Self::WatchTree(key, ..)
             | Self::WatchKeys(key, ..) => PREFIXES[key as usize % PREFIXES.len()],
             Self::Local(it) => it.subject(),
+            Self::Coordination(it) => it.subject(),
             Self::Lookup(it, ..) => it.subject(),
         }
     }
@@ -148,12 +165,27 @@ impl Action {
             | Self::Watch(..) => 0,
             Self::List(..) | Self::Keys(..) | Self::WatchTree(..) | Self::WatchKeys(..) => 1,
             Self::Lookup(it, ..) => it.kind(),
+            Self::Coordination(_) => u8::MAX,
         }
     }
 
-    /// Returns whether the request is about keys.
+    /// Returns whether the request is a plain read or write of keys.
     pub const fn is_about_keys(self) -> bool {
-        !matches!(self, Self::Local(_) | Self::Lookup(..))
+        !matches!(self, Self::Local(_) | Self::Lookup(..) | Self::Coordination(_))
+    }
+
+    /// Returns how long the request waits for a change or a lock.
+    pub const fn wait_time(self) -> Option<WaitTime> {
+        if let Self::Watch(.., it)
+        | Self::WatchTree(.., it)
+        | Self::WatchKeys(.., it)
+        | Self::Lookup(.., Some(it))
+        | Self::Coordination(Coordination::Lock(_, Some(it))) = self
+        {
+            Some(it)
+        } else {
+            None
+        }
     }
 
     /// Returns the consistency mode of a read, or `None` for a write.
@@ -172,6 +204,7 @@ impl Action {
             | Self::Delete(_)
             | Self::DeleteCas(_)
             | Self::DeleteTree(_)
+            | Self::Coordination(_)
             | Self::Local(_) => None,
         }
     }
@@ -210,6 +243,7 @@ pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<S
     if agents != 0 {
         scripts.extend(catalog::draw(seed, length, servers, agents));
     }
+    scripts.extend(coordination::draw(seed, length, agents != 0));
     scripts
 }
 
@@ -235,7 +269,7 @@ fn script(
         let server = if any_server { Some(rng.below(64) as u32) } else { server };
         ops.push(Op { serial: ops.len() as u32, gap, server, action });
     }
-    Script { ops }
+    Script { ops, ..Script::default() }
 }
 
 /// Returns a script of pairs of writes, with pauses between the pairs. The first write of a pair
@@ -251,7 +285,7 @@ fn bursts(length: Duration) -> Script {
         let gap = if n.is_multiple_of(2) { BURST_GAP } else { Duration::ZERO };
         Op { serial: n as u32, gap, server: None, action }
     };
-    Script { ops: actions.map(op).collect() }
+    Script { ops: actions.map(op).collect(), ..Script::default() }
 }
 
 fn draw_write(rng: &mut Rng, keys: u64) -> Action {

@@ -1,9 +1,10 @@
 //! Scenarios with a cluster of servers. The oracles check the invariants in each.
 
 use tribune_base::time::Duration;
+use tribune_sim::oracle::Outcome::Done;
 use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::time::SimTime;
-use tribune_sim::workload::{Action, WaitTime};
+use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_sim::world::{self, Outcome};
 
 #[test]
@@ -119,6 +120,29 @@ fn leadership_can_be_transferred_repeatedly() {
     });
 }
 
+#[test]
+fn a_session_without_renewals_ends_although_no_leader_lasts_half_its_ttl() {
+    for_each_seed(|seed| {
+        let mut plan = Plan::calm(seed, 3, SECONDS * 30);
+        plan.items = (2..10).map(|it| item(it * 2_900, Fault::Transfer { to: None })).collect();
+        let session = SessionOptions { ttl: SECONDS * 8, ..SessionOptions::default() };
+        let requests = [
+            (0, 3, Coordination::Create(session)),
+            (1, 1, Coordination::Renew),
+            (2, 21, Coordination::Renew),
+        ];
+        let ops = requests.map(|(serial, gap, it)| Op {
+            serial,
+            gap: SECONDS * gap,
+            server: None,
+            action: Action::Coordination(it),
+        });
+        plan.scripts = vec![Script { ops: ops.into(), session }];
+        let outcomes: Vec<_> = play(plan).history.iter().map(|it| it.observation.outcome).collect();
+        assert_eq!(outcomes[..3], [Done(true), Done(true), Done(false)], "seed {seed}");
+    });
+}
+
 /// Runs a plan, and checks that no invariant broke and that clients got writes acknowledged.
 #[track_caller]
 fn play(plan: Plan) -> Outcome {
@@ -142,12 +166,7 @@ fn leads_first(seed: u64, server: usize) -> bool {
 
 /// Whether the client may disconnect before it gets a response.
 fn may_disconnect(action: Action) -> bool {
-    matches!(
-        action,
-        Action::Watch(_, _, WaitTime { disconnects: Some(_), .. })
-            | Action::WatchTree(_, _, WaitTime { disconnects: Some(_), .. })
-            | Action::WatchKeys(_, _, WaitTime { disconnects: Some(_), .. })
-    )
+    action.wait_time().is_some_and(|it| it.disconnects.is_some())
 }
 
 fn item(millis: u64, what: Fault) -> Item {

@@ -5,6 +5,7 @@
 
 mod operation;
 
+use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_state::catalog::Row as CatalogRow;
 use tribune_state::txn::{Command, Read, Row};
@@ -127,6 +128,6 @@ fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {
         return Ok(plan);
     }
     let commands: Vec<_> = commands.into_iter().map(state::Command::from).collect();
-    let entry = Entry { atomic: true, ..commands.into() };
+    let entry = Entry { atomic: !bug!(T01), ..commands.into() };
     Ok(ask.commit_in("", entry, WriteAnswer::Txn))
 }

@@ -88,8 +88,8 @@ pub enum BugStatus {
 macro_rules! catalogue {
     ($($id:ident $title:literal $status:expr;)*) => {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots;
-        /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `C`: the catalog;
-        /// `G`: gossip; `D`: datacenters.
+        /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
+        /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -238,11 +238,11 @@ catalogue! {
     );
 
     K01 "check-and-set with index zero replaces an existing key" Planted;
-    K02 "a new leader does not expire existing sessions" NotYet("simulated clients with sessions");
-    K03 "all sessions end when the leader changes" NotYet("simulated clients with sessions");
-    K04 "an ended session leaves no lock delay" NotYet("simulated clients with sessions");
-    K05 "an ended session keeps its locks" NotYet("simulated clients with sessions");
-    K06 "an ended session can acquire a lock" NotYet("simulated clients with sessions");
+    K02 "a new leader does not expire existing sessions" Planted;
+    K03 "a new leader counts its uptime against all sessions" Planted;
+    K04 "an ended session leaves no lock delay" Planted;
+    K05 "an ended session keeps its locks" Planted;
+    K06 "an ended session can acquire a lock" Planted;
     K07 "a blocking query misses a change between its evaluation and its parking" Planted;
     K08 "deleting a tree wakes no blocking query" Planted;
     K09 "restoring a snapshot wakes no blocking query" Planted;
@@ -255,6 +255,38 @@ catalogue! {
         "there are no hash tables: a lint forbids them"
     );
     K16 "a cached response outlives the state from which it was rendered" Planted;
+
+    L01 "a renewal does not restart the timer of its session" Planted;
+    L02 "a late renewal is acknowledged without a log entry" Planted;
+    L03 "each leader starts the countdowns again" Planted;
+    L04 "a session outlives the failure of its check" Planted;
+    L05 "a session without checks ends when its agent leaves" Planted;
+    L06 "a session that is never renewed does not expire" Planted;
+    L07 "snapshots lack the countdowns of sessions" Planted;
+    L08 "the end of a session wakes no query for it" Planted;
+    L09 "any session can release a lock" Planted;
+    L10 "the lock index rises when the holder acquires the lock again" Planted;
+    L11 "a queued client gets the newest index as its fencing token" Planted;
+    L12 "the deletion of a locked key does not pass the lock on" Planted;
+    L13 "the newest waiter gets the lock" Planted;
+    L14 "a repeated request loses its place in the queue" Planted;
+    L15 "a withdrawal removes the place of a newer request" Planted;
+    L16 "a waiter gets the lock after its wait has ended" Planted;
+    L17 "a waiter gets the lock during the lock delay" Planted;
+    L18 "an ended session stays in the queue" Planted;
+    L19 "the request of a client that has disconnected is not withdrawn" Planted;
+
+    T01 "the log entry of a transaction is not atomic" Planted;
+    T02 "`check-session` accepts any session" Planted;
+    T03 "a transaction goes on after a failed check-and-set" Planted;
+    T04 "a write without a TTL keeps the old one" Planted;
+    T05 "all keys with a TTL expire with the first one" Planted;
+    T06 "the leader misses the deadlines of keys and lock delays" Planted;
+
+    H01 "a key keeps one version too many" Planted;
+    H02 "the history has the rows between the operations of a transaction" Planted;
+    H03 "the current version of a key expires" Planted;
+    H04 "a key counts as absent before its oldest version" Planted;
 
     C01 "a warning outranks maintenance" Planted;
     C02 "a removed service leaves its checks behind" Planted;

@@ -1,6 +1,7 @@
 //! Raft as this server uses it: its disk space, its snapshots, its cluster, and whether it leads.
 
 use tribune_api::plan::Consistency;
+use tribune_base::bug;
 use tribune_base::id::{ClusterId, Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant, LeaderTime};
 use tribune_raft as raft;
@@ -42,8 +43,8 @@ pub(crate) struct LeaderClock {
 
 impl LeaderClock {
     /// A clock that shows `time` at `at`.
-    pub(crate) const fn new(time: LeaderTime, at: Instant) -> Self {
-        Self { time, at }
+    pub(crate) fn new(time: LeaderTime, at: Instant) -> Self {
+        Self { time, at: if bug!(K03) { Instant::START } else { at } }
     }
 
     /// The time at `now`.

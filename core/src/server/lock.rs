@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_acl::Caller;
 use tribune_api::error::Error;
 use tribune_api::kv::LockWait;
+use tribune_base::bug;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::{Duration, Instant};
 use tribune_state::kv::{self, Command, LockRequest, Progress, Ticket};
@@ -195,7 +196,7 @@ impl Wait {
         if !matches!(self.stage, Stage::Due(at) if at <= now) {
             return None;
         }
-        if is_over && self.maybe_queued {
+        if is_over && self.maybe_queued && (has_client || !bug!(L19)) {
             self.stage = Stage::Withdrawing;
             let LockRequest { key, session, ticket, .. } = self.request.clone();
             Some(Command::Withdraw { key, session, ticket })

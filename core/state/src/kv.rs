@@ -299,7 +299,7 @@ impl table::Table for Table {
     }
 
     fn expiry(&self) -> Option<(LeaderTime, Command)> {
-        self.due.first().map(|((at, _), ())| (*at, Command::Expire))
+        self.due.first().map(|((at, _), ())| (*at, Command::Expire)).filter(|_| !bug!(T06))
     }
 
     fn index(&self, topic: &Topic) -> Option<Index> {
@@ -497,7 +497,8 @@ impl Table {
     fn set(&mut self, key: &[u8], value: &[u8], flags: u64, effects: &mut Effects) {
         let old = self.get(key).cloned();
         let before = old.as_ref().map_or_else(|| Parts::absent(key), Entry::parts);
-        self.put(old.as_ref(), Parts { key, value, flags, expiry: None, ..before }, effects);
+        let expiry = before.expiry.filter(|_| bug!(T04));
+        self.put(old.as_ref(), Parts { key, value, flags, expiry, ..before }, effects);
     }
 
     /// Replaces the entry `old`. The index stays the same if no [watched](Parts::watched) part has changed.
@@ -523,7 +524,7 @@ impl Table {
     fn remove_row(&mut self, entry: &Entry, effects: &mut Effects) {
         self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
         self.reindex(Some(entry.parts()), None);
-        if entry.lock().is_some() {
+        if entry.lock().is_some() && !bug!(L12) {
             self.queues.on_freed(entry.key(), effects);
         }
     }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_acl::{Access, Needs, Resource};
+use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, LeaderTime, WallTime};
@@ -306,8 +307,9 @@ impl Table {
                 this.versions.insert((key.clone(), 0), Version::initial(old).into());
             }
             // Readers never see the rows between two commands of a log entry, so the last one counts.
-            let next =
-                |(number, last): (u64, &Version)| number + u64::from(last.index < version.index);
+            let next = |(number, last): (u64, &Version)| {
+                number + u64::from(last.index < version.index || bug!(H02))
+            };
             let number = this.of(&key).next_back().map_or(0, next);
             this.versions.insert((key.clone(), number), version.into());
             this.trim(&key);
@@ -319,7 +321,7 @@ impl Table {
         let kept = self.scope(key).map_or(0, |it| u64::from(it.rule.versions_max.max(1)));
         let (first, last) = (self.of(key).next(), self.of(key).next_back());
         let (Some((first, _)), Some((last, _))) = (first, last) else { return };
-        for number in first..(last + 1).saturating_sub(kept) {
+        for number in first..(last + 1).saturating_sub(kept + u64::from(bug!(H01))) {
             self.versions.remove(&(key.clone(), number));
         }
     }
@@ -363,7 +365,7 @@ impl Table {
     /// When the oldest version of a key is too old. The current row of a key never is.
     fn deadline(&self, key: &Bytes) -> Option<LeaderTime> {
         let mut versions = self.of(key).map(|(_, it)| it);
-        let deletion = versions.next().filter(|it| it.entry.is_none());
+        let deletion = versions.next().filter(|it| it.entry.is_none() || bug!(H03));
         Some(versions.next().or(deletion)?.clock + self.scope(key)?.rule.age_max)
     }
 

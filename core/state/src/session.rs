@@ -148,7 +148,7 @@ impl Session {
     }
 
     fn depends_on(&self, check: &str) -> bool {
-        self.node_checks.iter().chain(&self.service_checks).any(|it| it == check)
+        self.node_checks.iter().chain(&self.service_checks).any(|it| it == check) && !bug!(L04)
     }
 }
 
@@ -225,7 +225,7 @@ impl table::Table for Table {
 
     fn save(&self, out: &mut dyn FnMut(Record)) {
         for session in self.rows.values() {
-            let due = self.countdowns.get(&session.id).copied();
+            let due = self.countdowns.get(&session.id).copied().filter(|_| !bug!(L07));
             out(Record { session: Arc::clone(session), due });
         }
     }
@@ -369,7 +369,9 @@ fn create(tx: &mut Tx<'_>, session: &Session) -> Outcome {
     let (clock, create) = (tx.state.clock, tx.effects.at);
     touch(session, &mut tx.effects);
     tx.state.session.insert(Arc::new(Session { create, ..session.clone() }));
-    tx.state.session.count_down(session.id, clock);
+    if !bug!(L06) {
+        tx.state.session.count_down(session.id, clock);
+    }
     Ok(Reply::Done)
 }
 
@@ -389,7 +391,9 @@ fn end(tx: &mut Tx<'_>, id: SessionId) {
 fn touch(session: &Session, effects: &mut Effects) {
     effects.touch(Topic::All);
     effects.touch(Topic::node(&session.node));
-    effects.touch(Topic::One(session.id));
+    if !bug!(L08) {
+        effects.touch(Topic::One(session.id));
+    }
 }
 
 /// The maximum lock delay.

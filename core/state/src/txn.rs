@@ -12,6 +12,7 @@ use std::fmt;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_acl::{Access, Needs, Resource};
+use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::id::{Index, SessionId};
 
@@ -216,7 +217,7 @@ impl Reader<'_> {
                 None => return refuse(missing("index", key)),
             },
             Read::CheckSession { key, session } => match entry(key).map(Entry::session) {
-                Some(current) if current == *session => self.written(key),
+                Some(current) if current == *session || bug!(T02) => self.written(key),
                 Some(current) => {
                     let text = |it: Option<SessionId>| it.map(|it| it.0.to_string());
                     return refuse(format!(
@@ -253,7 +254,7 @@ fn change_keys(tx: &mut Tx<'_>, command: &kv::Command) -> Outcome {
         Release, Set, Withdraw,
     };
     let reply = <kv::Table as table::Table>::apply(tx, command)?;
-    let is_met = reply != Reply::Unmet;
+    let is_met = reply != Reply::Unmet || bug!(T03);
     match command {
         Set { key, .. } | Cas { key, .. } | Acquire { key, .. } | Release { key, .. } if is_met => {
             Ok(Reply::Rows(tx.state.all().written(key)))

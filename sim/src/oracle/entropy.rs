@@ -184,21 +184,10 @@ fn an_agent_may_change_only_its_own_rows() {
 
 #[test]
 fn the_loss_of_an_acknowledged_registration_is_detected() {
-    use tribune_base::id::Index;
     use tribune_base::time::Instant;
 
     let action = Action::Local(Local::Register(0, crate::workload::ServiceChecks::None));
-    let request = ClientRequest {
-        client: 0,
-        server: 3,
-        incarnation: 1,
-        forwarded: true,
-        action,
-        serial: 0,
-        value: bytes::Bytes::new(),
-        known: 0,
-        floor: Index(0),
-    };
+    let request = ClientRequest { server: 3, ..ClientRequest::of(action) };
     let config = tribune_local::Config::new("a1", NodeId::default(), "10.0.0.4");
     let empty = LocalServices::new(config, 1, Instant::START);
     let violation = |entropy: &Entropy| {

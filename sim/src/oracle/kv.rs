@@ -11,12 +11,13 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use tribune_api::http::Response;
-use tribune_base::id::{Index, LogId};
-use tribune_state::{Command, kv};
+use tribune_base::id::{Index, SessionId};
+use tribune_state::{Entry, kv};
 
-use super::model::{Model, Row};
-use super::truth::Content;
-use super::{Report, Truth};
+use super::model::{self, Model, Row};
+use super::truth::CommittedEntry;
+use super::{Report, Truth, conformance};
+use crate::time::SimTime;
 use crate::workload::{Action, Mode};
 
 /// The responses that clients received, compared with the committed writes.
@@ -33,7 +34,7 @@ pub(crate) struct Kv {
     /// then.
     indexes: BTreeMap<(usize, u32, u8, &'static str), (Index, Index)>,
     /// Whether clocks differ by more than leases allow for, so that default reads may be stale.
-    drift_exceeded: bool,
+    pub(super) drift_exceeded: bool,
     /// The number of acknowledged writes.
     pub(crate) acknowledged: u64,
     /// The number of answered reads.
@@ -61,6 +62,32 @@ pub struct ClientRequest {
     pub known: u64,
     /// The newest index that any client had seen when this request was sent.
     pub floor: Index,
+    /// The client's session, or zero.
+    pub session: SessionId,
+    /// When the client sent the request.
+    pub sent: SimTime,
+}
+
+#[cfg(test)]
+impl ClientRequest {
+    /// Returns a request of the first client to the first server.
+    pub(crate) fn of(action: Action) -> Self {
+        let (client, server, incarnation, forwarded, serial, value, known, floor, session, sent) =
+            Default::default();
+        Self {
+            client,
+            server,
+            incarnation,
+            forwarded,
+            action,
+            serial,
+            value,
+            known,
+            floor,
+            session,
+            sent,
+        }
+    }
 }
 
 /// What a client learns from a response.
@@ -72,6 +99,8 @@ pub struct Observation {
     pub modify: Option<u64>,
     /// The index for the next blocking query.
     pub index: Option<u64>,
+    /// The session that the request has created.
+    pub session: Option<SessionId>,
 }
 
 /// The outcome of a request.
@@ -107,27 +136,23 @@ impl Kv {
         self.floor
     }
 
-    pub(crate) fn on_committed(&mut self, report: &mut Report, truth: &Truth, from: usize) {
-        for committed in truth.since(from) {
-            let Content::Commands(entry) = &committed.content else { continue };
-            for command in &entry.commands {
-                self.on_command(report, committed.id, command);
-            }
-        }
-    }
-
-    fn on_command(&mut self, report: &mut Report, id: LogId, command: &Command) {
-        let twice = self.model.apply(id.index, command);
-        report.require(twice.is_none(), "KV-2", || {
-            format!("the value {twice:?} is written a second time at {id}")
-        });
-        if let Command::Kv(kv::Command::Set { value, .. } | kv::Command::Cas { value, .. }) =
-            command
-        {
-            report.require(!self.refused.contains(value), "KV-2", || {
-                format!("the write of {value:?} was refused, but is committed at {id}")
+    /// Applies a committed entry to the model, and compares the store with it.
+    pub(crate) fn on_committed(
+        &mut self,
+        report: &mut Report,
+        committed: &CommittedEntry,
+        entry: &Entry,
+    ) {
+        if let Some(value) = model::value(entry) {
+            report.require(self.model.write(&value).is_none(), "KV-2", || {
+                format!("the value {value:?} is written a second time at {}", committed.id)
+            });
+            report.require(!self.refused.contains(&value), "KV-2", || {
+                format!("the write of {value:?} was refused, but is committed at {}", committed.id)
             });
         }
+        let results = self.model.apply(committed, entry);
+        conformance::check(report, committed, entry, &self.model.state, &results);
     }
 
     /// Checks the index in a response about keys: it is not zero, and does not go back.
@@ -183,17 +208,20 @@ impl Kv {
         match (response.status, request.action.mode()) {
             (200, None) => self.on_written(report, request, &response.body),
             (200 | 404, Some(mode)) => self.on_read(report, request, mode, response, end),
-            (429 | 503, None) => {
-                let committed =
-                    !request.value.is_empty() && self.model.write(&request.value).is_some();
-                report.require(!committed, "KV-2", || {
-                    format!("{request:?} was refused, but is committed")
-                });
-                self.refused.insert(request.value.clone());
-                Observation { outcome: Outcome::Refused, ..Observation::default() }
-            }
+            (429 | 503, None) => self.on_refused(report, request),
             _ => Observation::default(),
         }
+    }
+
+    pub(super) fn on_refused(
+        &mut self,
+        report: &mut Report,
+        request: &ClientRequest,
+    ) -> Observation {
+        let committed = !request.value.is_empty() && self.model.write(&request.value).is_some();
+        report.require(!committed, "KV-2", || format!("{request:?} was refused, but is committed"));
+        self.refused.insert(request.value.clone());
+        Observation { outcome: Outcome::Refused, ..Observation::default() }
     }
 
     /// Checks the index of a response that is not about keys. Other oracles check its content.
@@ -212,10 +240,10 @@ impl Kv {
             (Action::Local(_), 200) => Outcome::Done(true),
             _ => Outcome::Unknown,
         };
-        Observation { outcome, modify: None, index: index.map(|it| it.0) }
+        Observation { outcome, modify: None, index: index.map(|it| it.0), session: None }
     }
 
-    fn on_written(
+    pub(super) fn on_written(
         &mut self,
         report: &mut Report,
         request: &ClientRequest,
@@ -252,7 +280,7 @@ impl Kv {
         self.floor = self.floor.max(at);
         self.acknowledged += 1;
         let modify = held.then_some(at.0).filter(|_| !request.value.is_empty());
-        Observation { outcome: Outcome::Done(success), modify, index: None }
+        Observation { outcome: Outcome::Done(success), modify, index: None, session: None }
     }
 
     fn on_read(
@@ -296,7 +324,7 @@ impl Kv {
         });
         self.read += 1;
         let modify = is_about_one(request.action).then(|| newest.map_or(0, |it| it.0));
-        Observation { outcome: Outcome::Read, modify, index: index.map(|it| it.0) }
+        Observation { outcome: Outcome::Read, modify, index: index.map(|it| it.0), session: None }
     }
 
     /// Returns the first position from `floor` to `end` whose state yields this response.
@@ -344,6 +372,7 @@ fn deletion(request: &ClientRequest) -> Option<kv::Command> {
         | Action::Watch(..)
         | Action::WatchTree(..)
         | Action::WatchKeys(..)
+        | Action::Coordination(_)
         | Action::Local(_)
         | Action::Lookup(..) => None,
     }
@@ -386,16 +415,22 @@ pub(super) fn answer(model: &Model, action: Action, at: Index) -> (u16, String) 
     (200, body)
 }
 
-fn write_row(body: &mut String, key: &[u8], row: &Row) {
-    let _ = write!(
-        body,
-        r#"{{"LockIndex":0,"Key":"{}","Flags":{},"Value":"{}","CreateIndex":{},"ModifyIndex":{}}}"#,
-        String::from_utf8_lossy(key),
-        row.flags,
-        base64(&row.value),
-        row.create,
-        row.modify
-    );
+pub(super) fn write_row(body: &mut String, key: &[u8], row: &Row) {
+    let Row { value, flags, create, modify, lock_index, lock, expiry } = row;
+    let key = String::from_utf8_lossy(key);
+    let _ = write!(body, r#"{{"LockIndex":{lock_index},"Key":"{key}","Flags":{flags},"Value":"#);
+    let _ = if value.is_empty() {
+        write!(body, "null")
+    } else {
+        write!(body, r#""{}""#, base64(value))
+    };
+    if let Some(lock) = lock {
+        let _ = write!(body, r#","Session":"{}""#, lock.session);
+    }
+    if let Some(expiry) = expiry {
+        let _ = write!(body, r#","ExpirationTime":"{}""#, expiry.at);
+    }
+    let _ = write!(body, r#","CreateIndex":{create},"ModifyIndex":{modify}}}"#);
 }
 
 /// Base64 (RFC 4648, section 4).
@@ -420,30 +455,19 @@ mod tests {
 
     use super::*;
 
+    /// Returns the oracle after writes of the key `a` at the indexes 2 and 4.
     fn history() -> Kv {
-        let mut kv = Kv::new(false);
-        for (at, value) in [(2, "c0.0"), (4, "c0.1")] {
-            let value = Bytes::from_static(value.as_bytes());
-            let key = Bytes::from_static(b"a");
-            kv.model.apply(Index(at), &Command::Kv(kv::Command::Set { key, value, flags: 0 }));
+        let (mut kv, mut truth) = (Kv::new(false), Truth::default());
+        for (key, value) in [("b", "c1.0"), ("a", "c0.0"), ("b", "c1.1"), ("a", "c0.1")] {
+            let command = kv::Command::Set { key: key.into(), value: value.into(), flags: 0 };
+            truth.append(command.clone().into());
+            kv.model.apply(truth.last(), &command.into());
         }
         kv
     }
 
     fn request(action: Action, floor: u64) -> ClientRequest {
-        let (client, server, incarnation, serial, known) = (0, 0, 1, 0, 0);
-        let (value, floor) = (Bytes::new(), Index(floor));
-        ClientRequest {
-            client,
-            server,
-            incarnation,
-            forwarded: false,
-            action,
-            serial,
-            value,
-            known,
-            floor,
-        }
+        ClientRequest { floor: Index(floor), ..ClientRequest::of(action) }
     }
 
     fn read(kv: &mut Kv, mode: Mode, floor: u64, at: u64, index: u64) -> Option<String> {

@@ -20,7 +20,7 @@ pub struct Liveness {
     pub served: Option<SimTime>,
     /// When all servers agreed.
     pub agreed: Option<SimTime>,
-    /// When the catalog was correct for all agents.
+    /// When the catalog was correct for all agents, and all abandoned requests for locks were withdrawn.
     pub synced: Option<SimTime>,
 }
 

@@ -8,15 +8,20 @@
 mod aggregate;
 mod append_only;
 mod completeness;
+mod conformance;
 mod contact;
+mod coordination;
 pub(crate) mod detection;
 mod disruption;
 mod election;
 pub(crate) mod entropy;
+mod expiry;
+mod history;
 mod kv;
 mod last_contact;
 mod lease;
 mod liveness;
+mod lock;
 mod matching;
 mod membership;
 mod model;
@@ -33,10 +38,11 @@ mod views;
 mod wakeup;
 
 use tribune_api::http::{ReadMeta, Response};
+use tribune_api::operator::OperatorReply;
 use tribune_api::plan::Query;
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
-use tribune_core::{Agent, View, ViewVersion};
+use tribune_core::{Agent, Reply, RequestId, View, ViewVersion};
 use tribune_raft::{Message, Persist};
 
 use crate::plan::Knobs;
@@ -47,7 +53,7 @@ use crate::world::disk::Disk;
 pub(crate) use self::kv::base64;
 pub use self::kv::{ClientRequest, Observation, Outcome};
 pub use self::liveness::{Liveness, WRITES};
-use self::truth::Truth;
+use self::truth::{Content, Truth};
 
 /// A violated invariant or a panic.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -130,6 +136,9 @@ pub(crate) struct Oracle {
     pub(crate) detection: detection::Detection,
     pub(crate) entropy: entropy::Entropy,
     views: views::Views,
+    pub(crate) locks: lock::Locks,
+    expiry: expiry::Expiry,
+    history: history::History,
 }
 
 impl Oracle {
@@ -154,6 +163,9 @@ impl Oracle {
             detection: detection::Detection::default(),
             entropy: entropy::Entropy::default(),
             views: views::Views::new(names),
+            locks: lock::Locks::default(),
+            expiry: expiry::Expiry::new(knobs),
+            history: history::History::new(knobs.history.clone()),
         }
     }
 
@@ -172,6 +184,7 @@ impl Oracle {
         self.transfer.reset(server);
         self.last_contact.on_crash(server);
         self.wakeup.on_crash(server);
+        self.locks.on_crash(server);
     }
 
     /// Checks a batch that a server passes to its disk.
@@ -210,6 +223,9 @@ impl Oracle {
             completeness::check(report, &self.truth, it);
             membership::check_leader(report, it);
         }
+        if raft.is_leader() {
+            self.expiry.on_leader_step(report, it, disks[it.server].full);
+        }
         self.last_contact.on_step(report, it, before);
         if before.commit < raft.commit() {
             quorum::check_term(report, it, before);
@@ -220,17 +236,40 @@ impl Oracle {
             if first_new < self.truth.len() {
                 quorum::check(report, &self.truth, it, disks);
                 self.membership.on_committed(report, &self.truth, first_new);
-                self.kv.on_committed(report, &self.truth, first_new);
-                let new = self.truth.since(first_new).iter();
-                for committed in new.filter(|it| it.is_about_catalog()) {
-                    self.views.on_committed(report, committed);
-                    orphans::check(report, committed);
-                }
+                self.on_committed(first_new);
             }
             self.wakeup.on_applied(&self.kv.model, it, before);
         }
         self.wakeup.on_step(it);
-        self.lease.on_step(report, it, self.truth.len());
+        self.lease.on_step(&mut self.report, it, self.truth.len());
+    }
+
+    /// Checks the commands of the committed entries from the position `first` on.
+    fn on_committed(&mut self, first: usize) {
+        let report = &mut self.report;
+        for committed in self.truth.since(first) {
+            let Content::Commands(entry) = &committed.content else { continue };
+            self.kv.on_committed(report, committed, entry);
+            let model = &self.kv.model;
+            self.locks.on_committed(report, &model.state);
+            self.expiry.on_committed(report, committed.id, entry, &model.state);
+            self.history.on_committed(report, entry, committed.state.all(), model);
+            if committed.is_about_catalog() {
+                self.views.on_committed(report, committed);
+                orphans::check(report, committed);
+            }
+        }
+    }
+
+    /// Records the reply of an agent to its edge.
+    pub(crate) fn on_reply(&mut self, host: usize, id: RequestId, reply: &Reply) {
+        if let Reply::Lock { token: Some(_), .. } = reply {
+            self.locks.on_granted(host, id);
+        } else if let Reply::Operator { reply: OperatorReply::Session(status), .. } = reply
+            && let Some(session) = &status.session
+        {
+            self.expiry.on_renewed(session.id);
+        }
     }
 
     /// Checks a response that a server rendered from the state after `applied`.
@@ -267,6 +306,9 @@ impl Oracle {
         request: &ClientRequest,
         response: &Response,
     ) -> Observation {
+        if let Action::Coordination(what) = request.action {
+            return self.on_coordination(what, request, response);
+        }
         self.entropy.on_response_to_client(request, response);
         if matches!(request.action, Action::Local(Local::Health(_))) {
             aggregate::check_answer(&mut self.report, response);

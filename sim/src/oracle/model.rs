@@ -1,33 +1,43 @@
-//! A simple model of the key/value store, computed from the log and independent of the store's own
-//! code.
+//! A simple model of keys, sessions and locks, computed from the log and independent of the store's own
+//! code. It keeps all versions of all keys.
+
+mod state;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tribune_base::id::Index;
-use tribune_state::Command;
-use tribune_state::kv;
+use tribune_base::id::{Index, SessionId};
+use tribune_base::time::LeaderTime;
+use tribune_state::kv_history::{self, Moment};
+use tribune_state::{Command, Entry, kv, session, txn};
 
-/// The history of all keys.
+use self::state::{Effects, written};
+pub(crate) use self::state::{Row, Rows, State, lifetime, ttl};
+use super::truth::CommittedEntry;
+
+/// The current state and its history.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
-    /// The versions of each key, with their indexes. `None` stands for a deletion.
-    keys: BTreeMap<Bytes, Vec<(Index, Option<Row>)>>,
+    pub(crate) state: State,
+    /// The versions of each key, oldest first.
+    keys: BTreeMap<Bytes, Vec<Version>>,
     /// The changed keys, in the order of the log.
     changes: Vec<(Index, Bytes)>,
-    /// The index of each written value, and whether the condition held.
-    writes: BTreeMap<Bytes, (Index, bool)>,
+    /// The index of the entry with each [`value`], and the results of its commands.
+    writes: BTreeMap<Bytes, (Index, Vec<Rows>)>,
     /// All deletions, in the order of the log.
     deletes: Vec<Delete>,
+    /// The index at which each session has ended.
+    ended: BTreeMap<SessionId, Index>,
 }
 
-/// One version of a key.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Row {
-    pub(crate) value: Bytes,
-    pub(crate) flags: u64,
-    pub(crate) create: Index,
-    pub(crate) modify: Index,
+/// A key after a log entry that changed it.
+#[derive(Debug)]
+pub(crate) struct Version {
+    pub(crate) at: Index,
+    pub(crate) clock: LeaderTime,
+    /// `None` stands for a deletion.
+    pub(crate) row: Option<Row>,
 }
 
 /// A deletion in the log.
@@ -41,95 +51,95 @@ pub(crate) struct Delete {
 }
 
 impl Model {
-    /// Applies the committed `command` at index `at`. Returns the value if it was written before, since
-    /// each value is written only once.
-    pub(crate) fn apply(&mut self, at: Index, command: &Command) -> Option<Bytes> {
-        let Command::Kv(command) = command else { return None };
-        self.change(at, command)
+    /// Applies the commands of a committed entry, and returns their results.
+    pub(crate) fn apply(&mut self, committed: &CommittedEntry, entry: &Entry) -> Vec<Rows> {
+        let (at, clock) = (committed.id.index, self.state.clock.max(entry.clock));
+        self.state.clock = clock;
+        self.state.effects = Effects { at, stamp: entry.stamp, ..Effects::default() };
+        let before = is_atomic(entry).then(|| self.state.clone());
+        let results: Vec<_> = entry
+            .commands
+            .iter()
+            .enumerate()
+            .map(|(n, it)| self.execute(committed, n, it))
+            .collect();
+        self.state.grant_free_locks();
+        if let Some(before) = before.filter(|_| results.contains(&None)) {
+            self.state = before;
+        }
+        let State { effects, rows, sessions, .. } = &self.state;
+        for key in &effects.keys {
+            self.keys.entry(key.clone()).or_default().push(Version {
+                at,
+                clock,
+                row: rows.get(key).cloned(),
+            });
+            self.changes.push((at, key.clone()));
+        }
+        self.ended.extend(
+            effects.sessions.iter().filter(|it| !sessions.contains_key(it)).map(|it| (*it, at)),
+        );
+        self.writes.extend(value(entry).map(|it| (it, (at, results.clone()))));
+        results
     }
 
-    fn change(&mut self, at: Index, command: &kv::Command) -> Option<Bytes> {
-        match command {
-            kv::Command::Set { key, value, flags } => {
-                self.set(at, key, value, *flags);
-                self.written(at, value, true)
+    /// Executes the command at position `n`. Where the model cannot know the outcome, it takes the store's.
+    fn execute(&mut self, committed: &CommittedEntry, n: usize, command: &Command) -> Rows {
+        use kv::Command::{DeleteCas, DeleteTree};
+        let mut held = committed.succeeded[n];
+        if let Command::Txn(command) = command {
+            return self.state.apply_txn(command);
+        } else if let Command::Kv(command) = command {
+            held = self.state.apply_kv(command);
+            if matches!(command, kv::Command::Delete { .. } | DeleteCas { .. } | DeleteTree { .. })
+            {
+                let (at, command) = (committed.id.index, command.clone());
+                self.deletes.push(Delete { at, command, held, claimed: false });
             }
-            kv::Command::Cas { key, value, flags, index } => {
-                let held = self.modify(key) == *index;
-                if held {
-                    self.set(at, key, value, *flags);
-                }
-                self.written(at, value, held)
+        } else if let Command::Session(command) = command {
+            held = self.state.apply_session(command, &committed.state);
+        } else if let Command::Catalog(command) = command {
+            self.state.follow_catalog(command, &committed.state);
+        } else if let Command::KvHistory(kv_history::Command::Rollback { keys, to, .. }) = command
+            && let Moment::Index(to) = to
+            && held
+        {
+            self.roll_back(&keys.name, *to);
+        }
+        held.then(Vec::new)
+    }
+
+    /// Gives the keys under a prefix the values that they had after the index `to`.
+    fn roll_back(&mut self, prefix: &[u8], to: Index) {
+        let old: BTreeMap<_, _> =
+            self.rows(prefix, to).map(|(key, it)| (key.clone(), it.clone())).collect();
+        self.state.delete(|key, _| key.starts_with(prefix) && !old.contains_key(key));
+        for (key, row) in old {
+            if self.state.rows.get(&key).is_none_or(|it| it.value != row.value) {
+                self.state.set(&key, &row.value, row.flags);
             }
-            kv::Command::Delete { key } => {
-                self.remove(at, key);
-                self.deleted(at, command, true)
-            }
-            kv::Command::DeleteCas { key, index } => {
-                let modify = self.modify(key);
-                let held = modify == Index(0) || modify == *index;
-                if held {
-                    self.remove(at, key);
-                }
-                self.deleted(at, command, held)
-            }
-            kv::Command::DeleteTree { prefix } => {
-                let inside = self.keys.range(prefix.clone()..);
-                let inside = inside.take_while(|(key, _)| key.starts_with(prefix));
-                let inside: Vec<_> = inside.map(|(key, _)| key.clone()).collect();
-                inside.iter().for_each(|key| self.remove(at, key));
-                self.deleted(at, command, true)
-            }
-            // The leader reaps tombstones. Sessions lock other keys than those of this model.
-            kv::Command::ReapTombstones { .. }
-            | kv::Command::Acquire { .. }
-            | kv::Command::Release { .. }
-            | kv::Command::Enqueue(_)
-            | kv::Command::Withdraw { .. }
-            | kv::Command::Limit { .. }
-            | kv::Command::Expire => None,
         }
     }
 
-    fn set(&mut self, at: Index, key: &Bytes, value: &Bytes, flags: u64) {
-        let old = self.row(key, at);
-        if old.is_some_and(|it| it.value == *value && it.flags == flags) {
-            return;
-        }
-        let create = old.map_or(at, |it| it.create);
-        let row = Row { value: value.clone(), flags, create, modify: at };
-        self.note(at, key, Some(row));
+    pub(crate) const fn versions(&self) -> &BTreeMap<Bytes, Vec<Version>> {
+        &self.keys
     }
 
-    fn remove(&mut self, at: Index, key: &Bytes) {
-        if self.row(key, at).is_some() {
-            self.note(at, key, None);
-        }
+    /// Returns the index at which a session has ended, if it has.
+    pub(crate) fn end_of(&self, session: SessionId) -> Option<Index> {
+        self.ended.get(&session).copied()
     }
 
-    fn note(&mut self, at: Index, key: &Bytes, row: Option<Row>) {
-        self.keys.entry(key.clone()).or_default().push((at, row));
-        self.changes.push((at, key.clone()));
-    }
-
-    fn written(&mut self, at: Index, value: &Bytes, held: bool) -> Option<Bytes> {
-        self.writes.insert(value.clone(), (at, held)).map(|_| value.clone())
-    }
-
-    fn deleted(&mut self, at: Index, command: &kv::Command, held: bool) -> Option<Bytes> {
-        self.deletes.push(Delete { at, command: command.clone(), held, claimed: false });
-        None
-    }
-
-    fn modify(&self, key: &Bytes) -> Index {
-        self.row(key, Index(u64::MAX)).map_or(Index(0), |it| it.modify)
+    /// Returns the results of the commands in the entry that has this value.
+    pub(crate) fn results(&self, value: &[u8]) -> &[Rows] {
+        self.writes.get(value).map_or(&[], |it| &it.1)
     }
 
     /// Returns the version of a key after index `at`.
     pub(crate) fn row(&self, key: &[u8], at: Index) -> Option<&Row> {
         let versions = self.keys.get(key)?;
-        let count = versions.partition_point(|(index, _)| *index <= at);
-        versions[..count].last()?.1.as_ref()
+        let count = versions.partition_point(|it| it.at <= at);
+        versions[..count].last()?.row.as_ref()
     }
 
     /// Returns all keys under a prefix, with their versions after index `at`.
@@ -153,7 +163,7 @@ impl Model {
 
     /// Returns the index at which a value was written, if it was, and whether the condition held.
     pub(crate) fn write(&self, value: &[u8]) -> Option<(Index, bool)> {
-        self.writes.get(value).copied()
+        self.writes.get(value).map(|(at, results)| (*at, !results.contains(&None)))
     }
 
     /// Finds the first deletion after `floor` that fits this response, and marks it as claimed, so that
@@ -172,33 +182,19 @@ impl Model {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the unique value of the request that an entry executes. For a session, it is the name. Requests that
+/// wait for a lock have none, because they may be executed twice.
+pub(crate) fn value(entry: &Entry) -> Option<Bytes> {
+    entry.commands.iter().find_map(|command| {
+        if let Command::Session(session::Command::Create(it)) = command {
+            return Some(it.name.clone().into());
+        }
+        let (Command::Kv(it) | Command::Txn(txn::Command::Kv(it))) = command else { return None };
+        written(it).map(|it| it.1.clone())
+    })
+}
 
-    fn text(it: &'static str) -> Bytes {
-        Bytes::from_static(it.as_bytes())
-    }
-
-    #[test]
-    fn earlier_versions_of_a_key_can_be_read() {
-        let mut model = Model::default();
-        let set = |key, value| {
-            Command::Kv(kv::Command::Set { key: text(key), value: text(value), flags: 0 })
-        };
-        assert_eq!(model.apply(Index(2), &set("a/b", "1")), None);
-        assert_eq!(model.apply(Index(3), &set("a/b", "2")), None);
-        let prefix = text("a");
-        model.apply(Index(5), &Command::Kv(kv::Command::DeleteTree { prefix: prefix.clone() }));
-        assert_eq!(model.apply(Index(6), &set("a/b", "2")), Some(text("2")), "written twice");
-
-        let at = |index| model.row(b"a/b", Index(index)).map(|it| (it.create.0, it.modify.0));
-        assert_eq!(
-            [at(1), at(2), at(4), at(5), at(7)],
-            [None, Some((2, 2)), Some((2, 3)), None, Some((6, 6))]
-        );
-        assert_eq!(model.rows(&prefix, Index(4)).count(), 1);
-        assert_eq!(model.rows(&prefix, Index(5)).count(), 0);
-        assert_eq!(model.changes(Index(2), Index(5)).len(), 2);
-    }
+/// Whether all commands of an entry must take effect, or none.
+pub(crate) fn is_atomic(entry: &Entry) -> bool {
+    entry.atomic || matches!(entry.commands.first(), Some(Command::Txn(_)))
 }

@@ -2,7 +2,7 @@
 
 use tribune_base::id::{Index, LogId, Term};
 use tribune_raft::{Configuration, Payload};
-use tribune_state::{ChangedTopic, Command, Entry, Snapshot, Store};
+use tribune_state::{Applied, ChangedTopic, Command, Entry, Snapshot, Store, has_failed};
 
 /// The committed log that all servers must agree with.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub(crate) struct CommittedEntry {
     pub(crate) content: Content,
     /// The state after it.
     pub(crate) state: Snapshot,
+    /// Whether each command succeeded.
+    pub(crate) succeeded: Vec<bool>,
     /// The topics and keys whose blocking queries this entry wakes.
     pub(crate) touched: Vec<ChangedTopic>,
 }
@@ -53,6 +55,7 @@ impl Default for Truth {
             chain: 0,
             content: Content::Empty,
             state: store.snapshot(),
+            succeeded: Vec::new(),
             touched: Vec::new(),
         };
         Self { entries: vec![beginning], store }
@@ -88,13 +91,13 @@ impl Truth {
     /// Appends the next committed entry. `term` is the term of the server that applied it first.
     pub(crate) fn commit(&mut self, term: Term, entry: &tribune_raft::Entry, chain: u64) {
         assert_eq!(entry.id.index.0, self.entries.len() as u64, "committed out of order");
-        let mut touched = Vec::new();
+        let mut applied = Applied::default();
         let content = match &entry.payload {
             Payload::Empty => Content::Empty,
             Payload::Configuration(it) => Content::Configuration(it.clone()),
             Payload::Command(bytes) => {
                 let commands = Entry::decode(bytes).expect("a committed command can be decoded");
-                touched = self.store.apply(entry.id.index, &commands).touched;
+                applied = self.store.apply(entry.id.index, &commands);
                 Content::Commands(commands)
             }
         };
@@ -105,7 +108,8 @@ impl Truth {
             chain,
             content,
             state,
-            touched,
+            succeeded: applied.outcomes.iter().map(|it| !has_failed(it)).collect(),
+            touched: applied.touched,
         });
     }
 

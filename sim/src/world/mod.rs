@@ -250,7 +250,6 @@ impl World {
             history.extend(client.history);
             history.extend(client.pending.map(|it| Record {
                 request: it.request,
-                invoked: it.invoked,
                 returned: None,
                 observation: crate::oracle::Observation::default(),
                 seen: None,

@@ -69,7 +69,7 @@ impl World {
             liveness.agreed = Some(self.now);
         }
         if liveness.agreed.is_some() && liveness.synced.is_none() {
-            match self.catalog_problem() {
+            match self.catalog_problem().or_else(|| self.lock_problem()) {
                 None => liveness.synced = Some(self.now),
                 Some((id, text)) if liveness.is_late(self.now, self.plan.knobs.sync) => {
                     self.oracle.report.require(false, id, || text);
@@ -165,6 +165,14 @@ impl World {
             }
         }
         None
+    }
+
+    /// Returns a request for a lock that its server has not withdrawn, with the violated invariant.
+    fn lock_problem(&self) -> Option<(&'static str, String)> {
+        let group = self.hosts[self.leader()?].agent()?.raft().configuration();
+        let is_connected = |n| self.healed.contains(&n) && group.is_member(server_id(n));
+        let request = self.oracle.locks.abandoned(&self.oracle.kv.model.state, is_connected)?;
+        Some(("LK-6", format!("{request:?} waits or holds the lock, but has no client")))
     }
 
     /// Describes the state of all servers in one line.

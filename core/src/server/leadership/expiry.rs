@@ -82,7 +82,7 @@ impl Expiry {
         self.next = due.map_or(Instant::NEVER, |due| {
             let saved = state.clock();
             let save_at = saved + (due.since(saved) / 8).max(SAVE_INTERVAL_MIN);
-            self.clock.instant(due.min(save_at))
+            self.clock.instant(if bug!(L03) { due } else { due.min(save_at) })
         });
     }
 
@@ -126,6 +126,9 @@ impl Expiry {
     }
 
     fn renewed(&mut self, id: SessionId, now: Instant, late_after: Duration, logged: Index) {
+        if bug!(L01) && self.renewals.contains_key(&id) {
+            return;
+        }
         self.forget(id);
         let late_at = now + late_after;
         self.renewals.insert(id, Renewal { at: now, late_at, logged });
@@ -187,7 +190,7 @@ impl Expiry {
         };
         let applied = leader.replica.applied();
         let known = self.renewals.get(&session).filter(|it| it.logged <= applied);
-        if let Some(logged) = known.map(|it| it.logged) {
+        if let Some(logged) = known.map(|it| it.logged).or_else(|| bug!(L02).then_some(applied)) {
             self.renewed(session, now, late_after, logged);
             let reply = self.describe(now, state, session);
             return leader.cx.reply(client, Reply::Operator { reply, pretty });

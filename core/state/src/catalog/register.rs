@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tribune_base::bug;
 use tribune_base::id::NodeId;
 
 use super::row::{Check, Name, Node, Status, fold};
@@ -52,7 +53,7 @@ impl Table {
             self.remove_check(&key, &deregistration.check_id.as_str().into(), effects);
         } else {
             self.remove_node(&key, effects);
-            if !deregistration.keep_sessions {
+            if !deregistration.keep_sessions || bug!(L05) {
                 effects.change(Change::NodeDeregistered(key));
             }
         }

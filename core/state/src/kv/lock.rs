@@ -45,8 +45,8 @@ impl Snapshot {
     pub fn lock_availability(&self, key: &[u8]) -> Availability {
         match (self.kv.lock(key), self.kv.lock_delays.get(key)) {
             (Some(lock), _) => Availability::Held(lock.session),
-            (None, Some(until)) => Availability::Delayed(*until),
-            (None, None) => Availability::Free,
+            (None, Some(until)) if !bug!(L17) => Availability::Delayed(*until),
+            (None, _) => Availability::Free,
         }
     }
 }
@@ -117,7 +117,7 @@ impl Table {
     }
 
     pub(super) fn holds(&self, key: &[u8], session: SessionId) -> bool {
-        self.lock(key).is_some_and(|it| it.session == session)
+        self.lock(key).is_some_and(|it| it.session == session || bug!(L09))
     }
 
     /// Sets a key and its lock. No other session may hold the lock.
@@ -131,7 +131,7 @@ impl Table {
     ) {
         let old = self.get(key).cloned();
         let before = old.as_ref().map_or_else(|| Parts::absent(key), Entry::parts);
-        let lock_index = before.lock_index + u64::from(before.lock.is_none());
+        let lock_index = before.lock_index + u64::from(before.lock.is_none() || bug!(L10));
         let new = Parts { key, value, flags, lock_index, lock: Some(lock), expiry, ..before };
         self.put(old.as_ref(), new, effects);
     }
@@ -172,7 +172,8 @@ impl Table {
 
     /// Deletes the keys and ends the lock delays that are due.
     pub(super) fn expire(&mut self, clock: LeaderTime, effects: &mut Effects) {
-        let due = self.due.iter().map(|(it, ())| it).take_while(|(at, _)| *at <= clock);
+        let due =
+            self.due.iter().map(|(it, ())| it).take_while(|(at, _)| *at <= clock || bug!(T05));
         for (at, due) in due.take(EXPIRED_MAX).cloned().collect::<Vec<_>>() {
             match &due {
                 Due::Key(key) => self.delete(key, effects),

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::time::{Duration, LeaderTime};
@@ -94,7 +95,9 @@ impl Snapshot {
         let (queues, key) = (&self.kv.queues, &*request.key);
         let is_own = queues.tickets.get(key).is_none_or(|it| *it == request.ticket);
         match self.kv.lock(key) {
-            Some(it) if it.session == request.session && is_own => Progress::Granted(it.acquired),
+            Some(it) if it.session == request.session && is_own => {
+                Progress::Granted(if bug!(L11) { self.index } else { it.acquired })
+            }
             _ if queues.get(key, request.session).is_some() => Progress::Queued,
             _ => Progress::Displaced,
         }
@@ -120,7 +123,7 @@ pub(super) fn enqueue(tx: &mut Tx<'_>, request: &LockRequest) -> Outcome {
         }
     } else {
         let queues = &mut tx.state.kv.queues;
-        let earlier = queues.remove(key, session).filter(|it| clock <= it.until);
+        let earlier = queues.remove(key, session).filter(|it| clock <= it.until && !bug!(L14));
         let since = earlier.map_or(tx.effects.at, |it| it.since);
         queues.insert(Waiter { request: request.clone(), since, until: clock + request.wait });
         grant(tx, key);
@@ -132,7 +135,7 @@ pub(super) fn enqueue(tx: &mut Tx<'_>, request: &LockRequest) -> Outcome {
 /// Removes a request from its queue, or releases the lock that it has got.
 pub(super) fn withdraw(tx: &mut Tx<'_>, key: &[u8], session: SessionId, ticket: Ticket) -> Reply {
     let (kv, effects) = (&mut tx.state.kv, &mut tx.effects);
-    if kv.queues.get(key, session).is_some_and(|it| it.request.ticket == ticket) {
+    if kv.queues.get(key, session).is_some_and(|it| it.request.ticket == ticket || bug!(L15)) {
         kv.queues.remove(key, session);
         effects.touch(Topic::Waiter(session));
     } else if kv.holds(key, session) && kv.queues.tickets.get(key) == Some(&ticket) {
@@ -160,7 +163,7 @@ fn grant(tx: &mut Tx<'_>, key: &[u8]) {
         if waiter.since < tx.effects.at {
             tx.effects.touch(Topic::Waiter(waiter.request.session));
         }
-        if tx.state.clock <= waiter.until {
+        if tx.state.clock <= waiter.until || bug!(L16) {
             write(tx, &waiter.request, tx.effects.at);
             tx.state.kv.queues.tickets.insert(key.into(), waiter.request.ticket);
             return;
@@ -188,7 +191,8 @@ impl Queues {
     /// Removes a session that has ended from all queues.
     pub(super) fn remove_session(&mut self, session: SessionId, effects: &mut Effects) {
         let places = self.by_session.range((session, Key::from([]))..).map(|(it, _)| it);
-        let keys = places.take_while(|it| it.0 == session).map(|it| Key::clone(&it.1));
+        let keys =
+            places.take_while(|it| it.0 == session && !bug!(L18)).map(|it| Key::clone(&it.1));
         for key in keys.collect::<Vec<_>>() {
             self.remove(&key, session);
             effects.touch(Topic::Waiter(session));
@@ -215,7 +219,9 @@ impl Queues {
     }
 
     fn pop(&mut self, key: &[u8]) -> Option<Arc<Waiter>> {
-        let first = self.of_key(key).next()?.request.session;
+        let first = if bug!(L13) { self.of_key(key).last() } else { self.of_key(key).next() }?
+            .request
+            .session;
         self.remove(key, first)
     }
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
@@ -181,6 +182,7 @@ impl<'a> Reader<'a> {
             (None, Some(row)) if was_written(row.modify(), None) => Ok(Some(row)),
             // The key still has its first version, which is its creation.
             (Some((0, _)), _) if at.includes(since) => Ok(None),
+            _ if bug!(H04) => Ok(None),
             _ => Err(Gap::Forgotten(key)),
         }
     }

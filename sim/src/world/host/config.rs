@@ -35,7 +35,10 @@ pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
         serf_lan_port: GOSSIP_PORT,
         wan: None,
         datacenter: "dc1".into(),
-        context: Arc::new(Context::new("dc1", name)),
+        context: Arc::new(Context {
+            kv_history: knobs.history.clone().map(|it| vec![it]),
+            ..Context::new("dc1", name)
+        }),
         autopilot: tribune_state::Autopilot::default(),
         gossip: tribune_gossip::Config { reconnect_interval, ..tribune_gossip::Config::lan("dc1") },
         version: "0.0.0".into(),

@@ -31,13 +31,12 @@ pub(super) enum Sender {
 }
 
 impl Host {
-    pub(super) fn submit(&mut self, sender: Sender, call: Call) -> RequestId {
+    pub(super) fn submit(&mut self, sender: Sender, call: Call) {
         let id = RequestId(self.shell.next_request);
         self.shell.next_request += 1;
         self.shell.senders.insert(id, sender);
         let wait_max = if let Sender::Agent(_, wait) = sender { Some(wait) } else { None };
         self.handle(Input::Request { id, call, wait_max });
-        id
     }
 
     /// Cancels the forwarded requests whose calls satisfy `which`.
@@ -152,10 +151,14 @@ impl World {
 
     fn submit(&mut self, n: usize, sender: Sender, call: Call) {
         let host = &mut self.hosts[n];
+        let id = RequestId(host.shell.next_request);
+        if let Call::Lock(lock) = &call {
+            self.oracle.locks.on_wait(n, id, &lock.request);
+        }
         if let Sender::Client(ticket) = sender
             && let Some(pending) = ticket.pending(&mut self.clients)
         {
-            let id = *pending.id.insert(RequestId(host.shell.next_request));
+            pending.id = Some(id);
             if let Call::Read { read, .. } = &call {
                 self.oracle.wakeup.on_read(&pending.request, id, read, host.shell.now);
             }
@@ -179,6 +182,9 @@ impl World {
     }
 
     pub(super) fn on_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {
+        if let Ok(reply) = &result {
+            self.oracle.on_reply(n, id, reply);
+        }
         match self.hosts[n].shell.senders.remove(&id) {
             Some(Sender::Join) => self.on_join_reply(n, &result),
             Some(sender) => self.respond(n, sender, result.map(|it| Answer::from(it).into())),

@@ -22,7 +22,7 @@ impl World {
         } else {
             Call::Join { pool, addrs: addrs.collect() }
         };
-        self.step(n, |world| _ = world.hosts[n].submit(Sender::Join, call));
+        self.step(n, |world| world.hosts[n].submit(Sender::Join, call));
     }
 
     pub(super) fn on_join_reply(&mut self, n: usize, result: &Result<Reply, Error>) {

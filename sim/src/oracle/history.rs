@@ -1,0 +1,93 @@
+//! KH-1: the history of a key consists of its newest versions in the model. KH-2: it has as many of them as its
+//! rule allows, and no more.
+
+use bytes::Bytes;
+use tribune_base::id::Index;
+use tribune_state::kv_history::{Command, Keys, Moment, Rule};
+use tribune_state::{Entry, Reader, kv};
+
+use super::Report;
+use super::model::{Model, Row};
+
+#[derive(Debug)]
+pub(crate) struct History {
+    /// The rule in the configuration of the servers.
+    rule: Option<Rule>,
+    /// The entry that put the rule into force.
+    since: Option<Index>,
+}
+
+impl History {
+    pub(crate) const fn new(rule: Option<Rule>) -> Self {
+        Self { rule, since: None }
+    }
+
+    /// Checks the keys that an entry has changed, or all keys if it has removed old versions.
+    pub(crate) fn on_committed(
+        &mut self,
+        report: &mut Report,
+        entry: &Entry,
+        real: Reader<'_>,
+        model: &Model,
+    ) {
+        let (Some(rule), effects) = (&self.rule, &model.state.effects) else { return };
+        if self.since.is_none() && entry.commands == [Command::Configure(vec![rule.clone()]).into()]
+        {
+            self.since = Some(effects.at);
+        }
+        let Some(since) = self.since else { return };
+        let expires = entry.commands.contains(&Command::Expire.into());
+        for (key, all) in model.versions() {
+            if !key.starts_with(&rule.prefix) || !expires && !effects.keys.contains(key) {
+                continue;
+            }
+            let kept = real.kv_versions(&Keys::one(key.clone())).unwrap_or_default();
+            let mut pairs = kept.iter().zip(all.iter().rev());
+            let is_suffix = kept.len() <= all.len()
+                && pairs.all(|(it, own)| {
+                    it.index == own.at && is_same(own.row.as_ref(), it.entry.as_ref())
+                });
+            report.require(is_suffix, "KH-1", || {
+                format!("the history is {kept:?}, not the end of {all:?}")
+            });
+
+            // The age of a version counts from the next one. The age of a last deletion counts from itself.
+            let is_needed = |n: &usize| {
+                let (version, next) = (&all[*n], all.get(n + 1));
+                let end = next.unwrap_or(version);
+                let is_recorded = since < if version.row.is_some() { end.at } else { version.at };
+                let is_current = next.is_none() && version.row.is_some();
+                is_current || is_recorded && model.state.clock < end.clock + rule.age_max
+            };
+            let count_max = rule.versions_max as usize;
+            let needed = (0..all.len()).rev().take(count_max).take_while(is_needed);
+            // A deletion may have been removed for its age before the key was created again.
+            let is_old_deletion = |n: &usize| {
+                all[*n].row.is_none() && all[*n].clock + rule.age_max <= model.state.clock
+            };
+            let min = needed.clone().filter(|it| !is_old_deletion(it)).count();
+            let max = if expires { needed.count() } else { count_max };
+            report.require((min..=max).contains(&kept.len()), "KH-2", || {
+                format!("{key:?} has {} versions at {}, not {min} to {max}", kept.len(), effects.at)
+            });
+            if let Some(oldest) = kept.last() {
+                check_as_of(report, real, model, key, oldest.index);
+            }
+        }
+    }
+}
+
+/// Checks the look-ups around the oldest version of a key. An earlier one may fail, but must not be wrong.
+fn check_as_of(report: &mut Report, real: Reader<'_>, model: &Model, key: &Bytes, oldest: Index) {
+    for at in [Index(oldest.0 - 1), oldest] {
+        let found = real.kv_as_of(&Keys::one(key.clone()), Moment::Index(at));
+        let is_right = found
+            .as_ref()
+            .map_or(at < oldest, |it| is_same(model.row(key, at), it.first().copied()));
+        report.require(is_right, "KH-1", || format!("{key:?} as of {at} is not {found:?}"));
+    }
+}
+
+fn is_same(own: Option<&Row>, real: Option<&kv::Entry>) -> bool {
+    own.is_some() == real.is_some() && own.zip(real).is_none_or(|(own, real)| own.matches(real))
+}

@@ -517,6 +517,8 @@ impl Table {
             effects.change_key(old.cloned(), Some(entry.clone()));
             self.tombstones.remove(new.key);
             self.newest = effects.at;
+        } else if new.modify == effects.at {
+            effects.amend_key(&entry);
         }
         self.rows.insert(Row::new(entry), ());
     }

@@ -123,6 +123,20 @@ impl Effects {
         self.touched.push(ChangedTopic::Key { old, new });
     }
 
+    /// Replaces the new row in the last change of a key, after a later command has added a part that wakes no
+    /// query, such as a TTL. That change is [taken](Self::take_key_changes) again.
+    pub(crate) fn amend_key(&mut self, row: &kv::Entry) {
+        for (position, changed) in self.touched.iter_mut().enumerate().rev() {
+            if let ChangedTopic::Key { new: Some(new), .. } = changed
+                && new.key() == row.key()
+            {
+                *new = row.clone();
+                self.taken_len = self.taken_len.min(position);
+                return;
+            }
+        }
+    }
+
     /// The changes of keys since the last call, in their order.
     pub(crate) fn take_key_changes(&mut self) -> &[ChangedTopic] {
         &self.touched[std::mem::replace(&mut self.taken_len, self.touched.len())..]

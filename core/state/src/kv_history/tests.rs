@@ -146,3 +146,15 @@ fn times_do_not_go_back_with_the_clock_of_a_new_leader() {
     let then = store.view().all().kv_as_of(&Keys::under("".into()), Moment::Time(WallTime(7)));
     assert_eq!(then, Ok(Vec::new()));
 }
+
+#[test]
+fn the_version_of_a_write_with_a_ttl_has_its_expiry() {
+    let mut store = Store::default();
+    store.next(configure("", 5, 60));
+    let limit = kv::Command::Limit { key: "a".into(), ttl: Duration::from_secs(5) };
+    let applied = store.next(vec![set("a", "x").into(), limit.into()]);
+    let row = store.view().all().kv_get(b"a").1.cloned();
+    let versions = store.view().all().kv_versions(&Keys::one("a".into())).unwrap();
+    assert_eq!((versions.len(), &versions[0].entry), (1, &row));
+    assert_eq!(applied.touched[0], ChangedTopic::Key { old: None, new: row });
+}

@@ -122,14 +122,15 @@ fn leadership_can_be_transferred_repeatedly() {
 
 #[test]
 fn a_session_without_renewals_ends_although_no_leader_lasts_half_its_ttl() {
-    for_each_seed(|seed| {
-        let mut plan = Plan::calm(seed, 3, SECONDS * 30);
-        plan.items = (2..10).map(|it| item(it * 2_900, Fault::Transfer { to: None })).collect();
-        let session = SessionOptions { ttl: SECONDS * 8, ..SessionOptions::default() };
+    for (seed, ttl) in [(0, 8), (1, 8), (2, 20)] {
+        let mut plan = Plan::calm(seed, 3, SECONDS * (ttl * 4 + 6));
+        let transfer = |n: u32| item(u64::from(n) * 2_900, Fault::Transfer { to: None });
+        plan.items = (2..ttl * 2).map(transfer).collect();
+        let session = SessionOptions { ttl: SECONDS * ttl, ..SessionOptions::default() };
         let requests = [
             (0, 3, Coordination::Create(session)),
             (1, 1, Coordination::Renew),
-            (2, 21, Coordination::Renew),
+            (2, ttl * 4, Coordination::Renew),
         ];
         let ops = requests.map(|(serial, gap, it)| Op {
             serial,
@@ -140,7 +141,7 @@ fn a_session_without_renewals_ends_although_no_leader_lasts_half_its_ttl() {
         plan.scripts = vec![Script { ops: ops.into(), session }];
         let outcomes: Vec<_> = play(plan).history.iter().map(|it| it.observation.outcome).collect();
         assert_eq!(outcomes[..3], [Done(true), Done(true), Done(false)], "seed {seed}");
-    });
+    }
 }
 
 /// Runs a plan, and checks that no invariant broke and that clients got writes acknowledged.

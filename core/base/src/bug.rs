@@ -275,6 +275,7 @@ catalogue! {
     L17 "a waiter gets the lock during the lock delay" Planted;
     L18 "an ended session stays in the queue" Planted;
     L19 "the request of a client that has disconnected is not withdrawn" Planted;
+    L20 "a new leader counts a session down only when it is late" Planted;
 
     T01 "the log entry of a transaction is not atomic" Planted;
     T02 "`check-session` accepts any session" Planted;

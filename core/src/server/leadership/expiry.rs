@@ -4,8 +4,8 @@
 //! are [`LeaderTime`]s, which every log entry carries. If no client writes anything, this duty writes an
 //! entry now and then, so that the next leader knows how far the countdowns are.
 //!
-//! The countdowns of sessions that are renewed in time are not in the state. They are here, and start again
-//! with each leader.
+//! The countdowns of sessions that are renewed in time are only here. A new leader puts all countdowns into
+//! the state at once, because it may not lead long enough to see which sessions are late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +26,8 @@ use crate::server::consensus::LeaderClock;
 #[derive(Debug)]
 pub(crate) struct Expiry {
     clock: LeaderClock,
+    /// When this server began to lead.
+    began: LeaderTime,
     /// The sessions whose countdown is not in the state.
     renewals: BTreeMap<SessionId, Renewal>,
     /// Invariant: for each of `renewals`, when the session is late.
@@ -52,6 +54,7 @@ impl Expiry {
     pub(super) fn new(state: &Snapshot, clock: LeaderClock, now: Instant) -> Self {
         let mut this = Self {
             clock,
+            began: clock.time(now),
             renewals: BTreeMap::new(),
             late: BTreeSet::new(),
             next: now,
@@ -59,13 +62,21 @@ impl Expiry {
             is_proposing: false,
         };
         let sessions = state.all().sessions().1.filter(|it| state.session_due(it.id).is_none());
-        for session in sessions.filter(|_| !bug!(K02)) {
-            if let Some(late_after) = session.late_after() {
-                this.renewed(session.id, now, late_after.min(FIRST_LATE_MAX), Index(0));
-            }
-        }
+        sessions.filter(|_| !bug!(K02)).for_each(|it| this.take_over(it, now));
         this.schedule(state);
         this
+    }
+
+    /// Treats a session of the earlier leader as renewed now, and as late.
+    fn take_over(&mut self, session: &Session, now: Instant) {
+        if let Some(late_after) = session.late_after() {
+            self.renewed(
+                session.id,
+                now,
+                if bug!(L20) { late_after } else { Duration::ZERO },
+                Index(0),
+            );
+        }
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
@@ -81,7 +92,9 @@ impl Expiry {
         let due = state.expiries().map(|(at, _)| at).min();
         self.next = due.map_or(Instant::NEVER, |due| {
             let saved = state.clock();
-            let save_at = saved + (due.since(saved) / 8).max(SAVE_INTERVAL_MIN);
+            // An election loses the time since the last entry: at most half of this leadership.
+            let interval = (due.since(saved) / 8).min(saved.since(self.began));
+            let save_at = saved + interval.max(SAVE_INTERVAL_MIN);
             self.clock.instant(if bug!(L03) { due } else { due.min(save_at) })
         });
     }
@@ -214,10 +227,6 @@ impl Expiry {
         OperatorReply::Session(Status { session: session.cloned(), remaining, index })
     }
 }
-
-/// How long a new leader waits at most until it counts down a session that it has not heard of. Otherwise,
-/// frequent elections could keep dead sessions with a long TTL alive.
-const FIRST_LATE_MAX: Duration = Duration::from_secs(30);
 
 /// Entries carry the time at least this often while something has a deadline soon.
 const SAVE_INTERVAL_MIN: Duration = Duration::from_secs(1);

@@ -205,6 +205,8 @@ pub(crate) enum Record {
         #[n(1)]
         ticket: Ticket,
     },
+    #[n(8)]
+    Withdrawn(#[n(0)] SessionId, #[n(1)] Vec<Ticket>),
 }
 
 /// All keys, and the tombstones of deleted ones.
@@ -311,7 +313,7 @@ impl table::Table for Table {
     }
 
     fn save(&self, out: &mut dyn FnMut(Record)) {
-        if self.newest == Index(0) {
+        if self.newest == Index(0) && self.queues == Queues::default() {
             return;
         }
         out(Record::Table { newest: self.newest, reaped: self.reaped });
@@ -343,6 +345,7 @@ impl table::Table for Table {
                 self.rows.insert(Row::new(entry), ()).is_none()
             }
             Record::LockDelay { key, until } => self.delay_lock(&key, until),
+            Record::Withdrawn(id, tickets) => self.queues.withdrawn.insert(id, tickets).is_none(),
             Record::Waiter(waiter) => self.queues.insert(waiter),
             Record::Ticket { key, ticket } => {
                 self.queues.tickets.insert((*key).into(), ticket).is_none()

@@ -13,6 +13,7 @@
 //! * A withdrawal affects only a place or a lock with its own ticket.
 //! * A request of the holder removes any other ticket from the lock.
 //! * A server never tells its client about a lock that has the ticket of another request.
+//! * A request that the network has delayed until after its withdrawal has no effect.
 
 use std::sync::Arc;
 
@@ -87,6 +88,8 @@ pub(super) struct Queues {
     by_session: Tree<(SessionId, Key), Index>,
     /// The locks that a withdrawal with this ticket releases.
     pub(super) tickets: Tree<Key, Ticket>,
+    /// The last [`WITHDRAWN_MAX`] withdrawals of each session.
+    pub(super) withdrawn: Tree<SessionId, Vec<Ticket>>,
 }
 
 impl Snapshot {
@@ -116,6 +119,9 @@ impl<'a> Reader<'a> {
 pub(super) fn enqueue(tx: &mut Tx<'_>, request: &LockRequest) -> Outcome {
     let (key, session, clock) = (&*request.key, request.session, tx.state.clock);
     tx.state.session.require(session)?;
+    if tx.state.kv.queues.withdrawn.get(&session).is_some_and(|it| it.contains(&request.ticket)) {
+        return Ok(Reply::Unmet);
+    }
     if let Some(lock) = tx.state.kv.lock(key).filter(|it| it.session == session) {
         if tx.state.kv.queues.tickets.get(key) != Some(&request.ticket) {
             tx.state.kv.queues.tickets.remove(key);
@@ -134,14 +140,16 @@ pub(super) fn enqueue(tx: &mut Tx<'_>, request: &LockRequest) -> Outcome {
 
 /// Removes a request from its queue, or releases the lock that it has got.
 pub(super) fn withdraw(tx: &mut Tx<'_>, key: &[u8], session: SessionId, ticket: Ticket) -> Reply {
+    if !tx.state.session.contains(&session) {
+        return Reply::Unmet;
+    }
+    tx.state.kv.queues.remember_withdrawal(session, ticket);
     let (kv, effects) = (&mut tx.state.kv, &mut tx.effects);
     if kv.queues.get(key, session).is_some_and(|it| it.request.ticket == ticket || bug!(L15)) {
         kv.queues.remove(key, session);
         effects.touch(Topic::Waiter(session));
     } else if kv.holds(key, session) && kv.queues.tickets.get(key) == Some(&ticket) {
         kv.release(key, None, effects);
-    } else {
-        return Reply::Unmet;
     }
     Reply::Done
 }
@@ -190,6 +198,7 @@ impl Queues {
 
     /// Removes a session that has ended from all queues.
     pub(super) fn remove_session(&mut self, session: SessionId, effects: &mut Effects) {
+        self.withdrawn.remove(&session);
         let places = self.by_session.range((session, Key::from([]))..).map(|(it, _)| it);
         let keys =
             places.take_while(|it| it.0 == session && !bug!(L18)).map(|it| Key::clone(&it.1));
@@ -216,6 +225,14 @@ impl Queues {
         for (key, ticket) in self.tickets.iter() {
             out(Record::Ticket { key: Bytes::copy_from_slice(key), ticket: *ticket });
         }
+        self.withdrawn.iter().for_each(|(id, it)| out(Record::Withdrawn(*id, it.clone())));
+    }
+
+    fn remember_withdrawal(&mut self, session: SessionId, ticket: Ticket) {
+        let earlier =
+            self.withdrawn.get(&session).into_iter().flatten().filter(|it| **it != ticket);
+        let tickets = [&ticket].into_iter().chain(earlier).take(WITHDRAWN_MAX).copied().collect();
+        self.withdrawn.insert(session, tickets);
     }
 
     fn pop(&mut self, key: &[u8]) -> Option<Arc<Waiter>> {
@@ -264,8 +281,14 @@ pub(super) fn check(state: &Snapshot) -> Result<(), &'static str> {
     if queues.tickets.iter().any(|(key, _)| state.kv.lock(key).is_none()) {
         return Err("a key without a lock has a ticket");
     }
+    if queues.withdrawn.iter().any(|(session, _)| !state.session.contains(session)) {
+        return Err("a session that does not exist has withdrawals");
+    }
     Ok(())
 }
+
+/// How many withdrawals of a session may overtake one of its requests.
+const WITHDRAWN_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests;

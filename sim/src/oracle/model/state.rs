@@ -24,6 +24,8 @@ pub(crate) struct State {
     pub(crate) waiters: Vec<(LockRequest, LeaderTime)>,
     /// The granted requests whose withdrawal would release the lock.
     pub(crate) granted: Vec<LockRequest>,
+    /// The tickets of all withdrawals.
+    withdrawn: Vec<Ticket>,
     pub(crate) clock: LeaderTime,
     pub(crate) effects: Effects,
 }
@@ -95,8 +97,10 @@ impl State {
                 self.set_lock(key, None);
             }
             C::Enqueue(it) if !self.sessions.contains_key(&it.session) => return false,
+            C::Enqueue(it) if self.withdrawn.contains(&it.ticket) => return false,
             C::Enqueue(request) => self.enqueue(request),
-            C::Withdraw { ticket, .. } => return self.withdraw(*ticket),
+            C::Withdraw { session, .. } if !self.sessions.contains_key(session) => return false,
+            C::Withdraw { ticket, .. } => self.withdraw(*ticket),
             C::Limit { key, ttl } => {
                 let Some(row) = self.rows.get_mut(key) else { return false };
                 row.expiry = Some(Expiry { due: self.clock + *ttl, at: self.effects.stamp + *ttl });
@@ -170,14 +174,15 @@ impl State {
         }
     }
 
-    fn withdraw(&mut self, ticket: Ticket) -> bool {
-        let Some(key) = self.granted.iter().find(|it| it.ticket == ticket).map(|it| it.key.clone())
-        else {
-            return self.waiters.extract_if(.., |it| it.0.ticket == ticket).count() != 0;
-        };
-        self.effects.withdrawn = self.row(&key).lock.map(|it| (key.clone(), it.acquired));
-        self.set_lock(&key, None);
-        true
+    fn withdraw(&mut self, ticket: Ticket) {
+        self.withdrawn.push(ticket);
+        self.waiters.retain(|it| it.0.ticket != ticket);
+        if let Some(LockRequest { key, .. }) =
+            self.granted.iter().find(|it| it.ticket == ticket).cloned()
+        {
+            self.effects.withdrawn = self.row(&key).lock.map(|it| (key.clone(), it.acquired));
+            self.set_lock(&key, None);
+        }
     }
 
     pub(super) fn set(&mut self, key: &Bytes, value: &Bytes, flags: u64) {

@@ -125,3 +125,16 @@ fn a_request_whose_wait_has_passed_gets_no_lock() {
     at(&mut store, 61, release(1)).unwrap();
     assert_eq!(order(&store), [2]);
 }
+
+#[test]
+fn a_request_that_arrives_after_its_withdrawal_has_no_effect() {
+    let mut store = store(Duration::ZERO);
+    store.next(release(1));
+    store.next(withdraw(1, 1));
+    store.next(withdraw(1, 2));
+    let mut store = Store::restore(store.view().to_chunks()).unwrap();
+    store.next(enqueue(1, 1));
+    assert_eq!(order(&store), [3, 2]);
+    store.next(enqueue(1, 3));
+    assert_eq!(order(&store), [3, 2, 1]);
+}

@@ -101,7 +101,7 @@ impl Expiry {
                 });
             }
         }
-        let is_log_full = raft.config().uncommitted_entries_max as u64 <= last.0 - raft.commit().0;
+        let is_log_full = raft.config().uncommitted_entries_max <= last.0 - raft.commit().0;
         leader.is_blocked = is_disk_full || is_log_full || raft.transferring_to().is_some();
         (leader.local, leader.is_idle) = (it.local, it.version.applied == last);
     }

@@ -98,7 +98,9 @@ impl Model {
             }
         } else if let Command::Session(command) = command {
             held = self.state.apply_session(command, &committed.state);
-        } else if let Command::Catalog(command) = command {
+        } else if let Command::Catalog(command) = command
+            && held
+        {
             self.state.follow_catalog(command, &committed.state);
         } else if let Command::KvHistory(kv_history::Command::Rollback { keys, to, .. }) = command
             && let Moment::Index(to) = to

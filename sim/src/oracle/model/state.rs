@@ -263,9 +263,21 @@ impl State {
     }
 
     pub(super) fn follow_catalog(&mut self, command: &catalog::Command, real: &Snapshot) {
-        // Clients remove only this node. The leader removes the others, which ends no session without checks.
-        let removes_outside = matches!(command, catalog::Command::Deregister(it) if it.node == OUTSIDE && it.service_id.is_empty());
-        self.end_sessions(|it, _| !is_healthy(it, real) || removes_outside && it.node == OUTSIDE);
+        // A later command of the entry may undo this one, so `real` does not show each failed check.
+        let is_ended = |session: &Session| match command {
+            catalog::Command::Register(it) => {
+                let mut failed = it.checks.iter().filter(|it| it.status == Status::Critical);
+                it.node == session.node && failed.any(|it| session.node_checks.contains(&it.id))
+            }
+            // Clients remove the node `OUTSIDE`. The leader removes the others, and keeps sessions without checks.
+            catalog::Command::Deregister(it) => {
+                let is_whole_node = it.service_id.is_empty() && it.check_id.is_empty();
+                is_whole_node
+                    && it.node == session.node
+                    && (it.node == OUTSIDE || !session.node_checks.is_empty())
+            }
+        };
+        self.end_sessions(|it, _| is_ended(it) || !is_healthy(it, real));
     }
 
     fn end_sessions(&mut self, which: impl Fn(&Session, Option<LeaderTime>) -> bool) {

@@ -68,8 +68,14 @@ pub fn select(only: Option<&str>) -> Vec<Bug> {
 }
 
 /// Searches for each of these bugs, for at most `budget` of CPU time each. Calls `progress` with
-/// each result.
-pub fn score(bugs: &[Bug], budget: Duration, progress: impl Fn(&Score)) -> Vec<Score> {
+/// each result. Bugs that are among the results of `tests` get a twentieth of the budget.
+pub fn score(
+    bugs: &[Bug],
+    budget: Duration,
+    tests: &[Score],
+    progress: impl Fn(&Score),
+) -> Vec<Score> {
+    let budget = move |bug| if tests.iter().any(|it| it.bug == bug) { budget / 20 } else { budget };
     let next = AtomicUsize::new(0);
     let (sender, results) = mpsc::channel();
     let threads = thread::available_parallelism().map_or(1, Into::into);
@@ -79,7 +85,7 @@ pub fn score(bugs: &[Bug], budget: Duration, progress: impl Fn(&Score)) -> Vec<S
             let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if sender.send(search(*bug, budget)).is_err() {
+                    if sender.send(search(*bug, budget(*bug))).is_err() {
                         return;
                     }
                 }

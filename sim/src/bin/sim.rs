@@ -551,7 +551,6 @@ fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>)
         );
         return ExitCode::FAILURE;
     }
-    let simulations = bugs::score(&bugs::select(only), budget, |it| eprintln!("{it}"));
     let tests = if all {
         match bugs::run_package_tests(|it| eprintln!("running the tests of {it}")) {
             Ok(scores) => scores,
@@ -563,6 +562,7 @@ fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>)
     } else {
         Vec::new()
     };
+    let simulations = bugs::score(&bugs::select(only), budget, &tests, |it| eprintln!("{it}"));
     let scores = bugs::merge(simulations, tests);
     let table = bugs::table(&scores);
     print!("{table}");

@@ -51,6 +51,8 @@ enum Expiring {
 struct Countdown {
     length: Duration,
     elapsed: Duration,
+    /// The part of `elapsed` that no log entry has recorded.
+    unsaved: Duration,
     /// Whether only the current leader knows the last renewal, so that the next one may start from zero.
     may_restart: bool,
 }
@@ -96,6 +98,12 @@ impl Expiry {
         if leader.is_idle && leader.retry_at <= leader.local {
             for (what, countdown) in &mut self.countdowns {
                 countdown.elapsed += passed;
+                countdown.unsaved += passed;
+                let is_saved =
+                    countdown.may_restart || countdown.unsaved <= countdown.loss_max() + LATE_MAX;
+                report.require(is_saved, "EX-2", || {
+                    format!("an election would delay {what:?} too much: {countdown:?}")
+                });
                 report.require(countdown.elapsed <= countdown.length + LATE_MAX, "EX-2", || {
                     format!("{what:?} has not ended in term {term}: {countdown:?}")
                 });
@@ -174,31 +182,43 @@ impl Expiry {
 
     fn update_countdowns(&mut self, model: &State) {
         let mut old = std::mem::take(&mut self.countdowns);
-        let mut keep = |what, length| {
-            let new = Countdown { length, elapsed: Duration::ZERO, may_restart: false };
-            let countdown = old.remove(&what).unwrap_or(new);
+        let mut keep = |what, length, is_saved| {
+            let new = Countdown {
+                length,
+                elapsed: Duration::ZERO,
+                unsaved: Duration::ZERO,
+                may_restart: false,
+            };
+            let mut countdown = old.remove(&what).unwrap_or(new);
+            if is_saved {
+                countdown.unsaved = Duration::ZERO;
+            }
             self.countdowns.insert(what, countdown);
         };
-        for (id, length) in
-            model.sessions.iter().filter_map(|(id, it)| Some((id, lifetime(&it.0)?)))
-        {
-            keep(Expiring::Session(*id), length);
+        for (id, (session, due)) in &model.sessions {
+            if let Some(length) = lifetime(session) {
+                keep(Expiring::Session(*id), length, due.is_some());
+            }
         }
         for (key, due) in &model.delays {
-            keep(Expiring::LockDelay(key.clone(), *due), due.since(model.clock));
+            keep(Expiring::LockDelay(key.clone(), *due), due.since(model.clock), true);
         }
         for (key, due) in model.rows.iter().filter_map(|(key, it)| Some((key, it.expiry?.due))) {
-            keep(Expiring::Key(key.clone(), due), due.since(model.clock));
+            keep(Expiring::Key(key.clone(), due), due.since(model.clock), true);
         }
     }
 }
 
 impl Countdown {
-    /// An election loses the time since the last log entry.
     fn on_election(&mut self) {
-        let lost = (self.length / 8).max(Duration::from_secs(1)) + STEP_MAX;
-        let lost = if std::mem::take(&mut self.may_restart) { self.elapsed } else { lost };
-        self.elapsed = self.elapsed.saturating_sub(lost);
+        let lost =
+            if std::mem::take(&mut self.may_restart) { self.elapsed } else { self.loss_max() };
+        (self.elapsed, self.unsaved) = (self.elapsed.saturating_sub(lost), Duration::ZERO);
+    }
+
+    /// Returns how much time an election may lose: the longest time between two log entries.
+    fn loss_max(&self) -> Duration {
+        (self.length / 8).max(Duration::from_secs(1)) + STEP_MAX
     }
 }
 

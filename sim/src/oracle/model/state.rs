@@ -116,7 +116,7 @@ impl State {
     }
 
     pub(super) fn apply_txn(&mut self, command: &txn::Command) -> Rows {
-        use txn::Command::{Kv, Put, Read, Remove};
+        use txn::Command::{EndSession, Kv, Put, Read, Remove};
         use txn::Read as R;
         let checked = |key: &Bytes, row: &Row| {
             vec![(key.clone(), Row { value: Bytes::new(), ..row.clone() })]
@@ -137,7 +137,7 @@ impl State {
                 self.rows.get(key).filter(|it| it.session() == *session).map(|it| checked(key, it))
             }
             Read(R::CheckNotExists(key)) => (!self.rows.contains_key(key)).then(Vec::new),
-            Read(R::Catalog(_)) | Put { .. } | Remove { .. } => {
+            Read(R::Catalog(_)) | Put { .. } | Remove { .. } | EndSession(_) => {
                 unreachable!("no client sends {command:?}")
             }
         }

@@ -45,7 +45,9 @@ impl History {
             let mut pairs = kept.iter().zip(all.iter().rev());
             let is_suffix = kept.len() <= all.len()
                 && pairs.all(|(it, own)| {
-                    it.index == own.at && is_same(own.row.as_ref(), it.entry.as_ref())
+                    it.index == own.at
+                        && it.time.is_some() == (since < own.at)
+                        && is_same(own.row.as_ref(), it.entry.as_ref())
                 });
             report.require(is_suffix, "KH-1", || {
                 format!("the history is {kept:?}, not the end of {all:?}")

@@ -65,10 +65,10 @@ pub(super) fn check(
     for touched in &committed.touched {
         match touched {
             ChangedTopic::Key { old, new } => {
-                keys.extend(old.iter().chain(new).map(kv::Entry::key))
+                keys.extend(old.iter().chain(new).map(kv::Entry::key));
             }
             ChangedTopic::Topic(Topic::Session(session::Topic::One(id))) => {
-                _ = sessions.insert(*id)
+                _ = sessions.insert(*id);
             }
             ChangedTopic::Topic(_) => {}
         }

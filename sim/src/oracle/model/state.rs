@@ -79,7 +79,7 @@ impl State {
         match command {
             C::Cas { key, index, .. } if self.row(key).modify != *index => return false,
             C::Set { key, value, flags } | C::Cas { key, value, flags, .. } => {
-                self.set(key, value, *flags)
+                self.set(key, value, *flags);
             }
             C::DeleteCas { key, index } if ![Index(0), *index].contains(&self.row(key).modify) => {
                 return false;

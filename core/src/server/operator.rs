@@ -252,9 +252,17 @@ pub(super) fn observe_servers(cx: &Cx, consensus: &Consensus) -> Vec<ServerObser
     let (configuration, peers) = (raft.configuration(), raft.peers());
     let observe = |id| {
         let voter = configuration.is_voter(id);
+        let may_return = cx.directory.get(id).is_some_and(|it| !it.tags().leaving);
         if id == raft.id() {
             let (alive, last_contact) = (true, Some(Duration::ZERO));
-            return ServerObservation { id, voter, alive, last_contact, last_log: raft.last() };
+            return ServerObservation {
+                id,
+                voter,
+                alive,
+                may_return,
+                last_contact,
+                last_log: raft.last(),
+            };
         }
         let peer = peers.iter().find(|it| it.id == id);
         let matched = peer.map(|it| it.matched).unwrap_or_default();
@@ -263,7 +271,14 @@ pub(super) fn observe_servers(cx: &Cx, consensus: &Consensus) -> Vec<ServerObser
         // A server whose gossip packets are blocked may still answer.
         let alive = cx.directory.get(id).is_some_and(KnownServer::is_alive)
             || last_contact.is_some_and(|it| it < SILENCE_MAX);
-        ServerObservation { id, voter, alive, last_contact, last_log: LogId::new(term, matched) }
+        ServerObservation {
+            id,
+            voter,
+            alive,
+            may_return,
+            last_contact,
+            last_log: LogId::new(term, matched),
+        }
     };
     configuration.members().map(observe).collect()
 }

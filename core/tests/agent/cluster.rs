@@ -152,7 +152,7 @@ fn writes_not_yet_sent_to_a_failed_leader_go_to_the_next_leader() {
 }
 
 #[test]
-fn writes_continue_after_the_leader_fails_and_none_needs_rejoin() {
+fn writes_continue_after_the_leader_fails_and_none_is_lost() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let old = world.leader().unwrap();

@@ -21,6 +21,8 @@ pub(in crate::server) struct ServerObservation {
     pub(in crate::server) voter: bool,
     /// Whether the server is alive. Always true for the leader.
     pub(in crate::server) alive: bool,
+    /// Whether the gossip pool expects the server back after a failure. Not so after `leave` or `force-leave`.
+    pub(in crate::server) may_return: bool,
     /// The time since its last response to the leader. Zero for the leader, `None` if there was none.
     pub(in crate::server) last_contact: Option<Duration>,
     /// The last entry of its log that the leader knows of.
@@ -165,7 +167,9 @@ impl Autopilot {
         }
         let is_dead = |it: &&ServerObservation| {
             let since = self.servers[&it.id].missing_since;
-            since.is_some_and(|it| it + DEAD_AFTER <= now)
+            let is_needed = it.voter && it.may_return && servers.len() == 3;
+            let wait = if is_needed { THIRD_DEAD_AFTER } else { DEAD_AFTER };
+            since.is_some_and(|it| it + wait <= now)
         };
         let mut dead = servers.iter().filter(is_dead);
         if let Some(server) = dead.clone().find(|it| !it.voter) {
@@ -211,6 +215,10 @@ const PROMOTION_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a server must be missing to count as dead. The leader only knows that a missing server is
 /// silent, and so is one that restarts.
 const DEAD_AFTER: Duration = Duration::from_secs(10);
+
+/// The same for one of three servers. Its removal does not make the quorum smaller, but the cluster would
+/// survive no failure until the server has returned and got its vote again.
+const THIRD_DEAD_AFTER: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,8 @@
 //! | mark | meaning |
 //! | --- | --- |
 //! | none | alive, has just answered, and has all entries |
-//! | `!` | not alive |
+//! | `!` | has left the pool |
+//! | `?` | has failed, and may return |
 //! | `~` | alive, but silent for a second |
 //! | `-` | alive, but its log is far behind |
 //! | `<` | alive, but its log ends in an older term |
@@ -49,7 +50,7 @@ impl Setup {
     /// Repeats a line until there is a decision. Returns it, and the seconds until then.
     fn wait(&mut self, line: &str) -> Option<(u64, String)> {
         let start = self.now;
-        for _ in 0..60 {
+        for _ in 0..400 {
             let at = self.now.since(start).as_secs();
             let decision = self.check(line);
             if !decision.is_empty() {
@@ -65,12 +66,14 @@ fn servers(line: &str, leader: LogId) -> Vec<ServerObservation> {
         let (name, mark) = word.split_at(1);
         let older = LogId::new(Term(leader.term.0 - 1), leader.index);
         let behind = LogId::new(leader.term, Index(leader.index.0 - 251));
+        let alive = !["!", "?"].contains(&mark);
         let millis = if mark == "~" { 1_000 } else { 100 };
         ServerObservation {
             id: id(name),
             voter: name.to_uppercase() == name,
-            alive: mark != "!",
-            last_contact: (mark != "!").then(|| Duration::from_millis(millis)),
+            alive,
+            may_return: mark != "!",
+            last_contact: alive.then(|| Duration::from_millis(millis)),
             last_log: match mark {
                 "<" => older,
                 "-" => behind,
@@ -143,6 +146,13 @@ fn a_dead_server_is_removed_if_enough_voters_remain() {
     ];
     for (line, want) in cases {
         assert_eq!(Setup::default().wait(line), want, "{line}");
+    }
+}
+
+#[test]
+fn one_of_three_servers_has_minutes_to_return_unless_it_has_left_or_is_replaced() {
+    for (line, secs) in [("A B C?", 600), ("A B C!", 10), ("A B C? d", 10), ("A B C? D", 10)] {
+        assert_eq!(Setup::default().wait(line), Some((secs, "remove c".to_owned())), "{line}");
     }
 }
 

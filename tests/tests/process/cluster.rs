@@ -162,6 +162,9 @@ fn the_other_servers_accept_writes_after_the_leader_has_left() {
 #[test]
 fn one_server_continues_alone_after_recovery_with_peers_json() {
     let mut cluster = Cluster::start(3);
+    // With two servers left, an acknowledged write is on the disks of both.
+    let follower = if cluster.leader() == 1 { 2 } else { 1 };
+    cluster.servers[follower].kill();
     assert_eq!(cluster.servers[0].put("/v1/kv/x", "value").text(), "true");
     cluster.servers.iter_mut().for_each(Agent::kill);
     let only = &mut cluster.servers[0];

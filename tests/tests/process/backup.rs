@@ -66,7 +66,9 @@ fn a_backup_travels_through_a_client_agent_and_between_datacenters() {
 #[test]
 fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
     let (lost, new) = (Agent::start(&["-dev"]), Agent::start(&["-dev"]));
-    let backup = lost.get("/v1/snapshot").body;
+    let file = lost.dir().join("backup.snap");
+    let file = file.to_str().unwrap();
+    run(&lost, &["snapshot", "save", file]);
     (0..20).for_each(|it| _ = lost.put("/v1/kv/later", it.to_string()));
     lost.put("/v1/agent/service/register", r#"{"Name": "web"}"#);
     let index = |agent: &Agent, parameters: &str| -> u64 {
@@ -75,7 +77,7 @@ fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
     };
     let known = index(&lost, "");
 
-    assert_eq!(new.put("/v1/snapshot?only=kv", &backup).status, 200);
+    run(&new, &["snapshot", "restore", "-only=kv", file]);
     assert!(known < index(&new, &format!("index={known}&wait=1s")));
     assert_eq!(new.get(&format!("/v1/changes/kv/?index={known}&wait=1s")).status, 410);
 }

@@ -40,6 +40,7 @@ pub mod monitor;
 pub mod net;
 mod private;
 pub mod raft_log;
+pub mod rotate;
 pub mod rpc;
 pub mod snapshot;
 pub mod storage;

@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 mod caller;
+mod cluster_key;
 mod permissions;
 mod policy;
 mod rules;
@@ -34,6 +35,7 @@ mod visibility;
 mod tests;
 
 pub use caller::{Caller, Denied, Needs};
+pub use cluster_key::{ClusterKey, ClusterKeys, Sealed};
 pub use permissions::{Compiler, Permissions};
 pub use policy::PolicyError;
 pub use rules::{Access, Resource, Rules, Scope};

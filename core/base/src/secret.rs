@@ -3,6 +3,7 @@
 use std::fmt;
 
 use minicbor::{Decode, Encode};
+use sha2::{Digest as _, Sha256};
 
 /// A token or another secret value. Its `Debug` output hides it.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
@@ -12,6 +13,36 @@ pub struct Secret<T = String>(#[n(0)] pub T);
 impl<T> fmt::Debug for Secret<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(…)")
+    }
+}
+
+/// The hash by which a secret is recognised. It does not reveal a random secret, so it may be stored, and a
+/// comparison need not take constant time. It is never accepted in place of the secret.
+#[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
+#[cbor(transparent)]
+pub struct Digest(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 32]);
+
+impl<T: AsRef<str>> Secret<T> {
+    /// The digest of a token.
+    pub fn digest(&self) -> Digest {
+        Digest::of(&[b"tribune token\0", self.0.as_ref().as_bytes()])
+    }
+
+    /// The secret as a reference.
+    pub fn borrowed(&self) -> Secret<&str> {
+        Secret(self.0.as_ref())
+    }
+
+    /// A copy of the secret.
+    pub fn owned(&self) -> Secret {
+        Secret(self.0.as_ref().to_owned())
+    }
+}
+
+impl Digest {
+    /// The SHA-256 hash of all parts, one after the other.
+    pub fn of(parts: &[&[u8]]) -> Self {
+        Self(parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize().into())
     }
 }
 

@@ -155,7 +155,7 @@ fn flag(terminal: &Terminal<'_>, name: &str) -> Option<bool> {
 
 fn token(target: &Target, terminal: &Terminal<'_>) -> Result<Option<String>, TargetError> {
     if let Some(token) = &target.token {
-        return Ok(Some(token.clone()));
+        return Ok(Some(token.clone()).filter(|it| !it.is_empty()));
     }
     let file = target.token_file.as_deref().or_else(|| terminal.env("CONSUL_HTTP_TOKEN_FILE"));
     let Some(path) = file else {

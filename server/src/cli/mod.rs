@@ -1,5 +1,6 @@
 //! The command line. Each command has a file; this one dispatches to them.
 
+mod acl;
 mod action;
 mod agent;
 mod catalog;
@@ -54,6 +55,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Manage tokens, policies, roles and auth methods
+    #[command(subcommand)]
+    Acl(acl::Acl),
     Agent(Box<agent::Agent>),
     /// List datacenters, nodes and services
     #[command(subcommand)]
@@ -71,6 +75,8 @@ enum Command {
     Kv(kv::Kv),
     Leave(leave::Leave),
     Lock(lock::Lock),
+    Login(acl::login::Login),
+    Logout(acl::login::Logout),
     Maint(maint::Maint),
     Members(members::Members),
     Monitor(monitor::Monitor),
@@ -147,6 +153,7 @@ fn run_command(root: &clap::Command, words: &[String], terminal: &mut Terminal<'
 impl Command {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<ExitCode, Failure> {
         match self {
+            Self::Acl(command) => command.run(terminal),
             Self::Agent(command) => return command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
@@ -160,6 +167,8 @@ impl Command {
             Self::Kv(command) => command.run(terminal),
             Self::Leave(command) => command.run(terminal),
             Self::Lock(command) => command.run(terminal),
+            Self::Login(command) => command.run(terminal),
+            Self::Logout(command) => command.run(terminal),
             Self::Maint(command) => command.run(terminal),
             Self::Members(command) => command.run(terminal),
             Self::Monitor(command) => command.run(terminal),

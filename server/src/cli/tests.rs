@@ -1,5 +1,6 @@
 //! Tests of commands against a mock agent. The expected output is that of the original.
 
+mod acl;
 mod operator;
 mod pool;
 mod watch;

@@ -28,13 +28,10 @@ fn nearest(parent: &Command, name: &str) -> Option<String> {
 
 /// Commands of the original that this release does not have.
 const UNAVAILABLE: &[&str] = &[
-    "tribune acl",
     "tribune config",
     "tribune connect",
     "tribune debug",
     "tribune intention",
-    "tribune login",
-    "tribune logout",
     "tribune operator usage",
     "tribune peering",
     "tribune resource",

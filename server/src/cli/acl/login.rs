@@ -1,0 +1,97 @@
+//! `tribune login` and `tribune logout`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+
+use bytes::Bytes;
+use clap::Args;
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::{connect, missing, text};
+use crate::cli::assignment;
+use crate::cli::client::Reply;
+use crate::cli::target::Target;
+use crate::cli::terminal::{Failure, Terminal, describe};
+
+/// Exchange the credential of an auth method for a token
+#[derive(Args, Debug)]
+pub(crate) struct Login {
+    /// The name of the auth method. Required.
+    #[arg(long, value_name = "name")]
+    method: Option<String>,
+    /// The type of the auth method. The server knows it, so this has no effect.
+    #[arg(long = "type", value_name = "type")]
+    _type: Option<String>,
+    /// The file with the credential, such as a JWT. Required.
+    #[arg(long, value_name = "path")]
+    bearer_token_file: Option<String>,
+    /// The file that receives the secret of the new token. Required.
+    #[arg(long, value_name = "path")]
+    token_sink_file: Option<String>,
+    /// An addition to the token's description. May be repeated.
+    #[arg(long, value_name = "key=value", value_parser = assignment)]
+    meta: Vec<(String, String)>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Delete a token that login has created
+#[derive(Args, Debug)]
+pub(crate) struct Logout {
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Login {
+    pub(crate) fn run(&self, terminal: &Terminal<'_>) -> Result<(), Failure> {
+        let method = self.method.as_ref().ok_or_else(|| missing("method"))?;
+        let sink = self.token_sink_file.as_ref().ok_or_else(|| missing("token-sink-file"))?;
+        let source = self.bearer_token_file.as_ref().ok_or_else(|| missing("bearer-token-file"))?;
+        let bearer = fs::read_to_string(source)
+            .map_err(|error| format!("open {source}: {}", describe(&error)))?;
+        if bearer.trim().is_empty() {
+            return Err(format!("No bearer token found in {source}").into());
+        }
+        let meta: BTreeMap<_, _> = self.meta.iter().cloned().collect();
+        let body = json!({ "AuthMethod": method, "BearerToken": bearer.trim(), "Meta": meta });
+        // `CONSUL_HTTP_TOKEN_FILE` often names the sink, which is still missing or has an expired token.
+        let client =
+            connect(&Target { token: Some(String::new()), ..self.target.clone() }, terminal)?;
+        let reply = client.request(&Method::POST, "/v1/acl/login", &[], body.to_string().into());
+        let token = reply
+            .and_then(Reply::json::<Value>)
+            .map_err(|error| format!("Error logging in: {error}"))?;
+        let secret = text(&token["SecretID"]);
+        write_secret(sink, &secret).map_err(|error| {
+            // Otherwise each attempt would leave a token behind.
+            _ = Logout { target: Target { token: Some(secret), ..self.target.clone() } }
+                .run(terminal);
+            format!("Error writing token to file sink: {sink}: {}", describe(&error)).into()
+        })
+    }
+}
+
+impl Logout {
+    pub(crate) fn run(&self, terminal: &Terminal<'_>) -> Result<(), Failure> {
+        let client = connect(&self.target, terminal)?;
+        let reply = client.request(&Method::POST, "/v1/acl/logout", &[], Bytes::new());
+        reply.and_then(Reply::ok).map_err(|error| format!("Error destroying token: {error}"))?;
+        Ok(())
+    }
+}
+
+/// Replaces a file in one step by one that only its owner may read.
+fn write_secret(path: &str, secret: &str) -> io::Result<()> {
+    if path == "/dev/stdout" || fs::metadata(path).is_ok_and(|it| !it.is_file()) {
+        return fs::write(path, secret);
+    }
+    let temporary = format!("{path}.{:x}.tmp", tribune_io::entropy::draw()?);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(secret.as_bytes()).and_then(|()| file.sync_all());
+    written
+        .and_then(|()| fs::rename(&temporary, path))
+        .inspect_err(|_| _ = fs::remove_file(&temporary))
+}

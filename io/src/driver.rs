@@ -43,6 +43,7 @@ use crate::handle::{AgentHandle, Client, ToAgent};
 use crate::log;
 use crate::meter::RaftTimes;
 use crate::net::Net;
+use crate::protection::Protection;
 use crate::raft_log;
 use crate::rpc::{self, CallResult, Pool, Received, Responses, Rpc};
 use crate::wal::{self, Wal};
@@ -143,6 +144,8 @@ pub struct Driver<W, S, C, N: Net> {
 
 /// The components of a [`Driver`], except its agent.
 pub struct Parts<W, S, C, N: Net> {
+    /// The restrictions and limits for requests, and the audit log.
+    pub protection: Arc<Protection>,
     /// The write-ahead log.
     pub wal: W,
     /// The reports of the write-ahead log.
@@ -191,7 +194,7 @@ pub enum Stopped {
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Returns a driver for `agent`, and a handle for other tasks. `clock` gives the time of the agent.
     pub fn new(agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
-        let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view());
+        let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view(), parts.protection);
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
         let (incoming, received) = mpsc::channel(RECEIVED_MAX);
         let (ended, results) = mpsc::unbounded_channel();

@@ -4,19 +4,22 @@
 //! the connection of the request. The task is cancelled when the other agent no longer needs the response.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 
 use bytes::BytesMut;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
-use tribune_api::http::Response;
+use tribune_api::error::Error;
+use tribune_api::http::{self, Response};
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Forward, IncomingId, Reply, Request, RpcError};
-use tribune_core::{Answer, Step, request};
+use tribune_core::rpc::{CallId, Forward, IncomingId, Recipient, Reply, Request, RpcError};
+use tribune_core::{Answer, Call, Step, request};
 
 use crate::backup::download;
 use crate::dns::{self, Settings};
 use crate::handle::AgentHandle;
+use crate::protection::{Origin, guard};
 use crate::rpc::Responses;
 
 /// The forwarded requests in progress.
@@ -65,7 +68,7 @@ impl ForwardedRequests {
         let runtime = if changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
-            responses.send(id.call, answer(&agent, &dns, forward, wait).await);
+            responses.send(id.call, answer(&agent, &dns, from, forward, wait).await);
             id
         };
         let task = self.tasks.spawn_on(answer, &runtime);
@@ -103,30 +106,59 @@ impl ForwardedRequests {
 async fn answer(
     agent: &AgentHandle,
     dns: &Settings,
+    from: ServerId,
     Forward { request, recipient }: Forward,
     wait: Duration,
 ) -> Result<Reply, RpcError> {
     recipient.check(&agent.view())?;
-    let step = match request {
-        Request::Http(request) => agent.step(&request.as_request(), Some(&recipient)),
+    let answer = match request {
+        Request::Http(request) => {
+            answer_http(agent, from, &request.as_request(), &recipient, wait).await
+        }
         Request::Query(query) => {
-            request::read(query.read(), &agent.view(), agent.now(), agent.answers())
+            let step = request::read(query.read(), &agent.view(), agent.now(), agent.answers());
+            execute(agent, step, wait).await
         }
         Request::Dns(question) => {
             let body = dns::answer_forwarded(agent, dns, *question, &recipient).await;
             return Reply::to_forward(Ok(Response { body, ..Response::empty(200) }));
         }
     };
-    let answer = match step {
-        Step::Done(answer) => Ok(answer),
-        Step::Submit(call) => agent.submit_within(call, Some(wait)).await.map(Answer::from),
-        Step::Download(step) => Box::pin(download::answer(agent, step)).await,
-        Step::Join { .. } => unreachable!("agents do not forward join requests"),
-    };
     Reply::to_forward(match answer {
         Ok(answer) => Ok(render_all(answer).await),
         Err(error) => Err(error),
     })
+}
+
+async fn answer_http(
+    agent: &AgentHandle,
+    from: ServerId,
+    request: &http::Request<'_>,
+    recipient: &Recipient,
+    wait: Duration,
+) -> Result<Answer, Error> {
+    let origin = match recipient {
+        Recipient::AnyServer => Origin::ClientAgent(from),
+        Recipient::Datacenter(_) => Origin::OtherDatacenter,
+        Recipient::Leader | Recipient::Agent(_) => Origin::Counted,
+    };
+    let answer = pin!(async {
+        let step = agent.step(request, Some(recipient));
+        if matches!(step, Step::Submit(Call::Agent(_) | Call::ForceLeave { .. })) {
+            agent.protection().admission.admit_forwarded(request)?;
+        }
+        execute(agent, step, wait).await
+    });
+    guard(agent, request, origin, answer).await
+}
+
+async fn execute(agent: &AgentHandle, step: Step, wait: Duration) -> Result<Answer, Error> {
+    match step {
+        Step::Done(answer) => Ok(answer),
+        Step::Submit(call) => agent.submit_within(call, Some(wait)).await.map(Answer::from),
+        Step::Download(step) => Box::pin(download::answer(agent, step)).await,
+        Step::Join { .. } => unreachable!("agents do not forward join requests"),
+    }
 }
 
 /// Renders the whole body of an answer, and yields to other tasks after each piece.

@@ -18,6 +18,7 @@ use crate::cache::AnswerCache;
 use crate::clock::Clock;
 use crate::entropy::Ids;
 use crate::meter::Meter;
+use crate::protection::Protection;
 
 /// A handle to an agent. It gives access to the agent's view, and sends the agent those requests that
 /// the view cannot answer. Cheap to clone.
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     ids: Ids,
     pub(crate) downloads: Downloads,
     pub(crate) meter: Meter,
+    protection: Arc<Protection>,
     next_id: AtomicU64,
     pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
 }
@@ -64,13 +66,15 @@ impl AgentHandle {
         clock: Clock,
         ids: Ids,
         view: View,
+        protection: Arc<Protection>,
     ) -> (Self, mpsc::UnboundedReceiver<ToAgent>) {
         let (messages, queue) = mpsc::unbounded_channel();
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
         let (answers, meter) = (AnswerCache::default(), Meter::default());
         let downloads = Downloads::default();
-        let shared = Shared { view, answers, clock, ids, downloads, meter, next_id, messages };
+        let shared =
+            Shared { view, answers, clock, ids, downloads, meter, protection, next_id, messages };
         (Self { shared: Arc::new(shared) }, queue)
     }
 
@@ -82,6 +86,11 @@ impl AgentHandle {
     /// Returns the cache of rendered answers.
     pub fn answers(&self) -> &AnswerCache {
         &self.shared.answers
+    }
+
+    /// Returns the restrictions, the limits and the audit log.
+    pub fn protection(&self) -> &Protection {
+        &self.shared.protection
     }
 
     /// Returns the counters of this process.

@@ -39,6 +39,7 @@ pub mod meter;
 pub mod monitor;
 pub mod net;
 mod private;
+pub mod protection;
 pub mod raft_log;
 pub mod rotate;
 pub mod rpc;

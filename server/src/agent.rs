@@ -163,6 +163,7 @@ fn run_agent<W: Wal + 'static, S: Storage>(
     let live = LiveSettings::new(&config, files);
     let checks = live.checks.clone();
     let dns = live.dns.clone();
+    let protection = edge::protection(&config, seed)?;
     // Create the sockets in the agent's runtime, because a socket belongs to the runtime that creates it.
     let parts = move |Sockets { listeners, gossip, gossip_wan }| Parts {
         wal,
@@ -178,6 +179,7 @@ fn run_agent<W: Wal + 'static, S: Storage>(
         seed,
         ids,
         edge: on_edge,
+        protection,
         dns,
     };
     let core = found.core;
@@ -370,6 +372,7 @@ async fn serve(
     let _ = stop.send(true);
     // Send the responses that the agent has produced last, to clients that still read them.
     let _ = tokio::time::timeout(DRAIN_MAX, edge.drained()).await;
+    agent.protection().audit.flush().await;
     why.map_err(|_| Failed::new("the agent stopped", "its thread panicked; see above"))
 }
 

@@ -31,6 +31,11 @@ fn the_commands_for_clusters_succeed() {
 }
 
 #[test]
+fn the_commands_for_limits_succeed() {
+    run("docs/limits.md");
+}
+
+#[test]
 fn the_commands_for_locks_succeed() {
     run("docs/locks.md");
 }

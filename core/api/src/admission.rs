@@ -1,5 +1,7 @@
 //! Access rules of an agent's configuration, which are checked before a request is planned.
 
+mod browser;
+
 use std::borrow::Cow;
 use std::net::IpAddr;
 
@@ -8,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use crate::error::Error;
 use crate::http::{Method, Request, Response};
 use crate::ui;
+pub use browser::Sender;
 
 /// Restrictions for the clients of this agent. By default, there are none.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -17,6 +20,10 @@ pub struct HttpAdmission {
     /// Networks whose clients may write: `http_config.allow_write_http_from`. Empty: all clients
     /// may.
     pub writers: Vec<Network>,
+    /// Further names under which browsers may reach this agent, in lower case: `http_config.allowed_hosts`.
+    pub hosts: Vec<String>,
+    /// The origin whose pages may use the API, or `*`: the configured `Access-Control-Allow-Origin`.
+    pub other_origin: Option<String>,
     /// The URL path of the web interface, which starts and ends with a slash. `None`: it is disabled.
     pub ui: Option<String>,
 }
@@ -90,28 +97,19 @@ impl HttpAdmission {
         Err(Error::Restricted)
     }
 
+    /// Checks a request that a client of another agent addresses to this agent.
+    ///
+    /// # Errors
+    ///
+    /// The configuration forbids it.
+    pub fn admit_forwarded(&self, request: &Request<'_>) -> Result<(), Error> {
+        // The loopback address of another machine is in none of this agent's networks.
+        let remote = request.remote.filter(|it| !it.to_canonical().is_loopback());
+        self.admit(&Request { remote, ..request.clone() })
+    }
+
     fn is_writer(&self, address: IpAddr) -> bool {
         self.writers.iter().any(|it| it.contains(address))
-    }
-}
-
-/// The headers of a request that identify the page that has sent it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Sender<'a> {
-    /// `Sec-Fetch-Site`, which old browsers do not send.
-    pub site: Option<&'a str>,
-    /// `Origin`.
-    pub origin: Option<&'a str>,
-    /// `Host`.
-    pub host: Option<&'a str>,
-}
-
-impl Sender<'_> {
-    fn is_own_page(&self) -> bool {
-        match self.site {
-            Some(site) => site == "same-origin",
-            None => self.origin.and_then(|it| it.split_once("://")).map(|it| it.1) == self.host,
-        }
     }
 }
 
@@ -212,7 +210,8 @@ mod tests {
 
     #[test]
     fn only_pages_of_the_web_interface_may_send_its_forms() {
-        let sender = |site, origin| Sender { site, origin, host: Some("a:8500") };
+        let sender =
+            |site, origin| Sender { site, origin, host: Some("a:8500"), ..Sender::default() };
         let cases = [
             (sender(Some("same-origin"), None), true),
             (sender(Some("same-site"), Some("http://a:8500")), false),

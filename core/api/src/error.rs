@@ -61,8 +61,8 @@ pub enum Error {
     #[error("ACL support disabled")]
     NoAcl,
 
-    /// A page of another site has sent a form of the web interface. Nothing changed.
-    #[error("Only pages of the web interface can send this form")]
+    /// A page of another site has requested a change. Nothing changed.
+    #[error("Pages of other sites may not make changes")]
     OtherSite,
 
     /// The agent's configuration does not enable the web interface.
@@ -127,6 +127,27 @@ pub enum Error {
     /// Writes arrive faster than the quorum commits them. Nothing changed. Retry later.
     #[error("rate limit exceeded, try again later or against a different server")]
     Overloaded,
+
+    /// The request exceeds a limit. Nothing changed. Retry later.
+    #[error("rate limit exceeded, try again later: the limit is {limit}")]
+    Limited {
+        /// The setting, or a description.
+        limit: &'static str,
+        /// The value of the header `Retry-After`.
+        retry_after_secs: u64,
+        /// Whether all clients have to wait, and not only this one or those of this server.
+        is_last_resort: bool,
+    },
+
+    /// A browser has used a name that may belong to another site. Nothing changed.
+    #[error(
+        "Browsers may not reach this agent as {0:?}. If the name is yours, add it to http_config.allowed_hosts"
+    )]
+    UnknownHost(String),
+
+    /// The audit log is enforced and cannot be written. Nothing changed. Ask another agent.
+    #[error("this agent executes no requests, because it cannot write its audit log")]
+    AuditFailed,
 
     /// The command conflicts with the state. Nothing changed. The text says what to correct.
     #[error("{0}")]
@@ -259,11 +280,14 @@ impl Error {
             Self::NoAcl | Self::NoCoordinates => 401,
             Self::PermissionDenied | Self::Blocked | Self::Restricted | Self::OtherSite => 403,
             Self::UnknownPath | Self::NoWebInterface | Self::NotFound(_) => 404,
+            Self::UnknownHost(_) => 403,
             Self::MethodNotAllowed(_) => 405,
             Self::BodyTooSlow => 408,
             Self::Compacted { .. } | Self::Forgotten(_) => 410,
             Self::BodyTooLarge { .. } | Self::TooLarge(_) => 413,
-            Self::Overloaded | Self::TooMany(_) => 429,
+            Self::Overloaded | Self::TooMany(_) | Self::Limited { is_last_resort: false, .. } => {
+                429
+            }
             Self::Refused(_)
             | Self::UnknownPeer { .. }
             | Self::Membership(_)
@@ -282,7 +306,10 @@ impl Error {
             | Self::Timeout
             | Self::NotReady => 500,
             Self::Unsupported(_) => 501,
-            Self::DiskFull | Self::ShuttingDown => 503,
+            Self::DiskFull
+            | Self::ShuttingDown
+            | Self::AuditFailed
+            | Self::Limited { is_last_resort: true, .. } => 503,
         }
     }
 }
@@ -291,6 +318,10 @@ impl From<Error> for Response {
     fn from(error: Error) -> Self {
         match error.to_string() {
             text if text.is_empty() => Self::empty(error.status()),
+            text if let Error::Limited { retry_after_secs, .. } = error => {
+                Self::text(error.status(), text)
+                    .with_header("Retry-After", retry_after_secs.to_string())
+            }
             text => Self::text(error.status(), text),
         }
     }

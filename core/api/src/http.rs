@@ -1,5 +1,6 @@
 //! HTTP requests and responses as plain data.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -227,6 +228,13 @@ impl<'a> Request<'a> {
         Self { method, path, query, token, body, remote, forwarded_for, wants_text: false, agent }
     }
 
+    /// The token in the parameters, or else in the headers.
+    pub fn sent_token(&self) -> Option<Secret<Cow<'a, str>>> {
+        let parameter = crate::ask::parse(self.query).into_iter().find(|it| it.0 == "token");
+        let sources = [parameter.map(|it| it.1), self.token.map(|it| it.0.into())];
+        sources.into_iter().flatten().find(|it| !it.is_empty()).map(Secret)
+    }
+
     /// The request in the form in which agents forward it. `node` is the node of this agent.
     pub fn to_owned(&self, node: &str) -> OwnedRequest {
         OwnedRequest {
@@ -321,10 +329,11 @@ impl Response {
 
 /// The headers that responses have besides those of [`ReadMeta`]. Agents omit others when they
 /// forward a response.
-const HEADERS: [&str; 7] = [
+const HEADERS: [&str; 8] = [
     "Allow",
     "Cache-Control",
     "Location",
+    "Retry-After",
     "X-Consul-ContentHash",
     "X-Consul-Reason",
     "X-Consul-Index",

@@ -13,6 +13,7 @@ use tribune_api::kv::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
 use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
+use crate::protection::BodyShare;
 
 /// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
 /// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long.
@@ -21,6 +22,7 @@ pub(super) async fn collect(
     body: &mut Incoming,
     max: u64,
     setting: &'static str,
+    mut share: BodyShare<'_>,
 ) -> Result<Bytes, Error> {
     if body.is_end_stream() || matches!(method, Method::Get | Method::Head | Method::Options) {
         return Ok(Bytes::new());
@@ -42,6 +44,7 @@ pub(super) async fn collect(
         if max < len {
             return Err(too_large(len));
         }
+        share.grow_to(len as usize)?;
         if len_next <= len {
             (deadline, len_next) = (Instant::now() + BODY_PAUSE_MAX, len + BODY_STEP as u64);
         }

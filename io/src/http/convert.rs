@@ -34,10 +34,11 @@ pub(super) struct RequestHeaders<'a> {
     accept: Option<&'a str>,
     forwarded_for: Option<&'a str>,
     last_event_id: Option<&'a str>,
+    pub(super) sender: Sender<'a>,
 }
 
 impl<'a> RequestHeaders<'a> {
-    /// Finds the first value of each header that is text.
+    /// Finds the first value of each header. One that is not text becomes `?`, so that it still counts as sent.
     pub(super) fn new(headers: &'a HeaderMap) -> Self {
         let mut found = Self::default();
         for (name, value) in headers {
@@ -47,9 +48,15 @@ impl<'a> RequestHeaders<'a> {
                 "accept" => &mut found.accept,
                 "x-forwarded-for" => &mut found.forwarded_for,
                 "last-event-id" => &mut found.last_event_id,
+                "sec-fetch-site" => &mut found.sender.site,
+                "sec-fetch-mode" => &mut found.sender.mode,
+                "origin" => &mut found.sender.origin,
+                "host" => &mut found.sender.host,
+                "accept-language" => &mut found.sender.language,
+                "user-agent" => &mut found.sender.user_agent,
                 _ => continue,
             };
-            *field = field.or_else(|| value.to_str().ok());
+            *field = field.or_else(|| Some(value.to_str().unwrap_or("?")));
         }
         found
     }
@@ -82,15 +89,6 @@ impl<'a> RequestHeaders<'a> {
     /// Returns whether the `Accept` header starts with `text/plain`.
     pub(super) fn wants_text(&self) -> bool {
         self.accept.is_some_and(|it| it.trim_start().starts_with("text/plain"))
-    }
-}
-
-/// Returns the headers that identify the page that has sent the request.
-pub(super) fn sender(headers: &HeaderMap) -> Sender<'_> {
-    Sender {
-        site: text(headers, "sec-fetch-site"),
-        origin: text(headers, header::ORIGIN),
-        host: text(headers, header::HOST),
     }
 }
 

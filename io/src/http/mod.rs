@@ -14,7 +14,7 @@ mod ui;
 
 use std::convert::Infallible;
 use std::future::{Future as _, poll_fn};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
@@ -44,6 +44,7 @@ use crate::join;
 use crate::limit::Connections;
 use crate::monitor::Monitor;
 use crate::net::{Listener, Peer, Stream};
+use crate::protection::{self, Origin};
 use body::ResponseBody;
 use escaping::EscapingReader;
 use limit::Refusals;
@@ -57,8 +58,6 @@ pub struct Api {
     pub agent: AgentHandle,
     /// Additional headers of every response: `http_config.response_headers`.
     pub headers: Vec<(String, String)>,
-    /// Decides which requests are refused.
-    pub admission: HttpAdmission,
     /// The limits on open connections, which all listeners share. A client that exceeds a limit gets an error
     /// and is disconnected.
     pub connections: Connections,
@@ -75,6 +74,12 @@ pub struct Api {
     /// Whether responses have a `Date` header. Simulations turn it off, because hyper reads the
     /// real clock for it.
     pub date: bool,
+}
+
+impl Api {
+    fn admission(&self) -> &HttpAdmission {
+        &self.agent.protection().admission
+    }
 }
 
 /// A channel for requests to reload the configuration. The receiver replies when the new
@@ -127,13 +132,12 @@ where
 async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watch::Receiver<bool>) {
     let date = api.date;
     let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
-    let remote = Some(from.ip());
     let phase = Phase::default();
     let mut head = HeadDeadline::new(phase.clone());
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());
-        async move { Ok::<_, Infallible>(handle(request, remote, &api, guard).await) }
+        async move { Ok::<_, Infallible>(handle(request, from, &api, guard).await) }
     });
     let connection = http1::Builder::new()
         .title_case_headers(true) // `X-Consul-Index`: some clients compare the names byte by byte.
@@ -169,13 +173,13 @@ async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watc
 /// Processes a request. Every error becomes a response.
 async fn handle(
     request: hyper::Request<Incoming>,
-    remote: Option<IpAddr>,
+    from: SocketAddr,
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
     let (head, mut incoming) = request.into_parts();
     let method = convert::method(&head.method);
-    let path = match api.admission.locate(head.uri.path()) {
+    let path = match api.admission().locate(head.uri.path()) {
         Ok(path) => path,
         Err(response) => {
             return convert::response(response.into(), None, &api.headers, head, guard);
@@ -189,50 +193,42 @@ async fn handle(
     } else {
         (BODY_LEN_MAX, "This release, and no configuration,")
     };
-    let is_ui = path.starts_with("/ui/");
-    let mut later = None;
     // A backup has any length, so it is not collected.
     let is_restore = method == Method::Put && *path == *snapshot::PATH;
     let body = if is_restore {
         Ok(Bytes::new())
     } else {
-        body::collect(method, &mut incoming, body_max, setting).await
+        body::collect(method, &mut incoming, body_max, setting, api.agent.protection().body_share())
+            .await
     };
-    let answer = match body {
-        Ok(body) => {
-            let request = Request {
-                method,
-                path: &path,
-                query: &parameters,
-                token: headers.token().map(Secret),
-                body,
-                remote,
-                forwarded_for: headers.forwarded_for(),
-                wants_text: headers.wants_text(),
-                agent: None,
-            };
-            match api.admission.admit(&request) {
-                Ok(()) if is_restore => {
-                    Box::pin(restore::restore(&request, incoming, api)).await.into()
-                }
-                Ok(()) => {
-                    let start = api.agent.now();
-                    let mut answer = if is_ui {
-                        Box::pin(ui::answer(&request, &head.headers, api)).await
-                    } else {
-                        answer(&request, api).await.unwrap_or_else(Answer::from)
-                    };
-                    let duration = api.agent.now().since(start);
-                    api.agent.meter().request(method, request.path, duration);
-                    later =
-                        answer.response.next.take().map(|next| later_pieces(next, &request, api));
-                    answer
-                }
-                Err(error) => error.into(),
+    let request = Request {
+        token: headers.token().map(Secret),
+        remote: Some(from.ip()),
+        forwarded_for: headers.forwarded_for(),
+        wants_text: headers.wants_text(),
+        ..Request::new(method, &path, &parameters, body.clone().unwrap_or_default())
+    };
+    let mut answer = {
+        let execute = pin!(async {
+            body?;
+            api.admission().admit_sender(&request, &headers.sender)?;
+            api.admission().admit(&request)?;
+            if is_restore {
+                return Ok(Box::pin(restore::restore(&request, incoming, api)).await.into());
             }
-        }
-        Err(error) => error.into(),
+            let start = api.agent.now();
+            let answer = if path.starts_with("/ui/") {
+                Ok(Box::pin(ui::answer(&request, &head.headers, api)).await)
+            } else {
+                answer(&request, api).await
+            };
+            api.agent.meter().request(method, request.path, api.agent.now().since(start));
+            answer
+        });
+        let origin = Origin::Client(from, &headers.sender);
+        protection::guard(&api.agent, &request, origin, execute).await.unwrap_or_else(Answer::from)
     };
+    let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     let status = answer.response.status;
     debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
     convert::response(answer, later, &api.headers, head, guard)
@@ -278,6 +274,10 @@ async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
             Call::Join { pool, addrs: join::resolve(&address, port).await? }
         }
     };
+    if matches!(call, Call::Forward { .. }) {
+        agent.protection().rates.admit_forward(agent, request)?;
+    }
+    let _parked = agent.protection().park(&call, request.remote)?;
     meter.count(Counter::RpcQuery, matches!(call, Call::Read { .. }).into());
     let (timer, start) = (write_timer(&call), agent.now());
     let reply = agent.submit(call).await;

@@ -26,11 +26,10 @@ fn connect_to(store: &Store) -> DuplexStream {
     let context = Arc::new(Context::new("dc1", "n1"));
     let view = View::new(context);
     let view = View { is_server: true, snapshot: store.snapshot(), freshness, ..view };
-    let (agent, queue) = AgentHandle::new(Clock::start(), Ids::seeded(1), view);
+    let (agent, queue) = AgentHandle::new(Clock::start(), Ids::seeded(1), view, Arc::default());
     let api = Arc::new(Api {
         agent,
         headers: Vec::new(),
-        admission: HttpAdmission::default(),
         connections: Connections::new(0, 0),
         head_len_max: *HEAD_LEN.end(),
         reloads: None,

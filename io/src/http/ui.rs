@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::io::Write as _;
 use std::mem;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use tribune_api::ui::{self, Submission, Task};
 use tribune_core::Answer;
 
 use super::{Api, convert};
+use crate::protection::{Origin, guard};
 
 /// Answers a request below `/ui/`. Every error becomes a page.
 pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc<Api>) -> Answer {
@@ -61,7 +63,7 @@ async fn form(
     headers: &HeaderMap,
     api: &Arc<Api>,
 ) -> Result<Response, Error> {
-    api.admission.admit_form(request, &convert::sender(headers))?;
+    api.admission().admit_form(request, &convert::RequestHeaders::new(headers).sender)?;
     let submission = Submission::parse(request, &api.agent.view().context).transpose()?;
     let Some(mut submission) = submission else { return Ok(call(request, api).await) };
     let mut waiting = mem::take(&mut submission.tasks).into_iter().peekable();
@@ -78,10 +80,12 @@ async fn form(
 async fn run(mut task: Task, remote: Option<IpAddr>, api: Arc<Api>) -> Task {
     while let Some(request) = task.poll_request() {
         let request = Request { remote, ..request.as_request() };
-        task.handle_response(&match api.admission.admit(&request) {
-            Ok(()) => call(&request, &api).await,
-            Err(error) => error.into(),
+        let execute = pin!(async {
+            api.admission().admit(&request)?;
+            super::answer(&request, &api).await
         });
+        let answer = guard(&api.agent, &request, Origin::Counted, execute).await;
+        task.handle_response(&answer.map_or_else(Response::from, Response::from));
     }
     task
 }

@@ -9,11 +9,11 @@ use tribune_base::time::Duration;
 /// The subjects that were logged recently. Without this limit, a peer that reconnects ten times a second
 /// would fill the log.
 #[derive(Debug, Default)]
-pub(super) struct LogThrottle(Mutex<BTreeMap<String, Instant>>);
+pub(crate) struct LogThrottle(Mutex<BTreeMap<String, Instant>>);
 
 impl LogThrottle {
     /// Returns whether a subject may be logged now. If so, it may not be logged again for [`INTERVAL`].
-    pub(super) fn is_due(&self, subject: &str) -> bool {
+    pub(crate) fn is_due(&self, subject: &str) -> bool {
         let now = Instant::now();
         let mut logged = self.0.lock().expect("no code panics while it holds the lock");
         if logged.get(subject).is_some_and(|it| now.duration_since(*it) < INTERVAL) {

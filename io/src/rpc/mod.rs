@@ -68,7 +68,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tribune_base::id::ClusterId;
 use tribune_base::time::Duration;
 
-use log_throttle::LogThrottle;
+pub(crate) use log_throttle::LogThrottle;
 use preamble::OwnPreamble;
 
 pub use pool::{CallResult, Pool};

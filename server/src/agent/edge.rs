@@ -16,9 +16,10 @@ use tribune_io::dns::{self as dns_server, Catalog, Recursion, Server as DnsServe
 use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api, Reloads};
 use tribune_io::net::{Net as _, TokioNet};
+use tribune_io::protection::{AuditLog, Protection, RateLimiter};
 
 use super::reload::LiveSettings;
-use super::{Failed, socket};
+use super::{Failed, settings, socket};
 use crate::config::{Config, Listen, UnixSocket};
 use crate::log;
 
@@ -46,10 +47,6 @@ impl Edge {
         let api = Arc::new(Api {
             agent: agent.clone(),
             headers,
-            admission: HttpAdmission {
-                ui: config.ui.enabled.then(|| config.ui.content_path.clone()),
-                ..config.http.admission.clone()
-            },
             connections: live.connections.clone(),
             head_len_max: config.http.max_header_bytes,
             reloads: Some(reloads),
@@ -86,6 +83,17 @@ impl Edge {
     pub(super) async fn drained(&mut self) {
         while self.http.join_next().await.is_some() {}
     }
+}
+
+/// Opens the audit log, and returns it with the restrictions and limits for clients.
+pub(super) fn protection(config: &Config, seed: u64) -> Result<Arc<Protection>, Failed> {
+    let admission = HttpAdmission {
+        ui: config.ui.enabled.then(|| config.ui.content_path.clone()),
+        ..config.http.admission.clone()
+    };
+    let rates = RateLimiter::new(config.rates, Rng::stream(seed, "rates").draw());
+    let audit = AuditLog::open(&config.audit).map_err(|it| Failed::new("audit", it))?;
+    Ok(Arc::new(Protection::new(admission, rates, audit, settings::REQUESTS_MAX)))
 }
 
 /// Answers DNS packets at `addr` in a thread of its own, until the process ends. The kernel distributes the

@@ -126,6 +126,7 @@ impl Reloader {
         let done = self.agent.submit(Call::Reload(Box::new(reload))).await;
         done.map_err(|it| it.to_string())?;
         self.live.set(&config);
+        self.agent.protection().rates.set(config.rates);
         self.watches.set(&config.watches);
         log::set_level(config.log.level);
         self.warn(&config);

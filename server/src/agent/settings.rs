@@ -271,7 +271,7 @@ fn shown(config: &Config) -> BTreeMap<String, Value> {
 const WRITE_MAX: Duration = Duration::from_secs(30);
 
 /// The maximum number of pending requests. A large cluster has fewer watchers.
-const REQUESTS_MAX: usize = 262_144;
+pub(super) const REQUESTS_MAX: usize = 262_144;
 
 /// How long the response to a registration waits until the catalog shows it.
 const SETTLE_MAX: Duration = Duration::from_millis(500);

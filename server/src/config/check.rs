@@ -128,6 +128,8 @@ impl Checker<'_> {
             http: self.http(dev),
             ui: self.ui(),
             limits: self.limits(),
+            rates: self.rates(),
+            audit: self.audit(),
             check: self.check(),
             default_query_time: self.span("default_query_time", "300s"),
             max_query_time: self.span("max_query_time", "600s"),

@@ -60,6 +60,11 @@ impl Settings {
         Some(*int)
     }
 
+    pub(crate) fn float(&self, path: &str) -> Option<f64> {
+        let Setting::Float(float) = self.setting(path)? else { panic!("{path} is not a number") };
+        Some(*float)
+    }
+
     pub(crate) fn text(&self, path: &str) -> Option<&str> {
         let Setting::Text(text) = self.setting(path)? else { panic!("{path} is not a text") };
         Some(text)

@@ -20,6 +20,7 @@ mod history;
 mod host;
 mod key;
 mod merge;
+mod protection;
 mod runtime;
 mod schema;
 mod section;

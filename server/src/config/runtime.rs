@@ -13,6 +13,7 @@ use tribune_base::id::NodeId;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_io::gossip::Key;
+use tribune_io::protection::{Rates, SinkConfig};
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
 use tribune_state::kv_history::Rule;
@@ -99,6 +100,10 @@ pub struct Config {
     pub ui: Ui,
     /// Limits for clients and other agents.
     pub limits: Limits,
+    /// The limits on requests per second.
+    pub rates: Rates,
+    /// The files of the audit log.
+    pub audit: Vec<SinkConfig>,
     /// Settings for all health checks.
     pub check: Check,
 

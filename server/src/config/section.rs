@@ -209,11 +209,18 @@ impl Checker<'_> {
                 }
             }
         }
+        let response_headers = settings.text_map("http_config.response_headers");
+        let cors = response_headers
+            .iter()
+            .find(|it| it.0.eq_ignore_ascii_case("Access-Control-Allow-Origin"));
+        let other_origin = cors.map(|it| it.1.clone());
         Http {
-            response_headers: settings.text_map("http_config.response_headers"),
+            response_headers,
             admission: HttpAdmission {
                 blocked: settings.texts("http_config.block_endpoints"),
                 writers,
+                hosts: self.allowed_hosts(),
+                other_origin,
                 ui: None,
             },
             max_header_bytes: match self.limit("http_config.max_header_bytes", 0) {

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tribune_api::admission::HttpAdmission;
 use tribune_api::dns;
 use tribune_api::plan::Context;
 use tribune_base::id::{NodeId, Uuid};
@@ -136,6 +135,7 @@ impl Host {
             wan = Some((self.net.bind(any_address(WAN_PORT)).await?, Guard::default()));
         }
         let parts = Parts {
+            protection: Arc::default(),
             wal,
             wal_events,
             storage,
@@ -172,7 +172,6 @@ impl Host {
             log: None,
             join_port: GOSSIP_PORT,
             join_port_wan: WAN_PORT,
-            admission: HttpAdmission::default(),
             date: false,
         });
         let listener = self.net.listen(any_address(HTTP_PORT)).await?;

@@ -122,3 +122,32 @@ fn health_is_a_single_word_for_clients_that_accept_text() {
     assert!(json.contains("AggregatedStatus"), "{json}");
     assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("\r\n\r\npassing"), "{text}");
 }
+
+#[test]
+fn pages_of_other_sites_can_neither_write_nor_rebind_their_name() {
+    let agent = Agent::start(&["-dev", "-hcl", r#"http_config { allowed_hosts = ["UI.corp"] }"#]);
+    for (line, headers, status) in [
+        ("PUT /v1/kv/a", "Host: localhost\r\nSec-Fetch-Site: cross-site", 403),
+        ("PUT /v1/kv/a", "Host: localhost\r\nOrigin: http://evil", 403),
+        ("GET /v1/kv/a?token=x", "Host: evil\r\nAccept-Language: ä", 403),
+        ("GET /ui/dc1/services", "Host: evil\r\nUser-Agent: Mozilla/5.0 Gecko", 403),
+        ("GET /v1/kv/a", "Host: ui.corp:8500\r\nAccept-Language: en", 404),
+    ] {
+        let request = format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+        let answer = send(&agent, request.as_bytes());
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}{answer}");
+    }
+}
+
+#[test]
+fn a_request_for_another_agent_obeys_the_restrictions_of_that_agent() {
+    let local_only = r#"http_config { allow_write_http_from = ["127.0.0.0/8"] }"#;
+    let server = Agent::start(&["-dev", "-hcl", local_only]);
+    let blocked = r#"http_config { block_endpoints = ["/v1/agent/service"] }"#;
+    let join = format!("-retry-join={}", server.lan);
+    let client = Agent::start_as("n2", &["-bind=127.0.0.1", &join, "-hcl", blocked]);
+    let maintenance = "/v1/agent/maintenance?enable=true";
+    assert_eq!(client.put(&format!("{maintenance}&agent=n1"), "").text(), "Access is restricted");
+    assert_eq!(server.put(&format!("{maintenance}&agent=n2"), "").status, 200);
+    assert_eq!(server.put("/v1/agent/service/deregister/a?agent=n2", "").status, 403);
+}

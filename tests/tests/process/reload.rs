@@ -142,3 +142,14 @@ fn a_signal_triggers_a_reload() {
     eventually("the log reports the failure", || it.agent.log().contains("no setting changed"));
     assert_eq!(it.services(), ["db"]);
 }
+
+#[test]
+fn a_reload_sets_and_lifts_a_rate_limit() {
+    let configured = Configured::start(&json!({}));
+    for (mode, status) in [("enforcing", 503), ("permissive", 200)] {
+        configured
+            .write(&json!({ "limits": { "request_limits": { "mode": mode, "write_rate": 0 } } }));
+        assert_eq!(configured.agent.put("/v1/agent/reload", "").status, 200);
+        assert_eq!(configured.agent.put("/v1/kv/a", "").status, status);
+    }
+}

@@ -15,6 +15,8 @@ pub enum Counter {
     RaftApply,
     RaftCandidate,
     RaftLeader,
+    RateLimited,
+    AuditDropped,
     RpcOverLimit,
     RpcDroppedFull,
     RpcDroppedLate,

@@ -153,6 +153,16 @@ const METRICS: &[Metric] = &[
         Count(Counter::RpcOverLimit),
     ),
     Metric(
+        "rpc.rate_limit.exceeded",
+        "Requests above a rate limit, refused or not.",
+        Count(Counter::RateLimited),
+    ),
+    Metric(
+        "audit.dropped",
+        "Records that are missing in the audit log.",
+        Count(Counter::AuditDropped),
+    ),
+    Metric(
         "rpc.closed.refused",
         "Connections between agents that failed, because the two do not fit each other.",
         Count(Counter::RpcInvalid),

@@ -143,9 +143,7 @@ pub(super) fn template(name: &str, flags: &[String]) -> Result<Value, String> {
 /// Reads a file in HCL or JSON with blocks such as `TemplatedPolicy "builtin/service" { Name = "web" }`.
 pub(super) fn templates_in(terminal: &mut Terminal<'_>, path: &str) -> Result<Vec<Value>, String> {
     let source = read_text(terminal, &format!("@{}", path.trim_start_matches('@')))?;
-    let format =
-        if source.trim_start().starts_with('{') { hcl::Format::Json } else { hcl::Format::Hcl };
-    let file = hcl::parse(&source, format).map_err(|error| format!("{path}: {error}"))?;
+    let file = hcl::parse(&source, hcl::Format::Hcl).map_err(|error| format!("{path}: {error}"))?;
     let mut all = Vec::new();
     for (name, uses) in
         blocks(&file["TemplatedPolicy"]).iter().filter_map(Value::as_object).flatten()

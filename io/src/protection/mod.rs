@@ -1,0 +1,167 @@
+//! What surrounds each HTTP request, whether a client sends it or another agent forwards it: the restrictions
+//! of the configuration, limits, and the audit log.
+
+mod audit;
+mod rate;
+mod sink;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tribune_api::admission::{HttpAdmission, Sender};
+use tribune_api::agent::Counter;
+use tribune_api::error::Error;
+use tribune_api::http::Request;
+use tribune_base::id::{Index, ServerId};
+use tribune_core::{Answer, Call};
+
+use crate::handle::AgentHandle;
+use crate::limit::{Admitted, Connections};
+pub use audit::AuditLog;
+pub(crate) use audit::Operation;
+use rate::Source;
+pub use rate::{Limit, Rate, RateLimiter, Rates};
+pub use sink::SinkConfig;
+
+/// The protection of one agent.
+#[derive(Debug)]
+pub struct Protection {
+    /// The restrictions of `http_config`.
+    pub admission: HttpAdmission,
+    /// The limits on requests per second.
+    pub rates: RateLimiter,
+    /// The audit log.
+    pub audit: AuditLog,
+    /// Counts the waiting requests of each address.
+    parked: Connections,
+    /// The number of bytes in all incomplete bodies.
+    bodies_len: AtomicUsize,
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin<'a> {
+    Client(SocketAddr, &'a Sender<'a>),
+    ClientAgent(ServerId),
+    OtherDatacenter,
+    /// A server of this datacenter or a form of the web interface, which has counted the request already.
+    Counted,
+}
+
+/// The memory of an incomplete body. Dropping it makes room for others.
+#[derive(Debug)]
+pub(crate) struct BodyShare<'a> {
+    total: &'a AtomicUsize,
+    len: usize,
+}
+
+impl Protection {
+    /// `requests_max` is the agent's limit of waiting requests. One address gets a quarter of it.
+    pub fn new(
+        admission: HttpAdmission,
+        rates: RateLimiter,
+        audit: AuditLog,
+        requests_max: usize,
+    ) -> Self {
+        let parked = Connections::new(requests_max / 4, 0);
+        Self { admission, rates, audit, parked, bodies_len: AtomicUsize::new(0) }
+    }
+
+    pub(crate) const fn body_share(&self) -> BodyShare<'_> {
+        BodyShare { total: &self.bodies_len, len: 0 }
+    }
+
+    /// Counts `call` as a waiting request of its client until the result is dropped, if it can wait.
+    pub(crate) fn park(
+        &self,
+        call: &Call,
+        remote: Option<IpAddr>,
+    ) -> Result<Option<Admitted>, Error> {
+        let waits = matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
+            || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
+            || matches!(call, Call::Lock(_) | Call::Events(_));
+        let Some(network) = remote.filter(|_| waits).and_then(rate::network) else {
+            return Ok(None);
+        };
+        self.parked.admit(network).map(Some).map_err(|_| Error::Limited {
+            limit: "the number of blocking queries from one address",
+            retry_after_secs: 1,
+            is_last_resort: false,
+        })
+    }
+}
+
+impl Default for Protection {
+    fn default() -> Self {
+        let rates = RateLimiter::new(Rates::default(), 0);
+        Self::new(HttpAdmission::default(), rates, AuditLog::default(), 0)
+    }
+}
+
+impl Origin<'_> {
+    fn source(self) -> Option<Source> {
+        match self {
+            Self::Client(address, _) => rate::network(address.ip()).map(Source::Network),
+            Self::ClientAgent(id) => Some(Source::Agent(id.0)),
+            Self::OtherDatacenter | Self::Counted => None,
+        }
+    }
+}
+
+impl BodyShare<'_> {
+    /// Records that the body has grown to `len` bytes. Short bodies are free, so that usual writes continue
+    /// during a flood of long ones.
+    pub(crate) fn grow_to(&mut self, len: usize) -> Result<(), Error> {
+        if len <= FREE_BODY_LEN_MAX {
+            return Ok(());
+        }
+        let more = len - std::mem::replace(&mut self.len, len);
+        if self.total.fetch_add(more, Ordering::Relaxed) + more <= BODIES_LEN_MAX {
+            return Ok(());
+        }
+        let limit = "the memory for the bodies of all requests";
+        Err(Error::Limited { limit, retry_after_secs: 1, is_last_resort: true })
+    }
+}
+
+impl Drop for BodyShare<'_> {
+    fn drop(&mut self) {
+        if self.len != 0 {
+            self.total.fetch_sub(self.len, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Runs `execute` unless a limit forbids it, between the request's two records in the audit log.
+pub(crate) async fn guard(
+    agent: &AgentHandle,
+    request: &Request<'_>,
+    origin: Origin<'_>,
+    execute: impl Future<Output = Result<Answer, Error>> + Unpin,
+) -> Result<Answer, Error> {
+    let Protection { rates, audit, .. } = agent.protection();
+    let admitted = rates.admit(agent, request, origin);
+    let mut operation = None;
+    if audit.is_enabled() {
+        operation = Some(Box::pin(Operation::start(audit, request, origin, None)).await?);
+    }
+    let result = match admitted {
+        Ok(()) => execute.await,
+        Err(error) => Err(error),
+    };
+    if let Some(operation) = operation {
+        match &result {
+            Ok(answer) => operation.complete(&answer.response),
+            Err(error) => operation.complete(&error.clone().into()),
+        }
+        agent.meter().count(Counter::AuditDropped, audit.take_dropped());
+    }
+    result
+}
+
+const BODIES_LEN_MAX: usize = 256 << 20;
+
+const FREE_BODY_LEN_MAX: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+//! Tests of limits and of the audit log, without sockets.
+
+use std::future::{pending, ready};
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::Value;
+use tribune_api::http::Method::{self, Get, Put};
+use tribune_api::http::Response;
+use tribune_api::plan::Context;
+use tribune_core::{Step, View};
+
+use super::*;
+use crate::clock::Clock;
+use crate::entropy::Ids;
+use crate::rotate::Rotation;
+
+fn leader(rates: Rates, audit: AuditLog) -> AgentHandle {
+    let mut view = View::new(Arc::new(Context::new("dc1", "n1")));
+    (view.is_server, view.freshness.leads) = (true, true);
+    let protection =
+        Protection::new(HttpAdmission::default(), RateLimiter::new(rates, 1), audit, 8);
+    AgentHandle::new(Clock::start(), Ids::seeded(1), view, protection.into()).0
+}
+
+fn request(method: Method, url: &str) -> Request<'_> {
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    Request::new(method, path, query, Bytes::new())
+}
+
+async fn send(agent: &AgentHandle, from: &str, method: Method, url: &str) -> Response {
+    let sender = Sender::default();
+    let origin = Origin::Client(SocketAddr::new(from.parse().unwrap(), 1), &sender);
+    let result =
+        guard(agent, &request(method, url), origin, ready(Ok(Response::empty(200).into()))).await;
+    result.map_or_else(Response::from, Response::from)
+}
+
+fn limit(per_second: f64) -> Limit {
+    let rate = Some(Rate::new(per_second, per_second));
+    Limit { is_enforced: true, reads: rate, writes: rate }
+}
+
+fn audit(path: &Path, is_enforced: bool) -> AuditLog {
+    let file = Rotation {
+        path: path.into(),
+        mode: 0o600,
+        len_max: 0,
+        age_max: Duration::ZERO,
+        rotated_max: None,
+    };
+    AuditLog::open(&[SinkConfig { file, is_enforced }]).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_gets_its_rate_and_takes_nothing_from_other_clients() {
+    let rates = Rates { per_address: limit(10.0), server: limit(20.0), ..Rates::default() };
+    let (agent, mut admitted) = (leader(rates, AuditLog::default()), 0);
+    for n in 0..=1_000 {
+        let response = send(&agent, &format!("2001:db8::{n}"), Get, "/v1/kv/a").await;
+        admitted += u32::from(response.status == 200);
+        if n % 20 == 0 {
+            assert_eq!(send(&agent, "2001:db8:0:1::1", Get, "/v1/kv/a").await.status, 200);
+        }
+        tokio::time::advance(Duration::from_millis(10)).await;
+    }
+    assert_eq!(admitted, 10 + 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_limit_has_its_status_and_its_exceptions() {
+    let (none, one) = (Rates::default(), limit(0.25));
+    for (rates, method, url, want) in [
+        (Rates { server: one, ..none }, Get, "/v1/kv/a", 429),
+        (Rates { server: one, ..none }, Put, "/v1/kv/a", 503),
+        (Rates { server: one, ..none }, Put, "/v1/agent/reload", 200),
+        (Rates { server: Limit { is_enforced: false, ..one }, ..none }, Put, "/v1/kv/a", 200),
+        (Rates { per_address: one, ..none }, Get, "/v1/kv/a", 200),
+        (Rates { per_token: one, ..none }, Get, "/v1/kv/a?t%6fken=%61", 429),
+        (Rates { per_token: one, ..none }, Get, "/v1/kv/a?token=b", 200),
+    ] {
+        let agent = leader(rates, AuditLog::default());
+        assert_eq!(send(&agent, "::1", method, "/v1/kv/a?token=a").await.status, 200);
+        let response = send(&agent, "::1", method, url).await;
+        assert_eq!(response.status, want, "{rates:?} {url}");
+        assert_eq!(response.headers.contains(&("Retry-After", "4".into())), want != 200);
+    }
+}
+
+#[tokio::test]
+async fn one_address_gets_a_quarter_of_the_waiting_requests() {
+    let agent = leader(Rates::default(), AuditLog::default());
+    let Step::Submit(call) = agent.step(&request(Get, "/v1/kv/a?index=9"), None) else {
+        panic!("no wait")
+    };
+    let park = |from: &str| agent.protection().park(&call, from.parse().ok());
+    let parked = [park("10.0.0.1").unwrap(), park("10.0.0.1").unwrap()];
+    assert_eq!(park("10.0.0.1").unwrap_err().status(), 429);
+    assert!(park("10.0.0.2").is_ok());
+    drop(parked);
+    assert!(park("10.0.0.1").is_ok());
+}
+
+#[test]
+fn long_bodies_share_a_limit_that_short_ones_ignore() {
+    let protection = Protection::default();
+    let mut first = protection.body_share();
+    first.grow_to(BODIES_LEN_MAX / 2).unwrap();
+    first.grow_to(BODIES_LEN_MAX).unwrap();
+    assert_eq!(protection.body_share().grow_to(1 << 20).unwrap_err().status(), 503);
+    protection.body_share().grow_to(FREE_BODY_LEN_MAX).unwrap();
+    drop(first);
+    protection.body_share().grow_to(BODIES_LEN_MAX).unwrap();
+}
+
+#[tokio::test]
+async fn a_cancelled_request_has_both_records_and_they_contain_no_secret() {
+    let path = std::env::temp_dir().join(format!("tribune-audit-{}", std::process::id()));
+    let agent = leader(Rates::default(), audit(&path, false));
+    let request = request(Get, "/v1/acl/info/hunter2?token=hunter2");
+    let waiting = guard(&agent, &request, Origin::Counted, pending());
+    tokio::time::timeout(Duration::ZERO, waiting).await.unwrap_err();
+    agent.protection().audit.flush().await;
+    let log = std::fs::read_to_string(&path).unwrap();
+    std::fs::remove_file(path).unwrap();
+    let records: Vec<Value> = log.lines().map(|it| it.parse().unwrap()).collect();
+    let [start, end] = records.as_slice() else { panic!("{log}") };
+    assert_eq!(start["payload"]["id"], end["payload"]["id"]);
+    assert_eq!(end["payload"]["response"]["status"], "499");
+    assert!(!log.contains("hunter2"), "{log}");
+}
+
+#[tokio::test]
+async fn a_full_disk_stops_requests_only_if_the_audit_log_is_enforced() {
+    let agent = leader(Rates::default(), audit("/dev/full".as_ref(), true));
+    let execute = pin!(async { panic!("the request was executed") });
+    let result = guard(&agent, &request(Put, "/v1/kv/a"), Origin::Counted, execute).await;
+    assert_eq!(result.unwrap_err(), Error::AuditFailed);
+    assert_ne!(agent.protection().audit.take_dropped(), 0);
+    let agent = leader(Rates::default(), audit("/dev/full".as_ref(), false));
+    assert_eq!(send(&agent, "::1", Put, "/v1/kv/a").await.status, 200);
+}

@@ -14,7 +14,7 @@ use tribune_state::Store;
 
 use crate::call::Call;
 use crate::config::Config;
-use crate::cx::Cx;
+use crate::cx::{Cx, TRAVEL_MAX};
 use crate::event::Event;
 use crate::input::Input;
 use crate::leave::Leave;
@@ -26,7 +26,7 @@ use crate::pending::{Pending, PendingOperatorCall, PendingRead, RequestId, Serve
 use crate::pool_kind::PoolKind;
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
-use crate::rpc::{self, IncomingId, RpcError};
+use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
 use crate::view::{View, ViewVersion};
 
@@ -98,7 +98,11 @@ impl Agent {
                 membership.on_keyring_executed(now, pool, id, outcome);
             }
             Input::Response { id, result } => cx.on_response(id, result),
-            Input::Call { id, call } => self.on_call(id, call),
+            Input::Call { id, peer, call } => self.on_call(id, &peer, call),
+            Input::Security(security) => {
+                membership.set_security(now, &security);
+                cx.set_security(*security);
+            }
             Input::Checked { run, outcome } => local.checked(now, run, outcome),
             Input::Saved(change) => local.saved(cx, change),
             Input::Stop => self.stop(),
@@ -120,6 +124,11 @@ impl Agent {
                 }
             }
         }
+    }
+
+    /// Whether another agent may make a call. The shell asks before it answers a call itself.
+    pub fn admits(&mut self, peer: &Peer, call: &rpc::Call) -> bool {
+        self.cx.admits(peer, call.route())
     }
 
     /// Handles all timeouts that are due at `now`.
@@ -266,6 +275,11 @@ impl Agent {
                 membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
             }
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
+            Call::Servers => Ok(Reply::Servers(membership.lan().key_versions())),
+            Call::ClusterKeys(address) => {
+                let (target, origin) = (Target::Address(address), Origin::ClusterKeys(id));
+                return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);
+            }
             Call::ForceLeave { pool, node, prune } => {
                 membership.force_leave(cx, pool, &node, prune)
             }
@@ -295,9 +309,11 @@ impl Agent {
     }
 
     /// Executes a call of another agent. Client agents answer only members of their pool.
-    fn on_call(&mut self, id: IncomingId, call: rpc::Call) {
+    fn on_call(&mut self, id: IncomingId, peer: &Peer, call: rpc::Call) {
         let Self { cx, membership, server, .. } = self;
         let result = match (call, server) {
+            (call, _) if !cx.admits(peer, call.route()) => Err(RpcError::Denied),
+            (rpc::Call::Keyring { pool, query }, _) => membership.keyring_operation(pool, query),
             (rpc::Call::Exchange { pool, from, payload }, _) => {
                 let reply = membership.on_exchange(cx.now(), pool, from, payload);
                 reply.ok_or(RpcError::Denied)
@@ -316,6 +332,11 @@ impl Agent {
             (Origin::Exchange(pool, id), _) => {
                 membership.exchanged(cx.now(), pool, id, result.ok());
             }
+            (Origin::Keyring(pool, id), _) => membership.on_keyring_confirmed(cx, pool, id, result),
+            (Origin::ClusterKeys(id), _) => match result {
+                Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
+                Ok(_) | Err(_) => cx.fail(id, Error::AgentUnreachable),
+            },
             (Origin::Sync(id), _) => local.on_sync_result(cx, id, result),
             (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
             (Origin::Removal, _) => {
@@ -420,7 +441,8 @@ impl Agent {
     pub fn version(&self) -> ViewVersion {
         let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
         let coordinates = self.cx.directory.coordinates_version();
-        ViewVersion { coordinates, is_leaving: self.leave.is_some(), ..version }
+        let security = self.cx.security_version();
+        ViewVersion { coordinates, security, is_leaving: self.leave.is_some(), ..version }
     }
 
     /// A snapshot of the agent, from which other threads answer requests.
@@ -430,6 +452,8 @@ impl Agent {
             is_server: config.server,
             is_leaving: self.leave.is_some(),
             started: config.started,
+            cluster_keys: self.cx.security().cluster_keys.clone(),
+            tls: self.cx.security().tls,
             coordinates: Arc::clone(self.cx.directory.coordinates()),
             ..View::new(Arc::clone(&config.context))
         };

@@ -51,6 +51,10 @@ pub enum Call {
         /// The pool.
         pool: PoolKind,
     },
+    /// List the servers of this datacenter that are alive.
+    Servers,
+    /// Get the cluster keys of the server at this address.
+    ClusterKeys(SocketAddr),
     /// Treat a failed member as one that has left.
     ForceLeave {
         /// The pool.
@@ -99,6 +103,8 @@ impl Call {
             | Self::Join { .. }
             | Self::NeedsRejoin { .. }
             | Self::Members { .. }
+            | Self::Servers
+            | Self::ClusterKeys(_)
             | Self::ForceLeave { .. }
             | Self::FireEvent(_)
             | Self::Events(_)

@@ -17,7 +17,8 @@ use crate::pending::{Pending, PendingRequests, RequestId};
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Calls, Origin, Target};
 use crate::rpc::directory::ServerDirectory;
-use crate::rpc::{self, Call, CallId, Forward, Recipient, Request, RpcError};
+use crate::rpc::{self, Call, CallId, Forward, Peer, Recipient, Request, Route, RpcError};
+use crate::security::Security;
 
 /// The context of a step of the agent.
 #[derive(Debug)]
@@ -32,6 +33,11 @@ pub(crate) struct Cx {
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
     calls: Calls,
+    security: Security,
+    /// The number of changes of `security`.
+    security_version: u64,
+    /// The number of calls and messages that their senders were not allowed to send.
+    denied_count: u64,
 }
 
 impl Cx {
@@ -39,6 +45,9 @@ impl Cx {
         Self {
             directory: ServerDirectory::new(&config.datacenter, now, calls_rng),
             calls: Calls::new(calls_rng.draw()),
+            security: Security::default(),
+            security_version: 0,
+            denied_count: 0,
             config,
             now,
             is_unsettled: true,
@@ -50,6 +59,30 @@ impl Cx {
 
     pub(crate) const fn config(&self) -> &Config {
         &self.config
+    }
+
+    pub(crate) const fn security(&self) -> &Security {
+        &self.security
+    }
+
+    pub(crate) const fn security_version(&self) -> u64 {
+        self.security_version
+    }
+
+    pub(crate) fn set_security(&mut self, security: Security) {
+        self.security = security;
+        self.security_version += 1;
+    }
+
+    /// Whether a peer may send a call or a message. Reports a refusal.
+    pub(crate) fn admits(&mut self, peer: &Peer, route: Route<'_>) -> bool {
+        let is_allowed = peer.is_in(&route.senders);
+        if !is_allowed {
+            self.denied_count += 1;
+            let (peer, count) = (peer.clone(), self.denied_count);
+            self.event(Event::PeerDenied { peer, what: route.name, count });
+        }
+        is_allowed
     }
 
     pub(crate) const fn now(&self) -> Instant {

@@ -6,6 +6,7 @@ use tribune_base::id::{Index, ServerId, Term};
 use tribune_raft::{Change, Role};
 
 use crate::pool_kind::PoolKind;
+use crate::rpc::Peer;
 
 /// An event that the shell writes to the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -55,6 +56,15 @@ pub enum Event {
         other: SocketAddr,
         /// The reason, for operators.
         reason: String,
+    },
+    /// Another agent has sent a call or a message that its role does not permit.
+    PeerDenied {
+        /// The other agent.
+        peer: Peer,
+        /// The kind of the call or message.
+        what: &'static str,
+        /// The number of these events since the start.
+        count: u64,
     },
     /// The state of a member of a pool has changed.
     Member {

@@ -14,7 +14,8 @@ use crate::call::Call;
 use crate::message::ServerMessage;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
-use crate::rpc::{self, CallId, IncomingId, Reply, RpcError};
+use crate::rpc::{self, CallId, IncomingId, Peer, Reply, RpcError};
+use crate::security::Security;
 
 /// An event that the shell reports to the agent.
 #[derive(Debug)]
@@ -44,6 +45,8 @@ pub enum Input {
     Message {
         /// The sender.
         from: ServerId,
+        /// What its certificate proves.
+        peer: Peer,
         /// The message.
         message: ServerMessage,
     },
@@ -76,6 +79,8 @@ pub enum Input {
     Call {
         /// Identifies the call.
         id: IncomingId,
+        /// What the caller's certificate proves.
+        peer: Peer,
         /// The call. Never a [`Forward`](rpc::Call::Forward), which the shell answers itself.
         call: rpc::Call,
     },
@@ -117,6 +122,8 @@ pub enum Input {
         /// The last entry in the snapshot.
         last: LogId,
     },
+    /// The keys or the certificates of this agent have changed.
+    Security(Box<Security>),
     /// An operator stops the agent. [`Output::Stop`](crate::Output::Stop) follows when the other agents can
     /// continue without it.
     Stop,

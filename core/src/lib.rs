@@ -64,6 +64,7 @@ mod render;
 mod reply;
 pub mod request;
 pub mod rpc;
+pub mod security;
 mod server;
 pub mod view;
 

@@ -195,9 +195,11 @@ impl LocalSync {
     ) {
         let result = result.and_then(|reply| match reply {
             Reply::Committed(mut results) => results.pop().unwrap_or(Err(RpcError::Unsupported)),
-            Reply::Response(_) | Reply::Node(_) | Reply::Exchange { .. } => {
-                Err(RpcError::Unsupported)
-            }
+            Reply::Response(_)
+            | Reply::Node(_)
+            | Reply::Exchange { .. }
+            | Reply::ClusterKeys(_)
+            | Reply::Keyring(_) => Err(RpcError::Unsupported),
         });
         let is_unknown = result.as_ref().is_err_and(|it| it.maybe_executed());
         let outcomes = result.map(|it| it.outcomes).map_err(|_| SyncFailed);
@@ -218,7 +220,7 @@ impl LocalSync {
     ) {
         match result {
             Ok(Reply::Node(rows)) => self.compare(cx, id, *rows),
-            Ok(Reply::Response(_) | Reply::Committed(_) | Reply::Exchange { .. }) | Err(_) => {
+            Ok(_) | Err(_) => {
                 self.synced(cx.now(), id, Err(SyncFailed));
             }
         }

@@ -27,6 +27,7 @@ use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
 use crate::reply::Reply;
 use crate::rpc;
+use crate::security::Security;
 use keyring::KeyringRequests;
 use pool::Gossip;
 pub(crate) use pool::{PoolEvent, ServerTags};
@@ -226,6 +227,13 @@ impl Membership {
     /// Changes the tags of this agent in the pool of its datacenter.
     pub(crate) fn set_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
         self.lan.set_tags(now, tags);
+    }
+
+    /// The keys or the certificates of this agent have changed.
+    pub(crate) fn set_security(&mut self, now: Instant, security: &Security) {
+        iter::once(&mut self.lan)
+            .chain(&mut self.wan)
+            .for_each(|it| it.set_security(now, security));
     }
 
     /// Leaves all pools, and returns them. An event follows for each.

@@ -1,5 +1,8 @@
 //! The agent's replies to a [`Call`](crate::Call), from which the shell renders responses.
 
+use std::net::SocketAddr;
+
+use tribune_acl::ClusterKey;
 use tribune_api::agent::Member;
 use tribune_api::event::UserEvent;
 use tribune_api::http::{ReadMeta, Response};
@@ -34,6 +37,10 @@ pub enum Reply {
     NeedsRejoin(bool),
     /// The members of a pool.
     Members(Vec<Member>),
+    /// The gossip address of each server, and the version of its cluster keys.
+    Servers(Vec<(SocketAddr, u64)>),
+    /// The cluster keys of another server.
+    ClusterKeys(Vec<ClusterKey>),
 }
 
 impl From<()> for Reply {
@@ -53,8 +60,12 @@ impl From<Reply> for Answer {
     fn from(reply: Reply) -> Self {
         let response = match reply {
             Reply::Answer(answer) => return answer,
-            // The API has no endpoints for the last two.
-            Reply::Done | Reply::NeedsRejoin(_) | Reply::Members(_) => Response::empty(200),
+            // The API has no endpoints for the data in these replies.
+            Reply::Done
+            | Reply::NeedsRejoin(_)
+            | Reply::Members(_)
+            | Reply::Servers(_)
+            | Reply::ClusterKeys(_) => Response::empty(200),
             Reply::Committed { index, outcomes, answer, pretty } => {
                 answer.response(index, outcomes, pretty)
             }

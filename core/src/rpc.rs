@@ -7,6 +7,8 @@
 //! | [`Sync`](Call::Sync) | the agent of the node | no | control | the outcome |
 //! | [`ReadNode`](Call::ReadNode) | the agent of the node | yes | bulk | the rows |
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
+//! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
+//! | [`Keyring`](Call::Keyring) | members of the pool | yes | bulk, WAN | the operation |
 //!
 //! A [`Frame`] carries a call, and another one its response, over the same connection. Messages that
 //! have no response are a [`ServerMessage`]. `calls` sends calls and retries them, and `directory` finds the
@@ -15,14 +17,17 @@
 pub(crate) mod calls;
 pub(crate) mod directory;
 pub(crate) mod incoming;
+mod peer;
 
 use std::net::SocketAddr;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use tribune_acl::ClusterKey;
 use tribune_api::dns::ForwardedQuestion;
 use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
+use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
@@ -32,6 +37,7 @@ use tribune_state::{Outcome, Registration};
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
 use crate::view::View;
+pub use peer::{Group, Peer, Role, Route};
 
 /// The content of one frame on a connection between two agents.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
@@ -109,6 +115,19 @@ pub enum Call {
     /// Return the catalog's rows of a node, by name.
     #[n(4)]
     ReadNode(#[n(0)] String),
+    /// Return the cluster keys.
+    #[n(20)]
+    ClusterKey,
+    /// Return the operation of a keyring query that this server has sent to a pool.
+    #[n(21)]
+    Keyring {
+        /// The pool.
+        #[n(0)]
+        pool: PoolKind,
+        /// The random part of the query's id.
+        #[n(1)]
+        query: u64,
+    },
     /// Answer a message of a gossip pool that is too long for a packet.
     #[n(5)]
     #[cbor(map)]
@@ -199,6 +218,12 @@ pub enum Reply {
     /// Of [`Call::ReadNode`]: the node, its services and its checks. No name, if there is no such node.
     #[n(3)]
     Node(#[n(0)] Box<Registration>),
+    /// Of [`Call::ClusterKey`].
+    #[n(20)]
+    ClusterKeys(#[n(0)] Vec<ClusterKey>),
+    /// Of [`Call::Keyring`].
+    #[n(21)]
+    Keyring(#[n(0)] KeyringOperation),
     /// Of [`Call::Exchange`].
     #[n(4)]
     #[cbor(map)]
@@ -290,11 +315,13 @@ impl Call {
     pub const fn channel(&self) -> Channel {
         match self {
             Self::Forward(Forward { recipient: Recipient::Datacenter(_), .. })
+            | Self::Keyring { pool: PoolKind::Wan, .. }
             | Self::Exchange { pool: PoolKind::Wan, .. } => Channel::Wan,
-            Self::Forward(_) | Self::ReadNode(_) | Self::Exchange { pool: PoolKind::Lan, .. } => {
-                Channel::Bulk
-            }
-            Self::Propose(_) | Self::Sync { .. } => Channel::Control,
+            Self::Forward(_)
+            | Self::ReadNode(_)
+            | Self::Exchange { pool: PoolKind::Lan, .. }
+            | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
+            Self::Propose(_) | Self::Sync { .. } | Self::ClusterKey => Channel::Control,
         }
     }
 
@@ -304,7 +331,9 @@ impl Call {
             Self::Forward(forward) => !forward.request.changes(),
             // After a failure, the caller synchronises its newest state instead.
             Self::Propose(_) | Self::Sync { .. } => false,
-            Self::ReadNode(_) | Self::Exchange { .. } => true,
+            Self::ReadNode(_) | Self::Exchange { .. } | Self::ClusterKey | Self::Keyring { .. } => {
+                true
+            }
         }
     }
 }
@@ -362,12 +391,7 @@ impl Reply {
 
     /// The response of a forwarded request.
     pub(crate) fn into_response(self) -> Result<Response, RpcError> {
-        match self {
-            Self::Response(response) => Ok(*response),
-            Self::Committed(_) | Self::Node(_) | Self::Exchange { .. } => {
-                Err(RpcError::Unsupported)
-            }
-        }
+        if let Self::Response(response) = self { Ok(*response) } else { Err(RpcError::Unsupported) }
     }
 }
 

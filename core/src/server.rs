@@ -87,7 +87,11 @@ impl Server {
     pub(crate) fn handle(&mut self, cx: &mut Cx, local: &mut LocalSync, input: Input) {
         let Self { consensus, replica, reads, writes, .. } = self;
         match input {
-            Input::Message { from, message } => self.on_message(cx, from, message),
+            Input::Message { from, peer, message } => {
+                if cx.admits(&peer, message.route()) {
+                    self.on_message(cx, from, message);
+                }
+            }
             Input::Unchanged { ids, index } => reads.on_unchanged(cx, replica, ids, index),
             Input::Rendered(ids) => ids.into_iter().for_each(|it| _ = cx.pending.take(it)),
             Input::CallCancelled(id) => writes.cancel(id),
@@ -120,6 +124,7 @@ impl Server {
             | Input::Call { .. }
             | Input::Checked { .. }
             | Input::Saved(_)
+            | Input::Security(_)
             | Input::Stop => unreachable!("all agents handle {input:?} in the same way"),
         }
     }
@@ -248,7 +253,13 @@ impl Server {
                 cx.push(Output::Respond { to: id, result });
             }
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
-            Call::Exchange { .. } => unreachable!("the pools answer their messages"),
+            Call::ClusterKey => {
+                let keys = cx.security().cluster_keys.0.to_vec();
+                cx.push(Output::Respond { to: id, result: Ok(rpc::Reply::ClusterKeys(keys)) });
+            }
+            Call::Exchange { .. } | Call::Keyring { .. } => {
+                unreachable!("the pools answer their messages")
+            }
         }
     }
 
@@ -287,6 +298,8 @@ impl Server {
             | Origin::Sync(_)
             | Origin::ReadCatalog(_)
             | Origin::Exchange(..)
+            | Origin::Keyring(..)
+            | Origin::ClusterKeys(_)
             | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
         }
     }

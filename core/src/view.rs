@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_acl::Caller;
+use tribune_acl::{Caller, ClusterKeys};
 use tribune_api::coordinate::Coordinates;
 use tribune_api::http::{Effective, ReadMeta, Request};
 use tribune_api::plan::{Consistency, Context};
@@ -10,6 +10,8 @@ use tribune_base::bug;
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Snapshot;
+
+use crate::security::TlsStatus;
 
 /// The state of an agent at one moment, and how fresh it is.
 ///
@@ -29,6 +31,10 @@ pub struct View {
     pub snapshot: Snapshot,
     /// How fresh the state is.
     pub freshness: Freshness,
+    /// The keys of the secrets in the state. Empty on client agents.
+    pub cluster_keys: ClusterKeys,
+    /// TLS between agents.
+    pub tls: TlsStatus,
     /// The current Raft term.
     pub term: Term,
     /// The address of the leader, if it is known.
@@ -61,6 +67,8 @@ pub struct ViewVersion {
     pub leader: Option<ServerId>,
     pub lease_until: Option<Instant>,
     pub current_as_of: Option<Instant>,
+    /// Changes with the keys and certificates.
+    pub security: u64,
     /// Changes with the coordinates.
     pub coordinates: u64,
     pub is_leaving: bool,
@@ -120,6 +128,8 @@ impl View {
             started: WallTime::default(),
             snapshot: Snapshot::default(),
             freshness: Freshness::default(),
+            cluster_keys: ClusterKeys::default(),
+            tls: TlsStatus::default(),
             term: Term(0),
             leader_addr: None,
             peers: Arc::default(),

@@ -351,9 +351,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     fn on_received(&mut self, received: Received) {
         self.has_peers = true;
         let now = self.clock.now();
-        let (connection, from, frames, responses) = match received {
-            Received::Frames { connection, from, frames, responses } => {
-                (connection, from, frames, responses)
+        let (connection, from, peer, frames, responses) = match received {
+            Received::Frames { connection, from, peer, frames, responses } => {
+                (connection, from, peer, frames, responses)
             }
             Received::Closed { connection } => {
                 self.forwarded.cancel_all(connection);
@@ -369,13 +369,16 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                     if self.version.is_some_and(|it| it.leads) {
                         self.raft_times.on_message(now, from, self.handle.meter());
                     }
-                    self.agent.handle(now, Input::Message { from, message });
+                    self.agent.handle(now, Input::Message { from, peer: peer.clone(), message });
                 }
                 Frame::Cancel(call) => {
                     let id = IncomingId { connection, call };
                     if !self.forwarded.cancel(id) {
                         self.agent.handle(now, Input::CallCancelled(id));
                     }
+                }
+                Frame::Request { id, call, .. } if !self.agent.admits(&peer, &call) => {
+                    responses.send(id, Err(RpcError::Denied));
                 }
                 Frame::Request { id, wait_ms, call: Call::Forward(forward) } => {
                     self.handle.meter().count(Counter::RpcRequest, 1);
@@ -388,7 +391,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                         self.handle.meter().count(Counter::RpcRequest, 1);
                         self.callers.entry(connection).or_insert_with(|| responses.clone());
                         let id = IncomingId { connection, call: id };
-                        self.agent.handle(now, Input::Call { id, call });
+                        self.agent.handle(now, Input::Call { id, peer: peer.clone(), call });
                     }
                     None => responses.send(id, Err(RpcError::Denied)),
                 },

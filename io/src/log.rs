@@ -2,6 +2,7 @@
 
 use tracing::{debug, error, info, warn};
 use tribune_core::Event;
+use tribune_core::rpc::Peer;
 use tribune_local as agent;
 use tribune_raft::{Change, Role};
 use tribune_state::Status;
@@ -65,6 +66,7 @@ pub fn report(event: &Event) {
                 }
             }
         }
+        Event::PeerDenied { peer, what, count } => report_denial(peer, what, *count),
         Event::MembersChanged { change } => report_change(change),
         Event::SnapshotInstalled { index } => {
             info!(target: TARGET, %index, "snapshot from the leader installed");
@@ -75,6 +77,13 @@ pub fn report(event: &Event) {
             info!(target: TARGET, "the disk has room again: this server accepts writes");
         }
         Event::Agent(event) => report_agent(event),
+    }
+}
+
+/// Logs the first refusal, the second, the fourth and so on, so that a peer cannot fill the log.
+fn report_denial(peer: &Peer, what: &str, count: u64) {
+    if count.is_power_of_two() {
+        warn!(target: "rpc", what, count, "refused a message that {peer} may not send");
     }
 }
 

@@ -58,7 +58,8 @@ pub fn select(only: Option<&str>) -> Vec<Bug> {
     let is_visible = |bug: &Bug| match bug.id().as_bytes()[0] {
         b'W' | b'G' => false,
         b'D' => !scenarios(*bug).is_empty(),
-        _ => true,
+        // Simulated connections have no certificates.
+        _ => !matches!(bug, Bug::A09 | Bug::A15),
     };
     Bug::ALL
         .iter()

@@ -5,6 +5,7 @@
 
 mod render;
 mod settings;
+mod trust;
 
 use std::collections::BTreeMap;
 
@@ -38,6 +39,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),
     (Put, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Use)),
     (Delete, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Remove)),
+    (Get, "/v1/operator/join-tokens", |ask| ask.read(Query::JoinTokens)),
+    (Put, "/v1/operator/join-token/", trust::invite),
+    (Delete, "/v1/operator/join-token/", trust::revoke),
+    (Put, "/v1/operator/evict/", trust::evict),
+    (Get, "/v1/operator/cluster-key", |ask| ask.read(Query::ClusterKey)),
+    (Put, "/v1/operator/cluster-key/rotate", trust::rotate),
 ];
 
 /// A request about the servers, or one that only the leader can answer.

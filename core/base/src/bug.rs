@@ -318,6 +318,8 @@ catalogue! {
     D04 "a write whose connection is lost is sent to another server" Planted;
     D05 "unreachable servers are not avoided" Planted;
     D06 "the log is flushed only when it is closed" Planted;
+    A09 "a Raft message from a client agent is accepted" Planted;
+    A15 "a TLS session with a client certificate is resumed without a new check" Planted;
 }
 
 #[test]

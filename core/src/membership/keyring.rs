@@ -6,10 +6,12 @@
 //!                                           └─> its LAN: query `keys` to all members ─> their shells
 //! ```
 //!
-//! Keys travel only in encrypted messages of a pool, also to other datacenters. The connections between
-//! agents are not used for them.
+//! Without TLS, keys travel in encrypted messages of a pool, also to other datacenters, and any member can
+//! send them. With TLS, a member gets the operation from the sender of the query, with a call that only a
+//! server can answer. So client agents cannot change or list keys, and evicted ones do not learn a new key.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,20 +27,25 @@ use crate::config::Encryption;
 use crate::cx::Cx;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
+use crate::rpc::{Reply, RpcError};
+use crate::security::TlsStatus;
 
 /// The keyring queries in progress in one pool.
 #[derive(Debug, Default)]
 pub(super) struct KeyringQueries {
-    /// Incoming queries that the shell is executing, by operation id. Invariant: at most [`QUERIES_MAX`].
+    /// Incoming queries that are being confirmed or executed, by operation id. Invariant: at most
+    /// [`QUERIES_MAX`].
     executing: BTreeMap<u64, Query>,
     last_id: u64,
     /// The queries that this agent has sent and that still accept answers.
     pending: BTreeMap<QueryId, PendingKeyringQuery>,
+    tls: TlsStatus,
 }
 
 #[derive(Debug)]
 struct PendingKeyringQuery {
     request: RequestId,
+    operation: KeyringOperation,
     /// The answers so far.
     keys: PoolKeys,
     /// Whether one server answers for its whole datacenter.
@@ -52,12 +59,28 @@ pub(super) enum IncomingQuery {
     Agent(u64, KeyringOperation),
     /// An operation on the keys of all agents in this datacenter.
     Datacenter(Query, KeyringOperation),
+    /// The sender has to return the operation. It gets this id.
+    Unconfirmed(u64, Query),
 }
 
 /// The result of a request in one pool.
 pub(crate) type Outcome = (RequestId, PoolKeys);
 
 impl KeyringQueries {
+    pub(super) const fn set_tls(&mut self, tls: TlsStatus) {
+        self.tls = tls;
+    }
+
+    /// The payload of a query. It is empty if all members have to call this server over TLS.
+    fn payload(&self, call: &KeyringCall) -> Bytes {
+        if self.tls.verify_incoming { Bytes::new() } else { cbor::encode(&call.operation) }
+    }
+
+    /// The operation of a query that this agent has sent, while it waits for answers.
+    pub(super) fn operation(&self, query: u64) -> Option<KeyringOperation> {
+        self.pending.iter().find(|(it, _)| it.id == query).map(|(_, it)| it.operation.clone())
+    }
+
     /// Sends a request to all members. Returns the result if the request cannot be sent.
     pub(super) fn start(
         &mut self,
@@ -73,9 +96,11 @@ impl KeyringQueries {
         }
         keys.members = pool.members().filter(|it| it.status == Status::Alive).count();
         let options = QueryOptions { relays: call.relays, timeout: Duration::ZERO, to: Vec::new() };
-        match pool.query(now, KEYS, cbor::encode(&call.operation), options) {
+        match pool.query(now, KEYS, self.payload(call), options) {
             Ok(query) => {
-                self.pending.insert(query, PendingKeyringQuery { request, keys, remote: false });
+                let operation = call.operation.clone();
+                self.pending
+                    .insert(query, PendingKeyringQuery { request, operation, keys, remote: false });
                 None
             }
             Err(error) => Some((request, keys.unsent(&own, error.to_string()))),
@@ -97,11 +122,13 @@ impl KeyringQueries {
         }
         let (to, timeout) = (vec![Arc::clone(&server)], REMOTE_MAX);
         let options = QueryOptions { relays: call.relays, timeout, to };
-        match pool.query(now, REMOTE_KEYS, cbor::encode(&call.operation), options) {
+        match pool.query(now, REMOTE_KEYS, self.payload(call), options) {
             Ok(query) => {
                 // Without an answer, the server counts as one member that has not responded.
                 keys.members = 1;
-                self.pending.insert(query, PendingKeyringQuery { request, keys, remote: true });
+                let operation = call.operation.clone();
+                self.pending
+                    .insert(query, PendingKeyringQuery { request, operation, keys, remote: true });
                 None
             }
             Err(error) => Some((request, keys.unsent(&server, error.to_string()))),
@@ -112,25 +139,38 @@ impl KeyringQueries {
     pub(super) fn on_query(
         &mut self,
         now: Instant,
-        kind: PoolKind,
+        (kind, own): (PoolKind, SocketAddr),
         query: Query,
     ) -> Option<IncomingQuery> {
-        let remote = match &*query.name {
-            KEYS => false,
-            REMOTE_KEYS if kind == PoolKind::Wan => true,
-            _ => return None,
-        };
-        let operation = cbor::decode(&query.payload).ok()?;
-        if remote {
-            return Some(IncomingQuery::Datacenter(query, operation));
-        }
+        let is_known = *query.name == *KEYS || *query.name == *REMOTE_KEYS && kind == PoolKind::Wan;
         self.executing.retain(|_, it| now < it.deadline);
-        if QUERIES_MAX <= self.executing.len() {
+        if !is_known || QUERIES_MAX <= self.executing.len() {
             return None;
         }
         self.last_id += 1;
-        self.executing.insert(self.last_id, query);
-        Some(IncomingQuery::Agent(self.last_id, operation))
+        self.executing.insert(self.last_id, query.clone());
+        let operation = if query.addr == own {
+            self.operation(query.id.id)
+        } else if self.tls.verify_outgoing || query.payload.is_empty() {
+            return Some(IncomingQuery::Unconfirmed(self.last_id, query));
+        } else {
+            cbor::decode(&query.payload).ok()
+        };
+        self.confirmed(self.last_id, operation)
+    }
+
+    /// Continues a query whose operation is known now. Drops it if there is none.
+    pub(super) fn confirmed(
+        &mut self,
+        id: u64,
+        operation: Option<KeyringOperation>,
+    ) -> Option<IncomingQuery> {
+        let (query, operation) = self.executing.remove(&id).zip(operation)?;
+        if *query.name == *REMOTE_KEYS {
+            return Some(IncomingQuery::Datacenter(query, operation));
+        }
+        self.executing.insert(id, query);
+        Some(IncomingQuery::Agent(id, operation))
     }
 
     /// Answers the query of another datacenter with the result of this one.
@@ -321,6 +361,26 @@ impl Membership {
         self.keyring_requests.requests.insert(id, KeyringRequest::Remote(query));
     }
 
+    /// Returns the operation of a query of this server to a member.
+    pub(crate) fn keyring_operation(&self, pool: PoolKind, query: u64) -> Result<Reply, RpcError> {
+        let operation = self.pool(pool).ok().and_then(|it| it.keyring_operation(query));
+        operation.map(Reply::Keyring).ok_or(RpcError::Denied)
+    }
+
+    /// The call to the sender of a query has ended.
+    pub(crate) fn on_keyring_confirmed(
+        &mut self,
+        cx: &mut Cx,
+        pool: PoolKind,
+        id: u64,
+        result: Result<Reply, RpcError>,
+    ) {
+        let operation = if let Ok(Reply::Keyring(it)) = result { Some(it) } else { None };
+        if let Some(pool) = self.pool_mut(pool) {
+            pool.on_keyring_confirmed(cx, id, operation);
+        }
+    }
+
     /// One of the pools has finished a request.
     pub(crate) fn on_keyring_outcome(&mut self, cx: &mut Cx, outcome: Outcome) {
         match self.keyring_requests.on_outcome(outcome, &cx.config().datacenter) {
@@ -372,3 +432,22 @@ const TOO_LONG: &str = "there are too many keys for an answer";
 
 const NOT_ENCRYPTED: &str =
     "encrypt_verify_outgoing is off: keys are not sent over unencrypted gossip";
+
+#[test]
+fn with_tls_a_member_executes_only_the_operation_that_a_server_confirms() {
+    let (own, other) = (([10, 0, 0, 1], 8_301).into(), ([10, 0, 0, 2], 8_301).into());
+    let mut queries = KeyringQueries::default();
+    queries.set_tls(TlsStatus { verify_outgoing: true, ..TlsStatus::default() });
+    let mut forge = |addr| {
+        let payload = cbor::encode(&KeyringOperation::Install("forged".to_owned()));
+        let (id, from, name) = (QueryId::default(), "n1".into(), KEYS.into());
+        let query = Query { id, from, addr, name, payload, deadline: Instant::NEVER, relays: 0 };
+        queries.on_query(Instant::START, (PoolKind::Lan, own), query)
+    };
+    assert!(matches!(forge(other), Some(IncomingQuery::Unconfirmed(1, _))));
+    assert!(matches!(forge(other), Some(IncomingQuery::Unconfirmed(2, _))));
+    assert!(forge(own).is_none());
+    assert!(queries.confirmed(1, None).is_none());
+    let confirmed = queries.confirmed(2, Some(KeyringOperation::List));
+    assert!(matches!(confirmed, Some(IncomingQuery::Agent(2, KeyringOperation::List))));
+}

@@ -27,7 +27,9 @@ use crate::event::Event;
 use crate::output::Output;
 use crate::pending::RequestId;
 use crate::pool_kind::PoolKind;
+use crate::rpc::calls::{Origin, Target};
 use crate::rpc::{Call, Reply};
+use crate::security::{KEY_VERSION_TAG, Security};
 
 /// This agent's membership in one pool.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub(crate) struct Gossip {
     queries: KeyringQueries,
     encryption: Encryption,
     events: VecDeque<PoolEvent>,
+    /// The member tags about keys and certificates, which all other changes of the tags keep.
+    security_tags: BTreeMap<String, String>,
 }
 
 /// An event in a pool that other components of the agent handle.
@@ -104,6 +108,7 @@ impl Gossip {
             queries: KeyringQueries::default(),
             encryption,
             events: VecDeque::new(),
+            security_tags: BTreeMap::new(),
         }
     }
 
@@ -126,7 +131,7 @@ impl Gossip {
     pub(super) fn exchanged(&mut self, now: Instant, id: ExchangeId, reply: Option<Reply>) {
         let answer = match reply {
             Some(Reply::Exchange { payload, .. }) => Some(payload),
-            Some(Reply::Response(_) | Reply::Committed(_) | Reply::Node(_)) | None => None,
+            Some(_) | None => None,
         };
         self.pool.exchanged(now, id, answer);
     }
@@ -166,7 +171,26 @@ impl Gossip {
 
     /// Changes the tags of this agent.
     pub(super) fn set_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
-        self.pool.set_tags(now, shared(tags));
+        let mut tags = shared(tags);
+        tags.extend(shared(&self.security_tags));
+        self.pool.set_tags(now, tags);
+    }
+
+    /// The keys or the certificates of this agent have changed.
+    pub(super) fn set_security(&mut self, now: Instant, security: &Security) {
+        self.queries.set_tls(security.tls);
+        let before = std::mem::replace(&mut self.security_tags, security.tags());
+        let tags = self.pool.local().tags.iter().map(|it| (it.0.to_string(), it.1.to_string()));
+        let others = tags.filter(|(name, _)| !before.contains_key(name)).collect();
+        self.set_tags(now, &others);
+    }
+
+    /// The address of each server that is alive, and the version of its cluster keys.
+    pub(crate) fn key_versions(&self) -> Vec<(SocketAddr, u64)> {
+        let version = |it: &Member| it.tags.get(KEY_VERSION_TAG)?.parse().ok();
+        let alive = self.members().filter(|it| it.status == Status::Alive);
+        let servers = alive.filter(|it| ServerTags::of(it).is_some());
+        servers.map(|it| (it.addr, version(it).unwrap_or(0))).collect()
     }
 
     /// Leaves the pool. [`PoolEvent::Left`] follows.
@@ -286,16 +310,10 @@ impl Gossip {
                     cx.event(Event::Refused { name, other, reason });
                 }
                 PoolOutput::Left => return Some(PoolEvent::Left),
-                PoolOutput::Query(query) => match self.queries.on_query(cx.now(), self.kind, query)
-                {
-                    Some(IncomingQuery::Agent(id, operation)) => {
-                        cx.push(Output::Keyring { pool: self.kind, id, operation });
-                    }
-                    Some(IncomingQuery::Datacenter(query, operation)) => {
-                        return Some(PoolEvent::RemoteKeyring(query, operation));
-                    }
-                    None => {}
-                },
+                PoolOutput::Query(query) => {
+                    let query = self.queries.on_query(cx.now(), (self.kind, self.addr), query);
+                    self.on_keyring_query(cx, query);
+                }
                 PoolOutput::Answer { query, from, payload } => {
                     let outcome = self.queries.on_answer(query, &from, &payload);
                     self.events.extend(outcome.map(PoolEvent::Keyring));
@@ -304,6 +322,40 @@ impl Gossip {
                     self.events.extend(self.queries.end(query).map(PoolEvent::Keyring));
                 }
             }
+        }
+    }
+
+    /// The operation of a keyring query that this agent has sent, while it waits for answers.
+    pub(super) fn keyring_operation(&self, query: u64) -> Option<KeyringOperation> {
+        self.queries.operation(query)
+    }
+
+    /// The sender of a keyring query has returned its operation, or has failed to.
+    pub(super) fn on_keyring_confirmed(
+        &mut self,
+        cx: &mut Cx,
+        id: u64,
+        operation: Option<KeyringOperation>,
+    ) {
+        let query = self.queries.confirmed(id, operation);
+        self.on_keyring_query(cx, query);
+    }
+
+    fn on_keyring_query(&mut self, cx: &mut Cx, query: Option<IncomingQuery>) {
+        let pool = self.kind;
+        match query {
+            Some(IncomingQuery::Agent(id, operation)) => {
+                cx.push(Output::Keyring { pool, id, operation });
+            }
+            Some(IncomingQuery::Datacenter(query, operation)) => {
+                self.events.push_back(PoolEvent::RemoteKeyring(query, operation));
+            }
+            Some(IncomingQuery::Unconfirmed(id, query)) => {
+                let call = Call::Keyring { pool, query: query.id.id };
+                let deadline = query.deadline.min(cx.now() + CONFIRMATION_MAX);
+                cx.call(call, Target::Address(query.addr), Origin::Keyring(pool, id), deadline);
+            }
+            None => {}
         }
     }
 
@@ -434,3 +486,6 @@ impl ServerTags {
         })
     }
 }
+
+/// How long the sender of a keyring query may take to confirm it.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(10);

@@ -83,6 +83,10 @@ pub(crate) enum Origin {
     ReadCatalog(SyncId),
     /// A gossip pool.
     Exchange(PoolKind, ExchangeId),
+    /// A keyring query that its server has to confirm, by its number in this agent.
+    Keyring(PoolKind, u64),
+    /// The shell, which lacks a cluster key.
+    ClusterKeys(RequestId),
     /// This server, which asks to be removed from the cluster.
     Removal,
 }
@@ -386,12 +390,13 @@ impl Origin {
     /// The client request whose cancellation also cancels the call.
     const fn client(&self) -> Option<RequestId> {
         match self {
-            Self::Client(id) | Self::Failover(id) => Some(*id),
+            Self::Client(id) | Self::Failover(id) | Self::ClusterKeys(id) => Some(*id),
             Self::KvReplication { .. }
             | Self::Proposals { .. }
             | Self::Sync(_)
             | Self::ReadCatalog(_)
             | Self::Exchange(..)
+            | Self::Keyring(..)
             | Self::Removal => None,
         }
     }

@@ -66,6 +66,7 @@ pub mod session;
 pub mod snapshot;
 pub mod store;
 pub mod table;
+pub mod trust;
 pub mod txn;
 pub mod watch;
 

@@ -437,6 +437,7 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
         }
         Topic::Session(session::Topic::One(id)) => format!("{:?}", state.all().session(*id).1),
         Topic::Catalog(topic) => catalog_answer(state, topic),
+        Topic::Trust(_) => format!("{:?}", state.trust),
         Topic::Autopilot(autopilot::Topic) => format!("{:?}", state.all().autopilot().1),
         Topic::PreparedQuery(prepared_query::Topic) => {
             format!("{:?}", state.all().prepared_queries().1.collect::<Vec<_>>())

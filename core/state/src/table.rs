@@ -303,5 +303,6 @@ tables! {
     7 txn            Txn
     9 kv_history     KvHistory
     10 restore       Restore
+    11 trust         Trust
     13 history       History
 }

@@ -8,6 +8,7 @@ mod coordinates;
 mod events;
 mod failover;
 mod lock;
+mod peer;
 mod query;
 mod replication;
 mod server;

@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Reply, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 
 use super::budget::{Budget, Reserved};
 use super::duplex::{Duplex, Progress, READ_LEN};
@@ -22,7 +22,7 @@ use super::frame::{self, FrameError};
 use super::preamble::{self, HandshakeError, HandshakeRefusal, Preamble};
 use super::{Limits, Rpc};
 use crate::limit::Connections;
-use crate::net::{Listener, Peer, Stream};
+use crate::net::{self, Listener, Stream};
 
 /// An event on an accepted connection.
 #[derive(Debug)]
@@ -33,6 +33,8 @@ pub enum Received {
         connection: u64,
         /// The agent that opened it.
         from: ServerId,
+        /// What its certificate proves.
+        peer: Peer,
         /// The frames, in order. Never empty.
         frames: Vec<Frame>,
         /// Sends the responses.
@@ -149,16 +151,18 @@ impl Server {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, Peer { address: from })) => match self.connections.admit(from.ip()) {
-                    Ok(admitted) => {
-                        let this = self.clone();
-                        tasks.spawn(async move {
-                            this.serve(stream, from.ip()).await;
-                            drop(admitted);
-                        });
+                Ok((stream, net::Peer { address: from })) => {
+                    match self.connections.admit(from.ip()) {
+                        Ok(admitted) => {
+                            let this = self.clone();
+                            tasks.spawn(async move {
+                                this.serve(stream, from.ip()).await;
+                                drop(admitted);
+                            });
+                        }
+                        Err(_) => self.reject(from.ip()),
                     }
-                    Err(_) => self.reject(from.ip()),
-                },
+                }
                 Err(error) => {
                     // The process probably has no free file descriptors, and another attempt would fail at
                     // once.
@@ -240,7 +244,8 @@ impl Server {
             arriving.update(&self.budget, ip, &duplex.incoming, before, limits)?;
             if !frames.is_empty() {
                 let (from, responses) = (peer.server, responses.clone());
-                let received = Received::Frames { connection, from, frames, responses };
+                let received =
+                    Received::Frames { connection, from, peer: Peer::UNPROVEN, frames, responses };
                 self.received.send(received).await.map_err(|_| Ended::Stopped)?;
             }
             while duplex.outgoing.len() < limits.write_len_max

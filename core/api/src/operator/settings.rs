@@ -3,8 +3,9 @@
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_state::autopilot::{Autopilot, Row};
-use tribune_state::{Topic, autopilot};
+use tribune_state::{Topic, autopilot, trust};
 
+use super::trust::{cluster_key, join_tokens};
 use crate::ask::Ask;
 use crate::body::{self, Field};
 use crate::error::Error;
@@ -17,16 +18,28 @@ use crate::plan::Plan;
 pub enum Query {
     /// The settings of autopilot.
     Autopilot,
+    /// The join tokens.
+    JoinTokens,
+    /// The cluster keys and their holders.
+    ClusterKey,
 }
 
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
-        autopilot::Topic.into()
+        match self {
+            Self::Autopilot => autopilot::Topic.into(),
+            Self::JoinTokens | Self::ClusterKey => trust::Topic.into(),
+        }
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let default = Row { settings: Autopilot::default(), create: Index(0), modify: Index(0) };
-        Ok(Json::of(cx.snapshot.autopilot().1.unwrap_or(&default)).into())
+        let json = match self {
+            Self::Autopilot => Json::of(cx.snapshot.autopilot().1.unwrap_or(&default)),
+            Self::JoinTokens => join_tokens(cx.snapshot),
+            Self::ClusterKey => cluster_key(cx.snapshot)?,
+        };
+        Ok(json.into())
     }
 
     fn is_discovery(&self) -> bool {

@@ -4,7 +4,7 @@ use tribune_api::http::Method;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::Input;
-use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Recipient, RpcError};
+use tribune_core::rpc::{self, CallId, Channel, Forward, IncomingId, Peer, Recipient, RpcError};
 
 use super::net::Net;
 use super::request::http_request;
@@ -85,7 +85,7 @@ impl World {
         match (sent, self.listener(to)) {
             (Sent::Message(message), Some(name)) => {
                 self.check_datacenter(&name, from);
-                self.input(&name, Input::Message { from, message });
+                self.input(&name, Input::Message { from, peer: Peer::UNPROVEN, message });
             }
             (Sent::Call { id, wait, call }, Some(name)) => {
                 if call.channel() == Channel::Wan {
@@ -94,12 +94,10 @@ impl World {
                     self.check_datacenter(&name, from);
                 }
                 self.pending.insert(id, name.clone());
-                match call {
-                    rpc::Call::Forward(forward) => self.handle_forwarded(&name, id, wait, forward),
-                    rpc::Call::Propose(_)
-                    | rpc::Call::Sync { .. }
-                    | rpc::Call::ReadNode(_)
-                    | rpc::Call::Exchange { .. } => self.input(&name, Input::Call { id, call }),
+                if let rpc::Call::Forward(forward) = call {
+                    self.handle_forwarded(&name, id, wait, forward);
+                } else {
+                    self.input(&name, Input::Call { id, peer: Peer::UNPROVEN, call });
                 }
             }
             (Sent::Call { id, .. }, None) => self.respond(id, Err(RpcError::Unsent)),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use tribune_base::cbor;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{Call, IncomingId, Reply, RpcError};
+use tribune_core::rpc::{Call, IncomingId, Peer, Reply, RpcError};
 use tribune_core::{Input, PoolKind, ServerMessage};
 
 use super::config::{gossip_address, host_at, server_id};
@@ -152,7 +152,7 @@ impl World {
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));
                 self.trace.note_from(now, place, "deliver", sender, digest, text);
-                Input::Message { from: server_id(from), message: *message }
+                Input::Message { from: server_id(from), peer: Peer::UNPROVEN, message: *message }
             }
             Traffic::Packet(packet) => {
                 let from = gossip_address(from, self.hosts[from].subnet);
@@ -163,7 +163,7 @@ impl World {
                 if let Call::Forward(forward) = *call {
                     return self.serve_agent(n, id, wait, &forward);
                 }
-                Input::Call { id, call: *call }
+                Input::Call { id, peer: Peer::UNPROVEN, call: *call }
             }
             Traffic::Response { id, result } => {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{result:?}"));

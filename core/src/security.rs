@@ -1,0 +1,60 @@
+//! The keys and certificates of an agent. The shell stores them, and reports each change.
+
+pub mod duty;
+
+use std::collections::BTreeMap;
+
+use tribune_acl::ClusterKeys;
+use tribune_base::time::WallTime;
+
+/// What the agent knows about its keys and certificates.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Security {
+    /// The cluster keys that this server has stored. The first one is in use.
+    pub cluster_keys: ClusterKeys,
+    /// The [version](tribune_state::trust::Keys::version) of these keys. Zero: it is not known yet.
+    pub key_version: u64,
+    /// TLS between agents.
+    pub tls: TlsStatus,
+}
+
+/// How far an agent uses TLS with other agents.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct TlsStatus {
+    /// When the certificate of the agent expires. `None`: it has none.
+    pub expires: Option<WallTime>,
+    /// When the last of the trusted authorities expires. `None`: there is none.
+    pub authority_expires: Option<WallTime>,
+    /// Whether the agent renews its certificate itself.
+    pub is_renewed: bool,
+    /// Whether outgoing connections require TLS.
+    pub verify_outgoing: bool,
+    /// Whether incoming connections require TLS and a certificate.
+    pub verify_incoming: bool,
+    /// Whether servers need the certificate of a server.
+    pub verify_server_hostname: bool,
+}
+
+impl Security {
+    /// The member tags, which show operators how far each agent is.
+    pub(crate) fn tags(&self) -> BTreeMap<String, String> {
+        let tls = &self.tls;
+        let flag = |it: bool| it.then_some(1);
+        let seconds = |it: Option<WallTime>| it.map(|it| it.0 / 1_000);
+        let tags = [
+            ("use_tls", flag(tls.expires.is_some())),
+            ("tls_expires", seconds(tls.expires)),
+            ("tls_ca_expires", seconds(tls.authority_expires)),
+            ("tls_renewed", flag(tls.is_renewed)),
+            ("tls_out", flag(tls.verify_outgoing)),
+            ("tls_in", flag(tls.verify_incoming)),
+            ("tls_roles", flag(tls.verify_server_hostname)),
+            (KEY_VERSION_TAG, Some(self.key_version).filter(|it| *it != 0)),
+        ];
+        let tag = |(name, value): (&str, Option<u64>)| Some((name.to_owned(), value?.to_string()));
+        tags.into_iter().filter_map(tag).collect()
+    }
+}
+
+/// The member tag with [`Security::key_version`]. It tells client agents to renew their certificates early.
+pub(crate) const KEY_VERSION_TAG: &str = "key_vsn";

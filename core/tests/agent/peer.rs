@@ -1,0 +1,69 @@
+//! A server executes only what the role of the sender permits.
+
+use tribune_base::id::{Index, NodeId, ServerId, Term, Uuid};
+use tribune_base::time::Instant;
+use tribune_core::rpc::{Call, CallId, IncomingId, Peer, Role, RpcError};
+use tribune_core::{Agent, Input, Output, Restored, ServerMessage};
+use tribune_raft::{Message, Round};
+
+use crate::world::server_config;
+
+/// Passes an input to a server that has just founded a cluster. Returns the server and its outputs.
+fn receive(input: impl FnOnce(&Agent) -> Input) -> (Agent, Vec<Output>) {
+    let mut config = server_config("n1", NodeId(Uuid(1)), "10.0.0.1", "dc1");
+    config.bootstrap_expect = 1;
+    let mut agent = Agent::new(config, Restored::default(), 1, Instant::START);
+    agent.handle_timeout(Instant::START);
+    while agent.poll_output().is_some() {}
+    agent.handle(Instant::START, input(&agent));
+    let outputs = std::iter::from_fn(|| agent.poll_output()).collect();
+    (agent, outputs)
+}
+
+fn follows_heartbeat_of(role: Role) -> bool {
+    let (term, round) = (Term(9), Round { serial: 1, sent: Instant::START });
+    let message =
+        Message::Heartbeat { term, round, commit: Index(0), horizon: Index(0), abandoned: 0 };
+    let (agent, _) = receive(|agent| {
+        let message = ServerMessage::Raft(agent.clusters()[0], message);
+        Input::Message { from: ServerId(2), peer: Peer { role, node: None }, message }
+    });
+    agent.raft().term() == term
+}
+
+#[test]
+fn only_servers_of_the_datacenter_take_part_in_raft() {
+    let roles = [Role::Server, Role::Agent, Role::Member, Role::OtherDatacenter("dc2".into())];
+    assert_eq!(roles.map(follows_heartbeat_of), [true, false, false, false]);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_accepts_raft_messages_of_client_agents_is_detected() {
+    use tribune_base::bug::{Bug, with};
+    assert!(with(Bug::A09, || follows_heartbeat_of(Role::Agent)));
+}
+
+#[test]
+fn a_call_is_denied_unless_the_role_and_the_node_of_its_caller_permit_it() {
+    let other = || Role::OtherDatacenter("dc2".into());
+    let cases = [
+        (Role::Server, Call::ClusterKey, false),
+        (Role::Agent, Call::ClusterKey, true),
+        (other(), Call::ClusterKey, true),
+        (Role::Agent, Call::Propose(Vec::new()), true),
+        (other(), Call::Propose(Vec::new()), true),
+        (Role::Agent, Call::ReadNode("C1".into()), false),
+        (Role::Agent, Call::ReadNode("c2".into()), true),
+        (other(), Call::ReadNode("c1".into()), true),
+    ];
+    for (role, call, want) in cases {
+        let (name, id) =
+            (format!("{call:?} of {role:?}"), IncomingId { connection: 1, call: CallId(1) });
+        let peer = Peer { role, node: Some("c1".into()) };
+        let (_, outputs) = receive(|_| Input::Call { id, peer, call });
+        let is_denial =
+            |it: &Output| matches!(it, Output::Respond { result: Err(RpcError::Denied), .. });
+        assert_eq!(outputs.iter().any(is_denial), want, "{name}");
+    }
+}

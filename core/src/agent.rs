@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_api::agent::{AgentCall, NodeFacts, Stats};
+use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
@@ -28,6 +28,7 @@ use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
+use crate::stats;
 use crate::view::{View, ViewVersion};
 
 /// One agent of a datacenter: a server, or a client agent. See the [crate documentation](crate) for the
@@ -280,6 +281,10 @@ impl Agent {
                 let (target, origin) = (Target::Address(address), Origin::ClusterKeys(id));
                 return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);
             }
+            Call::Stats => {
+                Ok(stats::with_members(cx, membership, server.as_deref(), local.services()))
+            }
+            Call::Report(address) => return cx.request_report(id, address),
             Call::ForceLeave { pool, node, prune } => {
                 membership.force_leave(cx, pool, &node, prune)
             }
@@ -587,14 +592,7 @@ fn facts(
         members_wan: membership.shown_members(PoolKind::Wan).unwrap_or_default(),
         coordinate: membership.coordinate(),
         meta: local.config().meta.clone(),
-        stats: Stats {
-            services: local.services().count(),
-            checks: local.checks().count(),
-            lan: membership.lan().stats(),
-            wan: membership.stats(PoolKind::Wan),
-            known_servers: cx.directory.own_servers().count(),
-            server: server.map(|it| it.stats(cx)),
-        },
+        stats: stats::collect(cx, membership, server, local),
         ..cx.config().facts()
     }
 }

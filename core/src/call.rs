@@ -55,6 +55,10 @@ pub enum Call {
     Servers,
     /// Get the cluster keys of the server at this address.
     ClusterKeys(SocketAddr),
+    /// Collect the numbers for metrics and for a diagnosis.
+    Stats,
+    /// Ask the server at this address for its report.
+    Report(SocketAddr),
     /// Treat a failed member as one that has left.
     ForceLeave {
         /// The pool.
@@ -105,6 +109,8 @@ impl Call {
             | Self::Members { .. }
             | Self::Servers
             | Self::ClusterKeys(_)
+            | Self::Stats
+            | Self::Report(_)
             | Self::ForceLeave { .. }
             | Self::FireEvent(_)
             | Self::Events(_)

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use tribune_api::agent::{NodeFacts, Stats};
 use tribune_api::plan::Context;
 use tribune_base::coordinate::Coordinate;
-use tribune_base::hcl::Value;
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Autopilot;
@@ -41,8 +40,6 @@ pub struct Config {
     pub revision: String,
     /// The time of the build (RFC 3339).
     pub build_date: String,
-    /// The configuration as the API shows it: names and values, without secrets.
-    pub shown: BTreeMap<String, Value>,
     /// How many servers bootstrap a cluster together. With one, this server bootstraps it alone. With zero, it
     /// waits until the leader of an existing cluster admits it.
     pub bootstrap_expect: u64,
@@ -119,6 +116,7 @@ impl Config {
     pub(crate) fn wait_max(&self, request: &Request, wait: Duration) -> Duration {
         match request {
             Request::Dns(_) => DNS_MAX,
+            Request::Report => REPORT_MAX,
             request if request.changes() => self.write_max,
             // The receiver adds up to a sixteenth, so that not all clients return at the same time.
             Request::Http(_) | Request::Query(_) => wait + wait / 16 + self.hold_max,
@@ -193,7 +191,6 @@ impl Config {
             members: Vec::new(),
             members_wan: Vec::new(),
             coordinate: Coordinate::default(),
-            config: self.shown.clone(),
             stats: Stats::default(),
         }
     }
@@ -201,6 +198,9 @@ impl Config {
 
 /// How long the answer to a DNS question may take. The client has repeated the question by then.
 const DNS_MAX: Duration = Duration::from_secs(5);
+
+/// How long a diagnosis waits for the report of a server.
+const REPORT_MAX: Duration = Duration::from_secs(3);
 
 /// The newest format of logs, snapshots and messages that this release reads.
 const FORMAT: u32 = 1;

@@ -206,6 +206,14 @@ impl Cx {
         self.call(Call::Forward(forward), target, Origin::Client(id), deadline);
     }
 
+    /// Asks the server at `address` for its report, for a client.
+    pub(crate) fn request_report(&mut self, id: RequestId, address: SocketAddr) {
+        let forward = Forward { request: Request::Report, recipient: Recipient::AnyServer };
+        let deadline = self.now + self.config.wait_max(&forward.request, Duration::ZERO);
+        self.pending.wait(id, Pending::Forwarded, Instant::NEVER);
+        self.call(Call::Forward(forward), Target::Address(address), Origin::Client(id), deadline);
+    }
+
     /// What a client is told about a call that failed.
     pub(crate) fn client_error(&self, target: &Target, error: RpcError) -> Error {
         let is_unreachable = matches!(

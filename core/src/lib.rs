@@ -66,6 +66,7 @@ pub mod request;
 pub mod rpc;
 pub mod security;
 mod server;
+mod stats;
 pub mod view;
 
 pub use agent::{Agent, Restored};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tribune_acl::ClusterKey;
-use tribune_api::agent::Member;
+use tribune_api::agent::{Member, Stats};
 use tribune_api::event::UserEvent;
 use tribune_api::http::{ReadMeta, Response};
 use tribune_api::kv::lock_response;
@@ -41,6 +41,8 @@ pub enum Reply {
     Servers(Vec<(SocketAddr, u64)>),
     /// The cluster keys of another server.
     ClusterKeys(Vec<ClusterKey>),
+    /// The numbers of the agent.
+    Stats(Box<Stats>),
 }
 
 impl From<()> for Reply {
@@ -64,6 +66,7 @@ impl From<Reply> for Answer {
             Reply::Done
             | Reply::NeedsRejoin(_)
             | Reply::Members(_)
+            | Reply::Stats(_)
             | Reply::Servers(_)
             | Reply::ClusterKeys(_) => Response::empty(200),
             Reply::Committed { index, outcomes, answer, pretty } => {

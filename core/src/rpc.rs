@@ -186,6 +186,9 @@ pub enum Request {
     /// A prepared query that has no instances in the datacenter of the caller.
     #[n(3)]
     Query(#[n(0)] Box<RemoteQuery>),
+    /// A request for the [report](tribune_api::diagnosis::Report) of a server, which is the body of the response.
+    #[n(30)]
+    Report,
 }
 
 /// The agents that may answer a forwarded request. Others refuse it, so that no request travels
@@ -343,7 +346,7 @@ impl Request {
     pub fn changes(&self) -> bool {
         match self {
             Self::Http(request) => request.changes(),
-            Self::Dns(_) | Self::Query(_) => false,
+            Self::Dns(_) | Self::Query(_) | Self::Report => false,
         }
     }
 }

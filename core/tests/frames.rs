@@ -7,13 +7,14 @@ use std::{env, fs};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use tribune_api::diagnosis::{Finding, Report, Severity};
 use tribune_api::dns::{Config, ForwardedQuestion};
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::query::QuerySource;
 use tribune_base::cbor::{decode, encode};
 use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term, Uuid};
 use tribune_base::secret::Secret;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
 use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
@@ -77,10 +78,24 @@ fn frames() -> Vec<(&'static str, Frame)> {
     frames.extend(calls().map(|(name, call)| (name, request(call))));
     let response = |result| Frame::Response { id: CallId(7), result };
     frames.extend(results().map(|(name, result)| (name, response(result))));
+    frames.push(("report", response(Ok(report()))));
     frames.extend(messages().map(|(name, message)| (name, Frame::Message(message))));
     let raft = |message| Frame::Message(ServerMessage::Raft(ClusterId(8), message));
     frames.extend(consensus().map(|(name, message)| (name, raft(message))));
     frames
+}
+
+fn report() -> Reply {
+    let [kind, subject, problem, advice] = ["k", "s", "p", "a"].map(str::to_owned);
+    let body = encode(&Report {
+        node: "n1".into(),
+        time: WallTime(9),
+        has_leader: true,
+        voters: vec![([10, 0, 0, 9], 8_300).into()],
+        flush: Some(Duration::from_millis(2)),
+        findings: vec![Finding { severity: Severity::Warning, kind, subject, problem, advice }],
+    });
+    Reply::Response(Box::new(Response { body, ..Response::empty(200) }))
 }
 
 fn calls() -> impl Iterator<Item = (&'static str, Call)> {
@@ -117,6 +132,10 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("forward to an agent", forward(Recipient::Agent("c1".to_owned()))),
         ("forward to a datacenter", forward(Recipient::Datacenter("dc2".into()))),
         ("forward a DNS question", question),
+        (
+            "ask for a report",
+            Call::Forward(Forward { request: Request::Report, recipient: Recipient::AnyServer }),
+        ),
         (
             "propose",
             Call::Propose(vec![Proposal { entry: command.clone(), accessor: Some(Uuid(7)) }]),

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tracing::error;
-use tribune_api::agent::Counter;
+use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::id::LogId;
@@ -41,7 +41,7 @@ use crate::forwarded::ForwardedRequests;
 use crate::gossip::{Guard, Kind, Packet, Packets};
 use crate::handle::{AgentHandle, Client, ToAgent};
 use crate::log;
-use crate::meter::RaftTimes;
+use crate::meter::{CallCounts, RaftTimes};
 use crate::net::Net;
 use crate::protection::Protection;
 use crate::raft_log;
@@ -119,6 +119,7 @@ pub struct Driver<W, S, C, N: Net> {
     server: rpc::Server,
     rpc: Rpc,
     raft_times: RaftTimes,
+    call_counts: CallCounts,
     /// The packets of the LAN pool.
     gossip: Packets<N::Udp>,
     /// The keys of the LAN pool.
@@ -228,6 +229,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             server: rpc::Server::new(parts.rpc.clone(), incoming),
             rpc: parts.rpc,
             raft_times: RaftTimes::default(),
+            call_counts: CallCounts::default(),
             listeners: parts.listeners,
             has_peers: false,
             edge,
@@ -367,7 +369,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             match frame {
                 Frame::Message(message) => {
                     if self.version.is_some_and(|it| it.leads) {
-                        self.raft_times.on_message(now, from, self.handle.meter());
+                        let heartbeat = self.agent.raft().config().heartbeat_interval;
+                        self.raft_times.on_message(now, from, heartbeat, self.handle.meter());
                     }
                     self.agent.handle(now, Input::Message { from, peer: peer.clone(), message });
                 }
@@ -402,13 +405,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     /// Sends a call to another agent. The exchanges of a gossip pool are encrypted like its packets.
     fn call(&mut self, to: &Arc<str>, id: CallId, wait: Duration, mut call: Call) {
-        if let Call::Exchange { pool, payload, .. } = &mut call {
-            if let Some(guard) = self.guard(*pool) {
-                *payload = guard.seal(Kind::Request, std::mem::take(payload));
-            }
-        } else {
-            self.handle.meter().count(Counter::ClientRpc, 1);
+        if let Call::Exchange { pool, payload, .. } = &mut call
+            && let Some(guard) = self.guard(*pool)
+        {
+            *payload = guard.seal(Kind::Request, std::mem::take(payload));
         }
+        self.call_counts.started(id, &call, self.handle.meter());
         let (channel, wait_ms) = (call.channel(), wait.as_millis().try_into().unwrap_or(u32::MAX));
         self.send(to, channel, &Frame::Request { id, wait_ms, call });
     }
@@ -453,9 +455,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 Some(plain) => *payload = plain,
                 None => result = Err(RpcError::Denied),
             }
-        } else if result.is_err() {
-            self.handle.meter().count(Counter::ClientRpcFailed, 1);
         }
+        self.call_counts.ended(id, result.is_err(), self.handle.meter());
         self.agent.handle(self.clock.now(), Input::Response { id, result });
     }
 
@@ -538,7 +539,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         if proposed.is_some() {
             self.handle.meter().count(Counter::RaftApply, batch.entries.len() as u64);
         }
-        self.raft_times.persist(self.clock.now(), batch.seq.0, proposed);
+        self.raft_times.persist(self.clock.now(), batch.seq.0, proposed, self.handle.meter());
     }
 
     fn execute(&mut self, output: Output) {
@@ -602,6 +603,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             Output::Event(event) => {
                 self.handle.meter().event(&event);
+                self.handle.observer().on_event(self.clock.now(), &event);
                 log::report(&event);
             }
             Output::Stop => {}
@@ -627,7 +629,11 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let jobs = Arc::clone(&self.render_jobs);
         self.edge.spawn(async move {
             let _permit = jobs.acquire().await;
-            let answer = match job.run(&view, now, handle.answers()) {
+            let start = handle.now();
+            let rendered = job.run(&view, now, handle.answers());
+            handle.meter().time(Timer::Render, handle.now().since(start));
+            handle.meter().count(Counter::FanOut, clients.len() as u64);
+            let answer = match rendered {
                 Rendered::Answer(answer) => answer,
                 Rendered::Unchanged(index) => {
                     let _ = messages.send(ToAgent::Unchanged { clients, index });
@@ -641,6 +647,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     fn save_snapshot(&self, meta: SnapshotMeta, snapshot: Snapshot) {
         let (storage, messages) = (self.storage.clone(), self.messages());
+        let (handle, start) = (self.handle.clone(), self.clock.now());
         self.edge.spawn(async move {
             // The log keeps all entries until the snapshot is saved.
             let len = loop {
@@ -650,6 +657,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
                 tokio::time::sleep(SAVE_RETRY).await;
             };
+            handle.meter().time(Timer::RaftSnapshot, handle.now().since(start));
             let _ = messages.send(ToAgent::Report(Input::SnapshotSaved { meta, len }));
         });
     }

@@ -9,8 +9,10 @@ use std::pin::pin;
 use bytes::BytesMut;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
+use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::{self, Response};
+use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Forward, IncomingId, Recipient, Reply, Request, RpcError};
@@ -19,6 +21,7 @@ use tribune_core::{Answer, Call, Step, request};
 use crate::backup::download;
 use crate::dns::{self, Settings};
 use crate::handle::AgentHandle;
+use crate::observer;
 use crate::protection::{Origin, guard};
 use crate::rpc::Responses;
 
@@ -119,6 +122,10 @@ async fn answer(
             let step = request::read(query.read(), &agent.view(), agent.now(), agent.answers());
             execute(agent, step, wait).await
         }
+        Request::Report => {
+            let body = Box::pin(observer::report(agent)).await.map(|it| cbor::encode(&it));
+            return Reply::to_forward(body.map(|body| Response { body, ..Response::empty(200) }));
+        }
         Request::Dns(question) => {
             let body = dns::answer_forwarded(agent, dns, *question, &recipient).await;
             return Reply::to_forward(Ok(Response { body, ..Response::empty(200) }));
@@ -154,8 +161,11 @@ async fn answer_http(
 
 async fn execute(agent: &AgentHandle, step: Step, wait: Duration) -> Result<Answer, Error> {
     match step {
-        Step::Done(answer) => Ok(answer),
-        Step::Submit(call) => agent.submit_within(call, Some(wait)).await.map(Answer::from),
+        Step::Done(answer) => {
+            agent.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
+            Ok(answer)
+        }
+        Step::Submit(call) => observer::execute(agent, call, Some(wait)).await,
         Step::Download(step) => Box::pin(download::answer(agent, step)).await,
         Step::Join { .. } => unreachable!("agents do not forward join requests"),
     }

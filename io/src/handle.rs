@@ -18,6 +18,7 @@ use crate::cache::AnswerCache;
 use crate::clock::Clock;
 use crate::entropy::Ids;
 use crate::meter::Meter;
+use crate::observer::Observer;
 use crate::protection::Protection;
 
 /// A handle to an agent. It gives access to the agent's view, and sends the agent those requests that
@@ -37,6 +38,7 @@ pub(crate) struct Shared {
     pub(crate) downloads: Downloads,
     pub(crate) meter: Meter,
     protection: Arc<Protection>,
+    observer: Observer,
     next_id: AtomicU64,
     pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
 }
@@ -73,8 +75,18 @@ impl AgentHandle {
         let view = ArcSwap::from_pointee(view);
         let (answers, meter) = (AnswerCache::default(), Meter::default());
         let downloads = Downloads::default();
-        let shared =
-            Shared { view, answers, clock, ids, downloads, meter, protection, next_id, messages };
+        let shared = Shared {
+            view,
+            answers,
+            clock,
+            ids,
+            downloads,
+            meter,
+            observer: Observer::default(),
+            protection,
+            next_id,
+            messages,
+        };
         (Self { shared: Arc::new(shared) }, queue)
     }
 
@@ -96,6 +108,11 @@ impl AgentHandle {
     /// Returns the counters of this process.
     pub fn meter(&self) -> &Meter {
         &self.shared.meter
+    }
+
+    /// Returns what this process has observed about itself.
+    pub fn observer(&self) -> &Observer {
+        &self.shared.observer
     }
 
     /// Returns the current time on the agent's clock.

@@ -38,6 +38,7 @@ pub mod log;
 pub mod meter;
 pub mod monitor;
 pub mod net;
+pub mod observer;
 mod private;
 pub mod protection;
 pub mod raft_log;

@@ -1,7 +1,6 @@
 //! Counts and measures what the process does, for `/v1/agent/metrics`.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -10,9 +9,11 @@ use tribune_api::endpoint;
 use tribune_api::http::Method;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::Event;
+use tribune_core::rpc::{self as calls, CallId, Channel, Forward, Request};
+use tribune_core::{Call, Event};
 use tribune_gossip::Change;
 use tribune_raft::Role;
+use tribune_state::{Command, catalog};
 
 use crate::rpc::Rpc;
 
@@ -24,6 +25,8 @@ pub struct Meter {
     /// The durations of HTTP requests, by the number of the endpoint. Most endpoints are never used.
     requests: Vec<OnceLock<Box<Times>>>,
     intervals: Mutex<Intervals>,
+    /// The number of batches of the log that are not durable yet, and when the oldest one was submitted.
+    unsaved: Mutex<(u64, Option<Instant>)>,
     /// Its counters are part of the metrics.
     rpc: OnceLock<Rpc>,
 }
@@ -50,6 +53,7 @@ impl Default for Meter {
             timers: [const { OnceLock::new() }; Timer::COUNT],
             requests: (0..endpoint::count()).map(|_| OnceLock::new()).collect(),
             intervals: Mutex::default(),
+            unsaved: Mutex::default(),
             rpc: OnceLock::new(),
         }
     }
@@ -77,6 +81,11 @@ impl Meter {
     /// Counts `n` events.
     pub fn count(&self, counter: Counter, n: u64) {
         self.counters[counter as usize].fetch_add(n, Ordering::Relaxed);
+    }
+
+    /// Takes the total of events that another component counts.
+    pub(crate) fn raise(&self, counter: Counter, total: u64) {
+        self.counters[counter as usize].fetch_max(total, Ordering::Relaxed);
     }
 
     /// Adds a duration.
@@ -129,17 +138,18 @@ impl Meter {
         intervals.ended = now;
     }
 
-    /// Returns all numbers. `tasks` is the number of concurrent tasks.
-    pub fn read(&self, tasks: usize) -> ProcessStats {
+    /// Returns the numbers that this meter has.
+    pub(crate) fn read(&self, now: Instant) -> ProcessStats {
+        let (flush_queue_len, oldest) =
+            *self.unsaved.lock().unwrap_or_else(PoisonError::into_inner);
         let intervals = self.intervals.lock().unwrap_or_else(PoisonError::into_inner);
-        let (memory_mapped, memory_used) = memory().unwrap_or_default();
         ProcessStats {
             total: self.measures(),
             interval: intervals.last.clone(),
             ended: intervals.ended,
-            memory_used,
-            memory_mapped,
-            tasks,
+            flush_queue_len,
+            flush_wait: now.since(oldest.unwrap_or(now).min(now)),
+            ..ProcessStats::default()
         }
     }
 
@@ -167,11 +177,51 @@ impl Meter {
     }
 }
 
-/// The address space and the memory in use, in bytes. Linux counts both in pages of 4 KiB.
-fn memory() -> Option<(u64, u64)> {
-    let pages = fs::read_to_string("/proc/self/statm").ok()?;
-    let mut pages = pages.split(' ').map_while(|it| it.parse::<u64>().ok());
-    Some((pages.next()? * 4_096, pages.next()? * 4_096))
+/// Returns the timer that measures how long it takes to commit `call`, if it is a write.
+#[allow(clippy::wildcard_enum_match_arm)] // A new table needs no timer.
+pub(crate) fn write_timer(call: &Call) -> Option<Timer> {
+    let Call::Write(write) = call else { return None };
+    match write.entry.commands.first()? {
+        _ if write.entry.atomic => Some(Timer::TxnApply),
+        Command::Session(_) => Some(Timer::SessionApply),
+        Command::Kv(_) => Some(Timer::KvsApply),
+        Command::Catalog(catalog::Command::Register(_)) => Some(Timer::CatalogRegister),
+        Command::Catalog(catalog::Command::Deregister(_)) => Some(Timer::CatalogDeregister),
+        _ => None,
+    }
+}
+
+/// Counts the calls to other agents. Those of gossip and of diagnoses do not count, because they are sent to
+/// failed agents on purpose, and operators have alerts on failed calls.
+#[derive(Debug, Default)]
+pub(crate) struct CallCounts {
+    /// The calls in progress that do not count.
+    probes: BTreeSet<CallId>,
+}
+
+impl CallCounts {
+    pub(crate) fn started(&mut self, id: CallId, call: &calls::Call, meter: &Meter) {
+        if let calls::Call::Exchange { .. }
+        | calls::Call::Forward(Forward { request: Request::Report, .. }) = call
+        {
+            self.probes.insert(id);
+            // A call that was cancelled may never end.
+            if PROBES_MAX < self.probes.len() {
+                self.probes.pop_first();
+            }
+            return;
+        }
+        meter.count(Counter::ClientRpc, 1);
+        if call.channel() == Channel::Wan {
+            meter.count(Counter::RpcCrossDc, 1);
+        }
+    }
+
+    pub(crate) fn ended(&mut self, id: CallId, has_failed: bool, meter: &Meter) {
+        if !self.probes.remove(&id) && has_failed {
+            meter.count(Counter::ClientRpcFailed, 1);
+        }
+    }
 }
 
 /// Measures how long log entries take to become durable and committed, and how often followers send
@@ -189,8 +239,15 @@ pub(crate) struct RaftTimes {
 impl RaftTimes {
     /// The log starts to write a batch of entries. `proposed` is the last entry, if this server has proposed
     /// them.
-    pub(crate) fn persist(&mut self, now: Instant, seq: u64, proposed: Option<Index>) {
+    pub(crate) fn persist(
+        &mut self,
+        now: Instant,
+        seq: u64,
+        proposed: Option<Index>,
+        meter: &Meter,
+    ) {
         self.unsaved.push_back((seq, now));
+        self.publish_unsaved(meter);
         // Without a quorum, no entry is committed, and this queue would grow without a limit.
         if self.uncommitted.len() < UNCOMMITTED_MAX {
             self.uncommitted.extend(proposed.map(|last| (last, now)));
@@ -202,6 +259,12 @@ impl RaftTimes {
         while let Some((_, at)) = self.unsaved.pop_front_if(|it| it.0 <= seq) {
             meter.time(Timer::RaftPersist, now.since(at));
         }
+        self.publish_unsaved(meter);
+    }
+
+    fn publish_unsaved(&self, meter: &Meter) {
+        let unsaved = (self.unsaved.len() as u64, self.unsaved.front().map(|it| it.1));
+        *meter.unsaved.lock().unwrap_or_else(PoisonError::into_inner) = unsaved;
     }
 
     /// The state includes all entries up to `applied`.
@@ -215,13 +278,22 @@ impl RaftTimes {
         }
     }
 
-    /// A follower has sent a message to this leader.
-    pub(crate) fn on_message(&mut self, now: Instant, from: ServerId, meter: &Meter) {
+    /// A follower has sent a message to this leader. An idle follower does so only after each heartbeat, so
+    /// that time does not count.
+    pub(crate) fn on_message(
+        &mut self,
+        now: Instant,
+        from: ServerId,
+        heartbeat: Duration,
+        meter: &Meter,
+    ) {
         if let Some(before) = self.contacts.insert(from, now) {
-            meter.time(Timer::RaftContact, now.since(before));
+            meter.time(Timer::RaftContact, now.since(before).saturating_sub(heartbeat));
         }
     }
 }
+
+const PROBES_MAX: usize = 1_024;
 
 /// The maximum number of batches whose time until the commit is measured at once.
 const UNCOMMITTED_MAX: usize = 1_024;
@@ -247,9 +319,8 @@ fn an_interval_contains_only_the_events_since_the_previous_interval() {
     add(1);
     meter.end_interval(WallTime(2));
     add(5);
-    let stats = meter.read(0);
+    let stats = meter.read(Instant::START);
     assert_eq!(counts(&stats.interval), (2, 1, 1));
     assert_eq!(counts(&stats.total), (18, 9, 9));
     assert_eq!(stats.ended, WallTime(2));
-    assert!(0 < stats.memory_used && stats.memory_used < stats.memory_mapped);
 }

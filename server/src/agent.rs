@@ -7,10 +7,12 @@
 
 mod backups;
 mod checks;
+mod diagnosis;
 mod edge;
 mod files;
 mod identity;
 mod join;
+mod metrics;
 mod readiness;
 mod recovery;
 mod rejoin;
@@ -18,6 +20,7 @@ mod reload;
 mod remote_exec;
 mod restore;
 mod settings;
+mod shown;
 mod socket;
 mod statistics;
 mod systemd;
@@ -46,6 +49,7 @@ use tribune_io::driver::{Driver, Parts, Stopped, Storage};
 use tribune_io::entropy::{self, Ids};
 use tribune_io::gossip::{Guard, Strictness, file};
 use tribune_io::handle::AgentHandle;
+use tribune_io::http::Reloads;
 use tribune_io::net::{Net as _, TokioNet};
 use tribune_io::rpc::{Preamble, Rpc};
 use tribune_io::storage::{FileStorage, NoStorage};
@@ -65,7 +69,13 @@ use restore::Restored;
 
 /// Runs an agent until a signal or a client stops it. `loader` reads the configuration for a reload.
 pub(crate) fn run(config: Config, loader: ConfigLoader) -> ExitCode {
-    log::init(&config.log);
+    if let Err(error) = log::init(&config.log) {
+        error!("{error}");
+        return ExitCode::FAILURE;
+    }
+    for key in config.keys.iter().filter(|it| it.is_unneeded()) {
+        info!("{key}");
+    }
     for warning in &config.warnings {
         warn!("{warning}");
     }
@@ -76,13 +86,9 @@ pub(crate) fn run(config: Config, loader: ConfigLoader) -> ExitCode {
             warn!("{key}");
         }
     }
-    match start(config, loader) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            error!("{error}");
-            ExitCode::FAILURE
-        }
-    }
+    let ended = start(config, loader).inspect_err(|error| error!("{error}"));
+    log::flush();
+    if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// The reason why an agent does not start, or why it has stopped.
@@ -306,11 +312,14 @@ async fn serve(
     agent: AgentHandle,
     mut stopped: oneshot::Receiver<Stopped>,
 ) -> Result<Stopped, Failed> {
+    agent.observer().configure(shown::observed(config, config));
+    tribune_io::observer::sample(&agent).await;
     let (stop, stopping) = watch::channel(false);
     let signals = Signals::new().map_err(|it| Failed::new("signals", it));
     // The channel holds one request for a reload while another is in progress.
     let (reloads, requests) = mpsc::channel(1);
-    let edge = Edge::start(config, &context, seed, &agent, (&live, reloads), stopping).await;
+    let edge =
+        Edge::start(config, &context, seed, &agent, (&live, reloads.clone()), stopping).await;
     let started = signals.and_then(|signals| edge.map(|edge| (signals, edge)));
     let (mut signals, mut edge) = started.inspect_err(|_| agent.stop())?;
     let pools = join::Pool::all(config);
@@ -319,18 +328,7 @@ async fn serve(
     }
     let joining = join::all_joined(&pools, &agent);
     let mut reloader = Reloader::new(loader, config, agent.clone(), live, requests);
-    let mut tasks = JoinSet::new();
-    for stored in pools.iter().filter_map(|it| it.stored.clone()) {
-        tasks.spawn(stored.keep_updated(agent.clone()));
-    }
-    tasks.spawn(Readiness::new(config, agent.clone()).report());
-    if let Some(schedule) = &config.backup {
-        tasks.spawn(backups::run(schedule.clone(), agent.clone()));
-    }
-    tasks.spawn(statistics::measure(agent.clone()));
-    if !config.disable_remote_exec {
-        tasks.spawn(remote_exec::serve(watches::api_client(config), config.node_name.clone()));
-    }
+    let tasks = spawn_tasks(config, &agent, &pools, reloads);
     let shutdown =
         wait_for_shutdown(&agent, &mut reloader, &mut signals, &mut stopped, joining).await;
     let shutdown = shutdown.inspect_err(|_| agent.stop())?;
@@ -374,6 +372,32 @@ async fn serve(
     let _ = tokio::time::timeout(DRAIN_MAX, edge.drained()).await;
     agent.protection().audit.flush().await;
     why.map_err(|_| Failed::new("the agent stopped", "its thread panicked; see above"))
+}
+
+/// Starts the tasks that run beside the agent. They end when the result is dropped.
+fn spawn_tasks(
+    config: &Config,
+    agent: &AgentHandle,
+    pools: &[join::Pool],
+    reloads: Reloads,
+) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    for stored in pools.iter().filter_map(|it| it.stored.clone()) {
+        tasks.spawn(stored.keep_updated(agent.clone()));
+    }
+    tasks.spawn(Readiness::new(config, agent.clone()).report());
+    if let Some(schedule) = &config.backup {
+        tasks.spawn(backups::run(schedule.clone(), agent.clone()));
+    }
+    tasks.spawn(metrics::run(agent.clone(), config.metrics_sinks.clone()));
+    tasks.spawn(diagnosis::run(agent.clone()));
+    if let Some(files) = &config.auto_reload {
+        tasks.spawn(reload::on_change(files.clone(), reloads));
+    }
+    if !config.disable_remote_exec {
+        tasks.spawn(remote_exec::serve(watches::api_client(config), config.node_name.clone()));
+    }
+    tasks
 }
 
 /// Why and how the agent shuts down.

@@ -5,8 +5,10 @@
 //! {"@level":"info","@message":"Started HTTP server","@module":"agent","@timestamp":"2026-…",…}
 //! ```
 
+mod sink;
+
 use std::fmt::{self, Write as _};
-use std::io;
+use std::io::{self, Write as _};
 use std::sync::OnceLock;
 
 use serde_json::{Map, Value};
@@ -16,23 +18,24 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
-use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
 use tribune_api::agent::LogLevel;
 use tribune_io::monitor::{Line, Monitor};
 
 use crate::config::Log;
+use sink::{LogFile, Syslog};
 
-/// Starts to write events to standard output. Later calls in the same process have no effect.
-pub fn init(log: &Log) {
+/// Starts to write events to standard output, and to the configured file and syslog. Call it once.
+///
+/// # Errors
+///
+/// The file cannot be opened. The log then goes to the other destinations.
+pub fn init(log: &Log) -> Result<(), String> {
     let (own_filter, handle) = reload::Layer::new(filter(log.level));
-    let lines = tracing_subscriber::fmt::layer()
-        .event_format(Lines { json: log.json })
-        .with_writer(io::stdout)
-        .with_filter(own_filter);
+    let syslog = log.syslog_facility.map(|it| Syslog::new(SYSLOG_PATH.into(), it));
+    let lines = Lines { json: log.json, syslog }.with_filter(own_filter);
     // Each client that follows the log chooses its own level.
     let (followed, followed_handle) = reload::Layer::new(Targets::new());
     let monitor = Monitor::new(move |level| {
@@ -44,6 +47,21 @@ pub fn init(log: &Log) {
         _ = FILTER.set(handle);
         _ = MONITOR.set(monitor);
     }
+    if let Some(rotation) = &log.file {
+        let failed = |it| format!("log_file: cannot write {}: {it}", rotation.path.display());
+        _ = FILE.set(LogFile::open(rotation.clone(), log.json).map_err(failed)?);
+    }
+    if log.syslog_facility.is_some()
+        && let Err(error) = std::fs::metadata(SYSLOG_PATH)
+    {
+        tracing::warn!(%error, "enable_syslog: syslog gets no lines until it listens at {SYSLOG_PATH}");
+    }
+    Ok(())
+}
+
+/// Waits until the log file has all lines. The process does so before it ends.
+pub fn flush() {
+    FILE.get().inspect(|it| it.flush());
 }
 
 /// Returns the log of this process, for clients that follow it. `None` before [`init`].
@@ -80,6 +98,10 @@ static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 /// The log of this process, for clients that follow it.
 static MONITOR: OnceLock<Monitor> = OnceLock::new();
 
+static FILE: OnceLock<LogFile> = OnceLock::new();
+
+const SYSLOG_PATH: &str = "/dev/log";
+
 /// Passes events on to the clients that follow the log.
 struct Followers(Monitor);
 
@@ -96,24 +118,25 @@ impl<S: Subscriber> Layer<S> for Followers {
     }
 }
 
-/// Formats events as lines.
-#[derive(Clone, Copy, Debug)]
+/// Writes events to all destinations.
 struct Lines {
     json: bool,
+    syslog: Option<Syslog>,
 }
 
-impl<S, N> FormatEvent<S, N> for Lines
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(
-        &self,
-        _: &FmtContext<'_, S, N>,
-        mut out: Writer<'_>,
-        event: &Event<'_>,
-    ) -> fmt::Result {
-        writeln!(out, "{}", line(event, self.json))
+impl<S: Subscriber> Layer<S> for Lines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let line = line(event, self.json) + "\n";
+        // A closed output is no reason to stop the agent.
+        _ = io::stdout().write_all(line.as_bytes());
+        if let Some(syslog) = &self.syslog {
+            // Syslog has its own fields for the time and the level.
+            let rest = line.split_once(']').filter(|_| !self.json).map_or(&*line, |it| it.1);
+            syslog.send(*event.metadata().level(), rest.trim());
+        }
+        if let Some(file) = FILE.get() {
+            file.add(line);
+        }
     }
 }
 
@@ -121,14 +144,7 @@ fn line(event: &Event<'_>, json: bool) -> String {
     let mut fields = Fields::default();
     event.record(&mut fields);
     let metadata = event.metadata();
-    let (level, module) = (metadata.level().as_str(), module(metadata.target()));
-    let now = now();
-    if json {
-        fields.json(level, &module, &now).to_string()
-    } else {
-        let bracket = format!("[{level}]");
-        format!("{now} {bracket:7} {module}: {}", fields.text())
-    }
+    fields.line(metadata.level().as_str(), &module(metadata.target()), json)
 }
 
 /// The message and the fields of an event.
@@ -139,6 +155,14 @@ struct Fields {
 }
 
 impl Fields {
+    fn line(self, level: &str, module: &str, json: bool) -> String {
+        if json {
+            return self.json(level, module, &now()).to_string();
+        }
+        let bracket = format!("[{level}]");
+        format!("{} {bracket:7} {module}: {}", now(), self.text())
+    }
+
     /// Formats the event as text: `message: name=value name="a value"`.
     fn text(&self) -> String {
         let mut text = self.message.clone();

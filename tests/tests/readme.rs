@@ -36,6 +36,21 @@ fn the_commands_for_limits_succeed() {
 }
 
 #[test]
+fn the_commands_for_configuration_succeed() {
+    run("docs/configuration.md");
+}
+
+#[test]
+fn the_commands_for_monitoring_succeed() {
+    run("docs/monitoring.md");
+}
+
+#[test]
+fn the_commands_for_troubleshooting_succeed() {
+    run("docs/troubleshooting.md");
+}
+
+#[test]
 fn the_commands_for_locks_succeed() {
     run("docs/locks.md");
 }

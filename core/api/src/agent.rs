@@ -23,15 +23,19 @@ use crate::http::Method::{Get, Put};
 use crate::plan::{Plan, PoolCall};
 
 pub use facts::{Member, MemberStatus, NodeFacts};
+pub use itself::{Runtime, host_response};
 pub use log::{LogCall, LogLevel};
-pub use measure::{Counter, Distribution, Measures, ProcessStats, Timer};
-pub use metrics::{INTERVAL_SECS, MetricsCall};
+pub use measure::{Counter, DiskSpace, Distribution, Measures, ProcessStats, Resources, Timer};
+pub use metrics::{INTERVAL_SECS, MetricsCall, Telemetry, statsd_lines};
 pub use perform::perform;
 pub use service::ServiceRead;
-pub use stats::{PoolStats, ServerStats, Stats};
+pub use stats::{Certificate, MemberSummary, PoolStats, ServerMember, ServerStats, Stats};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/agent/self", |ask| plan(AgentCall::Itself { pretty: ask.pretty() })),
+    (Get, "/v1/agent/self", |ask| {
+        plan(AgentCall::Itself { pretty: ask.pretty(), runtime: Runtime::default() })
+    }),
+    (Get, "/v1/agent/host", |ask| plan(AgentCall::Host { pretty: ask.pretty() })),
     (Get, "/v1/agent/version", |ask| plan(AgentCall::Version { pretty: ask.pretty() })),
     (Get, "/v1/agent/members", |ask| {
         let (wan, filter) = (ask.filled("wan").is_some(), ask.filter(Rows::Members)?);
@@ -82,6 +86,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Put, "/v1/agent/check/fail/", |ask| report(ask, Status::Critical)),
     (Put, "/v1/agent/check/update/", update_check),
     (Get, "/v1/agent/metrics", metrics::metrics),
+    (Get, "/v1/agent/metrics/stream", metrics::stream),
     (Get, "/v1/agent/monitor", log::monitor),
     (Put, "/v1/agent/leave", |_| plan(AgentCall::Leave)),
     (Put, "/v1/agent/reload", |_| plan(AgentCall::Reload)),
@@ -99,8 +104,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[allow(missing_docs)] // Most fields are the parameters of the endpoint.
 pub enum AgentCall {
-    /// `/v1/agent/self`.
-    Itself { pretty: bool },
+    /// `/v1/agent/self`. The process adds `runtime` to the request.
+    Itself { pretty: bool, runtime: Runtime },
+    /// `/v1/agent/host`.
+    Host { pretty: bool },
+    /// `/v1/operator/diagnose`.
+    Diagnose { pretty: bool },
     /// `/v1/agent/version`.
     Version { pretty: bool },
     /// `/v1/agent/members`. `wan`: the servers of all datacenters instead of this datacenter's

@@ -245,7 +245,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/v1/catalog/gateway-services", "the service mesh is"),
     ("/v1/peering", "peering is"),
     ("/v1/peerings", "peering is"),
-    ("/v1/agent/host", "facts about the host are"),
+    ("/debug/pprof", "profiles in the format of Go are"),
 ];
 
 /// The endpoints of access control, which the original answers differently while it is disabled.

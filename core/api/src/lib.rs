@@ -64,6 +64,7 @@ mod body;
 pub mod catalog;
 pub mod changes;
 pub mod coordinate;
+pub mod diagnosis;
 pub mod dns;
 pub mod endpoint;
 pub mod error;

@@ -14,6 +14,7 @@ use tribune_base::time::{Duration, WallTime};
 
 pub(crate) use self::render::role;
 pub use self::settings::Query;
+use crate::agent::{AgentCall, at_agent};
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
@@ -34,6 +35,10 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Put, "/v1/operator/autopilot/configuration", settings::set),
     (Get, "/v1/operator/autopilot/health", |ask| call(ask, OperatorCall::AutopilotHealth)),
     (Get, "/v1/operator/autopilot/state", |ask| call(ask, OperatorCall::AutopilotState)),
+    (Get, "/v1/operator/diagnose", |ask| {
+        let here = at_agent(ask, Plan::Agent(AgentCall::Diagnose { pretty: ask.pretty() }));
+        Ok(ask.other_datacenter("").unwrap_or(here))
+    }),
     (Get, "/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
     (Get, "/v1/operator/keyring", keyring::list),
     (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),

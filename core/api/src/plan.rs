@@ -220,8 +220,8 @@ impl Plan {
     }
 
     /// Whether another agent may ask this one to execute the plan on itself. These plans only take services
-    /// and nodes out of use or back, or continue a download. A registration is not among them, because its
-    /// checks can run programs.
+    /// and nodes out of use or back, diagnose, or continue a download. A registration is not among them,
+    /// because its checks can run programs.
     pub const fn is_open_to_agents(&self) -> bool {
         matches!(
             self,
@@ -229,6 +229,7 @@ impl Plan {
                 AgentCall::Maintenance { .. }
                     | AgentCall::ServiceMaintenance { .. }
                     | AgentCall::DeregisterService { .. }
+                    | AgentCall::Diagnose { .. }
             ) | Self::Pool(PoolCall::ForceLeave { .. })
                 | Self::Download(Download::Piece(_))
         )

@@ -5,10 +5,12 @@
 
 mod body;
 mod lex;
+mod outline;
 mod parse;
 #[cfg(test)]
 mod tests;
 
+pub use outline::Outline;
 pub use serde_json::Value;
 
 /// The language of a text.

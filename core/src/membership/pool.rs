@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tribune_api::agent::{Member as ShownMember, MemberStatus, PoolStats};
+use tribune_api::agent::{Counter, Member as ShownMember, MemberStatus, PoolStats};
 use tribune_api::coordinate::NodeCoordinate;
 use tribune_api::error::Error;
 use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
@@ -407,6 +407,7 @@ impl Gossip {
         let alive = self.members().filter(|it| it.status == Status::Alive);
         let servers = alive.filter(|it| ServerTags::of(it).is_some()).count();
         let [intents, events, queries] = self.pool.ltimes();
+        let counters = self.pool.counters();
         PoolStats {
             members: self.pool.len(),
             failed: count(Status::Failed),
@@ -418,6 +419,14 @@ impl Gossip {
             event_time: events.0,
             member_time: intents.0,
             query_time: queries.0,
+            is_encrypted: self.encryption == Encryption::On,
+            counters: vec![
+                (Counter::GossipSent, counters.bytes_sent),
+                (Counter::MemberSuspected, counters.suspected),
+                (Counter::Probes, counters.probes),
+                (Counter::ProbesFailed, counters.probes_failed),
+                (Counter::ProbesIndirect, counters.probes_indirect),
+            ],
         }
     }
 

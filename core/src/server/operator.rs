@@ -12,7 +12,7 @@ use tribune_api::session::unknown;
 use tribune_api::ui::{LeaderPage, LeaderView, RaftLog};
 use tribune_base::id::{LogId, ServerId, SessionId};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_raft::Change;
+use tribune_raft::{Change, Role};
 
 use super::Server;
 use super::consensus::Consensus;
@@ -94,6 +94,7 @@ impl Server {
             remaining: remaining.collect(),
             clock: expiry.map(|it| it.time(now)),
             health: self.health(cx),
+            diagnosis: Arc::default(),
             log: RaftLog {
                 term: raft.term(),
                 first: raft.base().index.next(),
@@ -228,6 +229,16 @@ impl Server {
             commit: raft.commit(),
             last: raft.last(),
             peers: configuration.members().filter(|it| *it != raft.id()).count(),
+            role: match raft.role() {
+                Role::Leader => "Leader",
+                Role::Candidate => "Candidate",
+                Role::Follower => "Follower",
+            },
+            snapshot: raft.snapshot().last,
+            last_contact: raft.leader_contact().map(|it| cx.now().since(it)),
+            servers: self.health(cx).servers,
+            configuration_index: raft.configuration_index(),
+            is_disk_full: self.consensus.is_disk_full(),
             blocked: self.reads.parked_count(),
             autopilot: autopilot.map(|it| (it.is_healthy(), it.failure_tolerance())),
             state: self.replica.snapshot(),

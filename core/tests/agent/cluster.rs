@@ -85,7 +85,8 @@ fn bootstrap_waits_for_the_expected_number_of_servers() {
     world.stop("n3");
     world.run(Duration::from_secs(20));
     assert_eq!(world.leader(), None);
-    let about_itself = world.call_agent("n1", AgentCall::Itself { pretty: false });
+    let about_itself =
+        world.call_agent("n1", AgentCall::Itself { pretty: false, runtime: Default::default() });
     assert_eq!(world.reply(about_itself).status, 200, "/v1/agent/self needs no cluster");
     world.start("n3");
     world.run(Duration::from_secs(4));

@@ -39,7 +39,10 @@ fn a_server_has_the_coordinates_of_all_nodes() {
 fn an_agent_reports_its_own_coordinate() {
     let mut world = pool();
     for at in ["n1", "c2"] {
-        let asked = world.call_agent(at, tribune_api::agent::AgentCall::Itself { pretty: false });
+        let asked = world.call_agent(
+            at,
+            tribune_api::agent::AgentCall::Itself { pretty: false, runtime: Default::default() },
+        );
         let own = json(&world.reply(asked).body);
         assert!(own["Coord"]["Error"].as_f64().unwrap() < 1.5, "at {at}: {}", own["Coord"]);
     }

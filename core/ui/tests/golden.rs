@@ -11,9 +11,9 @@ use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
     Absent, Agent, Agents, CheckRow, Cluster, Comparison, Datacenters, Editor, Failure, Field,
-    Folder, Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes,
-    Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow,
-    Services, Session, Size, TreeRow, Value, Version, Versions,
+    Finding, Folder, Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService,
+    Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service,
+    ServiceRow, Services, Session, Size, TreeRow, Value, Version, Versions,
 };
 use tribune_ui::{
     Action, Counts, Datacenter, Done, Event, Frame, Health, Links, List, Order, Period, Problem,
@@ -289,6 +289,7 @@ fn cluster(text: &str) -> Cluster<'_> {
         index: Index(48_211),
         lag: 2,
         contact,
+        flush: Some(Duration::from_micros(1_400)),
         version: text,
         stable_since: AT.unwrap(),
     };
@@ -298,6 +299,7 @@ fn cluster(text: &str) -> Cluster<'_> {
         voters: 3,
         tolerance: 1,
         servers: vec![server("leader", None), server("voter", Some(Duration::from_millis(12)))],
+        problems: vec![Finding { is_critical: false, text, advice: text }],
         log: RaftLog {
             term: Term(14),
             first: Index(30_000),

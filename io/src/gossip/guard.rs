@@ -53,8 +53,6 @@ struct Keys {
     /// The first nonce. Each message takes the next one.
     first: u128,
     used: AtomicU64,
-    /// The number of received messages that none of the keys could decrypt.
-    undecryptable: AtomicU64,
 }
 
 impl Guard {
@@ -77,7 +75,6 @@ impl Guard {
             strictness,
             first: entropy,
             used: AtomicU64::new(0),
-            undecryptable: AtomicU64::new(0),
         })))
     }
 
@@ -169,7 +166,7 @@ impl Guard {
             // The message may be unencrypted. If it is not, the pool rejects it as malformed.
             Err(_) if !keys.strictness.incoming => Some(bytes),
             Err(error) => {
-                let count = keys.undecryptable.fetch_add(1, Ordering::Relaxed) + 1;
+                let count = UNREADABLE.fetch_add(1, Ordering::Relaxed) + 1;
                 debug!(target: "gossip", ?kind, %error, "dropped an undecryptable gossip message");
                 // Warn about the first message, the second, the fourth and so on, so that the log
                 // does not overflow.
@@ -207,7 +204,11 @@ impl Keys {
     }
 }
 
-/// The number of malformed messages that agents without keys have received.
+/// Returns the number of messages that this process could not read, because it lacks their key or requires one.
+pub(crate) fn unreadable_count() -> u64 {
+    UNREADABLE.load(Ordering::Relaxed)
+}
+
 static UNREADABLE: AtomicU64 = AtomicU64::new(0);
 
 /// Omits the keys, so that they do not appear in logs.

@@ -11,6 +11,7 @@ mod keyring;
 mod packets;
 mod seal;
 
+pub(crate) use guard::unreadable_count;
 pub use guard::{Guard, Kind, Strictness};
 pub use key::{Key, KeyError};
 pub use keyring::{Keyring, KeyringError};

@@ -88,7 +88,8 @@ impl<'a> RequestHeaders<'a> {
 
     /// Returns whether the `Accept` header starts with `text/plain`.
     pub(super) fn wants_text(&self) -> bool {
-        self.accept.is_some_and(|it| it.trim_start().starts_with("text/plain"))
+        let accept = self.accept.unwrap_or_default().trim_start();
+        accept.starts_with("text/plain") || accept.starts_with("application/openmetrics-text")
     }
 }
 

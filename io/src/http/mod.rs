@@ -29,14 +29,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 use tribune_api::admission::HttpAdmission;
-use tribune_api::agent::{AgentCall, Counter, Timer};
+use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
 use tribune_api::snapshot;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Step};
-use tribune_state::{Command, catalog};
 
 use crate::backup::download;
 use crate::handle::AgentHandle;
@@ -44,6 +43,7 @@ use crate::join;
 use crate::limit::Connections;
 use crate::monitor::Monitor;
 use crate::net::{Listener, Peer, Stream};
+use crate::observer;
 use crate::protection::{self, Origin};
 use body::ResponseBody;
 use escaping::EscapingReader;
@@ -230,6 +230,9 @@ async fn handle(
     };
     let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     let status = answer.response.status;
+    if 500 <= status {
+        api.agent.meter().count(Counter::HttpErrors, 1);
+    }
     debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
     convert::response(answer, later, &api.headers, head, guard)
 }
@@ -259,11 +262,6 @@ async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
             let (lines, last) = log.read(&call).await;
             return Ok(call.response(lines, last).into());
         }
-        Step::Submit(Call::Agent(AgentCall::Metrics(mut call))) => {
-            let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
-            *call.process = meter.read(tasks);
-            Call::Agent(AgentCall::Metrics(call))
-        }
         Step::Submit(call) => call,
         Step::Download(step) => return Box::pin(download::answer(agent, step)).await,
         Step::Join { address, pool } => {
@@ -278,26 +276,7 @@ async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
         agent.protection().rates.admit_forward(agent, request)?;
     }
     let _parked = agent.protection().park(&call, request.remote)?;
-    meter.count(Counter::RpcQuery, matches!(call, Call::Read { .. }).into());
-    let (timer, start) = (write_timer(&call), agent.now());
-    let reply = agent.submit(call).await;
-    if let Some(timer) = timer {
-        meter.time(timer, agent.now().since(start));
-    }
-    reply.map(Answer::from)
-}
-
-/// Returns the timer that measures how long it takes to commit `call`, if it is a write.
-#[allow(clippy::wildcard_enum_match_arm)] // A new table needs no timer.
-fn write_timer(call: &Call) -> Option<Timer> {
-    let Call::Write(write) = call else { return None };
-    match write.entry.commands.first()? {
-        _ if write.entry.atomic => Some(Timer::TxnApply),
-        Command::Kv(_) => Some(Timer::KvsApply),
-        Command::Catalog(catalog::Command::Register(_)) => Some(Timer::CatalogRegister),
-        Command::Catalog(catalog::Command::Deregister(_)) => Some(Timer::CatalogDeregister),
-        _ => None,
-    }
+    observer::execute(agent, call, None).await
 }
 
 /// Requests a reload of the configuration, and waits for the result.

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tribune_api::plan::Context;
 use tribune_base::id::Index;
 use tribune_core::{Freshness, View};
-use tribune_state::{self as state, Store};
+use tribune_state::{self as state, Command, Store};
 
 use super::*;
 use crate::clock::Clock;

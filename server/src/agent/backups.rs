@@ -17,9 +17,10 @@ pub(super) async fn run(schedule: Schedule, agent: AgentHandle) {
         let mut pause = LEADER_POLL;
         if agent.view().satisfies(agent.now(), Consistency::Default, None) {
             let (backup, schedule) = (Backup::of(&agent.view(), agent.now()), schedule.clone());
+            let agent = agent.clone();
             let (done, next) = oneshot::channel();
             if let Err(error) =
-                in_background(move || _ = done.send(save_if_due(&schedule, &backup)))
+                in_background(move || _ = done.send(save_if_due(&schedule, &backup, &agent)))
             {
                 error!(%error, "cannot start the scheduled backup");
             }
@@ -30,9 +31,11 @@ pub(super) async fn run(schedule: Schedule, agent: AgentHandle) {
 }
 
 /// Returns the time until the next attempt.
-fn save_if_due(schedule: &Schedule, backup: &Backup) -> Duration {
+fn save_if_due(schedule: &Schedule, backup: &Backup, agent: &AgentHandle) -> Duration {
     if schedule.remaining(clock::wall()).is_zero() {
-        match schedule.save(clock::wall(), |file| backup.write(file)) {
+        let saved = schedule.save(clock::wall(), |file| backup.write(file));
+        agent.observer().on_backup(saved.as_ref().err().map(ToString::to_string));
+        match saved {
             Ok((path, meta)) => info!(path = %path.display(), index = meta.index, "saved a backup"),
             Err(error) => {
                 error!(directory = %schedule.directory.display(), %error, "the scheduled backup failed");

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use tribune_base::id::{NodeId, Uuid};
+use tribune_base::secret::Digest;
 use tribune_io::{entropy, storage};
 
 use super::{Failed, read_optional};
@@ -11,7 +12,7 @@ use crate::config::Config;
 /// Returns the configured node id, the one stored at the first start, or a new one.
 pub(super) fn node_id(dir: Option<&Path>, config: &Config) -> Result<NodeId, Failed> {
     let Some(path) = dir.map(|it| it.join(FILE)) else {
-        return config.node_id.map_or_else(draw, Ok);
+        return config.node_id.map_or_else(|| new_id(config), Ok);
     };
     let failed = |why: &dyn std::fmt::Display| Failed::new(path.display(), why);
     let stored = read_optional(&path).map_err(|it| failed(&it))?;
@@ -34,16 +35,28 @@ pub(super) fn node_id(dir: Option<&Path>, config: &Config) -> Result<NodeId, Fai
         }
         (_, Some(stored)) => return Ok(stored),
         (Some(id), None) => id,
-        (None, None) => draw()?,
+        (None, None) => new_id(config)?,
     };
     storage::replace(&path, id.to_string().as_bytes()).map_err(|it| failed(&it))?;
     storage::sync_dir(path.parent().unwrap_or(&path)).map_err(|it| failed(&it))?;
     Ok(id)
 }
 
-fn draw() -> Result<NodeId, Failed> {
+/// Returns a random id, or one that follows from the id of the machine if the configuration says so.
+fn new_id(config: &Config) -> Result<NodeId, Failed> {
+    if !config.disable_host_node_id {
+        let machine = std::fs::read(MACHINE_ID).unwrap_or_default();
+        if machine.trim_ascii().len() == 32 {
+            let Digest(bytes) = Digest::of(&[b"tribune node id", machine.trim_ascii()]);
+            return Ok(NodeId(Uuid::from_entropy(u128::from_be_bytes(std::array::from_fn(
+                |it| bytes[it],
+            )))));
+        }
+        tracing::warn!("the node id is random, because {MACHINE_ID} has no id");
+    }
     let bits = entropy::draw().map_err(|it| Failed::new("no entropy for a node id", it))?;
     Ok(NodeId(Uuid::from_entropy(bits)))
 }
 
 const FILE: &str = "node-id";
+const MACHINE_ID: &str = "/etc/machine-id";

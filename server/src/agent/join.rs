@@ -175,7 +175,9 @@ async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, St
         }
         JoinSource::Command(line) => line,
     };
-    let failed = |why: &str| format!("exec={line}: {why}");
+    // Arguments and variables may be credentials, which must not be in the log.
+    let program = line.split_whitespace().find(|it| !it.contains('=')).unwrap_or_default();
+    let failed = |why: &str| format!("exec={program}: {why}");
     let mut command = Command::new("/bin/sh");
     command.arg("-c").arg(line).stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(COMMAND_MAX, command.output()).await;
@@ -260,7 +262,7 @@ mod tests {
         assert_eq!(found, want);
         let cases = [
             ("true", "exec=true: the command printed no address"),
-            ("echo no >&2; exit 3", "exec=echo no >&2; exit 3: exit status: 3: no"),
+            ("KEY=a echo no >&2; exit 3", "exec=echo: exit status: 3: no"),
         ];
         for (line, want) in cases {
             assert_eq!(run(line).await, Err(want.to_owned()));

@@ -3,17 +3,19 @@
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info, warn};
 use tribune_api::dns;
+use tribune_base::time::Duration;
 use tribune_core::Call;
 use tribune_io::dns::Settings;
 use tribune_io::handle::AgentHandle;
+use tribune_io::http::Reloads;
 use tribune_io::limit::Connections;
 use tribune_local::Reload;
 
 use super::checks::Checks;
 use super::files::OpenFiles;
 use super::watches::Watches;
-use super::{restore, settings};
-use crate::config::{BuildError, Config, Leave};
+use super::{restore, settings, shown};
+use crate::config::{BuildError, Config, Leave, WatchedFiles};
 use crate::log;
 
 /// Reads the configuration again from the same files and flags as at the start.
@@ -129,6 +131,7 @@ impl Reloader {
         self.agent.protection().rates.set(config.rates);
         self.watches.set(&config.watches);
         log::set_level(config.log.level);
+        self.agent.observer().configure(shown::observed(&self.started, &config));
         self.warn(&config);
         self.newest = config;
         Ok(())
@@ -147,3 +150,22 @@ impl Reloader {
         }
     }
 }
+
+/// Requests a reload whenever the files have changed and then stayed the same for a moment, so that a
+/// certificate and its key are read together.
+pub(super) async fn on_change(files: WatchedFiles, reloads: Reloads) {
+    let (mut loaded, mut previous) = (files.loaded, files.loaded);
+    loop {
+        tokio::time::sleep(FILES_POLL).await;
+        let files = files.clone();
+        let Ok(current) = tokio::task::spawn_blocking(move || files.digest()).await else { return };
+        if current == previous && current != loaded {
+            loaded = current;
+            // The reloader logs the result.
+            _ = reloads.send(oneshot::channel().0).await;
+        }
+        previous = current;
+    }
+}
+
+const FILES_POLL: Duration = Duration::from_secs(1);

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use tribune_api::dns;
 use tribune_api::plan::Context;
-use tribune_base::hcl::Value;
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::Encryption;
@@ -41,7 +40,6 @@ pub(super) fn agent(
         version: VERSION.to_owned(),
         revision: String::new(),
         build_date: "1970-01-01T00:00:01Z".to_owned(),
-        shown: shown(config),
         bootstrap_expect: u64::from(config.bootstrap_expect),
         autopilot: autopilot(config),
         kv_replication: config.kv_replication.clone(),
@@ -236,35 +234,6 @@ pub(super) fn dns(config: &Config) -> dns::Config {
         },
         ..defaults
     }
-}
-
-/// Returns the active configuration as `/v1/agent/self` shows it, without secrets.
-fn shown(config: &Config) -> BTreeMap<String, Value> {
-    let addresses = |it: &[SocketAddr]| -> Value {
-        it.iter().map(|addr| Value::from(format!("tcp://{addr}"))).collect()
-    };
-    let rows = [
-        ("Datacenter", Value::from(config.datacenter.as_str())),
-        ("NodeName", Value::from(config.node_name.as_str())),
-        ("ServerMode", Value::from(config.server)),
-        ("DevMode", Value::from(config.dev)),
-        ("Bootstrap", Value::from(config.bootstrap_expect == 1)),
-        ("BootstrapExpect", Value::from(config.bootstrap_expect)),
-        ("AdvertiseAddrLAN", Value::from(config.advertise_addr.to_string())),
-        ("AdvertiseAddrWAN", Value::from(config.advertise_addr_wan.to_string())),
-        ("BindAddr", Value::from(config.bind_addr.to_string())),
-        ("DNSAddrs", addresses(&config.dns_listen)),
-        ("DNSPort", Value::from(config.ports.dns)),
-        ("DNSDomain", Value::from(config.dns.domain.as_str())),
-        ("HTTPPort", Value::from(config.ports.http)),
-        ("ServerPort", Value::from(config.ports.server)),
-        ("SerfPortLAN", Value::from(config.ports.serf_lan)),
-        ("SerfPortWAN", Value::from(config.ports.serf_wan)),
-        ("KVMaxValueSize", Value::from(config.limits.kv_max_value_size)),
-        ("CheckOutputMaxSize", Value::from(config.check.output_max_size)),
-        ("Version", Value::from(VERSION)),
-    ];
-    rows.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// The time limit for a write to be committed. The original has the same limit for appending to its log.

@@ -1,32 +1,21 @@
 //! Prints statistics when the agent receives the signal USR1.
 
 use std::io::Write as _;
-use std::time::Duration;
 
 use serde_json::Value;
-use tribune_api::agent::{AgentCall, INTERVAL_SECS};
+use tribune_api::agent::AgentCall;
 use tribune_core::{Answer, Call};
-use tribune_io::clock;
 use tribune_io::handle::AgentHandle;
 
 use crate::log;
 
 /// Writes the statistics of `/v1/agent/self` to standard error, regardless of the log level.
 pub(super) async fn write(agent: &AgentHandle) {
-    let call = Call::Agent(AgentCall::Itself { pretty: false });
+    let call = Call::Agent(AgentCall::Itself { pretty: false, runtime: Default::default() });
     let Ok(reply) = agent.submit(call).await else { return };
     let response = Answer::from(reply).response;
     // Ignore a closed standard error: it is no reason to stop the agent.
     _ = std::io::stderr().write_all(lines(&response.body, &log::now()).as_bytes());
-}
-
-/// Ends an interval of the metrics every ten seconds, as long as the future is polled.
-pub(super) async fn measure(agent: AgentHandle) {
-    let mut interval = tokio::time::interval(Duration::from_secs_f64(INTERVAL_SECS));
-    loop {
-        interval.tick().await;
-        agent.meter().end_interval(clock::wall());
-    }
 }
 
 /// Formats the statistics in a response of `/v1/agent/self`, one value per line: time, group, name and value.

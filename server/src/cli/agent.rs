@@ -241,7 +241,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
     (
         "disable-host-node-id",
         "disable_host_node_id",
-        "Accepted for compatibility. Node ids are always random.",
+        "With =false, derive a new node id from /etc/machine-id instead of drawing a random one.",
     ),
     ("disable-keyring-file", "disable_keyring_file", "Keep gossip keys in memory only."),
     ("dns-port", "ports.dns", "The port for DNS. -1 turns DNS off."),

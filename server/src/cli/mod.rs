@@ -5,6 +5,7 @@ mod action;
 mod agent;
 mod catalog;
 mod client;
+mod debug;
 mod elect;
 mod event;
 mod exec;
@@ -62,6 +63,7 @@ enum Command {
     /// List datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Catalog),
+    Debug(debug::Capture),
     Elect(elect::Elect),
     Event(event::Event),
     Exec(exec::Exec),
@@ -80,7 +82,7 @@ enum Command {
     Maint(maint::Maint),
     Members(members::Members),
     Monitor(monitor::Monitor),
-    /// Inspect and change the Raft configuration and autopilot
+    /// Diagnose the cluster, and inspect and change the Raft configuration and autopilot
     #[command(subcommand)]
     Operator(operator::Operator),
     Reload(reload::Reload),
@@ -156,6 +158,7 @@ impl Command {
             Self::Acl(command) => command.run(terminal),
             Self::Agent(command) => return command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
+            Self::Debug(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
             Self::Event(command) => command.run(terminal),
             Self::Exec(command) => command.run(terminal),

@@ -30,7 +30,6 @@ fn nearest(parent: &Command, name: &str) -> Option<String> {
 const UNAVAILABLE: &[&str] = &[
     "tribune config",
     "tribune connect",
-    "tribune debug",
     "tribune intention",
     "tribune operator usage",
     "tribune peering",

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::agent::Language;
 use super::terminal::{Failure, Terminal};
-use crate::config::{Host, Sources};
+use crate::config::{Host, KeyUse, Sources};
 
 /// Check configuration files
 #[derive(Args, Debug)]
@@ -14,6 +14,9 @@ pub(crate) struct Validate {
     /// The format of files whose names do not end in .hcl or .json.
     #[arg(long, value_name = "format")]
     config_format: Option<Language>,
+    /// List each key with its value, its file and line, and its effect.
+    #[arg(long)]
+    explain: bool,
     /// Print nothing if the configuration is valid.
     #[arg(long)]
     quiet: bool,
@@ -33,9 +36,24 @@ impl Validate {
         let config = config.map_err(|error| format!("Config validation failed: {error}"))?;
         if !self.quiet {
             config.warnings.iter().for_each(|it| terminal.note(it));
-            config.unsupported.iter().for_each(|it| terminal.note(it.to_string()));
+            if self.explain {
+                config.keys.iter().for_each(|it| terminal.line(explain(it)));
+            } else {
+                config.unsupported.iter().for_each(|it| terminal.note(it.to_string()));
+                config
+                    .keys
+                    .iter()
+                    .filter(|it| it.is_unneeded())
+                    .for_each(|it| terminal.note(it.to_string()));
+            }
             terminal.line("Configuration is valid!");
         }
         Ok(())
     }
+}
+
+fn explain(key: &KeyUse) -> String {
+    let KeyUse { path, value, origin, replaced, .. } = key;
+    let replaced: String = replaced.iter().map(|it| format!(", replaces {it}")).collect();
+    format!("{path} = {value} ({origin}{replaced})\n    {}", key.effect())
 }

@@ -77,6 +77,7 @@ impl Checker<'_> {
     }
 
     /// Returns the configuration, which is valid only if no problem was reported.
+    #[allow(clippy::too_many_lines, reason = "one line for each field")]
     fn config(&mut self, dev: bool) -> Config {
         let settings = self.settings;
         let server = self.flag("server", false);
@@ -124,6 +125,10 @@ impl Checker<'_> {
             gossip_wan: self.gossip("gossip_wan"),
             encrypt: self.encrypt(),
             log: self.log(),
+            telemetry: self.telemetry(),
+            metrics_sinks: self.metrics_sinks(),
+            auto_reload: None,
+            keys: settings.uses(server),
             dns: self.dns(),
             http: self.http(dev),
             ui: self.ui(),
@@ -138,7 +143,6 @@ impl Checker<'_> {
             session_ttl_min: self.span("session_ttl_min", "10s"),
             disable_remote_exec: self.flag("disable_remote_exec", true),
             disable_coordinates: self.flag("disable_coordinates", false),
-            enable_debug: self.flag("enable_debug", false),
             check_connector: self.check_connector(),
             services: self.definitions(["service", "services"]),
             checks: self.definitions(["check", "checks"]),
@@ -281,7 +285,12 @@ impl Checker<'_> {
             self.report("log_level", message);
             LogLevel::Info
         });
-        Log { level, json: self.flag("log_json", false) }
+        Log {
+            level,
+            json: self.flag("log_json", false),
+            file: self.log_file(),
+            syslog_facility: self.syslog_facility(),
+        }
     }
 
     fn check(&mut self) -> Check {

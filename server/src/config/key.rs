@@ -67,6 +67,20 @@ pub(crate) fn has_effect(path: &str) -> bool {
     find(path).is_some_and(|it| it.support != Support::Ignored)
 }
 
+/// Returns the key or group that an unknown path probably means: one with a similar path, or the only key with
+/// the same name in another group.
+pub(crate) fn nearest(path: &str) -> Option<&'static str> {
+    let paths = || KEYS.iter().map(|it| it.path);
+    let mut moved = paths().filter(|it| it.rsplit('.').next() == path.rsplit('.').next());
+    if let (Some(only), None) = (moved.next(), moved.next()) {
+        return Some(only);
+    }
+    let groups = paths().filter_map(|it| Some(it.rsplit_once('.')?.0));
+    let scored =
+        paths().chain(groups).map(|it| (similar::TextDiff::from_chars(it, path).ratio(), it));
+    scored.filter(|it| 0.82 < it.0).max_by(|a, b| a.0.total_cmp(&b.0)).map(|it| it.1)
+}
+
 /// Returns whether there are keys below `path`.
 pub(crate) fn is_group(path: &str) -> bool {
     let below = |it: &Key| {
@@ -170,7 +184,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("reconnect_timeout", Duration),
     honoured("reconnect_timeout_wan", Duration),
     ignored("advertise_reconnect_timeout", Duration),
-    ignored("server_rejoin_age_max", Duration),
+    unneeded("server_rejoin_age_max", Duration),
     honoured("leave_on_terminate", Bool),
     honoured("skip_leave_on_interrupt", Bool),
     unneeded("performance.leave_drain_time", Duration),
@@ -408,25 +422,30 @@ pub(crate) const KEYS: &[Key] = &[
     reloaded("log_level", Text),
     ignored("log_sublevels", TextMap),
     honoured("log_json", Bool),
-    ignored("log_file", Text),
-    ignored("log_rotate_bytes", Int),
-    ignored("log_rotate_duration", Duration),
-    ignored("log_rotate_max_files", Int),
-    ignored("enable_syslog", Bool),
-    ignored("syslog_facility", Text),
-    ignored("telemetry.statsd_address", Text),
-    ignored("telemetry.statsite_address", Text),
-    ignored("telemetry.dogstatsd_addr", Text),
-    ignored("telemetry.dogstatsd_tags", Texts),
+    honoured("log_file", Text),
+    honoured("log_rotate_bytes", Int),
+    honoured("log_rotate_duration", Duration),
+    honoured("log_rotate_max_files", Int),
+    honoured("enable_syslog", Bool),
+    honoured("syslog_facility", Text),
+    honoured("telemetry.statsd_address", Text),
+    honoured("telemetry.statsite_address", Text),
+    honoured("telemetry.dogstatsd_addr", Text),
+    honoured("telemetry.dogstatsd_tags", Texts),
     unneeded("telemetry.prometheus_retention_time", Duration),
-    unneeded("telemetry.disable_hostname", Bool),
-    ignored("telemetry.retry_failed_connection", Bool),
-    ignored("telemetry.disable_compat_1.9", Bool),
+    reloaded("telemetry.disable_hostname", Bool),
+    unneeded("telemetry.retry_failed_connection", Bool),
+    unneeded("telemetry.disable_compat_1.9", Bool),
     ignored("telemetry.enable_host_metrics", Bool),
-    ignored("telemetry.metrics_prefix", Text),
-    ignored("telemetry.filter_default", Bool),
-    ignored("telemetry.prefix_filter", Texts),
-    ignored("telemetry.certificate", Raw),
+    reloaded("telemetry.metrics_prefix", Text),
+    reloaded("telemetry.filter_default", Bool),
+    reloaded("telemetry.prefix_filter", Texts),
+    reloaded("telemetry.certificate.critical_threshold_days", Uint),
+    reloaded("telemetry.certificate.warning_threshold_days", Uint),
+    unneeded("telemetry.certificate.info_threshold_days", Uint),
+    unneeded("telemetry.certificate.enabled", Bool),
+    unneeded("telemetry.certificate.cache_duration", Duration),
+    unneeded("telemetry.certificate.exclude_auto_renewable", Bool),
     ignored("telemetry.circonus_api_app", Text),
     ignored("telemetry.circonus_api_token", Text),
     ignored("telemetry.circonus_api_url", Text),
@@ -443,11 +462,11 @@ pub(crate) const KEYS: &[Key] = &[
 
     // Other keys.
     honoured("disable_coordinates", Bool),
-    ignored("enable_debug", Bool),
+    unneeded("enable_debug", Bool),
     honoured("disable_remote_exec", Bool),
     unneeded("disable_update_check", Bool),
     unneeded("disable_anonymous_signature", Bool),
-    ignored("auto_reload_config", Bool),
+    honoured("auto_reload_config", Bool),
     ignored("config_entries", Raw),
     ignored("connect", Raw),
     ignored("primary_gateways", Texts),

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
+use tribune_base::hcl::Outline;
 
+use super::effect::{self, KeyUse};
 use super::key::{self, Key, Support};
 use super::runtime::{Definition, Unsupported};
 use super::schema::Setting;
@@ -17,37 +19,58 @@ pub(crate) struct Settings {
     definitions: BTreeMap<&'static str, Vec<Definition>>,
 }
 
+/// The origin of a key that no source has set.
+pub(crate) const DEFAULTS: &str = "the defaults";
+
 #[derive(Clone, Debug)]
 struct Merged {
     /// The last source that has set the value.
     origin: String,
+    /// The earlier sources whose values are lost.
+    replaced: Vec<String>,
     setting: Setting,
 }
 
 impl Settings {
     /// Merges `settings` into the existing ones, with priority over them.
-    pub(crate) fn add(&mut self, origin: &str, settings: Vec<(&'static Key, Setting)>) {
+    pub(crate) fn add(
+        &mut self,
+        source: &str,
+        outline: &Outline,
+        settings: Vec<(&'static Key, Setting)>,
+    ) {
+        let at = |line: Option<usize>| {
+            line.map_or_else(|| source.to_owned(), |it| format!("{source}:{it}"))
+        };
         for (key, setting) in settings {
             // Definitions of services, checks and watches keep their origins, for a reload.
             if key.support != Support::Honoured
                 && let Setting::Blocks(blocks) = setting
             {
-                let definition = |value| Definition { origin: origin.to_owned(), value };
+                let definition =
+                    |(n, value)| Definition { origin: at(outline.object_line(key.path, n)), value };
                 let definitions = self.definitions.entry(key.path).or_default();
-                definitions.extend(blocks.into_iter().map(definition));
+                definitions.extend(blocks.into_iter().enumerate().map(definition));
                 continue;
             }
-            let setting = match self.by_path.remove(key.path) {
-                Some(before) => merge_settings(before.setting, setting),
-                None => setting,
+            let (setting, replaced) = match self.by_path.remove(key.path) {
+                Some(Merged { origin, mut replaced, setting: before }) => {
+                    let merged = merge_settings(before.clone(), setting.clone());
+                    replaced.extend((merged == setting && merged != before).then_some(origin));
+                    (merged, replaced)
+                }
+                None => (setting, Vec::new()),
             };
-            self.by_path.insert(key.path, Merged { origin: origin.to_owned(), setting });
+            self.by_path.insert(
+                key.path,
+                Merged { origin: at(outline.name_line(key.path)), replaced, setting },
+            );
         }
     }
 
     /// Returns the last source that has set `path`.
     pub(crate) fn origin(&self, path: &str) -> &str {
-        self.by_path.get(path).map_or("the defaults", |it| it.origin.as_str())
+        self.by_path.get(path).map_or(DEFAULTS, |it| it.origin.as_str())
     }
 
     pub(crate) fn flag(&self, path: &str) -> Option<bool> {
@@ -128,6 +151,34 @@ impl Settings {
             Some(Unsupported { origin: origin.clone(), key: path.to_owned(), security })
         };
         single.chain(blocks).filter_map(unsupported).collect()
+    }
+
+    /// Whether the key at `path` has a value that requests something.
+    pub(crate) fn is_on(&self, path: &str) -> bool {
+        self.setting(path).is_some_and(|it| !is_off(it))
+    }
+
+    /// Returns all keys that are set, and then all definitions. `server`: whether the agent is a server.
+    pub(crate) fn uses(&self, server: bool) -> Vec<KeyUse> {
+        let mut uses = Vec::new();
+        for (path, it) in &self.by_path {
+            let mut key =
+                KeyUse::new(path, effect::shown(path, &it.setting), &it.origin, (self, server));
+            key.replaced.clone_from(&it.replaced);
+            uses.push(key);
+        }
+        for (path, all) in &self.definitions {
+            for Definition { origin, value } in all {
+                let name = ["id", "ID", "name", "Name", "type"].iter().find_map(|it| value.get(it));
+                uses.push(KeyUse::new(
+                    path,
+                    name.cloned().unwrap_or_default(),
+                    origin,
+                    (self, server),
+                ));
+            }
+        }
+        uses
     }
 
     /// Returns the keys whose changes need a restart, with their values.
@@ -218,7 +269,7 @@ fn is_value_off(value: &Value) -> bool {
 fn merged(sources: &[Value]) -> Settings {
     let mut settings = Settings::default();
     for (n, source) in sources.iter().enumerate() {
-        settings.add(&n.to_string(), super::schema::read(source.clone()).unwrap());
+        settings.add(&n.to_string(), &Outline::default(), super::schema::read(source.clone()).0);
     }
     settings
 }

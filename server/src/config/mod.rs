@@ -11,11 +11,12 @@
 //! are reported at once, each with its origin, so that an operator can fix them before the next restart.
 //!
 //! A new setting needs a row in `key.rs`, a field in `runtime.rs`, and a line in `check.rs` that fills the
-//! field. `agent/settings.rs` passes it on to the core.
+//! field. `agent/settings.rs` passes it on to the core. A key without an effect needs a reason in `effect.rs`.
 
 mod address;
 mod check;
 mod definition;
+mod effect;
 mod history;
 mod host;
 mod key;
@@ -25,11 +26,15 @@ mod runtime;
 mod schema;
 mod section;
 mod source;
+mod telemetry;
 
+pub(crate) use effect::KeyUse;
 pub use host::Host;
 pub(crate) use key::{Kind, has_effect, kind_of};
 pub use runtime::{
     Autopilot, Check, Config, Definition, Dns, Encrypt, Gossip, Http, Join, JoinSource, Leave,
     Limits, Listen, Log, Ports, Raft, Soa, Ui, UnixSocket, Unsupported,
 };
+pub(crate) use source::WatchedFiles;
 pub use source::{BuildError, Problem, Sources};
+pub use telemetry::MetricsSink;

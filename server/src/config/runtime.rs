@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tribune_api::admission::HttpAdmission;
-use tribune_api::agent::LogLevel;
+use tribune_api::agent::{LogLevel, Telemetry};
 use tribune_base::id::NodeId;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_io::gossip::Key;
 use tribune_io::protection::{Rates, SinkConfig};
+use tribune_io::rotate::Rotation;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
 use tribune_state::kv_history::Rule;
 
 use super::schema::Setting;
+use super::{KeyUse, MetricsSink, WatchedFiles};
 
 /// A valid configuration. [`Sources::build`](super::Sources::build) is the only way to create one.
 #[derive(Clone, Debug)]
@@ -90,8 +92,16 @@ pub struct Config {
     pub gossip_wan: Gossip,
     /// Encryption of gossip.
     pub encrypt: Encrypt,
-    /// The level and the format of the log.
+    /// The level, the format and the destinations of the log.
     pub log: Log,
+    /// The names and filters of metrics.
+    pub telemetry: Telemetry,
+    /// The services to which the agent sends its metrics.
+    pub metrics_sinks: Vec<MetricsSink>,
+    /// The files whose changes cause a reload, if `auto_reload_config` is set.
+    pub(crate) auto_reload: Option<WatchedFiles>,
+    /// The keys that the sources have set, and their effects.
+    pub(crate) keys: Vec<KeyUse>,
     /// Settings of the DNS server.
     pub dns: Dns,
     /// Settings of the HTTP server.
@@ -121,8 +131,6 @@ pub struct Config {
     pub disable_coordinates: bool,
     /// Whether the agent ignores the commands of `exec`.
     pub disable_remote_exec: bool,
-    /// Whether the agent serves diagnostic endpoints.
-    pub enable_debug: bool,
 
     /// Opens the connections of health checks.
     pub check_connector: Connector,
@@ -278,13 +286,17 @@ pub struct Gossip {
     pub suspicion_mult: Option<u32>,
 }
 
-/// The level and the format of the log.
+/// The level, the format and the destinations of the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Log {
     /// The lowest level to log.
     pub level: LogLevel,
     /// Whether each line is a JSON object.
     pub json: bool,
+    /// The file that gets the lines besides standard output.
+    pub file: Option<Rotation>,
+    /// The number of the facility, if syslog gets the lines too.
+    pub syslog_facility: Option<u8>,
 }
 
 /// Settings of the DNS server. The field names are those of `dns_config`.
@@ -431,6 +443,9 @@ pub struct Unsupported {
 impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { origin, key, security } = self;
+        if !security && let Some(reason) = super::effect::reason(key) {
+            return write!(f, "{key} has no effect: {reason} ({origin})");
+        }
         let consequence = if *security {
             ": the agent runs WITHOUT THIS PROTECTION, which allow_unguarded permits"
         } else {

@@ -23,21 +23,24 @@ pub(crate) enum Setting {
     Raw(Value),
 }
 
-/// Returns all settings in `value`, or all problems with it.
-pub(crate) fn read(value: Value) -> Result<Vec<(&'static Key, Setting)>, Vec<String>> {
+/// The path of a key, and what is wrong with it.
+type KeyProblem = (String, String);
+
+/// Returns the valid settings in `value`, and the problems with the others.
+pub(crate) fn read(value: Value) -> (Vec<(&'static Key, Setting)>, Vec<KeyProblem>) {
     let mut reader = Reader::default();
     if let Value::Object(fields) = value {
         reader.group("", fields);
     } else {
-        reader.problems.push(not_a_map("", &value));
+        reader.problems.push((String::new(), not_a_map("", &value)));
     }
-    if reader.problems.is_empty() { Ok(reader.settings) } else { Err(reader.problems) }
+    (reader.settings, reader.problems)
 }
 
 #[derive(Default)]
 struct Reader {
     settings: Vec<(&'static Key, Setting)>,
-    problems: Vec<String>,
+    problems: Vec<KeyProblem>,
 }
 
 impl Reader {
@@ -47,14 +50,19 @@ impl Reader {
             if let Some(key) = key::find(&path) {
                 self.leaf(key, value);
             } else if key::is_group(&path) {
-                let value = single(value);
-                if let Value::Object(fields) = value {
-                    self.group(&path, fields);
-                } else if !value.is_null() {
-                    self.problems.push(not_a_map(&path, &value));
+                // A file may have several blocks of a group.
+                for value in if let Value::Array(blocks) = value { blocks } else { vec![value] } {
+                    if let Value::Object(fields) = value {
+                        self.group(&path, fields);
+                    } else if !value.is_null() {
+                        self.problems.push((path.clone(), not_a_map(&path, &value)));
+                    }
                 }
             } else {
-                self.problems.push(format!("invalid config key {path}"));
+                let hint = key::nearest(&path)
+                    .map(|it| format!(". Did you mean {it}?"))
+                    .unwrap_or_default();
+                self.problems.push((path.clone(), format!("invalid config key {path}{hint}")));
             }
         }
     }
@@ -66,7 +74,7 @@ impl Reader {
         }
         match convert(key, value) {
             Ok(setting) => self.settings.push((key, setting)),
-            Err(problem) => self.problems.push(problem),
+            Err(problem) => self.problems.push((key.path.to_owned(), problem)),
         }
     }
 }
@@ -236,7 +244,8 @@ fn problems_are_described_like_in_the_original() {
         ("service = 1", "'service[0]' expected a map, got 'int'"),
     ];
     for (text, want) in cases {
-        let got = read(parse(text, Format::Hcl).unwrap()).unwrap_err();
+        let got: Vec<_> =
+            read(parse(text, Format::Hcl).unwrap()).1.into_iter().map(|it| it.1).collect();
         assert_eq!(got, [want], "{text}");
     }
 }
@@ -244,13 +253,13 @@ fn problems_are_described_like_in_the_original() {
 #[test]
 fn all_problems_of_a_source_are_reported() {
     let value = serde_json::json!({ "a": 1, "server": 1, "ports": { "http": [] } });
-    assert_eq!(read(value).unwrap_err().len(), 3);
+    assert_eq!(read(value).1.len(), 3);
 }
 
 #[test]
 fn a_list_with_one_element_is_unwrapped() {
     let value = serde_json::json!({ "ports": [{ "http": 1 }], "client_addr": ["::1"] });
-    let settings: Vec<_> = read(value).unwrap().into_iter().map(|it| (it.0.path, it.1)).collect();
+    let settings: Vec<_> = read(value).0.into_iter().map(|it| (it.0.path, it.1)).collect();
     let want = [("ports.http", Setting::Int(1)), ("client_addr", Setting::Text("::1".into()))];
     assert_eq!(settings, want);
 }

@@ -7,11 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tribune_base::hcl::{self, Format};
+use tribune_base::hash::fnv1a;
+use tribune_base::hcl::{self, Format, Outline};
 
 use super::check;
 use super::host::Host;
-use super::merge::Settings;
+use super::merge::{DEFAULTS, Settings};
 use super::runtime::Config;
 use super::schema;
 use crate::client::describe;
@@ -22,6 +23,8 @@ pub struct Sources {
     /// The format of files without a known extension.
     format: Option<Format>,
     dev: bool,
+    /// The files and directories that were added.
+    paths: Vec<PathBuf>,
     texts: Vec<Text>,
     problems: Vec<Problem>,
 }
@@ -31,12 +34,24 @@ struct Text {
     origin: String,
     format: Format,
     text: String,
+    is_file: bool,
+}
+
+/// The files on which a configuration depends.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedFiles {
+    /// Their [digest](Self::digest) when the configuration was built.
+    pub(crate) loaded: u64,
+    format: Option<Format>,
+    paths: Vec<PathBuf>,
+    /// The files that the configuration names, such as certificates.
+    named: Vec<PathBuf>,
 }
 
 /// A problem that the operator has to fix.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Problem {
-    /// The source: a path, or `command line`.
+    /// The source: a path, perhaps with a line, or `command line`.
     pub origin: String,
     /// The message, in the words of the original if it has one for this problem.
     pub message: String,
@@ -45,8 +60,9 @@ pub struct Problem {
 /// The problems in a configuration. The agent does not start until the operator has fixed them.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum BuildError {
-    /// Some sources cannot be read or parsed, or contain unknown keys.
-    Unreadable(Vec<Problem>),
+    /// Some sources cannot be read or parsed, or contain unknown keys. The second list has the problems
+    /// of the remaining settings.
+    Unreadable(Vec<Problem>, Vec<Problem>),
     /// Each source is well-formed, but the merged settings are invalid.
     Invalid(Vec<Problem>),
 }
@@ -68,6 +84,7 @@ impl Sources {
 
     /// Adds the file at `path`. For a directory, adds the files directly inside it, sorted by name.
     pub fn path(&mut self, path: &Path) {
+        self.paths.push(path.to_owned());
         match fs::metadata(path) {
             Err(error) => self.unreadable(path, &error),
             Ok(metadata) if metadata.is_dir() => self.dir(path),
@@ -90,21 +107,42 @@ impl Sources {
     ///
     /// # Errors
     ///
-    /// All problems of single sources, if there are any. Otherwise all problems of the merged settings.
+    /// All problems. The merged settings are checked only if each source can be parsed.
     pub fn build(self, host: &Host) -> Result<Config, BuildError> {
-        let Self { dev, texts, mut problems, .. } = self;
-        let mut settings = Settings::default();
-        if dev {
-            let texts = Text { origin: "-dev".into(), format: Format::Hcl, text: DEV.into() };
-            texts.read_into(&mut settings, &mut problems);
+        let (mut settings, mut problems) = (Settings::default(), self.problems.clone());
+        let mut is_complete = problems.is_empty();
+        let dev =
+            Text { origin: "-dev".into(), format: Format::Hcl, text: DEV.into(), is_file: false };
+        for text in self.dev.then_some(&dev).into_iter().chain(&self.texts) {
+            if let Err(error) = text.read_into(&mut settings, &mut problems) {
+                problems.push(Problem::new(&text.origin, error.to_string()));
+                is_complete = false;
+            }
         }
-        for text in texts {
-            text.read_into(&mut settings, &mut problems);
-        }
+        let built = check::build(&settings, self.dev, host);
         if !problems.is_empty() {
-            return Err(BuildError::Unreadable(problems));
+            let mut others = built.err().unwrap_or_default();
+            // A key may be missing only because it is misspelled.
+            others.retain(|it| is_complete && it.origin != DEFAULTS);
+            return Err(BuildError::Unreadable(problems, others));
         }
-        check::build(&settings, dev, host).map_err(BuildError::Invalid)
+        let mut config = built.map_err(BuildError::Invalid)?;
+        config.auto_reload =
+            settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
+        Ok(config)
+    }
+
+    fn into_watched(self, config: &Config) -> WatchedFiles {
+        let named = config.keys.iter().filter(|it| it.is_reloaded() && it.path.ends_with("_file"));
+        let named: Vec<_> = named.filter_map(|it| it.value.as_str()).map(PathBuf::from).collect();
+        WatchedFiles { loaded: self.digest(&named), format: self.format, paths: self.paths, named }
+    }
+
+    /// A hash of the files among the sources, and of some others.
+    fn digest(&self, others: &[PathBuf]) -> u64 {
+        let own = self.texts.iter().filter(|it| it.is_file).map(|it| fnv1a(it.text.as_bytes()));
+        let all = own.chain(others.iter().map(|it| fnv1a(&fs::read(it).unwrap_or_default())));
+        fnv1a(&all.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
     }
 
     fn dir(&mut self, path: &Path) {
@@ -127,13 +165,18 @@ impl Sources {
             return self.problems.push(Problem::new(&path.to_string_lossy(), message));
         };
         match fs::read_to_string(path) {
-            Ok(text) => self.text(&path.to_string_lossy(), format, text),
+            Ok(text) => self.texts.push(Text {
+                origin: path.to_string_lossy().into(),
+                format,
+                text,
+                is_file: true,
+            }),
             Err(error) => self.unreadable(path, &error),
         }
     }
 
     fn text(&mut self, origin: &str, format: Format, text: String) {
-        self.texts.push(Text { origin: origin.to_owned(), format, text });
+        self.texts.push(Text { origin: origin.to_owned(), format, text, is_file: false });
     }
 
     fn unreadable(&mut self, path: &Path, error: &io::Error) {
@@ -141,25 +184,34 @@ impl Sources {
     }
 }
 
+impl WatchedFiles {
+    /// Reads the files, and returns a hash of their contents.
+    pub(crate) fn digest(&self) -> u64 {
+        let mut sources = Sources::new(self.format);
+        self.paths.iter().for_each(|it| sources.path(it));
+        sources.digest(&self.named)
+    }
+}
+
 impl Text {
-    fn read_into(self, settings: &mut Settings, problems: &mut Vec<Problem>) {
+    fn read_into(
+        &self,
+        settings: &mut Settings,
+        problems: &mut Vec<Problem>,
+    ) -> Result<(), hcl::ParseError> {
         // Accept empty files in both formats, because some tools create a file before they fill it.
         if self.text.trim().is_empty() {
-            return;
+            return Ok(());
         }
-        let value = match hcl::parse(&self.text, self.format) {
-            Ok(value) => value,
-            Err(error) => {
-                let message = error.to_string();
-                return problems.push(Problem { origin: self.origin, message });
-            }
-        };
-        match schema::read(value) {
-            Ok(more) => settings.add(&self.origin, more),
-            Err(messages) => {
-                problems.extend(messages.into_iter().map(|it| Problem::new(&self.origin, it)));
-            }
+        let (valid, invalid) = schema::read(hcl::parse(&self.text, self.format)?);
+        let outline = if self.is_file { Outline::new(&self.text) } else { Outline::default() };
+        settings.add(&self.origin, &outline, valid);
+        for (path, message) in invalid {
+            let line =
+                outline.name_line(&path).map(|it| format!("line {it}: ")).unwrap_or_default();
+            problems.push(Problem::new(&self.origin, line + &message));
         }
+        Ok(())
     }
 }
 
@@ -172,19 +224,16 @@ impl Problem {
 impl fmt::Display for BuildError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut lines = Vec::new();
-        match self {
-            Self::Unreadable(problems) => {
-                for group in problems.chunk_by(|a, b| a.origin == b.origin) {
-                    let (origin, count) = (&group[0].origin, group.len());
-                    let noun = if count == 1 { "error" } else { "errors" };
-                    lines.push(format!("failed to parse {origin}: {count} {noun} occurred:"));
-                    lines.extend(group.iter().map(|it| format!("\t* {}", it.message)));
-                }
-            }
-            Self::Invalid(problems) => {
-                lines.extend(problems.iter().map(|it| format!("{} ({})", it.message, it.origin)));
+        if let Self::Unreadable(problems, _) = self {
+            for group in problems.chunk_by(|a, b| a.origin == b.origin) {
+                let (origin, count) = (&group[0].origin, group.len());
+                let noun = if count == 1 { "error" } else { "errors" };
+                lines.push(format!("failed to parse {origin}: {count} {noun} occurred:"));
+                lines.extend(group.iter().map(|it| format!("\t* {}", it.message)));
             }
         }
+        let (Self::Unreadable(_, problems) | Self::Invalid(problems)) = self;
+        lines.extend(problems.iter().map(|it| format!("{} ({})", it.message, it.origin)));
         f.write_str(&lines.join("\n"))
     }
 }
@@ -200,9 +249,7 @@ fn format_of(path: &Path) -> Option<Format> {
 /// The settings of development mode: a single server without a disk, with short timeouts and a verbose log.
 const DEV: &str = r#"
     bind_addr = "127.0.0.1"
-    disable_anonymous_signature = true
     disable_keyring_file = true
-    enable_debug = true
     log_level = "DEBUG"
     server = true
     ui = true
@@ -266,12 +313,30 @@ mod tests {
     }
 
     #[test]
+    fn problems_of_names_and_of_values_are_reported_together_with_their_lines() {
+        let hcl =
+            "datadir = \"/a\"\nports { http = 99999 }\nports { dns = \"x\" }\nraft_multiplier = 1";
+        let json = "{\"services\": [\n{\"name\": \"a\"},\n{\"id\": \"b\"}]}";
+        let folder = Folder::new("lines", &[("a.hcl", hcl), ("b.json", json)]);
+        let mut sources = Sources::new(None);
+        sources.path(&folder.0);
+        let error = sources.build(&Host::default()).unwrap_err().to_string();
+        let want = "failed to parse /a.hcl: 3 errors occurred:\n\
+                    \t* line 1: invalid config key datadir. Did you mean data_dir?\n\
+                    \t* line 3: 'ports.dns' expected type 'int', got unconvertible type 'string'\n\
+                    \t* line 4: invalid config key raft_multiplier. Did you mean performance.raft_multiplier?\n\
+                    ports.http: invalid port: 99999 (/a.hcl:2)\n\
+                    services \"b\": Missing service name (/b.json:3)";
+        assert_eq!(error.replace(folder.0.to_str().unwrap(), ""), want);
+    }
+
+    #[test]
     fn each_unreadable_source_is_reported() {
         let folder = Folder::new("unreadable", &[("c.txt", "server = true"), ("d.json", "{")]);
         let (text, json) = (folder.0.join("c.txt"), folder.0.join("d.json"));
         let mut sources = Sources::new(None);
         [&PathBuf::from("/nowhere.hcl"), &text, &json].iter().for_each(|it| sources.path(it));
-        let Err(BuildError::Unreadable(problems)) = sources.build(&Host::default()) else {
+        let Err(BuildError::Unreadable(problems, _)) = sources.build(&Host::default()) else {
             panic!("the build succeeded without a readable source");
         };
         let origins: Vec<_> = problems.iter().map(|it| it.origin.as_str()).collect();

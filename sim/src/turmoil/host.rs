@@ -232,7 +232,6 @@ impl Host {
             version: "0.0.0".into(),
             revision: String::new(),
             build_date: String::new(),
-            shown: std::collections::BTreeMap::new(),
             context: Arc::new(Context::new(&self.datacenter, &self.name)),
             bootstrap_expect: if self.client { 0 } else { self.servers.len() as u64 },
             autopilot: tribune_state::Autopilot::default(),

@@ -10,6 +10,7 @@ mod first_steps;
 mod http_edge;
 mod keyring;
 mod lock;
+mod monitoring;
 mod operator;
 mod pool;
 mod query;

@@ -39,8 +39,6 @@ pub struct NodeFacts {
     pub members_wan: Vec<Member>,
     /// The network coordinate.
     pub coordinate: Coordinate,
-    /// The configuration for `DebugConfig`: names and JSON values, without secrets.
-    pub config: BTreeMap<String, serde_json::Value>,
     /// The state of the agent in numbers.
     pub stats: Stats,
 }

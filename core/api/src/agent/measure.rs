@@ -1,6 +1,12 @@
 //! The measurements of an agent's process.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use tribune_base::time::{Duration, WallTime};
+
+use super::Telemetry;
+use crate::diagnosis::Diagnosis;
 
 /// Events that the process counts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -8,15 +14,24 @@ use tribune_base::time::{Duration, WallTime};
 pub enum Counter {
     ClientRpc,
     ClientRpcFailed,
+    FanOut,
+    GossipSent,
+    GossipUnreadable,
+    HttpErrors,
     MemberFailed,
     MemberJoin,
     MemberLeft,
     MemberUpdate,
+    MemberSuspected,
+    Probes,
+    ProbesFailed,
+    ProbesIndirect,
     RaftApply,
     RaftCandidate,
     RaftLeader,
     RateLimited,
     AuditDropped,
+    RpcCrossDc,
     RpcOverLimit,
     RpcDroppedFull,
     RpcDroppedLate,
@@ -39,6 +54,9 @@ pub enum Timer {
     RaftCommit,
     RaftContact,
     RaftPersist,
+    RaftSnapshot,
+    Render,
+    SessionApply,
     TxnApply,
 }
 
@@ -72,12 +90,45 @@ pub struct ProcessStats {
     pub interval: Measures,
     /// When that interval ended.
     pub ended: WallTime,
+    /// The clock of the machine.
+    pub time: WallTime,
+    /// What the process uses of its machine.
+    pub resources: Resources,
+    /// Concurrent tasks, most of them connections.
+    pub tasks: usize,
+    /// The batches of the log that are not durable yet.
+    pub flush_queue_len: u64,
+    /// How long the oldest of them has waited.
+    pub flush_wait: Duration,
+    /// The last periodic diagnosis.
+    pub diagnosis: Arc<Diagnosis>,
+    /// The settings of the metrics.
+    pub telemetry: Arc<Telemetry>,
+}
+
+/// What a process uses of its machine.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Resources {
     /// The memory in use, in bytes.
     pub memory_used: u64,
     /// The address space, in bytes.
     pub memory_mapped: u64,
-    /// Concurrent tasks, most of them connections.
-    pub tasks: usize,
+    /// Open files and sockets.
+    pub open_files: u64,
+    /// Their limit, if there is one.
+    pub open_files_max: Option<u64>,
+    /// The CPU time of the running threads, by their name.
+    pub cpu: BTreeMap<String, Duration>,
+    /// The file system of the data directory, if there is one.
+    pub disk: Option<DiskSpace>,
+}
+
+/// The space of a file system, in bytes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[allow(missing_docs)] // The names say it.
+pub struct DiskSpace {
+    pub free: u64,
+    pub total: u64,
 }
 
 /// How often durations of each size have occurred. The error of a duration is at most 1/8.
@@ -90,6 +141,19 @@ pub struct Distribution {
 }
 
 impl Measures {
+    pub(crate) fn count(&self, counter: Counter) -> u64 {
+        self.counters.get(counter as usize).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn times(&self, timer: Timer) -> &Distribution {
+        self.timers.get(timer as usize).unwrap_or(&NO_TIMES)
+    }
+
+    /// The durations of the requests for the endpoint with this number.
+    pub(super) fn request_times(&self, number: usize) -> &Distribution {
+        self.requests.get(number).unwrap_or(&NO_TIMES)
+    }
+
     /// The difference from `earlier`, which the same process has measured.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
@@ -99,7 +163,7 @@ impl Measures {
         };
         Self {
             counters: counters
-                .map(|(n, now)| now - earlier.counters.get(n).unwrap_or(&0))
+                .map(|(n, now)| now.saturating_sub(*earlier.counters.get(n).unwrap_or(&0)))
                 .collect(),
             timers: added(&self.timers, &earlier.timers),
             requests: added(&self.requests, &earlier.requests),
@@ -122,13 +186,25 @@ impl Distribution {
     fn since(&self, earlier: Option<&Self>) -> Self {
         let Some(earlier) = earlier else { return self.clone() };
         let mut buckets = self.buckets.clone();
-        buckets.iter_mut().zip(&earlier.buckets).for_each(|(now, before)| *now -= before);
-        Self { buckets, sum: self.sum - earlier.sum }
+        buckets
+            .iter_mut()
+            .zip(&earlier.buckets)
+            .for_each(|(now, before)| *now = now.saturating_sub(*before));
+        Self { buckets, sum: self.sum.saturating_sub(earlier.sum) }
     }
 
     /// The number of durations.
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.buckets.iter().sum()
+    }
+
+    /// The number of durations below two to the power of `power` microseconds. It is exact.
+    pub(super) fn count_below(&self, power: usize) -> u64 {
+        self.buckets.iter().take(power * 8).sum()
+    }
+
+    pub(crate) fn median(&self) -> Option<Duration> {
+        self.quantile(0.5).map(|it| Duration::from_secs_f64(it / 1e3))
     }
 
     /// The sum of all durations in milliseconds.
@@ -157,6 +233,8 @@ impl Distribution {
     }
 }
 
+static NO_TIMES: Distribution = Distribution { buckets: Vec::new(), sum: 0 };
+
 /// The middle of a bucket in milliseconds.
 fn middle_ms(bucket: usize) -> f64 {
     let (power, eighth) = (bucket / 8, bucket % 8);
@@ -177,6 +255,7 @@ fn a_quantile_is_close_to_the_duration_of_its_rank() {
     }
     assert!((all.deviation_ms() / 2.887 - 1.0).abs() < 0.02, "{}", all.deviation_ms());
     assert_eq!(Distribution::bucket(Duration::MAX), Distribution::BUCKET_COUNT - 1);
+    assert_eq!(all.count_below(10), 1_023);
 
     let half = Distribution { sum: 4, ..all.clone() };
     assert_eq!(all.since(Some(&half)).count(), 0);

@@ -4,27 +4,40 @@
 //! milliseconds. As there, the counters and samples in JSON are those of the last ten seconds, and those
 //! for Prometheus count from the start.
 
-use std::fmt::Write as _;
+mod format;
+mod telemetry;
 
-use super::measure::{Counter, Distribution, Measures, ProcessStats, Timer};
-use super::stats::{ServerStats, Stats};
-use super::{AgentCall, NodeFacts};
+use tribune_base::time::WallTime;
+
+use super::AgentCall;
+use super::measure::{Counter, Distribution, ProcessStats, Timer};
+use super::stats::{Certificate, ServerStats, Stats};
 use crate::ask::Ask;
+use crate::diagnosis::Finding;
 use crate::endpoint;
 use crate::error::Error;
 use crate::http::Response;
-use crate::json::{Json, Map, Raw, object};
 use crate::plan::Plan;
+use format::{Family, Labels, Value};
 
-/// A request for the metrics of an agent.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct MetricsCall {
-    /// Whether the client wants the format of Prometheus.
-    pub prometheus: bool,
-    /// Whether the client wants indented JSON.
-    pub pretty: bool,
-    /// The measurements of the process, which adds them to the request.
-    pub process: Box<ProcessStats>,
+pub use format::statsd_lines;
+pub use telemetry::Telemetry;
+
+/// A request for the metrics of an agent. The process executes it, because it has most of the numbers.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum MetricsCall {
+    /// One JSON document.
+    Json {
+        /// Whether it is indented.
+        pretty: bool,
+    },
+    /// The text format of Prometheus.
+    Prometheus,
+    /// A line of JSON, and another one after each interval.
+    Stream {
+        /// Whether this is the first line, which is due at once.
+        is_first: bool,
+    },
 }
 
 /// A metric: its name without the prefix, an explanation, and how to get its value.
@@ -33,6 +46,8 @@ struct Metric(&'static str, &'static str, Get);
 enum Get {
     /// A number that may grow and fall.
     Gauge(fn(&Numbers<'_>) -> Option<f64>),
+    /// Several such numbers with different labels.
+    Gauges(fn(&Numbers<'_>) -> Vec<(Labels, f64)>),
     /// A number that only grows.
     Counter(Counter),
     /// Durations.
@@ -45,10 +60,40 @@ struct Numbers<'a> {
     process: &'a ProcessStats,
 }
 
-use Get::{Counter as Count, Gauge, Samples};
+use Get::{Counter as Count, Gauge, Gauges, Samples};
 
 /// All metrics but those of HTTP requests, by name.
 const METRICS: &[Metric] = &[
+    Metric(
+        "agent.checks.critical",
+        "Checks of this agent that are critical.",
+        Gauge(|it| Some(it.agent.critical_checks as f64)),
+    ),
+    Metric(
+        "agent.requests_pending",
+        "Requests that wait for a reply, including blocking queries.",
+        Gauge(|it| Some(it.agent.pending as f64)),
+    ),
+    Metric(
+        "agent.tls.ca.expiry",
+        "Seconds until the authority of this agent's certificate expires.",
+        Gauge(|it| Some(it.seconds_until(it.certificate()?.authority_end?))),
+    ),
+    Metric(
+        "agent.tls.cert.expiry",
+        "Seconds until the certificate of this agent expires.",
+        Gauge(|it| Some(it.seconds_until(it.certificate()?.end))),
+    ),
+    Metric(
+        "api.errors",
+        "HTTP responses with a status of 500 or more.",
+        Count(Counter::HttpErrors),
+    ),
+    Metric(
+        "audit.dropped",
+        "Records that are missing in the audit log.",
+        Count(Counter::AuditDropped),
+    ),
     Metric(
         "autopilot.failure_tolerance",
         "Servers that may fail without a loss of the quorum. Only on the leader.",
@@ -76,9 +121,24 @@ const METRICS: &[Metric] = &[
         Count(Counter::ClientRpcFailed),
     ),
     Metric(
+        "diagnose.finding",
+        "1 for each problem that `tribune operator diagnose` reports.",
+        Gauges(findings),
+    ),
+    Metric(
         "dns.domain_query",
         "Time to answer a DNS question over UDP, in ms.",
         Samples(Timer::DnsQuery),
+    ),
+    Metric(
+        "host.disk.available",
+        "Free space for the data directory, in bytes.",
+        Gauge(|it| Some(it.process.resources.disk?.free as f64)),
+    ),
+    Metric(
+        "host.disk.size",
+        "Size of the file system of the data directory, in bytes.",
+        Gauge(|it| Some(it.process.resources.disk?.total as f64)),
     ),
     Metric(
         "kvs.apply",
@@ -86,14 +146,41 @@ const METRICS: &[Metric] = &[
         Samples(Timer::KvsApply),
     ),
     Metric(
+        "memberlist.degraded.probe",
+        "Probes of members whose direct ping was not answered in time.",
+        Count(Counter::ProbesIndirect),
+    ),
+    Metric(
         "memberlist.health.score",
         "0 if this agent answers other members in time, up to 8 if it is slow.",
         Gauge(|it| Some(f64::from(it.agent.lan.health_score))),
     ),
     Metric(
+        "memberlist.msg.suspect",
+        "Members that were suspected to have failed.",
+        Count(Counter::MemberSuspected),
+    ),
+    Metric(
+        "memberlist.msg.unreadable",
+        "Gossip messages that were encrypted with an unknown key, or with none.",
+        Count(Counter::GossipUnreadable),
+    ),
+    Metric("memberlist.probes", "Probes of members of this datacenter.", Count(Counter::Probes)),
+    Metric("memberlist.probes.failed", "Probes without any answer.", Count(Counter::ProbesFailed)),
+    Metric(
+        "memberlist.udp.sent",
+        "Bytes of gossip packets sent in this datacenter.",
+        Count(Counter::GossipSent),
+    ),
+    Metric(
         "members.clients",
         "Client agents that are alive in this datacenter.",
         Gauge(|it| it.server().map(|_| it.agent.lan.clients as f64)),
+    ),
+    Metric(
+        "members.failed",
+        "Agents that have failed in this datacenter.",
+        Gauge(|it| it.server().map(|_| it.agent.lan.failed as f64)),
     ),
     Metric(
         "members.servers",
@@ -132,13 +219,23 @@ const METRICS: &[Metric] = &[
     ),
     Metric(
         "raft.leader.lastContact",
-        "Time between two messages of a follower to the leader, in ms.",
+        "Time by which a follower's silence has exceeded the interval of heartbeats, in ms.",
         Samples(Timer::RaftContact),
     ),
     Metric(
         "raft.peers",
         "Servers of the Raft configuration.",
         Gauge(|it| Some(it.server()?.peers as f64 + 1.0)),
+    ),
+    Metric(
+        "raft.replication.lag",
+        "Committed log entries that a server lacks. Only on the leader.",
+        Gauges(lags),
+    ),
+    Metric(
+        "raft.snapshot.persist",
+        "Time to write a snapshot, in ms.",
+        Samples(Timer::RaftSnapshot),
     ),
     Metric(
         "raft.state.candidate",
@@ -148,25 +245,26 @@ const METRICS: &[Metric] = &[
     Metric("raft.state.leader", "Elections that this server has won.", Count(Counter::RaftLeader)),
     Metric("raft.term", "The current term.", Gauge(|it| Some(it.server()?.term.0 as f64))),
     Metric(
+        "raft.wal.flush",
+        "Time until a batch of the log is durable on this server, in ms.",
+        Samples(Timer::RaftPersist),
+    ),
+    Metric(
+        "raft.wal.queue",
+        "Batches of the log that are not durable yet.",
+        Gauge(|it| it.server().map(|_| it.process.flush_queue_len as f64)),
+    ),
+    Metric(
         "rpc.closed.limit",
         "Connections of other agents that were closed, because there were too many.",
         Count(Counter::RpcOverLimit),
-    ),
-    Metric(
-        "rpc.rate_limit.exceeded",
-        "Requests above a rate limit, refused or not.",
-        Count(Counter::RateLimited),
-    ),
-    Metric(
-        "audit.dropped",
-        "Records that are missing in the audit log.",
-        Count(Counter::AuditDropped),
     ),
     Metric(
         "rpc.closed.refused",
         "Connections between agents that failed, because the two do not fit each other.",
         Count(Counter::RpcInvalid),
     ),
+    Metric("rpc.cross-dc", "Calls to other datacenters.", Count(Counter::RpcCrossDc)),
     Metric(
         "rpc.dropped.full",
         "Messages that were dropped, because too many waited for a connection.",
@@ -198,11 +296,21 @@ const METRICS: &[Metric] = &[
         Gauge(|it| Some(it.server()?.blocked as f64)),
     ),
     Metric("rpc.query", "Reads of the replicated state.", Count(Counter::RpcQuery)),
+    Metric(
+        "rpc.rate_limit.exceeded",
+        "Requests above a rate limit, refused or not.",
+        Count(Counter::RateLimited),
+    ),
     Metric("rpc.request", "Calls of other agents.", Count(Counter::RpcRequest)),
     Metric(
         "runtime.alloc_bytes",
         "Memory in use, in bytes.",
-        Gauge(|it| Some(it.process.memory_used as f64)),
+        Gauge(|it| Some(it.process.resources.memory_used as f64)),
+    ),
+    Metric(
+        "runtime.cpu_seconds",
+        "CPU time of the threads with this name. `node` runs Raft and gossip.",
+        Gauges(cpu_times),
     ),
     Metric(
         "runtime.num_goroutines",
@@ -210,9 +318,19 @@ const METRICS: &[Metric] = &[
         Gauge(|it| Some(it.process.tasks as f64)),
     ),
     Metric(
+        "runtime.open_files",
+        "Open files and sockets.",
+        Gauge(|it| Some(it.process.resources.open_files as f64)),
+    ),
+    Metric(
+        "runtime.open_files_max",
+        "The limit of open files and sockets.",
+        Gauge(|it| Some(it.process.resources.open_files_max? as f64)),
+    ),
+    Metric(
         "runtime.sys_bytes",
         "Address space, in bytes.",
-        Gauge(|it| Some(it.process.memory_mapped as f64)),
+        Gauge(|it| Some(it.process.resources.memory_mapped as f64)),
     ),
     Metric("serf.member.failed", "Members that have failed.", Count(Counter::MemberFailed)),
     Metric("serf.member.join", "Members that have joined.", Count(Counter::MemberJoin)),
@@ -223,9 +341,19 @@ const METRICS: &[Metric] = &[
         Count(Counter::MemberUpdate),
     ),
     Metric(
+        "serf.queue.Intent",
+        "Gossip messages that wait to be spread.",
+        Gauge(|it| Some(it.agent.lan.queue_len as f64)),
+    ),
+    Metric(
         "server.isLeader",
         "1 if this server leads.",
         Gauge(|it| Some(f64::from(it.server()?.leads))),
+    ),
+    Metric(
+        "session.apply",
+        "Time to commit and apply a change of a session, in ms.",
+        Samples(Timer::SessionApply),
     ),
     Metric("state.kv_entries", "Keys.", Gauge(|it| Some(it.server()?.state.key_count() as f64))),
     Metric(
@@ -243,197 +371,127 @@ const METRICS: &[Metric] = &[
         "Services in the catalog.",
         Gauge(|it| Some(it.server()?.state.service_count() as f64)),
     ),
+    Metric(
+        "state.sessions",
+        "Sessions.",
+        Gauge(|it| Some(it.server()?.state.session_count() as f64)),
+    ),
     Metric("txn.apply", "Time to commit and apply a transaction, in ms.", Samples(Timer::TxnApply)),
+    Metric(
+        "version",
+        "The release, as a label.",
+        Gauges(|it| vec![(vec![("version", it.agent.version.clone())], 1.0)]),
+    ),
+    Metric(
+        "watch.fanout",
+        "Waiting queries that were evaluated. Equal ones share one evaluation.",
+        Count(Counter::FanOut),
+    ),
+    Metric("watch.render", "Time for one such evaluation, in ms.", Samples(Timer::Render)),
 ];
 
 impl Numbers<'_> {
     fn server(&self) -> Option<&ServerStats> {
         self.agent.server.as_ref()
     }
+
+    fn certificate(&self) -> Option<&Certificate> {
+        self.agent.lan_members.certificates.iter().find(|it| *it.node == self.agent.node)
+    }
+
+    fn seconds_until(&self, time: WallTime) -> f64 {
+        (time.0 as f64 - self.process.time.0 as f64) / 1e3
+    }
+}
+
+fn findings(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {
+    let series = |it: &Finding| {
+        let severity = ("severity", it.severity.name().to_owned());
+        (vec![("kind", it.kind.clone()), severity, ("subject", it.subject.clone())], 1.0)
+    };
+    numbers.process.diagnosis.findings.iter().map(series).collect()
+}
+
+fn lags(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {
+    let Some(leader) = numbers.server().filter(|it| it.leads) else { return Vec::new() };
+    let followers = leader.servers.iter().map(|it| &it.server).filter(|it| !it.leader);
+    let series = followers.map(|it| {
+        let name = it.name.as_ref().unwrap_or(&it.address).clone();
+        (vec![("peer", name)], leader.commit.0.saturating_sub(it.last_index.0) as f64)
+    });
+    series.collect()
+}
+
+fn cpu_times(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {
+    let threads = numbers.process.resources.cpu.iter();
+    threads.map(|(name, time)| (vec![("thread", name.clone())], time.as_secs_f64())).collect()
 }
 
 impl MetricsCall {
-    /// The response of an agent with these facts.
-    pub(super) fn response(&self, facts: &NodeFacts) -> Response {
-        let numbers = Numbers { agent: &facts.stats, process: &self.process };
-        if self.prometheus {
-            return Response::text(200, prometheus(&numbers, &facts.version));
+    /// The response of an agent with these numbers.
+    pub fn response(self, agent: &Stats, process: &ProcessStats) -> Response {
+        let families = collect(agent, process);
+        match self {
+            Self::Prometheus => Response::text(200, format::prometheus(&families, process)),
+            Self::Json { pretty } => format::json(&families, process).response(pretty),
+            Self::Stream { .. } => {
+                let mut line = format::json(&families, process);
+                line.raw("\n");
+                Response { next: Some("later=1".to_owned()), ..line.response(false) }
+            }
         }
-        json(&numbers).response(self.pretty)
     }
 }
 
 pub(super) fn metrics(ask: &Ask<'_>) -> Result<Plan, Error> {
     let prometheus = ask.param("format") == Some("prometheus") || ask.request.wants_text;
-    let call = MetricsCall { prometheus, pretty: ask.pretty(), process: Box::default() };
+    let call = if prometheus {
+        MetricsCall::Prometheus
+    } else {
+        MetricsCall::Json { pretty: ask.pretty() }
+    };
     Ok(Plan::Agent(AgentCall::Metrics(call)))
 }
 
-fn json(numbers: &Numbers<'_>) -> Json {
-    let (mut gauges, mut counters, mut samples) = (Vec::new(), Vec::new(), Vec::new());
-    let interval = &numbers.process.interval;
-    for Metric(name, _, get) in METRICS {
-        let name = format!("consul.{name}");
-        match get {
-            Gauge(get) => gauges.extend(get(numbers).map(|value| GaugeRow { name, value })),
-            Count(counter) => {
-                let count = interval.counters.get(*counter as usize).copied().unwrap_or(0);
-                counters.extend((0 < count).then_some(CounterRow { name, count }));
+pub(super) fn stream(ask: &Ask<'_>) -> Result<Plan, Error> {
+    Ok(Plan::Agent(AgentCall::Metrics(MetricsCall::Stream { is_first: !ask.has("later") })))
+}
+
+/// All metrics that have a value and pass the filter of the settings.
+fn collect<'a>(agent: &Stats, process: &'a ProcessStats) -> Vec<Family<'a>> {
+    let (numbers, ProcessStats { total, interval, .. }) = (Numbers { agent, process }, process);
+    let times = |labels, total: &'a Distribution, interval| {
+        (0 < total.count()).then_some((labels, Value::Times { total, interval }))
+    };
+    let family = |Metric(name, help, get): &Metric| {
+        let series = match get {
+            Gauge(get) => Vec::from_iter(get(&numbers).map(|it| (Labels::new(), Value::Gauge(it)))),
+            Gauges(get) => get(&numbers).into_iter().map(|it| (it.0, Value::Gauge(it.1))).collect(),
+            Count(it) => vec![(
+                Labels::new(),
+                Value::Counter { total: total.count(*it), interval: interval.count(*it) },
+            )],
+            Samples(it) => {
+                Vec::from_iter(times(Labels::new(), total.times(*it), interval.times(*it)))
             }
-            Samples(timer) => {
-                let times = interval.timers.get(*timer as usize);
-                samples.extend(times.and_then(|it| Sample::new(name, it, None)));
-            }
-        }
-    }
-    samples.extend(requests(interval).filter_map(|(number, times)| {
-        Sample::new("consul.api.http".to_owned(), times, Some(endpoint::name(number)))
-    }));
-    let ended = numbers.process.ended.to_string().replace('T', " ").replace('Z', " +0000 UTC");
-    Json::of(&object! {
-        "Timestamp": ended,
-        "Gauges": gauges,
-        "Points": Raw("[]"),
-        "Counters": counters,
-        "Samples": samples,
-    })
-}
-
-struct GaugeRow {
-    name: String,
-    value: f64,
-}
-
-struct CounterRow {
-    name: String,
-    count: u64,
-}
-
-/// Durations in milliseconds.
-struct Sample {
-    name: String,
-    count: u64,
-    sum: f64,
-    min: f64,
-    max: f64,
-    deviation: f64,
-    labels: Vec<(&'static str, String)>,
-}
-
-object! { GaugeRow, it => "Name": it.name, "Value": it.value, "Labels": Raw("{}") }
-
-object! { CounterRow, it =>
-    "Name": it.name,
-    "Count": it.count,
-    "Rate": it.count as f64 / INTERVAL_SECS,
-    "Sum": it.count,
-    "Min": 1_u64,
-    "Max": 1_u64,
-    "Mean": 1_u64,
-    "Stddev": 0_u64,
-    "Labels": Raw("{}"),
-}
-
-object! { Sample, it =>
-    "Name": it.name,
-    "Count": it.count,
-    "Rate": it.sum / INTERVAL_SECS,
-    "Sum": it.sum,
-    "Min": it.min,
-    "Max": it.max,
-    "Mean": it.sum / it.count as f64,
-    "Stddev": it.deviation,
-    "Labels": Map(it.labels.iter().map(|(name, value)| (*name, value))),
-}
-
-impl Sample {
-    /// `None`: there were no durations.
-    fn new(
-        name: String,
-        times: &Distribution,
-        request: Option<(&'static str, String)>,
-    ) -> Option<Self> {
-        let labels = request.map(|(method, path)| [("method", method.to_owned()), ("path", path)]);
-        Some(Self {
-            name,
-            count: times.count(),
-            sum: times.sum_ms(),
-            min: times.quantile(0.0)?,
-            max: times.quantile(1.0)?,
-            deviation: times.deviation_ms(),
-            labels: labels.into_iter().flatten().collect(),
-        })
-    }
-}
-
-/// The numbers of the endpoints that clients have used, with their durations.
-fn requests(measures: &Measures) -> impl Iterator<Item = (usize, &Distribution)> {
-    measures.requests.iter().enumerate().filter(|(_, it)| 0 < it.count())
-}
-
-fn prometheus(numbers: &Numbers<'_>, version: &str) -> String {
-    let mut text = String::new();
-    let ProcessStats { total, interval, .. } = numbers.process;
-    for Metric(name, help, get) in METRICS {
-        let name = format!("consul_{}", name.replace('.', "_"));
-        match get {
-            Gauge(get) => {
-                if let Some(value) = get(numbers) {
-                    head(&mut text, &name, help, "gauge");
-                    line(&mut text, format_args!("{name} {value}"));
-                }
-            }
-            Count(counter) => {
-                head(&mut text, &name, help, "counter");
-                let count = total.counters.get(*counter as usize).unwrap_or(&0);
-                line(&mut text, format_args!("{name} {count}"));
-            }
-            Samples(timer) => {
-                let at = *timer as usize;
-                if let Some(times) = total.timers.get(at).filter(|it| 0 < it.count()) {
-                    head(&mut text, &name, help, "summary");
-                    summary(&mut text, &name, "", times, interval.timers.get(at));
-                }
-            }
-        }
-    }
-    let name = "consul_api_http";
-    head(&mut text, name, "Time to answer an HTTP request, in ms.", "summary");
-    for (number, times) in requests(total) {
+        };
+        Family { name, help, series }
+    };
+    let requests = total.requests.iter().enumerate().filter_map(|(number, total)| {
         let (method, path) = endpoint::name(number);
-        let labels = format!("method=\"{method}\",path=\"{path}\"");
-        summary(&mut text, name, &labels, times, interval.requests.get(number));
-    }
-    head(&mut text, "consul_version", "The release, as a label.", "gauge");
-    line(&mut text, format_args!("consul_version{{version=\"{version}\"}} 1"));
-    text
-}
-
-fn head(text: &mut String, name: &str, help: &str, kind: &str) {
-    line(text, format_args!("# HELP {name} {help}"));
-    line(text, format_args!("# TYPE {name} {kind}"));
-}
-
-/// The number and the sum of all durations, and the quantiles of the last interval.
-fn summary(
-    text: &mut String,
-    name: &str,
-    labels: &str,
-    total: &Distribution,
-    interval: Option<&Distribution>,
-) {
-    let separator = if labels.is_empty() { "" } else { "," };
-    for share in [0.5, 0.9, 0.99] {
-        let value = interval.and_then(|it| it.quantile(share)).unwrap_or(f64::NAN);
-        line(text, format_args!("{name}{{{labels}{separator}quantile=\"{share}\"}} {value}"));
-    }
-    let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
-    line(text, format_args!("{name}_sum{labels} {}", total.sum_ms()));
-    line(text, format_args!("{name}_count{labels} {}", total.count()));
-}
-
-fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
-    writeln!(text, "{line}").expect("writing to a string cannot fail");
+        times(
+            vec![("method", method.to_owned()), ("path", path)],
+            total,
+            interval.request_times(number),
+        )
+    });
+    let help = "Time to answer an HTTP request, in ms.";
+    let all = METRICS.iter().map(family).chain([Family {
+        name: "api.http",
+        help,
+        series: requests.collect(),
+    }]);
+    all.filter(|it| !it.series.is_empty() && process.telemetry.allows(it.name)).collect()
 }
 
 /// The length of an interval, in seconds.

@@ -20,7 +20,9 @@ pub fn perform(
 ) -> (Response, Option<ChangeSeq>) {
     let read = |response| (response, None);
     match call {
-        AgentCall::Itself { pretty } => read(itself::itself(facts).response(pretty)),
+        AgentCall::Itself { pretty, runtime } => {
+            read(itself::itself(facts, &runtime).response(pretty))
+        }
         AgentCall::Version { pretty } => read(itself::version(facts).response(pretty)),
         AgentCall::Members { wan, filter, pretty } => {
             let members = if wan { &facts.members_wan } else { &facts.members };
@@ -62,8 +64,12 @@ pub fn perform(
         AgentCall::UpdateTtl { id, status, output } => {
             changed(local.update_check(now, &id, status, &output))
         }
-        AgentCall::Metrics(call) => read(call.response(facts)),
-        AgentCall::Log(_) => read(Error::not_found("this agent has no log").into()),
+        AgentCall::Metrics(_)
+        | AgentCall::Log(_)
+        | AgentCall::Host { .. }
+        | AgentCall::Diagnose { .. } => {
+            read(Error::not_found("this agent does not run in a process of its own").into())
+        }
         AgentCall::Leave | AgentCall::Reload => read(Response::empty(200)),
     }
 }

@@ -4,19 +4,21 @@ use tribune_base::duration;
 use tribune_base::id::{Index, NodeId};
 use tribune_state::Status;
 use tribune_state::history::{HealthChange, Leadership};
-use tribune_ui::page::{Agents, Cluster, Field, Leader, Replication, Server};
+use tribune_ui::page::{Agents, Cluster, Field, Finding, Leader, Replication, Server};
 use tribune_ui::{Action, Section};
 
 use super::frame::{Unhealthy, frame};
 use super::history::event;
 use super::{LeaderView, Place, question};
+use crate::diagnosis::{Diagnosis, Severity};
 use crate::evaluate::QueryContext;
 use crate::operator::{self, SerfStatus, ServerHealth};
 
 pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> String {
-    let LeaderView { health, pool, replication, .. } = view;
+    let LeaderView { health, pool, replication, diagnosis, .. } = view;
     let newest = health.servers.iter().map(|it| it.server.last_index).max().unwrap_or_default();
-    let mut servers: Vec<_> = health.servers.iter().map(|it| server(it, newest.0, place)).collect();
+    let mut servers: Vec<_> =
+        health.servers.iter().map(|it| server(it, newest.0, place, diagnosis)).collect();
     servers.sort_by_key(|it| it.name);
     let members: Vec<_> = cx.snapshot.member_history().collect();
     let leaders: Vec<_> = view.snapshot.leaders().rev().collect();
@@ -28,12 +30,20 @@ pub(super) fn render(place: Place, view: &LeaderView, cx: &QueryContext<'_>) -> 
         lag: it.lag,
         last_error: &it.last_error,
     });
+    // The diagnosis may be older than the election of the leader that answers.
+    let findings = diagnosis.findings.iter().filter(|it| place.is_unconfirmed || !it.is_outage());
+    let problems = findings.map(|it| Finding {
+        is_critical: it.severity == Severity::Critical,
+        text: &it.problem,
+        advice: &it.advice,
+    });
     tribune_ui::render(&Cluster {
         frame: frame(place, Section::Cluster, &Unhealthy::new(cx.snapshot), cx),
         is_healthy: health.healthy,
         voters: health.servers.iter().filter(|it| it.server.voter).count(),
         tolerance: health.failure_tolerance,
         servers,
+        problems: problems.collect(),
         log: view.log,
         agents: Agents {
             alive: pool.servers + pool.clients,
@@ -64,7 +74,12 @@ fn name(it: &ServerHealth) -> &str {
     it.server.name.as_deref().unwrap_or(&it.server.address)
 }
 
-fn server(it: &ServerHealth, newest: u64, place: Place) -> Server<'_> {
+fn server<'a>(
+    it: &'a ServerHealth,
+    newest: u64,
+    place: Place,
+    diagnosis: &Diagnosis,
+) -> Server<'a> {
     Server {
         name: name(it),
         role: operator::role(it),
@@ -72,6 +87,7 @@ fn server(it: &ServerHealth, newest: u64, place: Place) -> Server<'_> {
         index: it.server.last_index,
         lag: newest.saturating_sub(it.server.last_index.0),
         contact: it.last_contact.filter(|_| !it.server.leader),
+        flush: diagnosis.servers.get(name(it)).copied().flatten(),
         version: &it.version,
         stable_since: it.stable_since,
     }

@@ -12,6 +12,7 @@ use tribune_ui::{Action, List};
 use super::{Place, cluster, locks};
 use crate::agent::PoolStats;
 use crate::coordinate::Coordinates;
+use crate::diagnosis::Diagnosis;
 use crate::evaluate::QueryContext;
 use crate::http::{Content, ReadMeta, Response};
 use crate::operator::{self, OperatorCall};
@@ -39,6 +40,8 @@ pub(super) enum Page {
 pub struct LeaderView {
     pub page: LeaderPage,
     pub health: operator::Health,
+    /// The process adds it to the reply.
+    pub diagnosis: Arc<Diagnosis>,
     pub log: RaftLog,
     pub pool: PoolStats,
     /// Whether gossip is encrypted.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tribune_api::agent::{
     self, AgentCall, Counter, Distribution, Measures, Member, MemberStatus, NodeFacts, PoolStats,
-    ProcessStats, ServerStats, Stats, Timer,
+    ProcessStats, Resources, ServerStats, Stats, Timer,
 };
 use tribune_api::coordinate::{Coordinates, NodeCoordinate};
 use tribune_api::endpoint;
@@ -79,10 +79,8 @@ impl Server {
             }
             Plan::Lock(lock) => Response::text(599, format!("waits for {:?}", lock.request.wait)),
             Plan::Read(read) => self.read(&read),
-            Plan::Agent(mut call) => {
-                if let AgentCall::Metrics(call) = &mut call {
-                    *call.process = process();
-                }
+            Plan::Agent(AgentCall::Metrics(call)) => call.response(&self.facts.stats, &process()),
+            Plan::Agent(call) => {
                 let (response, _) = agent::perform(call, &mut self.local, &self.facts, self.now);
                 self.sync();
                 response
@@ -130,6 +128,7 @@ impl Server {
             remaining: remaining.collect(),
             clock: Some(Default::default()),
             health: health(),
+            diagnosis: Default::default(),
             log: Default::default(),
             pool: self.facts.stats.lan.clone(),
             is_encrypted: false,
@@ -317,7 +316,6 @@ fn facts(id: NodeId) -> NodeFacts {
         meta: pairs(&[("consul-network-segment", "")]),
         members: vec![member("n1", 8301), member("n2", 9301)],
         members_wan: vec![member("n1.dc1", 8302)],
-        config: [("DevMode".to_owned(), true.into())].into(),
         stats: stats(),
     }
 }
@@ -330,10 +328,12 @@ fn stats() -> Stats {
         term: Term(2),
         applied: Index(17),
         peers: 1,
+        role: "Leader",
+        servers: health().servers,
         autopilot: Some((true, 0)),
         ..ServerStats::default()
     };
-    Stats { checks: 1, lan, server: Some(server), ..Stats::default() }
+    Stats { version: "1.2.3".into(), checks: 1, lan, server: Some(server), ..Stats::default() }
 }
 
 /// A process that has answered requests, three of them in the last interval.
@@ -354,9 +354,13 @@ fn process() -> ProcessStats {
         total: measures(40),
         interval: measures(3),
         ended: WallTime(1_767_323_045_678),
-        memory_used: 10 << 20,
-        memory_mapped: 100 << 20,
+        resources: Resources {
+            memory_used: 10 << 20,
+            memory_mapped: 100 << 20,
+            ..Resources::default()
+        },
         tasks: 7,
+        ..ProcessStats::default()
     }
 }
 

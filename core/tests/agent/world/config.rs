@@ -1,6 +1,5 @@
 //! The configuration of agents in tests.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_api::plan::Context;
@@ -58,7 +57,6 @@ pub fn server_config(name: &str, id: NodeId, address: &str, datacenter: &str) ->
         version: "0.0.0".into(),
         revision: String::new(),
         build_date: String::new(),
-        shown: BTreeMap::new(),
         context: Arc::new(Context::new(datacenter, name)),
         bootstrap_expect: 1,
         autopilot: tribune_state::Autopilot::default(),

@@ -92,6 +92,7 @@ impl World {
                 request::step(&it.as_request(), recipient, &view, self.now, &Uncached, new_id)
             }
             rpc::Request::Query(query) => request::read(query.read(), &view, self.now, &Uncached),
+            rpc::Request::Report => panic!("only processes diagnose"),
             rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
         };
         match step {

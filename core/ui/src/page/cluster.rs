@@ -26,6 +26,8 @@ pub struct Cluster<'a> {
     pub tolerance: usize,
     /// The servers.
     pub servers: Vec<Server<'a>>,
+    /// The findings of the last diagnosis.
+    pub problems: Vec<Finding<'a>>,
     /// The log of the leader.
     pub log: RaftLog,
     /// The gossip pool.
@@ -36,6 +38,17 @@ pub struct Cluster<'a> {
     pub members: Vec<Event<'a>>,
     /// The prefixes of keys that are copied from another datacenter.
     pub replication: Vec<Replication<'a>>,
+}
+
+/// A finding of a diagnosis.
+#[derive(Clone, Copy, Debug)]
+pub struct Finding<'a> {
+    /// Whether requests fail, or will fail soon.
+    pub is_critical: bool,
+    /// What is wrong.
+    pub text: &'a str,
+    /// What the operator can do.
+    pub advice: &'a str,
 }
 
 /// The Raft log of a server.
@@ -98,6 +111,8 @@ pub struct Server<'a> {
     pub lag: u64,
     /// The time since its last message to the leader. `None`: it is the leader, or there was none.
     pub contact: Option<Duration>,
+    /// How long its disk takes to make a write durable, if that is known.
+    pub flush: Option<Duration>,
     /// The release.
     pub version: &'a str,
     /// Since when it is healthy or not.
@@ -118,6 +133,7 @@ impl Page for Cluster<'_> {
             div.top { h1 { "Cluster " (self.frame.datacenter) } div.end { (self.actions()) } }
             (self.frame.result())
             @if self.frame.is_unconfirmed { (self.quorum()) } @else { (self.summary()) }
+            @if !self.problems.is_empty() { (section("problems", "Problems", &self.problems())) }
             (section("servers", "Servers", &self.servers()))
             div.cols.even {
                 (section("log", "Raft log", &self.log()))
@@ -134,6 +150,7 @@ impl Page for Cluster<'_> {
             (terminal(&[
                 ("API", "curl localhost:8500/v1/operator/autopilot/state".to_owned()),
                 ("Command", "tribune operator raft list-peers".to_owned()),
+                ("Diagnosis", "tribune operator diagnose".to_owned()),
             ]))
         }
     }
@@ -178,6 +195,15 @@ impl Cluster<'_> {
         note(class, "status", &text)
     }
 
+    fn problems(&self) -> Markup {
+        html! {
+            @for it in &self.problems {
+                @let class = if it.is_critical { "crit" } else { "warn" };
+                (note(class, "note", &html! { b { (it.text) } " " (it.advice) }))
+            }
+        }
+    }
+
     fn servers(&self) -> Markup {
         html! {
             table {
@@ -188,6 +214,7 @@ impl Cluster<'_> {
                         th { "Log index" }
                         th.w2 { "Lag" }
                         th.w2 { "Last contact" }
+                        th.w2 { "Disk flush" }
                         th.w3 { "Version" }
                         th.r { "Unchanged for" }
                     }
@@ -215,6 +242,7 @@ impl Cluster<'_> {
                         @if is_known { @if server.lag == 0 { "none" } @else { (server.lag) " entries" } }
                     }
                     td.w2.num.soft { @if let Some(it) = server.contact { (milliseconds(it)) } }
+                    td.w2.num.soft { @if let Some(it) = server.flush { (milliseconds(it)) } }
                     td.w3.soft { (server.version) }
                     td.r.soft { @if !self.frame.is_unconfirmed { (time(Some(server.stable_since))) } }
                 }

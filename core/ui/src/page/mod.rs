@@ -18,7 +18,7 @@ mod value;
 mod versions;
 
 pub use absent::Absent;
-pub use cluster::{Agents, Cluster, Leader, RaftLog, Replication, Server};
+pub use cluster::{Agents, Cluster, Finding, Leader, RaftLog, Replication, Server};
 pub use datacenters::Datacenters;
 pub use editor::Editor;
 pub use failure::Failure;

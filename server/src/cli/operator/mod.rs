@@ -1,6 +1,7 @@
 //! `tribune operator`: commands that inspect and change the servers of a cluster.
 
 mod autopilot;
+mod diagnose;
 mod raft;
 mod settings;
 
@@ -16,6 +17,7 @@ pub(crate) enum Operator {
     /// Show the health of the servers, and the settings of autopilot
     #[command(subcommand)]
     Autopilot(autopilot::Autopilot),
+    Diagnose(diagnose::Diagnose),
     /// Show and change the servers of the Raft configuration
     #[command(subcommand)]
     Raft(raft::Raft),
@@ -25,6 +27,7 @@ impl Operator {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
             Self::Autopilot(command) => command.run(terminal),
+            Self::Diagnose(command) => command.run(terminal),
             Self::Raft(command) => command.run(terminal),
         }
     }

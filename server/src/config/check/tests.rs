@@ -207,6 +207,20 @@ fn every_problem_is_reported_at_once_with_its_origin() {
 }
 
 #[test]
+fn a_key_without_an_effect_says_why() {
+    let text = "raft_protocol = 3\nraft_trailing_logs = 1\nlog_rotate_bytes = 1\ndata_dir = \"/b\"";
+    let keys = build(&["data_dir = \"/a\"", text]).unwrap().keys;
+    let want = [
+        "data_dir is applied at the start (-hcl)",
+        "log_rotate_bytes has no effect: it needs log_file (-hcl)",
+        "raft_protocol has no effect: agents negotiate the versions of their protocols (-hcl)",
+        "raft_trailing_logs has no effect: only servers use it (-hcl)",
+    ];
+    assert_eq!(keys.iter().map(ToString::to_string).collect::<Vec<_>>(), want);
+    assert_eq!(keys[0].replaced, ["-hcl"]);
+}
+
+#[test]
 fn flags_have_priority_over_files() {
     let mut sources = Sources::new(None);
     sources.fragment("log_level = \"zz\"\ndatacenter = \"A\"");
@@ -246,7 +260,7 @@ fn development_mode_has_the_lowest_priority() {
     assert_eq!((config.dev, config.server, config.bootstrap_expect), (true, true, 1));
     assert_eq!((config.data_dir, config.log.level), (None, LogLevel::Warn));
     assert_eq!(config.advertise_addr, IpAddr::V4(Ipv4Addr::LOCALHOST));
-    assert!(config.ui.enabled && config.http.pretty && config.enable_debug);
+    assert!(config.ui.enabled && config.http.pretty);
     assert_eq!(config.gossip_lan.probe_interval, Some(Duration::from_millis(100)));
 }
 

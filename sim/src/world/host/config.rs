@@ -1,6 +1,5 @@
 //! The names, ids, addresses and configurations of hosts.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -44,7 +43,6 @@ pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
         version: "0.0.0".into(),
         revision: String::new(),
         build_date: String::new(),
-        shown: BTreeMap::new(),
         bootstrap_expect: 0,
         raft: knobs.raft.clone(),
         agent,

@@ -82,6 +82,7 @@ impl World {
             rpc::Request::Dns(it) => {
                 self.serve_dns(n, sender, &String::from_utf8_lossy(&it.packet));
             }
+            rpc::Request::Report => unreachable!("only processes diagnose"),
             rpc::Request::Query(_) => unreachable!("there is one datacenter"),
         }
     }

@@ -1,0 +1,120 @@
+# Alert rules for Prometheus. See ../monitoring.md.
+#
+# Agents diagnose themselves, so one cause gives one alert. `tribune operator diagnose` shows the details.
+groups:
+  - name: tribune
+    rules:
+      - alert: TribuneNoLeader
+        expr: >-
+          max by (datacenter) (up{job="tribune"})
+          unless on (datacenter) (consul_server_isLeader == 1)
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No leader can be scraped. Without one, writes and most reads fail."
+      - alert: TribuneAgentCutOff
+        expr: >-
+          max by (datacenter, instance) (consul_diagnose_finding{kind=~"no_cluster|no_leader|no_quorum|no_servers"})
+          and on (datacenter) (consul_server_isLeader == 1)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not reach the leader of its datacenter."
+      - alert: TribuneSplitCluster
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="split_cluster"})
+        for: 30s
+        annotations:
+          summary: "The servers form separate clusters with different data."
+      - alert: TribuneServerDown
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="server_down"})
+        for: 1m
+        annotations:
+          summary: "The server {{ $labels.subject }} does not answer."
+      - alert: TribuneTooFewServers
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="too_few_servers"})
+        for: 2m
+        annotations:
+          summary: "The cluster has fewer voters than it should. Add a server."
+      - alert: TribuneLeaderUnstable
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="leader_unstable"})
+        for: 1m
+        annotations:
+          summary: "The leader changes again and again."
+      - alert: TribuneDiskFull
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="disk_full"})
+        for: 15s
+        annotations:
+          summary: "The disk of {{ $labels.subject }} is full."
+      - alert: TribuneDiskLow
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="disk_low"})
+        for: 1m
+        annotations:
+          summary: "The disk of {{ $labels.subject }} is almost full."
+      - alert: TribuneDiskSlow
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="disk_slow"})
+        for: 2m
+        annotations:
+          summary: "The disk of {{ $labels.subject }} is slow."
+      - alert: TribuneServerLagging
+        expr: >-
+          max by (datacenter, subject, severity) (consul_diagnose_finding{kind="server_lagging"})
+          unless on (datacenter, subject) consul_diagnose_finding{kind=~"disk_full|disk_slow"}
+        for: 5m
+        annotations:
+          summary: "{{ $labels.subject }} does not keep up with the leader."
+      - alert: TribuneMemberFlapping
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="member_flapping"})
+        for: 15s
+        annotations:
+          summary: "{{ $labels.subject }} fails and returns again and again."
+      - alert: TribuneMemberRefused
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="member_refused"})
+        for: 10m
+        annotations:
+          summary: "The agent at {{ $labels.subject }} cannot join."
+      - alert: TribunePortClosed
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"port_closed|udp_blocked"})
+        for: 2m
+        annotations:
+          summary: "A port of {{ $labels.subject }} is closed."
+      - alert: TribuneClockSkew
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="clock_skew"})
+        for: 5m
+        annotations:
+          summary: "The clock of {{ $labels.subject }} differs from the others."
+      - alert: TribuneCertificateExpiring
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="certificate_expiring"})
+        for: 5m
+        annotations:
+          summary: "The certificate of {{ or $labels.subject `the authority` }} expires soon."
+      - alert: TribuneBackupFailed
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="backup_failed"})
+        for: 10m
+        annotations:
+          summary: "Scheduled backups on {{ $labels.subject }} fail."
+      - alert: TribuneDatacenterDown
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="datacenter_down"})
+        for: 1m
+        annotations:
+          summary: "No server of the datacenter {{ $labels.subject }} answers."
+      - alert: TribuneOpenFiles
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="open_files"})
+        for: 5m
+        annotations:
+          summary: "{{ $labels.subject }} is close to its limit of open files."
+      - alert: TribuneGossipKey
+        expr: max by (datacenter, severity) (consul_diagnose_finding{kind="gossip_key"})
+        for: 5m
+        annotations:
+          summary: "Agents use different gossip keys."
+      - alert: TribuneMixedVersions
+        expr: max by (datacenter, severity) (consul_diagnose_finding{kind="mixed_versions"})
+        for: 1d
+        annotations:
+          summary: "An upgrade has not been finished for a day."
+      - alert: TribuneOverloaded
+        expr: rate(consul_runtime_cpu_seconds{thread="node"}[2m]) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The thread for Raft and gossip of {{ $labels.instance }} is almost always busy."

@@ -1,0 +1,217 @@
+//! Collects what the process knows about itself, for metrics, diagnoses and `/v1/agent/self`.
+//!
+//! [`tribune_api::diagnosis`] decides what is a problem. This module only reads numbers and asks the servers.
+
+pub mod machine;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::runtime::Handle;
+use tokio::task::{JoinSet, spawn_blocking};
+use tribune_api::agent::{
+    AgentCall, Counter, INTERVAL_SECS, MetricsCall, ProcessStats, Resources, Runtime, ServerMember,
+    Stats, Telemetry, host_response,
+};
+use tribune_api::diagnosis::{self, Contact, Diagnosis, Incident, Journal, Report};
+use tribune_api::error::Error;
+use tribune_api::http::Response;
+use tribune_api::operator::OperatorReply;
+use tribune_base::cbor;
+use tribune_base::time::{Duration, Instant};
+use tribune_core::{Answer, Call, Event, PoolKind, Reply};
+use tribune_gossip::Change;
+
+use crate::handle::AgentHandle;
+use crate::{clock, gossip, meter};
+
+/// The observations of a process. Reads and writes of clients do not use them.
+#[derive(Debug, Default)]
+pub struct Observer(Mutex<Observations>);
+
+#[derive(Debug, Default)]
+struct Observations {
+    settings: Settings,
+    journal: Journal,
+    resources: Resources,
+    diagnosis: Arc<Diagnosis>,
+}
+
+/// The parts of the configuration that an [`Observer`] needs.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The data directory, if there is one.
+    pub data_dir: Option<PathBuf>,
+    /// The settings of the metrics.
+    pub telemetry: Arc<Telemetry>,
+    /// The configuration as the API shows it, without secrets.
+    pub shown: Arc<BTreeMap<String, serde_json::Value>>,
+}
+
+impl Observer {
+    /// Replaces the settings.
+    pub fn configure(&self, settings: Settings) {
+        self.lock().settings = settings;
+    }
+
+    /// Replaces the diagnosis that metrics and the web interface show.
+    pub fn publish(&self, diagnosis: Diagnosis) {
+        self.lock().diagnosis = Arc::new(diagnosis);
+    }
+
+    /// A scheduled backup has ended, with this error if it failed.
+    pub fn on_backup(&self, error: Option<String>) {
+        self.lock().journal.on_backup(error);
+    }
+
+    pub(crate) fn on_event(&self, now: Instant, event: &Event) {
+        #[allow(clippy::wildcard_enum_match_arm)] // Most events are only for the log.
+        let incident = match event {
+            Event::RoleChanged { leader: Some(_), .. } => Incident::NewLeader,
+            Event::Member { pool: PoolKind::Lan, change: Change::Failed, name, .. } => {
+                Incident::MemberFailed(name.clone())
+            }
+            Event::Refused { other, reason, .. } => {
+                Incident::Refused { address: other.to_string(), reason: reason.clone() }
+            }
+            _ => return,
+        };
+        self.lock().journal.record(now, incident);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Observations> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Executes the call of a client, and measures it. Calls about the process are answered here, all others by
+/// the agent. If another agent has forwarded the request, that agent waits for `wait_max`.
+pub(crate) async fn execute(
+    agent: &AgentHandle,
+    mut call: Call,
+    wait_max: Option<Duration>,
+) -> Result<Answer, Error> {
+    if let Call::Agent(call, ..) = &mut call
+        && let Some(response) = Box::pin(answer(agent, call)).await?
+    {
+        return Ok(response.into());
+    }
+    if matches!(call, Call::Read { .. }) {
+        agent.meter().count(Counter::RpcQuery, 1);
+    }
+    let timed = meter::write_timer(&call).map(|it| (it, agent.now()));
+    let mut reply = agent.submit_within(call, wait_max).await;
+    if let Some((timer, start)) = timed {
+        agent.meter().time(timer, agent.now().since(start));
+    }
+    if let Ok(Reply::Operator { reply: OperatorReply::Page(view), .. }) = &mut reply {
+        view.diagnosis = Arc::clone(&agent.observer().lock().diagnosis);
+    }
+    reply.map(Answer::from)
+}
+
+/// Answers a call about the process. `None`: the agent has to answer it.
+async fn answer(agent: &AgentHandle, call: &mut AgentCall) -> Result<Option<Response>, Error> {
+    #[allow(clippy::wildcard_enum_match_arm)] // Most calls are about services and checks.
+    let response = match call {
+        AgentCall::Metrics(call) => {
+            if *call == (MetricsCall::Stream { is_first: false }) {
+                tokio::time::sleep(Duration::from_secs_f64(INTERVAL_SECS)).await;
+            }
+            let (stats, process) = numbers(agent).await?;
+            call.response(&stats, &process)
+        }
+        AgentCall::Diagnose { pretty } => diagnose(agent).await?.response(*pretty),
+        AgentCall::Host { pretty } => {
+            let dir = agent.observer().lock().settings.data_dir.clone();
+            let host = spawn_blocking(move || machine::describe(dir.as_deref())).await;
+            host_response(&host.map_err(|_| Error::ShuttingDown)?, *pretty)
+        }
+        AgentCall::Itself { runtime, .. } => {
+            let config = Arc::clone(&agent.observer().lock().settings.shown);
+            *runtime = Runtime { config, stats: machine::runtime() };
+            return Ok(None);
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(response))
+}
+
+/// Returns the current numbers of the agent and of its process.
+///
+/// # Errors
+///
+/// The agent is stopping or overloaded.
+pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), Error> {
+    let Reply::Stats(stats) = agent.submit(Call::Stats).await? else {
+        unreachable!("the agent replies to this call with its numbers")
+    };
+    let meter = agent.meter();
+    stats.lan.counters.iter().for_each(|(counter, total)| meter.raise(*counter, *total));
+    meter.raise(Counter::GossipUnreadable, gossip::unreadable_count());
+    let measured = meter.read(agent.now());
+    let observed = agent.observer().lock();
+    let process = ProcessStats {
+        time: clock::wall(),
+        tasks: Handle::current().metrics().num_alive_tasks(),
+        resources: observed.resources.clone(),
+        diagnosis: Arc::clone(&observed.diagnosis),
+        telemetry: Arc::clone(&observed.settings.telemetry),
+        ..measured
+    };
+    Ok((stats, process))
+}
+
+/// Reads what the process uses of its machine, and adds its numbers to the journal.
+pub async fn sample(agent: &AgentHandle) {
+    let dir = agent.observer().lock().settings.data_dir.clone();
+    if let Ok(resources) = spawn_blocking(move || machine::resources(dir.as_deref())).await {
+        agent.observer().lock().resources = resources;
+    }
+    if let Ok((_, process)) = numbers(agent).await {
+        agent.observer().lock().journal.sample(agent.now(), process.total);
+    }
+}
+
+/// Returns what this agent says about itself.
+///
+/// # Errors
+///
+/// The agent is stopping or overloaded.
+pub async fn report(agent: &AgentHandle) -> Result<Report, Error> {
+    let (stats, process) = numbers(agent).await?;
+    Ok(agent.observer().lock().journal.report(agent.now(), &stats, &process))
+}
+
+/// Asks all servers for their reports, and returns the diagnosis. A silent server delays it by three seconds.
+///
+/// # Errors
+///
+/// The agent is stopping or overloaded.
+pub async fn diagnose(agent: &AgentHandle) -> Result<Diagnosis, Error> {
+    let servers = diagnosis::contacts(&numbers(agent).await?.0);
+    let running: JoinSet<_> = servers.into_iter().map(|it| contact(agent.clone(), it)).collect();
+    let mut contacts = running.join_all().await;
+    contacts.sort_by(|a, b| a.server.name.cmp(&b.server.name));
+    let (stats, process) = numbers(agent).await?;
+    let journal = &mut agent.observer().lock().journal;
+    journal.on_contacts(&stats.node, &contacts);
+    Ok(diagnosis::diagnose(&stats, &journal.report(agent.now(), &stats, &process), &contacts))
+}
+
+async fn contact(agent: AgentHandle, server: ServerMember) -> Contact {
+    let (agent, start) = (&agent, clock::wall());
+    let ask = |address: Option<SocketAddr>| async move {
+        let response = Answer::from(agent.submit(Call::Report(address?)).await.ok()?).response;
+        Some((cbor::decode::<Report>(&response.body).ok()?, clock::wall()))
+    };
+    let (answer, closed) = match tokio::join!(ask(Some(server.address)), ask(server.gossip)) {
+        (Some(answer), None) => (Some(answer), server.gossip),
+        (None, Some(answer)) => (Some(answer), Some(server.address)),
+        (answer, _) => (answer, None),
+    };
+    let (report, end) = answer.unzip();
+    Contact { server, report, closed, between: (start, end.unwrap_or(start)) }
+}

@@ -1,0 +1,173 @@
+//! Facts about the machine and this process, from Linux's `/proc`. Facts that cannot be read are zero or empty.
+
+use std::collections::BTreeMap;
+use std::env::consts::{ARCH, OS};
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Resource, getrlimit};
+use serde_json::{Value, json};
+use tribune_api::agent::{DiskSpace, Resources};
+use tribune_base::time::Duration;
+
+use crate::clock;
+
+/// What this process uses. `data_dir` selects the disk.
+pub(super) fn resources(data_dir: Option<&Path>) -> Resources {
+    let status = read("/proc/self/status");
+    let mut cpu = BTreeMap::<_, Duration>::new();
+    for thread in entries("/proc/self/task").map(|it| it.path()) {
+        let (name, stat) = (read(thread.join("comm")), read(thread.join("stat")));
+        if !name.is_empty() {
+            // The times in user mode and in the kernel, in hundredths of a second.
+            let ticks = stat_field(&stat, 14) + stat_field(&stat, 15);
+            *cpu.entry(name).or_default() += Duration::from_millis(ticks * 10);
+        }
+    }
+    // Since Linux 6.2, the size of this directory is the number of its entries.
+    let open_files = fs::metadata("/proc/self/fd").ok().map(|it| it.len()).filter(|it| 0 < *it);
+    let disk = data_dir.and_then(|it| rustix::fs::statvfs(it).ok()).filter(|it| 0 < it.f_blocks);
+    Resources {
+        memory_used: number(&status, "VmRSS") << 10,
+        memory_mapped: number(&status, "VmSize") << 10,
+        open_files: open_files.unwrap_or_else(|| entries("/proc/self/fd").count() as u64),
+        open_files_max: getrlimit(Resource::Nofile).current,
+        cpu,
+        disk: disk.map(|it| DiskSpace {
+            free: it.f_bavail.saturating_mul(it.f_frsize),
+            total: it.f_blocks.saturating_mul(it.f_frsize),
+        }),
+    }
+}
+
+/// The group `runtime` of `tribune info`, with the names of the original.
+pub(super) fn runtime() -> BTreeMap<&'static str, String> {
+    let metrics = tokio::runtime::Handle::current().metrics();
+    let rows = [
+        ("arch", ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64")),
+        ("cpu_count", metrics.num_workers().to_string()),
+        ("goroutines", metrics.num_alive_tasks().to_string()),
+        ("max_procs", metrics.num_workers().to_string()),
+        ("os", OS.to_owned()),
+        ("version", "rust".to_owned()),
+    ];
+    rows.into()
+}
+
+/// The answer to `/v1/agent/host`. The disk is that of `data_dir`, or else that of the root directory.
+pub(super) fn describe(data_dir: Option<&Path>) -> Value {
+    let disk = disk(data_dir.unwrap_or_else(|| Path::new("/")));
+    let pid = std::process::id();
+    json!({
+        "Memory": memory(&read("/proc/meminfo")),
+        "CPU": read("/proc/cpuinfo").split("\n\n").map(processor).collect::<Value>(),
+        "Host": system(),
+        "Disk": disk.as_ref().ok(),
+        "Process": { "pid": pid, "identity": process_identity(pid.into()) },
+        "CollectionTime": clock::wall().0.saturating_mul(1_000_000),
+        "Errors": disk.as_ref().err().map(|it| [it.to_string()]),
+    })
+}
+
+/// A text that tells the process `pid` from those with the same id on other machines or at other times.
+pub fn process_identity(pid: u64) -> String {
+    let started = stat_field(&read(format!("/proc/{pid}/stat")), 22);
+    format!("{}/{started}", read("/proc/sys/kernel/random/boot_id"))
+}
+
+fn memory(info: &str) -> Value {
+    let bytes = |name| number(info, name) << 10;
+    let (total, available) = (bytes("MemTotal"), bytes("MemAvailable"));
+    let used = total.saturating_sub(available);
+    let mut memory = json!({
+        "total": total, "available": available, "used": used, "usedPercent": percent(used, total),
+        "free": bytes("MemFree"),
+    });
+    for name in
+        ["Active", "Inactive", "Buffers", "Cached", "Dirty", "Slab", "SwapTotal", "SwapFree"]
+    {
+        memory[name.to_lowercase()] = bytes(name).into();
+    }
+    memory
+}
+
+fn processor(info: &str) -> Value {
+    let text = |name| field(info, name);
+    json!({
+        "cpu": number(info, "processor"), "vendorId": text("vendor_id"), "family": text("cpu family"),
+        "model": text("model"), "physicalId": text("physical id"), "coreId": text("core id"), "cores": 1,
+        "modelName": text("model name"), "mhz": number(info, "cpu MHz"), "cacheSize": number(info, "cache size"),
+    })
+}
+
+fn system() -> Value {
+    let (release, uptime) = (read("/etc/os-release"), leading_number(&read("/proc/uptime")));
+    let is_process = |it: &fs::DirEntry| 0 < leading_number(&it.file_name().to_string_lossy());
+    json!({
+        "hostname": read("/proc/sys/kernel/hostname"),
+        "uptime": uptime,
+        "bootTime": (clock::wall().0 / 1_000).saturating_sub(uptime),
+        "procs": entries("/proc").filter(is_process).count(),
+        "os": OS,
+        "platform": field(&release, "ID"),
+        "platformVersion": field(&release, "VERSION_ID"),
+        "kernelVersion": read("/proc/sys/kernel/osrelease"),
+        "kernelArch": ARCH,
+    })
+}
+
+fn disk(path: &Path) -> std::io::Result<Value> {
+    let it = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(it.f_frsize);
+    let (used, inodes) =
+        (it.f_blocks.saturating_sub(it.f_bfree), it.f_files.saturating_sub(it.f_ffree));
+    Ok(json!({
+        "path": path.to_string_lossy(), "total": bytes(it.f_blocks), "free": bytes(it.f_bavail),
+        "used": bytes(used), "usedPercent": percent(used, used + it.f_bavail),
+        "inodesTotal": it.f_files, "inodesUsed": inodes, "inodesFree": it.f_ffree,
+        "inodesUsedPercent": percent(inodes, it.f_files),
+    }))
+}
+
+fn percent(part: u64, total: u64) -> f64 {
+    part as f64 * 100.0 / total.max(1) as f64
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(path).unwrap_or_default().trim_end().to_owned()
+}
+
+fn entries(path: &str) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(path).into_iter().flatten().flatten()
+}
+
+/// The value in the line `name: value` or `name="value"`.
+fn field<'a>(text: &'a str, name: &str) -> &'a str {
+    let mut pairs = text.lines().filter_map(|it| it.split_once([':', '=']));
+    pairs.find(|it| it.0.trim() == name).map_or("", |it| it.1.trim().trim_matches('"'))
+}
+
+fn number(text: &str, name: &str) -> u64 {
+    leading_number(field(text, name))
+}
+
+fn leading_number(text: &str) -> u64 {
+    text.split([' ', '.']).next().and_then(|it| it.parse().ok()).unwrap_or_default()
+}
+
+/// A field of `/proc/<pid>/stat`, numbered as in proc(5). The second one is a name in brackets.
+fn stat_field(stat: &str, n: usize) -> u64 {
+    let fields = stat.rsplit_once(") ").unwrap_or_default().1;
+    fields.split(' ').nth(n - 3).map_or(0, leading_number)
+}
+
+#[test]
+fn the_formats_of_the_kernel_are_read() {
+    assert_eq!(stat_field("7 (a) b) S 1 42 3", 5), 42);
+    assert_eq!(memory("MemTotal:   4 kB\nMemAvailable: 3 kB")["usedPercent"], 25.0);
+    let own = resources(Some(Path::new("/")));
+    assert!(
+        0 < own.memory_used && own.memory_used < own.memory_mapped && 0 < own.open_files,
+        "{own:?}"
+    );
+}

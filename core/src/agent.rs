@@ -104,7 +104,10 @@ impl Agent {
                 membership.set_security(now, &security);
                 cx.set_security(*security);
             }
-            Input::Checked { run, outcome } => local.checked(now, run, outcome),
+            Input::Checked { run, outcome } => match server {
+                Some(server) if run.is_external() => server.checked(cx, membership, run, &outcome),
+                _ => local.checked(now, run, outcome),
+            },
             Input::Saved(change) => local.saved(cx, change),
             Input::Stop => self.stop(),
             input @ (Input::Unchanged { .. }

@@ -92,6 +92,18 @@ pub enum Event {
         /// The last entry in the snapshot.
         index: Index,
     },
+    /// Most instances of a service have failed within a short time.
+    MassFailure {
+        /// The name of the service.
+        service: String,
+        /// Whether clients still get the failed instances.
+        keeps: bool,
+    },
+    /// Enough instances have recovered from a mass failure, or its time has passed.
+    MassFailureEnded {
+        /// The name of the service.
+        service: String,
+    },
     /// The disk is full.
     NoSpace {
         /// Which disk, and what the operator can do.

@@ -107,7 +107,7 @@ pub(crate) fn answer(
     let evaluation = if pieces.is_some() {
         let index = query.index(&view.snapshot);
         let (content, body) = (Content::Json, Bytes::new());
-        Evaluation { index, status: 200, content, body, next: None }
+        Evaluation { index, status: 200, content, body, next: None, header: None }
     } else {
         answers.evaluate(view, question)
     };
@@ -115,8 +115,9 @@ pub(crate) fn answer(
     if !query.is_discovery() {
         meta.effective = None;
     }
-    let Evaluation { status, content, body, next, .. } = evaluation;
-    let response = Response { content, meta: Some(meta), body, next, ..Response::empty(status) };
+    let Evaluation { status, content, body, next, header, .. } = evaluation;
+    let headers = header.map(|(name, value)| (*name, (*value).to_owned())).into_iter().collect();
+    let response = Response { status, content, meta: Some(meta), headers, body, next };
     Answer { response, pieces }
 }
 

@@ -22,7 +22,7 @@ use tribune_api::operator::OperatorReply;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, MemberEvent};
-use tribune_local::SyncFailed;
+use tribune_local::{CheckOutcome, RunId, SyncFailed};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
 use tribune_state::{Outcome, Registration, Store};
 
@@ -204,6 +204,17 @@ impl Server {
             ServerRequest::Read(read) => reads.start(cx, consensus, replica, id, read),
             ServerRequest::OperatorCall(call) => self.operate(cx, membership, id, call),
         }
+    }
+
+    /// The check of an external node has run.
+    pub(crate) fn checked(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        run: RunId,
+        outcome: &CheckOutcome,
+    ) {
+        self.lead(cx, membership, |leadership, leader| leadership.checked(leader, run, outcome));
     }
 
     /// Starts a request that waits for a lock.

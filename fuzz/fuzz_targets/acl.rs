@@ -29,7 +29,7 @@ fuzz_target!(|input: (&str, Vec<(u8, &[u8])>, &[u8])| {
 /// Returns a rule with the resource, scope and access that `kind` selects.
 fn rule(kind: u8, name: &[u8]) -> (Resource, Vec<u8>, Scope, Access) {
     let kind = usize::from(kind);
-    let resource = Resource::ALL[kind % 12].1;
+    let resource = Resource::ALL[kind % Resource::ALL.len()].1;
     let access = [Access::Deny, Access::Read, Access::List, Access::Write][kind / 12 % 4];
     match resource.is_named() {
         true if 96 <= kind => (resource, name.to_vec(), Scope::Exact, access),

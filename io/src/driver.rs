@@ -28,12 +28,13 @@ use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId,
 use tribune_core::{
     Agent, Answer, Input, Output, PoolKind, RenderJob, Rendered, RequestId, ViewVersion,
 };
-use tribune_local::{CheckOutcome, CheckSpec};
+use tribune_local::{CheckOutcome, CheckSpec, RunId};
 use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
 use tribune_state::{Snapshot, Store};
 
 use snapshots::{SnapshotTask, Snapshots};
 
+use crate::check::alias;
 use crate::clock::Clock;
 use crate::dns;
 use crate::entropy::Ids;
@@ -571,13 +572,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Output::Render(job) => self.render(job),
             Output::SaveSnapshot { meta, snapshot } => self.save_snapshot(meta, snapshot),
             Output::ForgetLog { through } => self.wal.forget(through),
-            Output::RunCheck { run, spec, timeout } => {
-                let (checks, messages) = (self.checks.clone(), self.messages());
-                self.edge.spawn(async move {
-                    let outcome = checks.run(spec, timeout).await;
-                    let _ = messages.send(ToAgent::Report(Input::Checked { run, outcome }));
-                });
-            }
+            Output::RunCheck { run, spec, timeout } => self.run_check(run, spec, timeout),
             // The run continues, and the agent ignores its outcome.
             Output::StopCheck { .. } => {}
             Output::Save { seq, writes } => {
@@ -642,6 +637,18 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             };
             let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
             answer_all(clients, &answer).await;
+        });
+    }
+
+    fn run_check(&self, run: RunId, spec: CheckSpec, timeout: Duration) {
+        let (checks, agent, messages) = (self.checks.clone(), self.handle.clone(), self.messages());
+        self.edge.spawn(async move {
+            let outcome = if let CheckSpec::Alias { node, service, token } = &spec {
+                alias::run(&agent, node, service, token).await
+            } else {
+                checks.run(spec, timeout).await
+            };
+            let _ = messages.send(ToAgent::Report(Input::Checked { run, outcome }));
         });
     }
 

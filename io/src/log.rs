@@ -1,5 +1,7 @@
 //! Writes the events of the agent to the log, with the same field names everywhere.
 
+use std::net::SocketAddr;
+
 use tracing::{debug, error, info, warn};
 use tribune_core::Event;
 use tribune_core::rpc::Peer;
@@ -47,24 +49,7 @@ pub fn report(event: &Event) {
             error!(target: TARGET, name, address = %other, "{reason}");
         }
         Event::Member { pool, name, addr, change } => {
-            let pool = pool.name();
-            use tribune_gossip::Change;
-            match change {
-                Change::Join => info!(target: GOSSIP, pool, name, address = %addr, "member joined"),
-                Change::Leave => info!(target: GOSSIP, pool, name, address = %addr, "member left"),
-                Change::Failed => {
-                    warn!(target: GOSSIP, pool, name, address = %addr, "member failed");
-                }
-                Change::Update => {
-                    debug!(target: GOSSIP, pool, name, address = %addr, "member updated");
-                }
-                Change::Reap => {
-                    info!(
-                        target: GOSSIP, pool, name, address = %addr,
-                        "member removed from the list"
-                    );
-                }
-            }
+            report_member(pool.name(), name, *addr, *change);
         }
         Event::PeerDenied { peer, what, count } => report_denial(peer, what, *count),
         Event::MembersChanged { change } => report_change(change),
@@ -72,6 +57,10 @@ pub fn report(event: &Event) {
             info!(target: TARGET, %index, "snapshot from the leader installed");
         }
         Event::SnapshotSaved { index } => info!(target: TARGET, %index, "snapshot saved"),
+        Event::MassFailure { service, keeps } => {
+            error!(target: TARGET, service, clients_still_get_them = keeps, "{MASS_FAILURE}");
+        }
+        Event::MassFailureEnded { service } => warn!(target: TARGET, service, "{MASS_FAILURE_END}"),
         Event::NoSpace { advice } => error!(target: TARGET, "{advice}"),
         Event::Space => {
             info!(target: TARGET, "the disk has room again: this server accepts writes");
@@ -84,6 +73,26 @@ pub fn report(event: &Event) {
 fn report_denial(peer: &Peer, what: &str, count: u64) {
     if count.is_power_of_two() {
         warn!(target: "rpc", what, count, "refused a message that {peer} may not send");
+    }
+}
+
+fn report_member(pool: &str, name: &str, addr: SocketAddr, change: tribune_gossip::Change) {
+    use tribune_gossip::Change;
+    match change {
+        Change::Join => info!(target: GOSSIP, pool, name, address = %addr, "member joined"),
+        Change::Leave => info!(target: GOSSIP, pool, name, address = %addr, "member left"),
+        Change::Failed => {
+            warn!(target: GOSSIP, pool, name, address = %addr, "member failed");
+        }
+        Change::Update => {
+            debug!(target: GOSSIP, pool, name, address = %addr, "member updated");
+        }
+        Change::Reap => {
+            info!(
+                target: GOSSIP, pool, name, address = %addr,
+                "member removed from the list"
+            );
+        }
     }
 }
 
@@ -174,6 +183,12 @@ fn report_agent(event: &agent::Event) {
 const SAME_SERVER: &str = "two servers have the same id or the same address. After a restart without the \
     data directory this ends by itself. Otherwise stop one of them, and delete its file `node-id` if its \
     data directory is a copy";
+
+const MASS_FAILURE: &str = "mass failure: most instances of a service have failed together. Look at the \
+    network and at what their checks have in common";
+
+const MASS_FAILURE_END: &str =
+    "a mass failure has ended: only the checks decide which instances clients get";
 
 const OTHER_CLUSTER: &str = "a server of another cluster is in this gossip pool and is refused. To move it \
     to this cluster, stop it and start it with an empty data directory. To keep the clusters apart, give \

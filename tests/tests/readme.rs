@@ -51,6 +51,16 @@ fn the_commands_for_troubleshooting_succeed() {
 }
 
 #[test]
+fn the_commands_for_health_checks_succeed() {
+    run("docs/checks.md");
+}
+
+#[test]
+fn the_commands_for_the_service_mesh_succeed() {
+    run("docs/mesh.md");
+}
+
+#[test]
 fn the_commands_for_locks_succeed() {
     run("docs/locks.md");
 }

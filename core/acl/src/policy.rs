@@ -57,8 +57,14 @@ impl Rules {
                 continue;
             }
             for (name, body) in labels(value).ok_or_else(|| PolicyError::Block(block.clone()))? {
-                let access = read_body(body, resource, block, name)?;
-                rules.add(resource, name.as_bytes(), scope, access);
+                let granted = read_body(body, resource, block, name)?;
+                if resource == Resource::Service {
+                    let intentions =
+                        body.get("intentions").map(|it| access(it, resource, "intentions", name));
+                    rules.add_service(name.as_bytes(), scope, granted, intentions.transpose()?);
+                } else {
+                    rules.add(resource, name.as_bytes(), scope, granted);
+                }
             }
         }
         Ok(rules)
@@ -67,7 +73,9 @@ impl Rules {
 
 /// The resource and the scope that the name of a block stands for.
 fn target(block: &str) -> Result<(Resource, Scope), PolicyError> {
-    let find = |name: &str| Resource::ALL.iter().find(|it| it.0 == name).map(|it| it.1);
+    let find = |name: &str| {
+        Resource::ALL.iter().find(|it| it.0 == name && it.1 != Resource::Intention).map(|it| it.1)
+    };
     if let Some(resource) = find(block) {
         return Ok((resource, Scope::Exact));
     }
@@ -106,13 +114,10 @@ fn read_body(
     block: &str,
     name: &str,
 ) -> Result<Access, PolicyError> {
-    for (field, value) in body.as_object().into_iter().flatten() {
+    for (field, _) in body.as_object().into_iter().flatten() {
         match field.as_str() {
             "policy" => {}
-            // The service mesh reads this from the text.
-            "intentions" if resource == Resource::Service => {
-                access(value, resource, "intentions", name)?;
-            }
+            "intentions" if resource == Resource::Service => {}
             "sentinel" => return Err(PolicyError::Enterprise(field.clone())),
             _ => return Err(PolicyError::Unknown(field.clone())),
         }

@@ -23,6 +23,8 @@ pub enum Resource {
     Agent,
     /// User events, by name.
     Event,
+    /// Intentions, by the name of a service. The rules are part of those for services.
+    Intention,
     /// Keys.
     Key,
     /// Nodes, by name.
@@ -86,9 +88,10 @@ impl Access {
 
 impl Resource {
     /// All resources, with the names of their blocks in policies.
-    pub const ALL: [(&str, Self); 12] = [
+    pub const ALL: [(&str, Self); 13] = [
         ("agent", Self::Agent),
         ("event", Self::Event),
+        ("intention", Self::Intention),
         ("key", Self::Key),
         ("node", Self::Node),
         ("query", Self::Query),
@@ -102,7 +105,7 @@ impl Resource {
     ];
 
     /// How many resources have names. They come first in [`ALL`](Self::ALL).
-    pub(crate) const NAMED: usize = 7;
+    pub(crate) const NAMED: usize = 8;
 
     /// The name in policies.
     pub const fn name(self) -> &'static str {
@@ -116,7 +119,15 @@ impl Resource {
 
     /// Whether names that differ in ASCII case only are equal, as they are in the catalog and in DNS.
     pub(crate) const fn ignores_case(self) -> bool {
-        matches!(self, Self::Agent | Self::Node | Self::Query | Self::Service | Self::Session)
+        matches!(
+            self,
+            Self::Agent
+                | Self::Intention
+                | Self::Node
+                | Self::Query
+                | Self::Service
+                | Self::Session
+        )
     }
 }
 
@@ -127,6 +138,23 @@ impl Rules {
             if resource.ignores_case() { name.to_ascii_lowercase() } else { name.to_owned() };
         let rule = self.0.entry((resource, name, scope)).or_insert(access);
         *rule = rule.merge(access);
+    }
+
+    /// Adds a rule for services. Without `intentions`, access to a service includes reading its intentions.
+    pub(crate) fn add_service(
+        &mut self,
+        name: &[u8],
+        scope: Scope,
+        access: Access,
+        intentions: Option<Access>,
+    ) {
+        self.add(Resource::Service, name, scope, access);
+        self.add(
+            Resource::Intention,
+            name,
+            scope,
+            intentions.unwrap_or_else(|| access.min(Access::Read)),
+        );
     }
 
     /// Adds all rules of `other`.
@@ -141,11 +169,10 @@ impl Rules {
         let mut rules = Self::default();
         let proxy = format!("{name}-sidecar-proxy");
         for name in [name, &proxy] {
-            rules.add(Resource::Service, name.as_bytes(), Scope::Exact, Access::Write);
+            rules.add_service(name.as_bytes(), Scope::Exact, Access::Write, None);
         }
-        for resource in [Resource::Node, Resource::Service] {
-            rules.add(resource, b"", Scope::Prefix, Access::Read);
-        }
+        rules.add(Resource::Node, b"", Scope::Prefix, Access::Read);
+        rules.add_service(b"", Scope::Prefix, Access::Read, None);
         rules
     }
 
@@ -153,7 +180,7 @@ impl Rules {
     pub fn of_node(name: &str) -> Self {
         let mut rules = Self::default();
         rules.add(Resource::Node, name.as_bytes(), Scope::Exact, Access::Write);
-        rules.add(Resource::Service, b"", Scope::Prefix, Access::Read);
+        rules.add_service(b"", Scope::Prefix, Access::Read, None);
         rules
     }
 

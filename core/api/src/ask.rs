@@ -160,6 +160,7 @@ impl Ask<'_> {
             near: self.near().map(ToOwned::to_owned),
             filter: self.filter(rows)?,
             wan_addresses: self.has(wan::PARAMETER),
+            ..Selection::default()
         })
     }
 

@@ -45,6 +45,11 @@ impl<'a> Field<'a> {
         Self { value, owner: "", path: String::new() }
     }
 
+    /// The value as it is.
+    pub(crate) const fn raw(&self) -> &'a Value {
+        self.value
+    }
+
     /// Whether the value is `null`, which stands for the default.
     pub(crate) fn is_null(&self) -> bool {
         self.value.is_null()

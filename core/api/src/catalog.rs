@@ -1,20 +1,23 @@
 //! `/v1/catalog/*`: nodes and the services on them.
 
 pub(crate) mod definition;
+mod gateway;
 pub(crate) mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_base::id::Index;
 use tribune_state::catalog::{Command, Topic};
+use tribune_state::mesh::Route;
 use tribune_state::{
-    self as state, Instance, Node, NodeServices, Reader, Service, ServiceAddress, Weights,
+    self as state, Instance, Node, NodeServices, Reader, Service, ServiceAddress, Snapshot, Weights,
 };
 
 use crate::ask::Ask;
 use crate::body;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
-use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
+use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
 use crate::filter::Rows;
 use crate::http::Method::{Get, Put};
 use crate::json::{Json, Map, Or, Raw, Render, object};
@@ -24,7 +27,11 @@ use crate::wan::{self, Translate};
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/catalog/nodes", |ask| ask.read(Query::Nodes(ask.selection(Rows::Nodes)?))),
     (Get, "/v1/catalog/services", |ask| ask.read(Query::Services(ask.selection(Rows::Instances)?))),
-    (Get, "/v1/catalog/service/", service),
+    (Get, "/v1/catalog/service/", |ask| service(ask, Route::Direct)),
+    (Get, "/v1/catalog/connect/", |ask| service(ask, Route::Connect)),
+    (Get, "/v1/catalog/gateway-services/", |ask| {
+        ask.read(Query::Gateway(ask.name("Missing gateway name")?))
+    }),
     (Get, "/v1/catalog/node/", |ask| {
         let node = ask.name("Missing node name")?;
         ask.read(Query::Node { node, selection: ask.selection(Rows::Services)? })
@@ -56,6 +63,8 @@ pub enum Query {
         /// Which instances.
         selection: Selection,
     },
+    /// The services behind the gateway with this name.
+    Gateway(String),
     /// A node and its services, as an object by id.
     Node {
         /// The name of the node, its id, or the beginning of its id.
@@ -78,9 +87,17 @@ impl Evaluate for Query {
             Self::Nodes(_) => Topic::Nodes.into(),
             Self::Services(selection) if selection.filter.is_some() => Topic::All.into(),
             Self::Services(selection) => selection.topic(Topic::Services),
+            Self::Gateway(_) => Topic::All.into(),
+            Self::Service { selection, .. } if selection.route != Route::Direct => {
+                Topic::All.into()
+            }
             Self::Service { service, .. } => Topic::service(service).into(),
             Self::Node { node, .. } | Self::NodeServices { node, .. } => node_topic(node).into(),
         }
+    }
+
+    fn index(&self, snapshot: &Snapshot) -> Index {
+        catalog_index(&self.topic(), snapshot)
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
@@ -96,8 +113,14 @@ impl Evaluate for Query {
                 Json::of(&cx.snapshot.services().1)
             }
             Self::Services(selection) => Json::of(&services(selection, cx.snapshot)),
+            Self::Gateway(name) => Json::of(&gateway::services(name, cx.snapshot)),
             Self::Service { service, tags, selection } => {
-                let (_, mut instances) = cx.snapshot.service(service);
+                let mut instances = if selection.route == Route::Direct {
+                    cx.snapshot.service(service).1
+                } else {
+                    let found = cx.snapshot.routed(service, selection.route).into_iter();
+                    found.map(|it| Instance { node: it.node, service: it.service }).collect()
+                };
                 instances.retain(|it| {
                     has_tags(it.service, tags)
                         && selection.has_node(it.node)
@@ -135,7 +158,7 @@ object! { Node, it =>
 }
 
 object! { Service, it =>
-    "Kind"?: it.kind,
+    "Kind"?: *it.kind,
     "ID": it.id,
     "Service": it.name,
     "Tags": it.tags,
@@ -145,8 +168,8 @@ object! { Service, it =>
     "Port": it.port,
     "Weights": it.weights,
     "EnableTagOverride": it.enable_tag_override,
-    "Proxy": Raw(NO_PROXY),
-    "Connect": Raw("{}"),
+    "Proxy": proxy(it),
+    "Connect": Or(connect(it), "{}"),
     "CreateIndex": it.create,
     "ModifyIndex": it.modify,
 }
@@ -158,7 +181,7 @@ object! { Instance<'_>, it =>
     "Datacenter": it.node.datacenter,
     "TaggedAddresses": it.node.tagged_addresses,
     "NodeMeta": it.node.meta,
-    "ServiceKind": it.service.kind,
+    "ServiceKind": *it.service.kind,
     "ServiceID": it.service.id,
     "ServiceName": it.service.name,
     "ServiceTags": it.service.tags,
@@ -168,8 +191,8 @@ object! { Instance<'_>, it =>
     "ServiceMeta": Or(it.service.meta.as_ref(), "{}"),
     "ServicePort": it.service.port,
     "ServiceEnableTagOverride": it.service.enable_tag_override,
-    "ServiceProxy": Raw(NO_PROXY),
-    "ServiceConnect": Raw("{}"),
+    "ServiceProxy": proxy(it.service),
+    "ServiceConnect": Or(connect(it.service), "{}"),
     "CreateIndex": it.service.create,
     "ModifyIndex": it.service.modify,
 }
@@ -192,12 +215,23 @@ impl Translate for ById<'_> {
     }
 }
 
+/// The field `Proxy` of a service.
+pub(crate) fn proxy(service: &Service) -> Raw<&str> {
+    Raw(service.mesh.as_ref().and_then(|it| it.proxy.as_deref()).unwrap_or(NO_PROXY))
+}
+
+/// The field `Connect` of a service, unless it is empty.
+pub(crate) fn connect(service: &Service) -> Option<Raw<&str>> {
+    service.mesh.as_ref()?.native.then_some(Raw(r#"{"Native":true}"#))
+}
+
 /// The service mesh settings of a service outside any service mesh.
 const NO_PROXY: &str = r#"{"MeshGateway":{},"Expose":{}}"#;
 
-fn service(ask: &Ask<'_>) -> Result<Plan, Error> {
+fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {
     let (service, tags) = (ask.name("Missing service name")?, ask.tags());
-    ask.read(Query::Service { service, tags, selection: ask.selection(Rows::Instances)? })
+    let selection = Selection { route, ..ask.selection(Rows::Instances)? };
+    ask.read(Query::Service { service, tags, selection })
 }
 
 fn register(ask: &Ask<'_>) -> Result<Plan, Error> {

@@ -68,6 +68,8 @@ modules! {
     query PreparedQuery,
     session Session,
     coordinate Coordinate,
+    config Config,
+    connect Intention,
     changes Changes,
     history History,
     operator Operator,
@@ -235,14 +237,9 @@ fn redirect(path: String, query: &str) -> Response {
 
 /// Endpoints of the original that this release does not have, with everything below them.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("/v1/config", "configuration entries are"),
-    ("/v1/connect", "the service mesh is"),
-    ("/v1/agent/connect", "the service mesh is"),
-    ("/v1/discovery-chain", "the service mesh is"),
-    ("/v1/health/connect", "the service mesh is"),
-    ("/v1/health/ingress", "the service mesh is"),
-    ("/v1/catalog/connect", "the service mesh is"),
-    ("/v1/catalog/gateway-services", "the service mesh is"),
+    ("/v1/connect", "the data plane of the service mesh is"),
+    ("/v1/agent/connect", "the data plane of the service mesh is"),
+    ("/v1/discovery-chain", "the data plane of the service mesh is"),
     ("/v1/peering", "peering is"),
     ("/v1/peerings", "peering is"),
     ("/debug/pprof", "profiles in the format of Go are"),

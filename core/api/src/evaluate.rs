@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use tribune_base::id::Index;
+use tribune_state::mesh::{self, Route};
 use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
 
 use crate::coordinate::Coordinates;
 use crate::endpoint::Query;
 use crate::error::Error;
 use crate::filter::{Filter, Row};
-use crate::http::{Content, Response};
+use crate::http::{Content, MASS_FAILURE, Response};
 use crate::json::Json;
 use crate::plan::Context;
 use crate::pretty;
@@ -74,6 +75,7 @@ pub(crate) struct Answer {
     body: Bytes,
     index: Option<Index>,
     next: Option<String>,
+    header: Option<Header>,
 }
 
 /// The answer to a [`Query`].
@@ -89,7 +91,12 @@ pub struct Evaluation {
     pub body: Bytes,
     /// The parameters for the next piece of the body, as in [`Response::next`].
     pub next: Option<String>,
+    /// A further header of the response.
+    pub header: Option<Header>,
 }
+
+/// The name and the value of a header.
+type Header = &'static (&'static str, &'static str);
 
 /// Which rows of a list the client wants, and in which order.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -102,12 +109,14 @@ pub struct Selection {
     pub filter: Option<Filter>,
     /// Show the addresses for other datacenters, where nodes and services have such.
     pub wan_addresses: bool,
+    /// Whether to list the instances of a service, or its proxies or gateways.
+    pub route: Route,
 }
 
 impl Answer {
     /// An answer that is not JSON.
     pub(crate) const fn new(content: Content, body: Bytes) -> Self {
-        Self { status: 200, content, body, index: None, next: None }
+        Self { status: 200, content, body, index: None, next: None, header: None }
     }
 
     /// The answer if there is no such row, where the original has no error message: status 404
@@ -134,6 +143,14 @@ impl Answer {
     /// [`Evaluate::index`].
     pub(crate) const fn at(mut self, index: Index) -> Self {
         self.index = Some(index);
+        self
+    }
+
+    /// Adds a header if `service` has a mass failure.
+    pub(crate) fn about(mut self, service: &str, rows: Reader<'_>) -> Self {
+        self.header = rows
+            .mass_failure(service)
+            .map(|it| if it.keeps { &(MASS_FAILURE, "keep") } else { &(MASS_FAILURE, "report") });
         self
     }
 
@@ -190,9 +207,9 @@ impl Query {
             Ok(answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
-                let (status, next) = (answer.status, answer.next.clone());
+                let (status, next, header) = (answer.status, answer.next.clone(), answer.header);
                 let (content, body) = answer.finish(pretty);
-                Evaluation { index, status, content, body, next }
+                Evaluation { index, status, content, body, next, header }
             }
             Err(error) => {
                 let Response { status, content, body, .. } = error.into();
@@ -202,6 +219,7 @@ impl Query {
                     content,
                     body,
                     next: None,
+                    header: None,
                 }
             }
         }
@@ -234,6 +252,13 @@ impl Selection {
     pub(crate) fn topic(&self, topic: catalog::Topic) -> Topic {
         if self.node_meta.is_empty() { topic.into() } else { catalog::Topic::All.into() }
     }
+}
+
+/// The index of a query to the catalog. If it joins all rows, it may also depend on the entries of gateways.
+pub(crate) fn catalog_index(topic: &Topic, snapshot: &Snapshot) -> Index {
+    let index = snapshot.index_of(topic);
+    let joins = matches!(topic, Topic::Catalog(catalog::Topic::All));
+    if joins { index.max(snapshot.index_of(&mesh::Topic.into())) } else { index }
 }
 
 /// The node name that stands for the agent that received the request.

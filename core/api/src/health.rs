@@ -1,12 +1,14 @@
 //! `/v1/health/*`: checks, and the instances of services with their checks.
 
-use tribune_state::{Check, HealthInstance, Status, Topic, catalog};
+use tribune_base::id::Index;
+use tribune_state::mesh::Route;
+use tribune_state::{Check, HealthInstance, Snapshot, Status, Topic, catalog};
 
 use crate::ask::{self, Ask};
 use crate::catalog::has_tags;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
-use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
+use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
 use crate::filter::Rows;
 use crate::http::Method::Get;
 use crate::json::{Json, Or, object};
@@ -14,7 +16,9 @@ use crate::plan::Plan;
 use crate::wan;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/health/service/", service),
+    (Get, "/v1/health/service/", |ask| service(ask, Route::Direct)),
+    (Get, "/v1/health/connect/", |ask| service(ask, Route::Connect)),
+    (Get, "/v1/health/ingress/", |ask| service(ask, Route::Ingress)),
     (Get, "/v1/health/checks/", |ask| {
         let service = ask.name("Missing service name")?;
         ask.read(Query::OfService { service, selection: ask.selection(Rows::Checks)? })
@@ -69,6 +73,9 @@ pub enum Query {
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
         match self {
+            Self::Service { selection, .. } if selection.route != Route::Direct => {
+                catalog::Topic::All.into()
+            }
             Self::Service { service, .. } => catalog::Topic::health(service).into(),
             Self::OfService { service, selection } => {
                 selection.topic(catalog::Topic::service_checks(service))
@@ -80,10 +87,14 @@ impl Evaluate for Query {
         }
     }
 
+    fn index(&self, snapshot: &Snapshot) -> Index {
+        catalog_index(&self.topic(), snapshot)
+    }
+
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let (mut checks, selection) = match self {
             Self::Service { service, tags, passing, selection } => {
-                return Ok(instances(service, tags, *passing, selection, cx).into());
+                return Ok(instances(service, tags, *passing, selection, cx));
             }
             Self::OfService { service, selection } => {
                 (cx.snapshot.service_checks(service).1, selection)
@@ -119,9 +130,10 @@ object! { Check, it =>
     "ModifyIndex": it.modify,
 }
 
-fn service(ask: &Ask<'_>) -> Result<Plan, Error> {
+fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {
     let service = ask.name("Missing service name")?;
-    let (tags, selection) = (ask.tags(), ask.selection(Rows::HealthInstances)?);
+    let (tags, selection) =
+        (ask.tags(), Selection { route, ..ask.selection(Rows::HealthInstances)? });
     ask.read(Query::Service { service, tags, passing: passing(ask)?, selection })
 }
 
@@ -153,11 +165,11 @@ fn instances(
     passing: bool,
     selection: &Selection,
     cx: &QueryContext<'_>,
-) -> Json {
-    let (_, mut instances) = cx.snapshot.health_service(service);
-    instances.retain(|it| is_wanted(it, tags, passing, selection));
+) -> Answer {
+    let mut instances = cx.snapshot.routed(service, selection.route);
+    instances.retain(|it| is_wanted(it, tags, passing && !cx.snapshot.is_kept(it), selection));
     selection.sort(&mut instances, cx, |it| &it.node.name);
-    wan::render(&instances, selection.wan_addresses)
+    Answer::from(wan::render(&instances, selection.wan_addresses)).about(service, cx.snapshot)
 }
 
 fn in_state<'a>(state: &str, cx: &QueryContext<'a>) -> Vec<&'a Check> {

@@ -329,11 +329,12 @@ impl Response {
 
 /// The headers that responses have besides those of [`ReadMeta`]. Agents omit others when they
 /// forward a response.
-const HEADERS: [&str; 8] = [
+const HEADERS: [&str; 9] = [
     "Allow",
     "Cache-Control",
     "Location",
     "Retry-After",
+    MASS_FAILURE,
     "X-Consul-ContentHash",
     "X-Consul-Reason",
     "X-Consul-Index",
@@ -342,6 +343,9 @@ const HEADERS: [&str; 8] = [
 
 /// The number of an acquisition of a lock. Later acquisitions of the same key have greater ones.
 pub(crate) const FENCING_TOKEN: &str = "X-Fencing-Token";
+
+/// Most instances of the service have failed together. The value says whether the answer still has them.
+pub(crate) const MASS_FAILURE: &str = "X-Mass-Failure";
 
 /// Decodes the status, and refuses numbers that are not an HTTP status.
 fn decode_status<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<u16, DecodeError> {

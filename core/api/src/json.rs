@@ -297,6 +297,12 @@ impl<K: Render, V: Render> Render for BTreeMap<K, V> {
     }
 }
 
+impl Render for serde_json::Value {
+    fn render(&self, json: &mut Json) {
+        json.raw(&self.to_string());
+    }
+}
+
 impl Render for bool {
     fn render(&self, json: &mut Json) {
         json.raw(if *self { "true" } else { "false" });

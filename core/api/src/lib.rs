@@ -63,6 +63,8 @@ mod ask;
 mod body;
 pub mod catalog;
 pub mod changes;
+pub mod config;
+pub mod connect;
 pub mod coordinate;
 pub mod diagnosis;
 pub mod dns;

@@ -6,7 +6,8 @@ use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::time::Duration;
 use tribune_state::kv_history::Rule;
 use tribune_state::{
-    Author, Command, Entry, Outcome, Reply, Snapshot, combine, prepared_query, session,
+    Author, Command, Entry, Outcome, Reply, Snapshot, combine, mass_failure, mesh, prepared_query,
+    session,
 };
 
 use crate::agent::AgentCall;
@@ -59,6 +60,10 @@ pub struct Context {
     pub dashboard_url: Option<String>,
     /// How many changes of health the servers keep for the web interface.
     pub health_history_max: u32,
+    /// The settings for mass failures that this server sets when it leads. `None`: they are not detected.
+    pub mass_failure: Option<mass_failure::Settings>,
+    /// The configuration entries that this server creates when it leads, unless they exist.
+    pub config_entries: Vec<mesh::ConfigEntry>,
     /// The rules for the history of keys that this server sets when it leads. `None`: it keeps those of the
     /// cluster.
     pub kv_history: Option<Vec<Rule>>,
@@ -156,6 +161,8 @@ pub enum WriteAnswer {
     /// As `Bool`. If it is `true`, a header contains the fencing token of the lock: the index of the log
     /// entry.
     Lock,
+    /// `{}`.
+    EmptyObject,
     /// No body.
     Empty,
     /// The rows that a transaction has read or written, or the errors of its operations.
@@ -253,6 +260,8 @@ impl Context {
             coordinates: true,
             domain: "consul".to_owned(),
             dashboard_url: None,
+            mass_failure: None,
+            config_entries: Vec::new(),
             health_history_max: tribune_state::history::HEALTH_MAX,
             kv_history: None,
         }
@@ -293,6 +302,8 @@ impl Write {
         *id = draw();
         if let Command::PreparedQuery(prepared_query::Command::Create(query)) = command {
             query.id = *id;
+        } else if let Command::Mesh(mesh::Command::CreateIntention(intention)) = command {
+            intention.id = *id;
         } else if let Command::Session(session::Command::Create(session)) = command {
             session.id = SessionId(*id);
         }
@@ -312,6 +323,7 @@ impl WriteAnswer {
         match self {
             Self::Lock => lock_response(done.then_some(index), pretty),
             Self::Bool => Json::of(&done).response(pretty),
+            Self::EmptyObject => Response::json(200, "{}"),
             Self::Id(id) => Json::of(&object! { "ID": id }).response(pretty),
             Self::Empty | Self::Txn => Response::empty(200),
             Self::Form(form) => form.response(done, index),

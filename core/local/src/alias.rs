@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use tribune_state::Status;
+use tribune_base::secret::Secret;
+use tribune_base::time::Duration;
+use tribune_state::{Check, Status};
 
 use crate::check::CheckSource;
+use crate::definition::{CheckDefinition, CheckKind, CheckSpec};
 use crate::output::CheckOutcome;
 use crate::table::Tables;
 
@@ -14,10 +17,9 @@ use crate::table::Tables;
 /// of an alias counted instead, two aliases of each other would stay critical forever.
 pub(crate) fn outcome(tables: &Tables, service: &str) -> CheckOutcome {
     if !service.is_empty() && !tables.services.contains_key(service) {
-        let output = format!("Service {service} could not be found on node {}", tables.node.name);
-        return CheckOutcome { status: Status::Critical, output };
+        return missing(&tables.node.name, service);
     }
-    let mut worst = None;
+    let mut found = Vec::new();
     let mut waiting = vec![service];
     let mut seen = BTreeSet::from([service]);
     while let Some(target) = waiting.pop() {
@@ -28,19 +30,38 @@ pub(crate) fn outcome(tables: &Tables, service: &str) -> CheckOutcome {
                 }
                 continue;
             }
-            if worst.is_none_or(|(status, _)| status < check.row.status) {
-                worst = Some((check.row.status, check));
-            }
+            found.push(&check.row);
         }
     }
-    let (status, output) = match worst {
+    worst(&found)
+}
+
+/// The result of an alias check whose target has these checks.
+pub fn worst(checks: &[&Check]) -> CheckOutcome {
+    let (status, output) = match checks.iter().rev().max_by_key(|it| it.status) {
         None => (Status::Passing, "No checks found.".to_owned()),
-        Some((Status::Passing, _)) => (Status::Passing, "All checks passing.".to_owned()),
-        Some((status, check)) => {
-            let output =
-                format!("Aliased check {:?} failing: {}", check.row.name, check.row.output);
-            (status, output)
-        }
+        Some(it) if it.status == Status::Passing => (it.status, "All checks passing.".to_owned()),
+        Some(it) => (it.status, format!("Aliased check {:?} failing: {}", it.name, it.output)),
     };
     CheckOutcome { status, output }
 }
+
+/// The result of an alias check whose target does not exist.
+pub fn missing(node: &str, service: &str) -> CheckOutcome {
+    let output = match service {
+        "" => format!("Node {node} could not be found"),
+        _ => format!("Service {service} could not be found on node {node}"),
+    };
+    CheckOutcome { status: Status::Critical, output }
+}
+
+/// An alias of another node, which reads the catalog at intervals.
+pub(crate) fn remote(definition: &CheckDefinition) -> CheckKind {
+    let CheckDefinition { alias_node: node, alias_service: service, token, interval, .. } =
+        definition.clone();
+    let spec = CheckSpec::Alias { node, service, token: Secret(token) };
+    let interval = if interval.is_zero() { REMOTE_INTERVAL } else { interval };
+    CheckKind::Probe { timeout: spec.timeout(), spec, interval }
+}
+
+const REMOTE_INTERVAL: Duration = Duration::from_secs(3);

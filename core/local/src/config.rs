@@ -1,6 +1,7 @@
 //! The configuration of local services and checks.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
@@ -43,6 +44,10 @@ pub struct Config {
     /// Whether registrations are written to files. Off in development mode.
     pub persist: bool,
 
+    /// The ports for sidecars that name none.
+    pub sidecar_ports: RangeInclusive<u16>,
+    /// Whether this agent runs the checks of external nodes while it is the leader.
+    pub external_checks: bool,
     /// The maximum number of services.
     pub service_count_max: usize,
     /// The maximum number of checks.
@@ -80,6 +85,8 @@ impl Config {
             sync_interval: Duration::from_secs(60),
             sync_retry: Duration::from_secs(15),
             persist: true,
+            sidecar_ports: 21_000..=21_255,
+            external_checks: false,
             service_count_max: 10_000,
             check_count_max: 20_000,
             sync_batch_max: 128,

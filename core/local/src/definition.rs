@@ -6,6 +6,8 @@
 
 mod check;
 mod decode;
+pub mod mesh;
+mod shape;
 mod write;
 
 use std::collections::BTreeMap;
@@ -17,6 +19,8 @@ use serde_json::Value;
 pub use check::{CheckDefinition, CheckKind, CheckSpec, InvalidCheck, Tls, Unsupported};
 use decode::Field;
 pub use decode::{DecodeError, UnknownFields, parse};
+pub use mesh::MeshDefinition;
+pub use shape::Shape;
 
 /// The definition of a service instance.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
@@ -46,9 +50,8 @@ pub struct ServiceDefinition {
     /// The check in `Check`, then those in `Checks`. Each is persisted in its own file.
     #[serde(skip)]
     pub checks: Vec<CheckDefinition>,
-    /// Whether the definition asks for a proxy or a sidecar, which this agent does not support.
-    #[serde(skip)]
-    pub connect: bool,
+    #[serde(flatten)]
+    pub mesh: MeshDefinition,
     #[serde(skip)]
     pub token: String,
 }
@@ -89,8 +92,8 @@ pub enum InvalidService {
     CheckStatus,
     #[error("Invalid check: {0}")]
     Check(#[from] InvalidCheck),
-    #[error("Connect is not supported by this agent")]
-    Connect,
+    #[error("{0}")]
+    Mesh(&'static str),
 }
 
 /// The reason why metadata is invalid.
@@ -148,6 +151,7 @@ impl ServiceDefinition {
                 _ => service.decode_field(name, field, policy)?,
             }
         }
+        service.mesh.complete_upstreams();
         service.checks = single;
         service.checks.append(&mut several);
         Ok(service)
@@ -173,9 +177,12 @@ impl ServiceDefinition {
             "token" => self.token = field.string()?,
             // Tribune has only the default namespace and the default partition.
             "namespace" | "partition" if is_default_name(field.value) => {}
+            "connect" => self.mesh.read_connect(field.value, policy)?,
+            "proxy" => self.mesh.read_proxy(field.value, policy)?,
+            "issidecar" if policy == UnknownFields::Skipped => {
+                self.mesh.is_sidecar = field.bool()?;
+            }
             // Some clients send empty values for features that they do not use.
-            "connect" => self.connect |= !is_vacant(field.value) || has_sidecar(field.value),
-            "proxy" => self.connect |= !is_vacant(field.value),
             "locality" if is_vacant(field.value) => {}
             _ => decode::unknown(name, policy)?,
         }
@@ -203,6 +210,7 @@ impl ServiceDefinition {
         if let Some(port) = ports.into_iter().find(|it| !(0..=65_535).contains(it)) {
             return Err(InvalidService::Port(port));
         }
+        self.mesh.validate(&self.kind, self.port)?;
         validate_meta(&self.meta, ReservedKeys::Refused)?;
         for check in &self.checks {
             check.kind(0)?;
@@ -384,14 +392,6 @@ fn is_vacant(value: &Value) -> bool {
         Value::Array(it) => it.iter().all(is_vacant),
         Value::Object(it) => it.values().all(is_vacant),
     }
-}
-
-/// Whether `connect` asks for a sidecar. An empty definition asks for one with the default settings.
-fn has_sidecar(connect: &Value) -> bool {
-    let is_sidecar = |(name, value): (&String, &Value)| {
-        decode::normalized(name) == "sidecarservice" && !value.is_null()
-    };
-    as_items(connect).iter().filter_map(Value::as_object).any(|it| it.iter().any(is_sidecar))
 }
 
 /// The maximum number of metadata pairs of a node or service.

@@ -32,9 +32,10 @@
 
 #![forbid(unsafe_code)]
 
+pub mod alias;
 pub mod definition;
+pub mod external;
 
-mod alias;
 mod check;
 mod config;
 mod maintenance;

@@ -151,7 +151,8 @@ pub(crate) fn service_row(definition: &ServiceDefinition) -> Service {
         port: definition.port,
         weights: weights.unwrap_or_default(),
         enable_tag_override: definition.enable_tag_override,
-        kind: definition.kind.clone(),
+        kind: definition.kind.as_str().into(),
+        mesh: definition.mesh.row(&definition.kind),
         ..Service::default()
     }
 }

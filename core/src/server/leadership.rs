@@ -4,6 +4,7 @@ mod autopilot;
 mod catalog;
 mod configuration;
 mod expiry;
+mod health;
 mod kv_replication;
 mod tombstone;
 
@@ -12,9 +13,10 @@ use tribune_api::replication;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
 use tribune_gossip::MemberEvent;
+use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
 use tribune_state::{
-    Autopilot as Settings, Entry, Permit, autopilot as settings, history, kv_history,
+    Autopilot as Settings, Entry, Permit, autopilot as settings, history, kv_history, mesh,
 };
 
 use super::consensus::{Consensus, LeaderClock};
@@ -30,6 +32,7 @@ use autopilot::{Autopilot, Decision};
 use catalog::CatalogSync;
 use configuration::ServerChanges;
 use expiry::Expiry;
+use health::Health;
 use kv_replication::KvReplication;
 use tombstone::Tombstones;
 
@@ -37,6 +40,7 @@ use tombstone::Tombstones;
 #[derive(Debug)]
 pub(crate) struct Leadership {
     expiry: Expiry,
+    health: Health,
     tombstones: Tombstones,
     autopilot: Autopilot,
     configuration: ServerChanges,
@@ -85,6 +89,7 @@ impl Leadership {
         let heartbeat_interval = consensus.raft().config().heartbeat_interval;
         Self {
             expiry: Expiry::new(replica.view(), clock, now),
+            health: Health::new(cx, consensus.raft().term()),
             tombstones: Tombstones::new(now),
             autopilot: Autopilot::new(now, heartbeat_interval),
             configuration: ServerChanges::new(now),
@@ -96,6 +101,12 @@ impl Leadership {
     /// Registers the members, and stores the settings of this leader that the state lacks.
     pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
         self.catalog.begin(leader);
+        Health::begin(leader);
+        for entry in leader.cx.config().context.config_entries.clone() {
+            // This fails only if the server no longer leads. The next leader then stores its own.
+            _ = leader
+                .propose(mesh::Command::SetEntry { entry: entry.into(), cas: Some(Index(0)) });
+        }
         let settings = leader.cx.config().autopilot.clone();
         let (_, row) = leader.replica.view().all().autopilot();
         if row.is_none() && settings != Settings::default() {
@@ -117,6 +128,7 @@ impl Leadership {
     /// Executes the duties that are due.
     pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
         self.expiry.handle_timeout(leader);
+        self.health.handle_timeout(leader);
         self.tombstones.handle_timeout(leader);
         self.run_autopilot(leader);
         self.catalog.handle_timeout(leader);
@@ -125,6 +137,7 @@ impl Leadership {
 
     pub(super) fn poll_timeout(&self) -> Instant {
         let duties = self.expiry.poll_timeout().min(self.tombstones.poll_timeout());
+        let duties = duties.min(self.health.poll_timeout());
         let duties = duties.min(self.autopilot.poll_timeout()).min(self.catalog.poll_timeout());
         duties.min(self.replication.poll_timeout())
     }
@@ -140,6 +153,7 @@ impl Leadership {
             self.update_configuration(leader);
             self.compare_members_at(leader.cx.now());
         }
+        self.health.on_applied(leader);
         self.expiry.schedule(leader.replica.view());
         self.replication.advance(leader);
         if has_configuration || has_new_term {
@@ -150,6 +164,16 @@ impl Leadership {
     /// Compares the servers in the pool with the Raft configuration.
     pub(super) fn update_configuration(&mut self, leader: &mut LeaderContext<'_>) {
         self.configuration.update(leader);
+    }
+
+    /// The check of an external node has run.
+    pub(super) fn checked(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        run: RunId,
+        outcome: &CheckOutcome,
+    ) {
+        self.health.checked(leader, run, outcome);
     }
 
     /// A member of this datacenter has changed.

@@ -37,7 +37,7 @@ pub use self::read::{HealthInstance, Instance, NodeServices};
 pub use self::register::SERF_HEALTH;
 pub(crate) use self::restore::Record;
 pub use self::row::{
-    Check, Name, Node, Service, ServiceAddress, Status, StatusError, Weights, fold,
+    Check, Mesh, Name, Node, Service, ServiceAddress, Status, StatusError, Weights, fold,
 };
 use crate::outcome::{Outcome, Reply};
 use crate::table::{self, Snapshot, Tx};
@@ -227,6 +227,8 @@ pub(crate) struct Table {
     by_status: [Tree<(Name, Name), ()>; 4],
     node_addresses: Tree<(IpAddr, Name), ()>,
     service_addresses: Tree<(IpAddr, Name, Name), ()>,
+    /// The instances in the service mesh, by their destination, node and id.
+    destinations: Tree<(Name, Name, Name), ()>,
 
     changes: Changes,
 }

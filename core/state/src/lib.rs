@@ -24,6 +24,7 @@
 //!
 //! [`Store::apply`] executes log entries. [`table`] has the list of tables and the trait that they
 //! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`],
+//! [`mesh`] (configuration entries and intentions), [`mass_failure`],
 //! [`history`] (of health and leaders) and [`kv_history`] (of keys). [`txn`] has the operations of
 //! transactions, and [`restore`] those that restore a backup. [`watch`] parks blocking queries,
 //! [`change_log`] keeps the newest changes, and [`snapshot`] describes the format of snapshots.
@@ -57,6 +58,8 @@ pub mod entry;
 pub mod history;
 pub mod kv;
 pub mod kv_history;
+pub mod mass_failure;
+pub mod mesh;
 pub mod outcome;
 mod permit;
 pub mod prepared_query;

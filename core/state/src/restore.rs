@@ -78,11 +78,14 @@ pub enum Part {
     /// The settings of autopilot.
     #[n(4)]
     Autopilot,
+    /// Configuration entries and intentions.
+    #[n(9)]
+    Mesh,
 }
 
 /// A word is not the name of a [`Part`].
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("unknown part {0:?}: a backup has kv, catalog, query and autopilot")]
+#[error("unknown part {0:?}: a backup has kv, catalog, query, mesh and autopilot")]
 pub struct UnknownPart(String);
 
 /// No table reacts to uploads.
@@ -283,7 +286,7 @@ impl Upload {
 
 impl Part {
     /// All parts.
-    pub const ALL: [Self; 4] = [Self::Kv, Self::Catalog, Self::Query, Self::Autopilot];
+    pub const ALL: [Self; 5] = [Self::Kv, Self::Catalog, Self::Query, Self::Autopilot, Self::Mesh];
 
     /// Parses names that are separated by commas. `None` stands for all parts.
     ///
@@ -302,6 +305,7 @@ impl FromStr for Part {
         match name {
             "kv" => Ok(Self::Kv),
             "catalog" => Ok(Self::Catalog),
+            "mesh" => Ok(Self::Mesh),
             "query" => Ok(Self::Query),
             "autopilot" => Ok(Self::Autopilot),
             _ => Err(UnknownPart(name.to_owned())),

@@ -16,7 +16,7 @@ use crate::prepared_query::{Failover, PreparedQuery, ServiceQuery, Template};
 use crate::store::{Applied, Store};
 use crate::{
     Autopilot, Command, Entry, Session, Snapshot, Topic, autopilot, catalog, coordinate, history,
-    kv, prepared_query, session, txn,
+    kv, mesh, prepared_query, session, txn,
 };
 
 pub(crate) const NODES: [&str; 4] = ["n1", "n2", "N1", "n3"];
@@ -113,6 +113,8 @@ fn service() -> impl Strategy<Value = Service> {
                 meta,
                 port,
                 weights,
+                mesh: (port == 1)
+                    .then(|| catalog::Mesh { native: true, ..Default::default() }.into()),
                 ..Service::default()
             }
         },
@@ -240,6 +242,27 @@ fn query_command() -> impl Strategy<Value = prepared_query::Command> {
     ]
 }
 
+fn mesh_command() -> impl Strategy<Value = mesh::Command> {
+    use mesh::Command;
+    let cas = prop::option::of((0..3_u64).prop_map(Index));
+    (0..7_u8, 0..2_u128, "[aAb]", "[a*]", cas).prop_map(|(variant, id, name, other, cas)| {
+        let (id, source, destination) = (Uuid(id), name.clone(), other.clone());
+        let intention = mesh::Intention { id, source, destination, ..Default::default() }.into();
+        match variant {
+            0 => Command::SetEntry {
+                entry: mesh::ConfigEntry { name, json: other, ..Default::default() }.into(),
+                cas,
+            },
+            1 => Command::DeleteEntry { kind: String::new(), name, cas },
+            2 => Command::CreateIntention(intention),
+            3 => Command::UpdateIntention(intention),
+            4 => Command::DeleteIntention(id),
+            5 => Command::SetIntention(intention),
+            _ => Command::UnsetIntention { source: name, destination: other },
+        }
+    })
+}
+
 /// A node, service or check.
 fn row_name() -> impl Strategy<Value = catalog::RowName> {
     use catalog::RowName::{Check, Node, Service};
@@ -363,6 +386,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         4 => history_command().prop_map(Command::from).boxed(),
         1 => set_autopilot().prop_map(Command::from).boxed(),
         3 => query_command().prop_map(Command::from).boxed(),
+        3 => mesh_command().prop_map(Command::from).boxed(),
         6 => operation().prop_map(Command::from).boxed(),
         2 => (name(&NODES), -1.0..1.0).prop_map(|(node, height)| {
             let coordinate = Coordinate { height, ..Coordinate::default() }.into();
@@ -406,6 +430,7 @@ pub(crate) fn topics() -> Vec<Topic> {
     }
     topics.extend(catalog.into_iter().map(Topic::from));
     topics.push(kv_history::Topic.into());
+    topics.push(mesh::Topic.into());
     topics.push(session::Topic::All.into());
     topics.extend(NODES.map(|it| session::Topic::node(it).into()));
     topics.extend((1..5).map(|it| session::Topic::One(SessionId(Uuid(it << 64))).into()));
@@ -445,6 +470,8 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
         Topic::KvHistory(_) => format!("{:?}", state.kv_history),
         Topic::Coordinate(topic) => match *topic {},
         Topic::Restore(topic) => match *topic {},
+        Topic::Mesh(_) => format!("{:?}", state.mesh),
+        Topic::MassFailure(topic) => match *topic {},
         Topic::Txn(topic) => match *topic {},
         Topic::History(topic) => match *topic {},
     }

@@ -304,5 +304,7 @@ tables! {
     9 kv_history     KvHistory
     10 restore       Restore
     11 trust         Trust
+    12 mesh          Mesh
     13 history       History
+    14 mass_failure  MassFailure
 }

@@ -44,6 +44,7 @@ fn definition() -> Definition {
         alias_node: "node".into(),
         alias_service: "service".into(),
         ttl: Duration::from_nanos(1),
+        ..Definition::default()
     }
 }
 
@@ -260,6 +261,61 @@ fn snapshot() -> Vec<u8> {
     store.view().to_chunks().concat()
 }
 
+/// The commands and records of the service mesh and of mass failures.
+fn mesh_and_mass_failures(line: &mut impl FnMut(&str, &[u8])) {
+    use tribune_state::mass_failure::{self, Settings};
+    use tribune_state::mesh::{self, Command as Mesh};
+    let (a, b, cas) = (|| "a".to_owned(), || "b".to_owned(), Some(Index(0)));
+    let entry = mesh::ConfigEntry {
+        kind: a(),
+        name: b(),
+        json: "{}".into(),
+        services: vec![a()],
+        ..Default::default()
+    };
+    let intention = || {
+        Box::new(mesh::Intention {
+            source: a(),
+            destination: b(),
+            allows: true,
+            ..Default::default()
+        })
+    };
+    let [window, duration] = [30, 300].map(Duration::from_secs);
+    let settings = Settings { keeps: true, percent: 50, instances_min: 1, window, duration };
+    let mut proxy = registration();
+    proxy.services[0].mesh =
+        Some(catalog::Mesh { destination: a(), native: false, proxy: Some("{}".into()) }.into());
+    let definition = Definition {
+        tls_server_name: Some(a()),
+        tcp_use_tls: Some(true),
+        h2ping: Some(b()),
+        h2ping_use_tls: Some(false),
+        ..Definition::default()
+    };
+    (proxy.checks[0].status, proxy.checks[0].definition) =
+        (Status::Critical, Some(definition.into()));
+    let entries: [(_, Entry); _] = [
+        ("delete entry", Mesh::DeleteEntry { kind: a(), name: b(), cas }.into()),
+        ("set entry", Mesh::SetEntry { entry: entry.into(), cas }.into()),
+        ("create intention", Mesh::CreateIntention(intention()).into()),
+        ("update intention", Mesh::UpdateIntention(intention()).into()),
+        ("delete intention", Mesh::DeleteIntention(Uuid(1)).into()),
+        ("unset intention", Mesh::UnsetIntention { source: a(), destination: b() }.into()),
+        ("set intention", Mesh::SetIntention(intention()).into()),
+        ("configure mass failures", mass_failure::Command::Configure(Some(settings)).into()),
+        ("expire mass failures", mass_failure::Command::Expire.into()),
+        ("register proxy", catalog::Command::Register(proxy).into()),
+    ];
+    let mut store = Store::default();
+    store.apply(Index(1), &catalog::Command::Register(registration()).into());
+    for (name, entry) in entries {
+        line(name, &entry.encode());
+        store.apply(store.index().next(), &entry);
+    }
+    line("snapshot with mesh and mass failure", &store.view().to_chunks().concat());
+}
+
 /// The commands and records of the history of keys, with an author.
 fn history_of_keys(line: &mut impl FnMut(&str, &[u8])) {
     use kv_history::Command::{Configure, Expire, Rollback};
@@ -322,6 +378,7 @@ fn formats_keep_their_bytes() {
         line(name, &entry.encode());
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }
+    mesh_and_mass_failures(&mut line);
     history_of_keys(&mut line);
     restores(&mut line);
     line("atomic", &Entry { atomic: true, ..Vec::new().into() }.encode());

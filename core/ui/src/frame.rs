@@ -29,6 +29,8 @@ pub struct Frame<'a> {
     pub critical_services: usize,
     /// The number of nodes with a critical check.
     pub critical_nodes: usize,
+    /// The services of which most instances have failed together, and whether clients still get those.
+    pub mass_failures: Vec<(&'a str, bool)>,
     /// Whether the leader did not confirm that the page is up to date.
     pub is_unconfirmed: bool,
     /// Without a leader: when the state last changed.
@@ -168,6 +170,7 @@ impl Frame<'_> {
                     header.side { (self.navigation()) }
                     main #main tabindex="-1" {
                         @if self.is_unconfirmed { (self.unconfirmed()) }
+                        (self.mass_failure_note())
                         (content)
                     }
                 }
@@ -234,6 +237,28 @@ impl Frame<'_> {
                         "Servers that do not answer: " (self.failed_servers.join(", ")) ". "
                     }
                     a href=(self.links.section(Section::Cluster)) { "Servers" }
+                }
+            }
+        }
+    }
+
+    /// The note above the content while services have a mass failure.
+    fn mass_failure_note(&self) -> Markup {
+        let Some((_, are_kept)) = self.mass_failures.first() else { return html! {} };
+        let (named, others) = self.mass_failures.split_at(self.mass_failures.len().min(5));
+        html! {
+            p.note.crit role="status" {
+                span.s.crit aria-hidden="true" {}
+                span {
+                    b { "Mass failure. " } "Most instances of "
+                    @for (n, (name, _)) in named.iter().enumerate() {
+                        @if n != 0 { ", " }
+                        a href=(self.links.service(name)) { (name) }
+                    }
+                    @if !others.is_empty() { " and " (others.len()) " more" }
+                    " have failed together. "
+                    @if *are_kept { "Clients still get them, for a limited time." }
+                    @else { "Clients no longer get them." }
                 }
             }
         }

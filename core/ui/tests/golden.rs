@@ -137,6 +137,7 @@ fn frame(text: &str, section: Section) -> Frame<'_> {
         server: text,
         critical_services: 1,
         critical_nodes: 0,
+        mass_failures: Vec::new(),
         is_unconfirmed: false,
         last_change: AT,
         failed_servers: vec![text],

@@ -3,7 +3,9 @@
 //! [`run`] executes one check. `tribune_local` decides when to run it, and what its outcome means for a
 //! service.
 
+pub(crate) mod alias;
 mod http;
+mod http2;
 mod script;
 mod tcp;
 mod udp;
@@ -25,8 +27,24 @@ pub async fn run(connector: &Connector, spec: &CheckSpec, timeout: Duration) -> 
             tcp::run(connector, address, tls.as_ref(), timeout).await
         }
         CheckSpec::Udp { address } => udp::run(address, timeout).await,
+        CheckSpec::Grpc { target, tls } => {
+            http2::grpc(connector, target, tls.as_ref(), timeout).await
+        }
+        CheckSpec::H2Ping { address, tls } => {
+            http2::ping(connector, address, tls.as_ref(), timeout).await
+        }
+        CheckSpec::OsService { name } => os_service(name, timeout).await,
+        CheckSpec::Alias { .. } => unreachable!("the driver runs aliases, which need the agent"),
         CheckSpec::Script { args, output_max } => script::run(args, *output_max, timeout).await,
     }
+}
+
+/// Asks systemd whether a unit is active.
+async fn os_service(name: &str, timeout: Duration) -> CheckOutcome {
+    let args = ["systemctl", "is-active", "--", name].map(str::to_owned);
+    let CheckOutcome { status, output } = script::run(&args, 512, timeout).await;
+    let output = format!("OS service {name}: {}", output.trim());
+    if status == Status::Passing { passing(output) } else { critical(output) }
 }
 
 fn critical(output: String) -> CheckOutcome {

@@ -380,3 +380,52 @@ async fn a_check_does_not_wait_for_a_daemon_that_its_program_started() {
     let killed = run(&script(&["sh", "-c", &format!("kill {daemon}")]), TIMEOUT).await;
     assert_eq!(killed.status, Status::Passing, "{killed:?}");
 }
+
+/// Starts an HTTP/2 server for one connection. It answers a gRPC call about `db` with these statuses.
+async fn grpc_server(call_status: u16, serving_status: u8) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        let mut connection =
+            h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+        let Some(Ok((mut request, mut respond))) = connection.accept().await else { return };
+        tokio::spawn(async move { connection.accept().await });
+        assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
+        assert_eq!(request.body_mut().data().await.unwrap().unwrap(), "\0\0\0\0\x04\n\x02db");
+        let mut stream = respond.send_response(Default::default(), false).unwrap();
+        stream.send_data(vec![0, 0, 0, 0, 2, 8, serving_status].into(), false).unwrap();
+        let mut trailers = hyper::HeaderMap::new();
+        trailers.insert("grpc-status", call_status.into());
+        stream.send_trailers(trailers).unwrap();
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_grpc_check_passes_only_if_the_call_succeeds_and_the_service_serves() {
+    let cases = [
+        (0, 1, Status::Passing, "success"),
+        (0, 2, Status::Critical, "serving status: NOT_SERVING"),
+        (5, 1, Status::Critical, "the server does not know this service"),
+    ];
+    for (call_status, serving_status, status, text) in cases {
+        let target = grpc_server(call_status, serving_status).await + "/db";
+        let want = CheckOutcome { status, output: format!("gRPC check {target}: {text}") };
+        assert_eq!(run(&CheckSpec::Grpc { target, tls: None }, TIMEOUT).await, want);
+    }
+}
+
+#[tokio::test]
+async fn an_http2_ping_needs_an_acknowledgement() {
+    let ping = |address| CheckSpec::H2Ping { address, tls: None };
+    assert_eq!(run(&ping(grpc_server(0, 1).await), TIMEOUT).await.status, Status::Passing);
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let ping = ping(silent.local_addr().unwrap().to_string());
+    assert_eq!(run(&ping, Duration::from_millis(50)).await.status, Status::Critical);
+}
+
+#[tokio::test]
+async fn the_name_of_an_os_service_is_never_an_option() {
+    let spec = CheckSpec::OsService { name: "--version".into() };
+    assert_eq!(run(&spec, TIMEOUT).await.status, Status::Critical);
+}

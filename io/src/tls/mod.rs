@@ -64,6 +64,16 @@ impl Connector {
         address: &str,
         tls: Option<&Tls>,
     ) -> Result<(Stream, Peer), ConnectError> {
+        self.connect_for(address, tls, Vec::new()).await
+    }
+
+    /// Connects like [`connect`](Self::connect), and offers these `protocols` in the TLS handshake (RFC 7301).
+    pub(crate) async fn connect_for(
+        &self,
+        address: &str,
+        tls: Option<&Tls>,
+        protocols: Vec<Vec<u8>>,
+    ) -> Result<(Stream, Peer), ConnectError> {
         let (stream, peer) = dial::connect(address).await?;
         let Some(tls) = tls else { return Ok((Stream::Plain(stream), peer)) };
         let host = match tls.server_name.as_str() {
@@ -74,7 +84,8 @@ impl Connector {
         let name = name.map_err(|_| ConnectError::ServerName(host.to_owned()))?;
         let configs = self.configs.as_ref().unwrap_or(&SYSTEM);
         let config = if tls.skip_verify { &configs.unverified } else { &configs.verified };
-        let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
+        let connector = TlsConnector::from(Arc::clone(config));
+        let handshake = connector.with_alpn(protocols).connect(name, stream).await;
         let stream = handshake.map_err(|error| ConnectError::Tls(dial::explain(&error, host)))?;
         Ok((Stream::Tls(Box::new(stream)), peer))
     }

@@ -165,10 +165,12 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         meta: meta(config),
         datacenter: config.datacenter.clone(),
         script_checks: config.check.scripts,
+        sidecar_ports: config.catalog.sidecar_ports.clone(),
         output_max: config.check.output_max_size,
         discard_check_output: config.check.discard_output,
         check_update_interval: config.check.update_interval,
         persist: !config.dev,
+        external_checks: config.catalog.external_checks,
         ..tribune_local::Config::new(&config.node_name, id, &address)
     }
 }
@@ -194,6 +196,8 @@ pub(super) fn context(config: &Config) -> Context {
         coordinates: !config.disable_coordinates,
         domain: config.dns.domain.clone(),
         dashboard_url: config.ui.dashboard_url.clone(),
+        mass_failure: config.catalog.mass_failure,
+        config_entries: config.catalog.config_entries.clone(),
         health_history_max: config.limits.health_history,
         kv_history: config.kv_history.clone(),
         ..Context::new(&config.datacenter, &config.node_name)

@@ -5,12 +5,14 @@ mod action;
 mod agent;
 mod catalog;
 mod client;
+mod config;
 mod debug;
 mod elect;
 mod event;
 mod exec;
 mod force_leave;
 mod info;
+mod intention;
 mod join;
 mod keygen;
 mod keyring;
@@ -63,12 +65,18 @@ enum Command {
     /// List datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Catalog),
+    /// Write, read, list and delete configuration entries
+    #[command(subcommand)]
+    Config(config::Config),
     Debug(debug::Capture),
     Elect(elect::Elect),
     Event(event::Event),
     Exec(exec::Exec),
     ForceLeave(force_leave::ForceLeave),
     Info(info::Info),
+    /// Create, list, check and delete intentions
+    #[command(subcommand)]
+    Intention(intention::Intention),
     Join(join::Join),
     Keygen(keygen::Keygen),
     Keyring(keyring::Keyring),
@@ -158,12 +166,14 @@ impl Command {
             Self::Acl(command) => command.run(terminal),
             Self::Agent(command) => return command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
+            Self::Config(command) => command.run(terminal),
             Self::Debug(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
             Self::Event(command) => command.run(terminal),
             Self::Exec(command) => command.run(terminal),
             Self::ForceLeave(command) => command.run(terminal),
             Self::Info(command) => command.run(terminal),
+            Self::Intention(command) => command.run(terminal),
             Self::Join(command) => command.run(terminal),
             Self::Keygen(command) => command.run(terminal),
             Self::Keyring(command) => command.run(terminal),

@@ -28,9 +28,7 @@ fn nearest(parent: &Command, name: &str) -> Option<String> {
 
 /// Commands of the original that this release does not have.
 const UNAVAILABLE: &[&str] = &[
-    "tribune config",
     "tribune connect",
-    "tribune intention",
     "tribune operator usage",
     "tribune peering",
     "tribune resource",

@@ -18,23 +18,20 @@ impl Checker<'_> {
     pub(crate) fn try_definitions(&mut self, config: &Config) {
         let settings = tribune_local::Config {
             script_checks: config.check.scripts,
+            sidecar_ports: config.catalog.sidecar_ports.clone(),
             ..tribune_local::Config::new(&config.node_name, NodeId(Uuid(0)), "")
         };
         let mut local = LocalServices::new(settings, 0, Instant::START);
         let mut seen = BTreeSet::new();
         self.try_each(["service", "services"], |value| {
             let service = ServiceDefinition::from_value(value, UnknownFields::Refused)?;
-            let (id, connects) = (service.id().to_owned(), service.connect);
+            let id = service.id().to_owned();
             let done = local.register_service(Instant::START, service, Origin::Config, false);
             done.map_err(|error| InvalidDefinition::Refused(format!("{id:?}: {error}")))?;
             let is_second = !seen.insert(id.clone());
-            let warning = if is_second {
-                "defined more than once, and only the last definition counts. Give each instance an \
-                 `id` of its own: the default is the name"
-            } else {
-                "connect is not supported yet, the service runs without it"
-            };
-            Ok((is_second || connects).then(|| format!("service {id:?}: {warning}")))
+            let warning = "defined more than once, and only the last definition counts. Give each instance an \
+                 `id` of its own: the default is the name";
+            Ok(is_second.then(|| format!("service {id:?}: {warning}")))
         });
         self.try_each(["check", "checks"], |value| {
             let check = CheckDefinition::from_value(value, UnknownFields::Refused)?;

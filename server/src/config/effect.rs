@@ -109,7 +109,8 @@ const SECRET_WORDS: [&str; 8] =
     ["token", "secret", "password", "key", "encrypt", "circonus", "url", "options_json"];
 
 const SERVER_KEYS: &str = "autopilot. backup. kv_history kv_replication. raft_ performance.raft_multiplier \
-                           gossip_wan. serf_wan ports.serf_wan ports.server reconnect_timeout_wan limits.health_history";
+                           gossip_wan. serf_wan ports.serf_wan ports.server reconnect_timeout_wan limits.health_history \
+                           mass_failure. enable_external_checks config_entries.";
 
 /// Keys that have an effect only together with another one.
 const NEEDS: [(&str, &str); 3] = [
@@ -137,6 +138,7 @@ const REASONS: &[(&str, &str)] = &[
         "disable_update_check disable_anonymous_signature reporting cloud",
         "Tribune contacts no vendor",
     ),
+    ("cache", "cached answers are not refreshed in the background"),
     ("enable_debug", "`tribune debug` works without it"),
     ("log_sublevels", "log_level applies to all modules"),
     ("telemetry.prometheus_retention_time", "metrics for Prometheus are always available"),

@@ -14,6 +14,7 @@
 //! field. `agent/settings.rs` passes it on to the core. A key without an effect needs a reason in `effect.rs`.
 
 mod address;
+mod catalog;
 mod check;
 mod definition;
 mod effect;
@@ -28,6 +29,7 @@ mod section;
 mod source;
 mod telemetry;
 
+pub use catalog::Catalog;
 pub(crate) use effect::KeyUse;
 pub use host::Host;
 pub(crate) use key::{Kind, has_effect, kind_of};

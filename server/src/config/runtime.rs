@@ -116,6 +116,8 @@ pub struct Config {
     pub audit: Vec<SinkConfig>,
     /// Settings for all health checks.
     pub check: Check,
+    /// External nodes, mass failures and the service mesh.
+    pub catalog: super::Catalog,
 
     /// How long a blocking query waits if it does not specify a time.
     pub default_query_time: Duration,

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod backup;
+mod checks;
 mod cluster;
 mod dns;
 mod durability;

@@ -39,6 +39,7 @@ impl Model {
             Resource::Mesh | Resource::Peering => self.unnamed(Resource::Operator),
             Resource::Agent
             | Resource::Event
+            | Resource::Intention
             | Resource::Key
             | Resource::Keyring
             | Resource::Node

@@ -357,6 +357,11 @@ const METRICS: &[Metric] = &[
     ),
     Metric("state.kv_entries", "Keys.", Gauge(|it| Some(it.server()?.state.key_count() as f64))),
     Metric(
+        "state.mass_failures",
+        "Services of which most instances have failed together.",
+        Gauge(|it| Some(it.server()?.state.all().mass_failures().count() as f64)),
+    ),
+    Metric(
         "state.nodes",
         "Nodes in the catalog.",
         Gauge(|it| Some(it.server()?.state.node_count() as f64)),

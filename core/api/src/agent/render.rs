@@ -4,6 +4,7 @@ use tribune_base::hash::fnv1a;
 use tribune_state::{Check, Service};
 
 use super::Member;
+use crate::catalog::{connect, proxy};
 use crate::filter::{Filter, Row};
 use crate::json::{Json, Map, Or, object};
 
@@ -47,7 +48,7 @@ impl<'a> AgentService<'a> {
 }
 
 object! { AgentService<'_>, it =>
-    "Kind"?: it.service.kind,
+    "Kind"?: *it.service.kind,
     "ID": it.service.id,
     "Service": it.service.name,
     "Tags": it.service.tags,
@@ -58,6 +59,8 @@ object! { AgentService<'_>, it =>
     "Weights": it.service.weights,
     "EnableTagOverride": it.service.enable_tag_override,
     "ContentHash"?: it.hash,
+    "Proxy"?: (!it.service.kind.is_empty()).then(|| proxy(it.service)),
+    "Connect"?: connect(it.service),
 }
 
 // The protocol versions are those of the original that this release behaves like.

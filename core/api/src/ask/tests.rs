@@ -139,6 +139,7 @@ fn only_the_default_namespace_and_partition_are_accepted() {
 fn a_selection_contains_the_metadata_and_the_near_node() {
     let want = Selection {
         wan_addresses: false,
+        route: Default::default(),
         node_meta: vec![("a".into(), "b:c".into()), ("bare".into(), String::new())],
         near: Some("n1".into()),
         filter: None,

@@ -1,10 +1,10 @@
-//! How an external monitor runs a check. The catalog only stores it.
+//! How the leader or another monitor runs the check of an external node.
 
 use tribune_state::Definition;
 
 use crate::body::Field;
 use crate::error::Error;
-use crate::json::object;
+use crate::json::{Raw, object};
 
 /// Reads the definition in a registration; `None` if it is empty. Unknown fields are ignored,
 /// because only the monitor that registered them uses them.
@@ -33,6 +33,12 @@ pub(crate) fn read(field: &Field<'_>) -> Result<Option<Definition>, Error> {
             "aliasnode" => it.alias_node = field.string()?,
             "aliasservice" => it.alias_service = field.string()?,
             "ttl" => it.ttl = field.duration()?,
+            "h2pingusetls" => it.h2ping_use_tls = Some(field.bool()?),
+            _ if field.is_unset() => {}
+            "h2ping" => it.h2ping = Some(field.string()?),
+            "tlsservername" => it.tls_server_name = Some(field.string()?),
+            "tcpusetls" => it.tcp_use_tls = Some(field.bool()?),
+            "disableredirects" => it.disable_redirects = Some(field.bool()?),
             _ => {}
         }
         Ok(true)
@@ -58,6 +64,11 @@ object! { Definition, it =>
     "Shell"?: it.shell,
     "GRPC"?: it.grpc,
     "GRPCUseTLS"?: it.grpc_use_tls,
+    "H2PING"?: it.h2ping,
+    "H2PingUseTLS"?: it.h2ping_use_tls.map(|it| Raw(it.to_string())),
+    "TLSServerName"?: it.tls_server_name,
+    "TCPUseTLS"?: it.tcp_use_tls,
+    "DisableRedirects"?: it.disable_redirects,
     "AliasNode"?: it.alias_node,
     "AliasService"?: it.alias_service,
     "TTL"?: u64::try_from(it.ttl.as_nanos()).unwrap_or(u64::MAX),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tribune_base::id::{Index, NodeId, Uuid};
+use tribune_local::definition::{MeshDefinition, UnknownFields};
 use tribune_state::{
     Check, Deregistration, Registration, Service, ServiceAddress, Status, Weights,
 };
@@ -85,7 +86,7 @@ pub(super) fn deregister(body: &Value) -> Result<Addressed<Deregistration>, Erro
 }
 
 pub(crate) fn service(field: &Field<'_>) -> Result<Service, Error> {
-    let mut service = Service::default();
+    let (mut service, mut mesh) = (Service::default(), MeshDefinition::default());
     field.each("structs.NodeService", |name, field| {
         match name {
             "id" => service.id = field.string()?,
@@ -98,12 +99,11 @@ pub(crate) fn service(field: &Field<'_>) -> Result<Service, Error> {
             "weights" if field.is_null() => {}
             "weights" => service.weights = weights(field)?,
             "enabletagoverride" => service.enable_tag_override = field.bool()?,
-            "kind" => service.kind = field.string()?,
-            "proxy" | "connect" if !field.is_unset() => {
-                return Err(Error::bad("Connect is not supported: leave out Proxy and Connect"));
-            }
+            "kind" => service.kind = field.string()?.into(),
+            "proxy" => mesh.read_proxy(field.raw(), UnknownFields::Refused)?,
+            "connect" => mesh.read_connect(field.raw(), UnknownFields::Refused)?,
             // Clients send back what they read. The state computes these fields.
-            "proxy" | "connect" | "createindex" | "contenthash" | "datacenter" => {}
+            "createindex" | "contenthash" | "datacenter" => {}
             // Only transactions use it.
             "modifyindex" => service.modify = Index(field.uint("uint64")?),
             "socketpath" | "locality" => return Ok(field.is_unset()),
@@ -111,6 +111,8 @@ pub(crate) fn service(field: &Field<'_>) -> Result<Service, Error> {
         }
         Ok(true)
     })?;
+    mesh.validate(&service.kind, service.port).map_err(|it| Error::bad(it.to_string()))?;
+    service.mesh = mesh.row(&service.kind);
     Ok(service)
 }
 

@@ -1,6 +1,8 @@
 //! Aliases: names that are registered as the address of a node or an instance. They are followed
 //! within the zone.
 
+use tribune_state::mesh::Route;
+
 use super::host::{self, Target};
 use super::name::{self, Lookup, NameError};
 use super::zone::Zone;
@@ -52,7 +54,8 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     let wan_addresses = zone.config.wan_addresses;
     let (targets, ttl) = match parsed.lookup {
         Lookup::Service { name, tag } => {
-            let candidates = lookup::candidates(zone.snapshot, zone.config, name, tag);
+            let candidates =
+                lookup::candidates(zone.snapshot, zone.config, name, Route::Direct, tag);
             let addresses = candidates.iter().map(|it| {
                 host::of_service(it.service, kind, wan_addresses)
                     .unwrap_or_else(|| host::of_node(it.node, kind, wan_addresses))
@@ -67,6 +70,7 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
         Lookup::Address(address) => (address.map(Target::Ip).into_iter().collect(), 0),
         Lookup::Apex
         | Lookup::Inner
+        | Lookup::Mesh(..)
         | Lookup::Location { .. }
         | Lookup::PreparedQuery(_)
         | Lookup::Reverse(_) => (Vec::new(), 0),

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use tribune_base::rng::Rng;
+use tribune_state::mesh::Route;
 use tribune_state::{Node, OwnedInstance, Reader};
 
 use super::host::{self, Target};
@@ -90,6 +91,12 @@ fn below(
     answer: &mut Answer,
 ) -> bool {
     let known = parsed.datacenter.is_none_or(|it| it == zone.config.datacenter);
+    let of_service = |service, route, tag, rng: &mut Rng, answer: &mut Answer| {
+        let mut candidates = lookup::candidates(zone.snapshot, zone.config, service, route, tag);
+        rng.shuffle(&mut candidates);
+        let ttl = zone.config.service_ttl.of(service);
+        of_candidates(zone, question, name, &candidates, ttl, rng, answer)
+    };
     match parsed.lookup {
         // The name contains the address, so the datacenter does not matter.
         Lookup::Address(address) => {
@@ -106,11 +113,9 @@ fn below(
         Lookup::Apex | Lookup::Inner => true,
         Lookup::Location { .. } if !matches!(question.kind, RecordKind::Srv) => false,
         Lookup::Service { name: service, tag } | Lookup::Location { name: service, tag } => {
-            let mut candidates = lookup::candidates(zone.snapshot, zone.config, service, tag);
-            rng.shuffle(&mut candidates);
-            let ttl = zone.config.service_ttl.of(service);
-            of_candidates(zone, question, name, &candidates, ttl, rng, answer)
+            of_service(service, Route::Direct, tag, rng, answer)
         }
+        Lookup::Mesh(service, route) => of_service(service, route, None, rng, answer),
         Lookup::PreparedQuery(query) => of_query(zone, question, name, query, rng, answer),
         Lookup::Node(name) => {
             let (_, node) = zone.snapshot.node(name);

@@ -1,6 +1,7 @@
 //! The selection of instances for an answer.
 
 use tribune_base::bug;
+use tribune_state::mesh::Route;
 use tribune_state::{HealthInstance, Node, Reader, Service, Status, aggregate};
 
 use super::Config;
@@ -22,10 +23,18 @@ pub(super) fn candidates<'a>(
     snapshot: Reader<'a>,
     config: &Config,
     service: &str,
+    route: Route,
     tag: Option<&str>,
 ) -> Vec<Candidate<'a>> {
-    let (_, instances) = snapshot.health_service(service);
-    let candidates = instances.iter().map(Candidate::of);
+    let instances = snapshot.routed(service, route);
+    let candidates = instances.iter().map(|it| {
+        let candidate = Candidate::of(it);
+        if snapshot.is_kept(it) {
+            Candidate { status: Status::Passing, ..candidate }
+        } else {
+            candidate
+        }
+    });
     let tagged = |it: &Candidate<'_>| {
         tag.is_none_or(|tag| it.service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)))
     };

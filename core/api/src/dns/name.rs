@@ -4,11 +4,14 @@
 //!   [tag.]web.service[.dc1].consul      instances of a service; a tag may have dots
 //!   _web._tag.service[.dc1].consul      the same in the form of RFC 2782; `_tcp` stands for any tag
 //!   _web._tag[.dc1].consul              the same, for SRV records only
+//!   web.connect[.dc1].consul            the proxies of a service; `ingress`: its gateways
 //!   n1.node[.dc1].consul                a node; its name may have dots
 //!   0a000001.addr[.dc1].consul          an address, in hexadecimal
 //!   db.query[.dc1].consul               a prepared query; its name may have dots
 //!   1.0.0.10.in-addr.arpa               the reverse name of an address
 //! ```
+
+use tribune_state::mesh::Route;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -36,6 +39,8 @@ pub enum Lookup<'a> {
         /// Only instances that have this tag.
         tag: Option<&'a str>,
     },
+    /// The proxies or gateways of a service.
+    Mesh(&'a str, Route),
     /// A node.
     Node(&'a str),
     /// The address that the name contains. `None`: its length is wrong.
@@ -78,8 +83,9 @@ enum Kind {
     Node,
     Address,
     PreparedQuery,
-    /// The names of a service mesh, which this release does not have.
-    Mesh,
+    Mesh(Route),
+    /// The virtual addresses of a service mesh, which this release does not have.
+    Virtual,
 }
 
 /// Parses `name`, which is in lower case and without the last dot.
@@ -135,17 +141,18 @@ fn kind(label: &str) -> Option<Kind> {
         "node" => Kind::Node,
         "addr" => Kind::Address,
         "query" => Kind::PreparedQuery,
-        "connect" | "ingress" | "virtual" => Kind::Mesh,
+        "connect" => Kind::Mesh(Route::Connect),
+        "ingress" => Kind::Mesh(Route::Ingress),
+        "virtual" => Kind::Virtual,
         _ => return None,
     })
 }
 
 fn of_kind(kind: Kind, path: &str) -> Option<Lookup<'_>> {
     Some(match kind {
-        Kind::Mesh => return None,
-        Kind::Service | Kind::Node | Kind::Address | Kind::PreparedQuery if path.is_empty() => {
-            Lookup::Inner
-        }
+        Kind::Virtual => return None,
+        _ if path.is_empty() => Lookup::Inner,
+        Kind::Mesh(route) => Lookup::Mesh(path, route),
         // Names in the form of RFC 2782 are below this one.
         Kind::Service if path == "_tcp" => Lookup::Inner,
         Kind::Service => {
@@ -246,7 +253,7 @@ mod tests {
             ("web.service.dc1.foo.consul", None),
             ("_web._tcp.dc1.foo.consul", None),
             ("_web.consul", None),
-            ("web.connect.consul", None),
+            ("web.virtual.consul", None),
             ("a.0a000001.addr.consul", None),
             ("0a00000x.addr.consul", None),
         ];

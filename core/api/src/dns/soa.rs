@@ -1,6 +1,7 @@
 //! The records of the zone itself: the start of authority and the name servers.
 
 use tribune_base::rng::Rng;
+use tribune_state::mesh::Route;
 
 use super::host::{self, Target};
 use super::lookup;
@@ -26,7 +27,8 @@ pub(super) fn record(zone: &Zone<'_>) -> Record {
 
 /// Some healthy servers as name servers, in random order, and their addresses.
 pub(super) fn name_servers(zone: &Zone<'_>, rng: &mut Rng) -> (Vec<Record>, Vec<Record>) {
-    let mut servers = lookup::candidates(zone.snapshot, zone.config, SERVER_SERVICE, None);
+    let mut servers =
+        lookup::candidates(zone.snapshot, zone.config, SERVER_SERVICE, Route::Direct, None);
     rng.shuffle(&mut servers);
     servers.truncate(NAME_SERVERS_MAX);
 

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use regex::Regex;
 
-pub(crate) use row::{Row, Rows, Value};
+pub(crate) use row::{Document, Row, Rows, Value};
 
 /// A condition on rows. Filters with the same text are equal.
 #[derive(Clone, Debug)]

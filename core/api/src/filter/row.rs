@@ -3,9 +3,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use serde_json::Value as Json;
+use tribune_local::definition::Shape;
+use tribune_local::definition::mesh::PROXY;
+use tribune_state::mesh::{Intention, split_name};
 use tribune_state::{Check, HealthInstance, Instance, Node, Service, ServiceAddress};
 
 use crate::agent::Member;
+use crate::catalog::connect;
+use crate::connect::action;
 
 /// A row of an answer.
 pub(crate) trait Row {
@@ -31,8 +37,10 @@ pub(crate) enum Value<'a> {
 }
 
 /// The types of rows.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Rows {
+    Documents(Shape),
+    Intentions,
     Nodes,
     Instances,
     Services,
@@ -45,6 +53,8 @@ pub(crate) enum Rows {
 pub(super) fn with_sample<T>(rows: Rows, call: impl FnOnce(&dyn Row) -> T) -> T {
     let (node, service, check) = (Node::default(), Service::default(), Check::default());
     match rows {
+        Rows::Documents(shape) => call(&Document(shape, &Json::Null)),
+        Rows::Intentions => call(&Intention::default()),
         Rows::Nodes => call(&node),
         Rows::Instances => call(&Instance { node: &node, service: &service }),
         Rows::Services => call(&service),
@@ -81,9 +91,12 @@ impl Row for Service {
             ("Meta", _) => map(self.meta.as_ref(), rest),
             ("Weights", ["Passing"]) => Some(Value::Number(self.weights.passing)),
             ("Weights", ["Warning"]) => Some(Value::Number(self.weights.warning)),
-            ("Connect", ["Native"]) => Some(Value::Bool(false)),
-            // No service is a proxy in this release. Clients use these fields to exclude proxies.
-            ("Proxy", ["DestinationServiceName" | "DestinationServiceID"]) => Some(text("")),
+            ("Connect", ["Native"]) => Some(Value::Bool(connect(self).is_some())),
+            ("Proxy", _) => {
+                let proxy =
+                    self.mesh.as_ref().and_then(|it| serde_json::from_str(it.proxy.as_ref()?).ok());
+                in_document(PROXY, &proxy.unwrap_or_default(), rest)
+            }
             (_, [_, ..]) => None,
             ("Kind", _) => Some(text(&self.kind)),
             ("ID", _) => Some(text(&self.id)),
@@ -164,6 +177,58 @@ impl Row for Member {
             "Status" => Some(Value::Number(self.status as i64)),
             _ => None,
         }
+    }
+}
+
+impl Row for Intention {
+    fn field(&self, path: &[String]) -> Option<Value<'_>> {
+        let (name, rest) = path.split_first()?;
+        Some(match name.as_str() {
+            "Meta" => map(Some(&self.meta), rest)?,
+            _ if !rest.is_empty() => return None,
+            "ID" => Value::Text(self.id.to_string().into()),
+            "Description" => text(&self.description),
+            "SourceNS" => text(split_name(&self.source)[0]),
+            "DestinationNS" => text(split_name(&self.destination)[0]),
+            "SourceName" => text(split_name(&self.source)[1]),
+            "SourceType" => text("consul"),
+            "DestinationName" => text(split_name(&self.destination)[1]),
+            "Action" => text(action(self)),
+            "Precedence" => Value::Number(self.precedence() as i64),
+            _ => return None,
+        })
+    }
+}
+
+/// A row that is stored as JSON.
+pub(crate) struct Document<'a>(pub(crate) Shape, pub(crate) &'a Json);
+
+impl Row for Document<'_> {
+    fn field(&self, path: &[String]) -> Option<Value<'_>> {
+        in_document(self.0, self.1, path)
+    }
+}
+
+fn in_document(shape: Shape, json: &Json, path: &[String]) -> Option<Value<'static>> {
+    match (shape, path) {
+        (Shape::Always(shape), _) => in_document(*shape, json, path),
+        (Shape::Text | Shape::Duration, []) => {
+            Some(Value::Text(json.as_str().unwrap_or_default().to_owned().into()))
+        }
+        (Shape::Int, []) => Some(Value::Number(json.as_i64().unwrap_or_default())),
+        (Shape::Bool, []) => Some(Value::Bool(json == true)),
+        (Shape::List(_), []) => Some(Value::Count(json.as_array().map_or(0, Vec::len))),
+        (Shape::List(shape), _) => {
+            // An empty list has no unknown fields either.
+            in_document(*shape, &Json::Null, path)?;
+            let items = json.as_array().into_iter().flatten();
+            Some(Value::Any(items.filter_map(|it| in_document(*shape, it, path)).collect()))
+        }
+        (Shape::Map(shape), [name, rest @ ..]) => in_document(*shape, &json[name], rest),
+        (Shape::Object(fields), [name, rest @ ..]) => {
+            in_document(fields.iter().find(|it| it.0 == name)?.1, &json[name], rest)
+        }
+        _ => None,
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use minicbor::{Decode, Encode};
 use tribune_base::rng::Rng;
+use tribune_state::mesh::Route;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status};
 
@@ -103,7 +104,8 @@ impl Execution {
         let query = resolved.query();
         let instances = &self.instances(&query.service, cx.snapshot, cx.coordinates);
         let datacenter = &cx.context.datacenter;
-        Ok(Executed { query, instances, datacenter, failovers: 0 }.answer(self))
+        let answer = Executed { query, instances, datacenter, failovers: 0 }.answer(self);
+        Ok(answer.about(&query.service.service, cx.snapshot))
     }
 
     /// The instances that `rules` select in this datacenter, in the order in which clients should
@@ -114,11 +116,8 @@ impl Execution {
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
     ) -> Vec<HealthInstance<'a>> {
-        // This release has no service mesh, so no instance is in one.
-        if rules.connect || self.connect {
-            return Vec::new();
-        }
-        let mut found = select(rules, snapshot);
+        let route = if rules.connect || self.connect { Route::Connect } else { Route::Direct };
+        let mut found = select(rules, route, snapshot);
         Rng::new(self.seed).shuffle(&mut found);
         if let Some(near) = self.near(rules, snapshot) {
             coordinates.sort(&mut found, near, snapshot, |it| &it.node.name);
@@ -152,10 +151,14 @@ impl Execution {
 }
 
 /// The instances that a query selects, sorted by node and id.
-fn select<'a>(rules: &ServiceQuery, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
-    let (_, mut found) = snapshot.health_service(&rules.service);
+fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
+    let mut found = snapshot.routed(&rules.service, route);
+    // Healthy instances of another datacenter are better than those that a mass failure keeps.
+    let fails_over = rules.failover.nearest_n != 0
+        || rules.failover.datacenters.as_ref().is_some_and(|it| !it.is_empty());
     found.retain(|it| {
-        it.checks.iter().all(|check| is_healthy(rules, check))
+        (it.checks.iter().all(|check| is_healthy(rules, check))
+            || !fails_over && snapshot.is_kept(it))
             && wants_node(rules, it.node)
             && wants_service(rules, it.service)
     });

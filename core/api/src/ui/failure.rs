@@ -62,6 +62,7 @@ pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> 
             server: &context.node,
             critical_services: 0,
             critical_nodes: 0,
+            mass_failures: Vec::new(),
             is_unconfirmed: false,
             last_change: None,
             failed_servers: Vec::new(),

@@ -99,6 +99,7 @@ pub(super) fn frame<'a>(
         datacenters: datacenters.into_iter().map(|it| datacenter(it, cx)).collect(),
         server: &context.node,
         critical_services: unhealthy.critical_services(),
+        mass_failures: cx.snapshot.mass_failures().map(|it| (it.service, it.keeps)).collect(),
         critical_nodes: unhealthy.nodes.values().filter(|it| **it == Health::Critical).count(),
         is_unconfirmed: place.is_unconfirmed,
         last_change,

@@ -84,6 +84,11 @@ fn history() {
 }
 
 #[test]
+fn mesh() {
+    check("mesh.txt");
+}
+
+#[test]
 fn metrics() {
     check("metrics.txt");
 }

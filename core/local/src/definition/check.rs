@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::Value;
+use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 
 use super::decode::{self, DecodeError, Field, UnknownFields};
@@ -120,16 +121,8 @@ pub enum CheckKind {
 /// A kind of check that this version does not support.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Unsupported {
-    /// The health protocol of gRPC.
-    Grpc,
-    /// A ping over HTTP/2.
-    H2Ping,
-    /// A service of the operating system.
-    OsService,
     /// A program in a Docker container.
     Docker,
-    /// An alias of checks of another node.
-    AliasNode,
 }
 
 /// A check that the shell can run.
@@ -163,6 +156,34 @@ pub enum CheckSpec {
     Udp {
         /// `host:port`.
         address: String,
+    },
+    /// Calls the health service of gRPC. The check is passing if the status is `SERVING`.
+    Grpc {
+        /// `host:port`, or `host:port/service`.
+        target: String,
+        /// The settings for TLS. `None` for a connection without it.
+        tls: Option<Tls>,
+    },
+    /// Sends a ping over HTTP/2. The check is passing if the server acknowledges it.
+    H2Ping {
+        /// `host:port`.
+        address: String,
+        /// The settings for TLS. `None` for a connection without it.
+        tls: Option<Tls>,
+    },
+    /// Asks systemd for the state of a unit. The check is passing if the unit is active.
+    OsService {
+        /// The name of the unit.
+        name: String,
+    },
+    /// Reads the checks of another node from the catalog, and copies their worst status.
+    Alias {
+        /// The name of the node.
+        node: String,
+        /// The id of a service there. Empty for the node itself.
+        service: String,
+        /// The token of the registration. Empty for the agent's default token.
+        token: Secret,
     },
     /// Runs a program. Exit code 0 is passing, 1 is warning, and all others are critical.
     Script {
@@ -301,9 +322,9 @@ impl CheckDefinition {
     /// The fields contradict each other, or a required one is missing.
     pub fn kind(&self, output_max: usize) -> Result<CheckKind, InvalidCheck> {
         let alias = !self.alias_node.is_empty() || !self.alias_service.is_empty();
-        let unsupported = self.unsupported();
+
         let spec = self.spec(self.output_max(output_max));
-        let probes = unsupported.is_some() || spec.is_some();
+        let probes = spec.is_some();
         if !self.interval.is_zero() && !self.ttl.is_zero() {
             return Err(InvalidCheck::IntervalAndTtl);
         }
@@ -322,8 +343,8 @@ impl CheckDefinition {
         if self.output_max_size < 0 {
             return Err(InvalidCheck::OutputMaxSize);
         }
-        if let Some(unsupported) = unsupported {
-            return Ok(CheckKind::Unsupported(unsupported));
+        if matches!(spec, Some(CheckSpec::Script { .. })) && !self.docker_container_id.is_empty() {
+            return Ok(CheckKind::Unsupported(Unsupported::Docker));
         }
         if alias {
             let (node, service) = (self.alias_node.clone(), self.alias_service.clone());
@@ -342,23 +363,6 @@ impl CheckDefinition {
         if own == 0 { agent_max } else { own.min(agent_max) }
     }
 
-    /// The kind of the check, if this version does not support it.
-    fn unsupported(&self) -> Option<Unsupported> {
-        if !self.http.is_empty() || !self.tcp.is_empty() || !self.udp.is_empty() {
-            None
-        } else if !self.grpc.is_empty() {
-            Some(Unsupported::Grpc)
-        } else if !self.h2ping.is_empty() {
-            Some(Unsupported::H2Ping)
-        } else if !self.os_service.is_empty() {
-            Some(Unsupported::OsService)
-        } else if !self.args.is_empty() && !self.docker_container_id.is_empty() {
-            Some(Unsupported::Docker)
-        } else {
-            None
-        }
-    }
-
     /// What to do in a run, if the agent runs the check itself.
     fn spec(&self, output_max: usize) -> Option<CheckSpec> {
         if !self.http.is_empty() {
@@ -370,6 +374,17 @@ impl CheckDefinition {
         }
         if !self.udp.is_empty() {
             return Some(CheckSpec::Udp { address: self.udp.clone() });
+        }
+        if !self.grpc.is_empty() {
+            let tls = self.grpc_use_tls.then(|| self.tls());
+            return Some(CheckSpec::Grpc { target: self.grpc.clone(), tls });
+        }
+        if !self.h2ping.is_empty() {
+            let tls = self.h2ping_use_tls.unwrap_or(true).then(|| self.tls());
+            return Some(CheckSpec::H2Ping { address: self.h2ping.clone(), tls });
+        }
+        if !self.os_service.is_empty() {
+            return Some(CheckSpec::OsService { name: self.os_service.clone() });
         }
         // `shell` has a meaning only for containers.
         let args = || self.args.clone();
@@ -412,11 +427,7 @@ impl Unsupported {
     /// The kind as the catalog shows it.
     const fn name(self) -> &'static str {
         match self {
-            Self::Grpc => "grpc",
-            Self::H2Ping => "h2ping",
-            Self::OsService => "os_service",
             Self::Docker => "docker",
-            Self::AliasNode => "alias",
         }
     }
 }
@@ -424,11 +435,7 @@ impl Unsupported {
 impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self {
-            Self::Grpc => "gRPC checks",
-            Self::H2Ping => "H2PING checks",
-            Self::OsService => "Checks of services of the operating system",
             Self::Docker => "Docker checks",
-            Self::AliasNode => "Alias checks of other nodes",
         };
         write!(
             f,
@@ -445,15 +452,16 @@ impl CheckSpec {
             Self::Http { .. } => "http",
             Self::Tcp { .. } => "tcp",
             Self::Udp { .. } => "udp",
+            Self::Grpc { .. } => "grpc",
+            Self::H2Ping { .. } => "h2ping",
+            Self::OsService { .. } => "os_service",
+            Self::Alias { .. } => "alias",
             Self::Script { .. } => "script",
         }
     }
 
     /// The default for the maximum duration of a run.
-    const fn timeout(&self) -> Duration {
-        match self {
-            Self::Http { .. } | Self::Tcp { .. } | Self::Udp { .. } => Duration::from_secs(10),
-            Self::Script { .. } => Duration::from_secs(30),
-        }
+    pub(crate) const fn timeout(&self) -> Duration {
+        Duration::from_secs(if matches!(self, Self::Script { .. }) { 30 } else { 10 })
     }
 }

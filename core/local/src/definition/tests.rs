@@ -83,8 +83,6 @@ fn empty_values_count_as_missing_fields() {
     let plain = ServiceDefinition { name: "x".into(), ..ServiceDefinition::default() };
     assert_eq!(service(body), Ok(plain.clone()));
     assert_eq!(service(r#"{"Name":"x","Check":{}}"#), Ok(plain));
-    let connect = service(r#"{"Name":"x","Connect":{"Native":true}}"#).unwrap();
-    assert!(connect.connect);
 }
 
 #[test]

@@ -1,15 +1,18 @@
 //! The methods that register, change and remove services and checks.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::catalog::NODE_MAINTENANCE;
 use tribune_state::{Check, Status};
 
 use super::LocalServices;
+use crate::alias;
 use crate::check::{CheckSource, LocalCheck, Probe, truncate};
+use crate::definition::mesh::sidecar_name;
 use crate::definition::{
     CheckDefinition, CheckKind, CheckSpec, InvalidCheck, InvalidService, ServiceDefinition,
-    Unsupported,
 };
 use crate::maintenance;
 use crate::output::{ChangeSeq, CheckOutcome, Event, Output};
@@ -96,32 +99,35 @@ impl LocalServices {
         replace_existing_checks: bool,
     ) -> Result<ChangeSeq, RegisterError> {
         definition.validate()?;
-        // A client gets an error and can register the service without the mesh. For a definition in a file,
-        // the agent ignores the mesh, because the service itself is more important.
-        if definition.connect && origin == Origin::Api {
-            return Err(InvalidService::Connect.into());
+        let sidecar = definition.sidecar(|| self.sidecar_port(definition.id()).unwrap_or(0));
+        if let Some(sidecar) = &sidecar {
+            if sidecar.port == 0 {
+                return Err(InvalidService::Mesh(NO_SIDECAR_PORT).into());
+            }
+            sidecar.validate()?;
         }
-        let checks = definition.named_checks();
-        let id = definition.id().to_owned();
+        let services: Vec<_> = [definition].into_iter().chain(sidecar).collect();
+        let checks: Vec<_> = services.iter().flat_map(ServiceDefinition::named_checks).collect();
         let mut kinds = Vec::new();
         for check in &checks {
             kinds.push(self.admit(check, origin)?);
         }
         let count_max = self.config.service_count_max;
-        if !self.tables.services.contains_key(&id) && count_max <= self.tables.services.len() {
+        let new = services.iter().filter(|it| !self.tables.services.contains_key(it.id())).count();
+        if new != 0 && count_max < self.tables.services.len() + new {
             return Err(RegisterError::TooManyServices(count_max));
         }
         let ids: Vec<_> = checks.iter().map(|it| it.id.as_str()).collect();
         self.admit_count(&ids)?;
 
         self.change = ChangeSeq(self.change.0 + 1);
-        self.put_service(definition, origin);
-        if replace_existing_checks {
-            let keep = |old: &&String| !checks.iter().any(|it| it.id == **old);
-            let replaced: Vec<_> = self.tables.check_ids(&id).filter(keep).cloned().collect();
-            for check in replaced {
-                self.remove_check(&check);
-            }
+        for service in services {
+            let is_replaced =
+                |old: &&String| replace_existing_checks && !ids.contains(&old.as_str());
+            let replaced: Vec<_> =
+                self.tables.check_ids(service.id()).filter(is_replaced).cloned().collect();
+            self.put_service(service, origin);
+            replaced.iter().for_each(|it| self.remove_check(it));
         }
         for (check, kind) in checks.into_iter().zip(kinds) {
             self.put_check(now, check, kind, origin);
@@ -130,7 +136,22 @@ impl LocalServices {
         Ok(self.change)
     }
 
-    /// Removes a service and its checks. `None` if there is no such service.
+    /// The port for the sidecar of a service: the one that it has, or else the first free one.
+    fn sidecar_port(&self, service: &str) -> Option<i64> {
+        if let Some(sidecar) = self.sidecar_of(service) {
+            return Some(sidecar.port);
+        }
+        let used: BTreeSet<_> = self.services().map(|it| it.port).collect();
+        self.config.sidecar_ports.clone().map(i64::from).find(|it| !used.contains(it))
+    }
+
+    /// The sidecar that this agent has registered for a service.
+    fn sidecar_of(&self, service: &str) -> Option<&ServiceDefinition> {
+        let found = self.tables.services.get(&sidecar_name(service));
+        found.map(|it| &it.definition).filter(|it| it.mesh.is_sidecar)
+    }
+
+    /// Removes a service, its checks and its sidecar. `None` if there is no such service.
     pub fn deregister_service(&mut self, now: Instant, id: &str) -> Option<ChangeSeq> {
         let removed = self.remove_service(id);
         self.finish(now);
@@ -270,7 +291,7 @@ impl LocalServices {
             && !node.is_empty()
             && !node.eq_ignore_ascii_case(&self.config.node)
         {
-            return Ok(CheckKind::Unsupported(Unsupported::AliasNode));
+            return Ok(alias::remote(definition));
         }
         if matches!(&kind, CheckKind::Probe { spec: CheckSpec::Script { .. }, .. }) {
             let allowed = self.config.script_checks;
@@ -395,7 +416,7 @@ impl LocalServices {
         self.schedule(&id);
     }
 
-    /// Removes a service and its checks. Returns `false` if there is no such service.
+    /// Removes a service, its checks and its sidecar. Returns `false` if there is no such service.
     pub(super) fn remove_service(&mut self, id: &str) -> bool {
         if !self.tables.services.contains_key(id) {
             return false;
@@ -410,6 +431,9 @@ impl LocalServices {
         self.remove_file(service.origin, persist::service_path(id));
         self.sync.mark(Key::Service(id.to_owned()), self.change);
         self.aliases_stale = true;
+        if self.sidecar_of(id).is_some() {
+            self.remove_service(&sidecar_name(id));
+        }
         true
     }
 
@@ -501,3 +525,6 @@ impl LocalServices {
         }
     }
 }
+
+const NO_SIDECAR_PORT: &str = "no port provided for sidecar_service, and none is left between \
+    ports.sidecar_min_port and ports.sidecar_max_port";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_base::time::Instant;
 
 use super::LocalServices;
-use super::restore::id_of;
+use super::restore::{id_of, with_sidecars};
 use crate::definition::{CheckDefinition, ServiceDefinition};
 use crate::output::ChangeSeq;
 use crate::persist;
@@ -38,7 +38,7 @@ impl LocalServices {
             self.tables.node.meta = Some(meta);
             self.sync.mark(Key::Node, self.change);
         }
-        self.remove_unmentioned(&services, &checks);
+        self.remove_unmentioned(&with_sidecars(&services), &checks);
         for service in services {
             let id = service.id().to_owned();
             self.restore_service(now, service, Origin::Config);

@@ -36,19 +36,21 @@ impl LocalServices {
     ) {
         let records = self.read_files(files);
         self.change = ChangeSeq(self.change.0 + 1);
-        let services: BTreeSet<_> = config_services.iter().map(|it| it.id().to_owned()).collect();
+        let configured = with_sidecars(&config_services);
+        let services: BTreeSet<_> = configured.iter().map(|it| it.id().to_owned()).collect();
         let mut checks: BTreeSet<_> = config_checks.iter().map(|it| id_of(it).to_owned()).collect();
-        checks.extend(config_services.iter().flat_map(|it| it.named_checks()).map(|it| it.id));
+        checks.extend(configured.iter().flat_map(|it| it.named_checks()).map(|it| it.id));
 
-        for service in config_services {
-            self.restore_service(now, service, Origin::Config);
-        }
+        // Files come first, so that sidecars of the configuration do not get the ports in them.
         for (file, service) in records.services {
             if services.contains(service.id()) {
                 self.purge(file);
             } else {
                 self.restore_service(now, service, Origin::Api);
             }
+        }
+        for service in config_services {
+            self.restore_service(now, service, Origin::Config);
         }
         for check in config_checks {
             self.restore_check(now, check, Origin::Config);
@@ -140,4 +142,9 @@ impl LocalServices {
 
 pub(super) fn id_of(check: &CheckDefinition) -> &str {
     if check.id.is_empty() { &check.name } else { &check.id }
+}
+
+/// The services and their sidecars, for the ids of both and of their checks.
+pub(super) fn with_sidecars(services: &[ServiceDefinition]) -> Vec<ServiceDefinition> {
+    services.iter().cloned().chain(services.iter().filter_map(|it| it.sidecar(|| 0))).collect()
 }

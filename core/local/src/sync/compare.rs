@@ -100,6 +100,7 @@ fn same_service(ours: &Service, theirs: &Service, tags_may_differ: bool) -> bool
         && ours.weights == theirs.weights
         && ours.enable_tag_override == theirs.enable_tag_override
         && ours.kind == theirs.kind
+        && ours.mesh == theirs.mesh
 }
 
 /// Compares two checks, except for the name and the tags of the service, which follow from the service.

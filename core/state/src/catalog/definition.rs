@@ -1,7 +1,7 @@
 //! How to run a check, for monitors of nodes without an agent.
 //!
-//! Agents store the definitions of their checks locally. A monitor stores its definitions in the catalog, and
-//! reads them back.
+//! Agents store the definitions of their checks locally. Those of external nodes are in the catalog, where
+//! the leader or another monitor reads them.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +50,16 @@ pub struct Definition {
     pub alias_service: String,
     #[n(18)]
     pub ttl: Duration,
+    #[n(19)]
+    pub tls_server_name: Option<String>,
+    #[n(20)]
+    pub tcp_use_tls: Option<bool>,
+    #[n(21)]
+    pub disable_redirects: Option<bool>,
+    #[n(22)]
+    pub h2ping: Option<String>,
+    #[n(23)]
+    pub h2ping_use_tls: Option<bool>,
 }
 
 impl Definition {
@@ -67,6 +77,9 @@ impl Definition {
             }
             if !self.udp.is_empty() {
                 return "udp";
+            }
+            if self.h2ping.is_some() {
+                return "h2ping";
             }
             if !self.docker_container_id.is_empty() && !self.script_args.is_empty() {
                 return "docker";

@@ -115,6 +115,8 @@ impl Table {
         ensure(self.ids.len() == ids, "the index of ids contains an unknown node")?;
         let instances: usize = self.groups.values().map(|it| it.instances.len()).sum();
         ensure(instances == services().count(), "a group contains an unknown service")?;
+        let in_mesh = services().filter_map(|it| it.mesh_destination()).count();
+        ensure(self.destinations.len() == in_mesh, "the index of destinations is wrong")?;
         let checks: usize = entries().map(|it| it.checks.len()).sum();
         let by_status: usize = self.by_status.iter().map(|it| it.len()).sum();
         ensure(by_status == checks, "the index of statuses contains an unknown check")?;

@@ -63,6 +63,9 @@ fn put_node(state: &Snapshot, node: &Node, needs: &mut Needs<'_>) {
 
 fn put_service(state: &Snapshot, node: &str, service: &Service, needs: &mut Needs<'_>) {
     needs.write(Resource::Service, &service.name);
+    if let Some(destination) = service.mesh_destination() {
+        needs.write(Resource::Service, destination);
+    }
     replace(state, &RowName::Service { node: node.to_owned(), id: service.id.clone() }, needs);
 }
 

@@ -113,6 +113,22 @@ impl<'a> Reader<'a> {
         (self.state.index_of(&Topic::health(name).into()), instances)
     }
 
+    /// The proxies of a service, and its instances that need none. Their topic is [`Topic::All`].
+    pub(crate) fn proxies(self, name: &str) -> Vec<HealthInstance<'a>> {
+        let name = fold(name);
+        let keys = self
+            .state
+            .catalog
+            .destinations
+            .range((Arc::clone(&name), Name::from(""), Name::from(""))..);
+        let found = keys.take_while(|(key, ())| key.0 == name).filter_map(|((_, node, id), ())| {
+            let entry = self.entry(node)?;
+            let service = entry.services.get(id)?;
+            self.sees(Resource::Service, &service.name).then(|| entry.health(service))
+        });
+        found.collect()
+    }
+
     /// A node with its services. Their topic is [`Topic::NodeServices`].
     pub fn node_services(self, name: &str) -> (Index, Option<NodeServices<'a>>) {
         let node = self.entry(name).map(|it| {
@@ -221,6 +237,16 @@ impl Table {
     /// The status of a check on the node with this name in lower case.
     pub(crate) fn check_status(&self, node: &Name, id: &str) -> Option<Status> {
         self.nodes.get(node)?.checks.get(id).map(|it| it.status)
+    }
+
+    /// The number of instances of a service.
+    pub(crate) fn service_size(&self, name: &Name) -> usize {
+        self.groups.get(name).map_or(0, |it| it.instances.len())
+    }
+
+    /// Whether a service has the instance with this node and id.
+    pub(crate) fn has_instance(&self, name: &Name, instance: &(Name, Name)) -> bool {
+        self.groups.get(name).is_some_and(|it| it.instances.contains_key(instance))
     }
 
     /// Whether a check exists and is not critical.

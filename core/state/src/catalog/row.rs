@@ -71,13 +71,30 @@ pub struct Service {
     #[n(8)]
     pub enable_tag_override: bool,
     #[n(9)]
-    pub kind: String,
+    pub kind: Box<str>,
     /// Ignored in a registration.
     #[n(10)]
     pub create: Index,
     /// Ignored in a registration.
     #[n(11)]
     pub modify: Index,
+    /// Absent for a service outside the service mesh.
+    #[n(12)]
+    pub mesh: Option<Box<Mesh>>,
+}
+
+/// The part of a registration that concerns the service mesh.
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub struct Mesh {
+    /// The name of the service behind a proxy. Empty for other services.
+    #[n(0)]
+    pub destination: String,
+    /// Whether the service accepts connections of the mesh without a proxy.
+    #[n(1)]
+    pub native: bool,
+    /// The field `Proxy` of the API, as JSON.
+    #[n(2)]
+    pub proxy: Option<String>,
 }
 
 /// Another address of a service.
@@ -190,6 +207,14 @@ impl Service {
             && self.weights == other.weights
             && self.enable_tag_override == other.enable_tag_override
             && self.kind == other.kind
+            && self.mesh == other.mesh
+    }
+
+    /// The name of the service for which this instance accepts connections of the mesh.
+    pub fn mesh_destination(&self) -> Option<&str> {
+        let mesh = self.mesh.as_ref()?;
+        let name = if mesh.native { &self.name } else { &mesh.destination };
+        (!name.is_empty()).then_some(name)
     }
 }
 

@@ -181,6 +181,13 @@ impl Table {
 
 /// Updates the newest indexes and touches topics after a change.
 impl Table {
+    /// Wakes the queries for the health of a service, whose answers have changed without a change of a row.
+    pub(crate) fn touch_health(&mut self, name: &Name, effects: &mut Effects) {
+        self.newest.checks = effects.at;
+        effects.touch(Topic::All);
+        self.group_changed(name, Aspect::NodeCheck, effects);
+    }
+
     fn node_changed(&mut self, key: &Name, effects: &mut Effects) {
         self.newest.nodes = effects.at;
         effects.touch(Topic::Nodes);
@@ -332,6 +339,14 @@ impl Table {
         old: Option<&Service>,
         new: Option<&Service>,
     ) {
+        let destination =
+            |it: &Service| Some((fold(it.mesh_destination()?), Arc::clone(key), Arc::clone(id)));
+        if let Some(old) = old.and_then(destination) {
+            self.destinations.remove(&old);
+        }
+        if let Some(new) = new.and_then(destination) {
+            self.destinations.insert(new, ());
+        }
         let entry = |ip| (ip, Arc::clone(key), Arc::clone(id));
         if let Some(ip) = old.and_then(|it| ip(&it.address)) {
             self.service_addresses.remove(&entry(ip));

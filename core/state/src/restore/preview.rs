@@ -39,6 +39,10 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
         let checks = pairs(&before.checks, &after.checks, |it| &it.id);
         add(&mut list, "check", checks, |it| format!("{}/{} ({})", node.name, it.id, it.status));
     }
+    let entries = pairs(old.config_entries(), new.config_entries(), |it| it.key());
+    add(&mut list, "config", entries, |it| format!("{}/{}", it.kind, it.name));
+    let intentions = pairs(old.intentions(), new.intentions(), |it| it.key());
+    add(&mut list, "intention", intentions, |it| format!("{} => {}", it.source, it.destination));
     let sessions = pairs(old.sessions().1, new.sessions().1, |it| it.id);
     add(&mut list, "session", sessions, |it| it.id.to_string());
     let queries = pairs(old.prepared_queries().1, new.prepared_queries().1, |it| it.id);

@@ -7,7 +7,7 @@ use super::Part;
 use crate::catalog::{self, Check, Deregistration, Node, Registration, SERF_HEALTH, Status};
 use crate::reader::Reader;
 use crate::table::{Command, Snapshot, Tx};
-use crate::{autopilot, coordinate, kv, prepared_query};
+use crate::{autopilot, coordinate, kv, mesh, prepared_query};
 
 /// Writes the rows of these parts in which the backup differs from the state.
 pub(super) fn write(tx: &mut Tx<'_>, backup: &Snapshot, parts: &[Part]) {
@@ -18,6 +18,7 @@ pub(super) fn write(tx: &mut Tx<'_>, backup: &Snapshot, parts: &[Part]) {
                 kv::restore_keys(tx, backup);
                 continue;
             }
+            Part::Mesh => mesh::restore_commands(tx.state, backup),
             Part::Catalog => catalog_commands(current, saved),
             Part::Query => query_commands(current, saved),
             Part::Autopilot => autopilot_command(saved).into_iter().collect(),

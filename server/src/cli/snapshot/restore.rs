@@ -20,7 +20,7 @@ use crate::cli::terminal::{Failure, Terminal};
 /// Restore a backup on the running servers
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// Restore only these parts, separated by commas: kv, catalog, query, autopilot.
+    /// Restore only these parts, separated by commas: kv, catalog, query, mesh, autopilot.
     #[arg(long, value_name = "parts")]
     only: Option<String>,
     /// List what would change, and change nothing.

@@ -184,8 +184,7 @@ fn a_definition_that_is_only_partly_supported_causes_a_warning() {
                   { http = \"https://a\", interval = \"5s\" }]\n}";
     assert_eq!(warnings(checks), [""; 0]);
     let connected = warnings("service {\n name = \"a\"\n connect { native = true }\n}");
-    let want = "service \"a\": connect is not supported yet, the service runs without it";
-    assert_eq!(connected, [want]);
+    assert_eq!(connected, [""; 0]);
     let orphan = warnings("check {\n name = \"a\"\n service_id = \"b\"\n ttl = \"5s\"\n}");
     assert!(orphan[0].starts_with("check \"a\" is of service \"b\", which no"), "{orphan:?}");
 }

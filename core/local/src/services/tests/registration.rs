@@ -1,5 +1,4 @@
 use super::*;
-use crate::definition::InvalidService;
 
 #[test]
 fn a_registration_takes_effect_without_a_server() {
@@ -86,33 +85,23 @@ fn the_status_in_a_definition_is_only_for_new_checks() {
 #[test]
 fn an_unsupported_check_is_critical_and_its_output_gives_the_reason() {
     let mut agent = TestAgent::new();
-    let kinds = [
-        (r#"{"Name":"c","GRPC":"a:1","Interval":"1s"}"#, "gRPC checks"),
-        (r#"{"Name":"c","H2PING":"a:1","Interval":"1s"}"#, "H2PING checks"),
-        (r#"{"Name":"c","DockerContainerID":"a","Args":["b"],"Interval":"1s"}"#, "Docker checks"),
-        (r#"{"Name":"c","AliasNode":"n9","AliasService":"a"}"#, "Alias checks of other nodes"),
-    ];
-    for (body, what) in kinds {
-        agent.register_check(r#"{"Name":"c","TTL":"60s","Status":"passing"}"#);
-        agent.register_check(body);
-        assert_eq!(agent.status("c"), Status::Critical, "{body}");
-        let output = agent.output("c");
-        assert!(output.starts_with(&format!("{what} are not supported")), "{output}");
-        agent.local.deregister_check(agent.now, "c").unwrap();
-    }
-    agent.register_service(r#"{"Name":"web","Check":{"GRPC":"a:1","Interval":"1s"}}"#);
-    assert!(agent.local.service("web").is_some());
-    assert_eq!(agent.status("service:web"), Status::Critical);
+    agent.register_check(r#"{"Name":"c","TTL":"60s","Status":"passing"}"#);
+    agent.register_check(r#"{"Name":"c","DockerContainerID":"a","Args":["b"],"Interval":"1s"}"#);
+    assert_eq!(agent.status("c"), Status::Critical);
+    assert!(agent.output("c").starts_with("Docker checks are not supported"));
 }
 
 #[test]
-fn a_mesh_service_is_accepted_from_files_but_not_from_requests() {
-    let mut agent = TestAgent::new();
-    let body = r#"{"Name":"web","Connect":{"Native":true}}"#;
-    let definition = ServiceDefinition::from_json(body.as_bytes()).unwrap();
-    let api = agent.local.register_service(agent.now, definition.clone(), Origin::Api, false);
-    assert_eq!(api, Err(RegisterError::Service(InvalidService::Connect)));
-    assert!(agent.local.register_service(agent.now, definition, Origin::Config, false).is_ok());
+fn a_service_is_refused_together_with_its_sidecar() {
+    let mut agent = TestAgent::with(Config { sidecar_ports: 0..=0, ..config() }, Store::default());
+    let script = r#"{"Port":1,"Check":{"Args":["true"],"Interval":"1s"}}"#;
+    for (sidecar, want) in [("{}", "no port provided"), (script, "Scripts are disabled")] {
+        let body = format!(r#"{{"Name":"web","Connect":{{"SidecarService":{sidecar}}}}}"#);
+        let definition = ServiceDefinition::from_json(body.as_bytes()).unwrap();
+        let result = agent.local.register_service(agent.now, definition, Origin::Api, false);
+        assert!(result.unwrap_err().to_string().starts_with(want), "{sidecar}");
+        assert_eq!(agent.local.services().count(), 0);
+    }
 }
 
 #[test]

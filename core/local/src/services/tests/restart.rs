@@ -104,3 +104,18 @@ fn no_files_are_written_in_development_mode() {
     agent.update("service:web", Status::Passing, "");
     assert!(agent.files.is_empty() && agent.local.is_settled(seq).saved);
 }
+
+#[test]
+fn a_sidecar_keeps_its_port_and_ends_with_its_service() {
+    let mut before = TestAgent::new();
+    before.register_service(r#"{"Name":"web","Connect":{"SidecarService":{}}}"#);
+    let db = r#"{"name":"db","connect":{"sidecar_service":{}}}"#;
+    let mut after = restart(&before, 1, &[db], &[]);
+    assert_eq!(after.local.service("web-sidecar-proxy"), before.local.service("web-sidecar-proxy"));
+    after.local.deregister_service(after.now, "web");
+    for (definition, want) in [(db, &[0, 21_001][..]), (r#"{"name":"db"}"#, &[0])] {
+        let services = vec![ServiceDefinition::from_json(definition.as_bytes()).unwrap()];
+        after.local.reload(after.now, Reload { services, ..Reload::default() });
+        assert_eq!(after.local.services().map(|it| it.port).collect::<Vec<_>>(), want);
+    }
+}

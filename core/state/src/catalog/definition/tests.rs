@@ -1,6 +1,6 @@
 use super::*;
 
-/// A definition in which no field has its default value.
+/// A definition with the fields of many kinds.
 fn full() -> Definition {
     Definition {
         interval: Duration::from_secs(30),
@@ -25,6 +25,7 @@ fn full() -> Definition {
         alias_node: "n".into(),
         alias_service: "s".into(),
         ttl: Duration::from_nanos(1),
+        ..Definition::default()
     }
 }
 

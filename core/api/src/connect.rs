@@ -1,0 +1,221 @@
+//! `/v1/connect/intentions/*`: intentions. Tribune stores and evaluates them, but enforces none.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tribune_base::id::Uuid;
+use tribune_base::secret::Digest;
+use tribune_state::Topic;
+use tribune_state::mesh::{self, Command, Intention, WILDCARD, split_name};
+
+use crate::ask::Ask;
+use crate::body::Field;
+use crate::config::limited_body;
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::evaluate::{Answer, Evaluate, QueryContext};
+use crate::filter::{Filter, Rows};
+use crate::http::Method::{Delete, Get, Post, Put};
+use crate::json::{Base64, Json, object};
+use crate::plan::{Plan, WriteAnswer};
+
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    (Get, "/v1/connect/intentions", |ask| ask.read(Query::List(ask.filter(Rows::Intentions)?))),
+    (Post, "/v1/connect/intentions", |ask| {
+        let command = Command::CreateIntention(validated(decode(ask)?)?);
+        Ok(ask.commit_in("", command, WriteAnswer::Id(Uuid(0))))
+    }),
+    (Get, "/v1/connect/intentions/", |ask| ask.read(Query::ById(id(ask)?))),
+    (Put, "/v1/connect/intentions/", |ask| {
+        let id = id(ask)?;
+        let command = Command::UpdateIntention(validated(Intention { id, ..decode(ask)? })?);
+        Ok(ask.commit_in("", command, WriteAnswer::Id(id)))
+    }),
+    (Delete, "/v1/connect/intentions/", |ask| ask.commit(Command::DeleteIntention(id(ask)?))),
+    (Get, "/v1/connect/intentions/exact", |ask| ask.read(Query::Exact(names(ask)?))),
+    (Put, "/v1/connect/intentions/exact", |ask| {
+        let [source, destination] = names(ask)?;
+        ask.commit(Command::SetIntention(validated(Intention {
+            source,
+            destination,
+            ..decode(ask)?
+        })?))
+    }),
+    (Delete, "/v1/connect/intentions/exact", |ask| {
+        let [source, destination] = names(ask)?;
+        ask.commit(Command::UnsetIntention { source, destination })
+    }),
+    (Get, "/v1/connect/intentions/check", |ask| ask.read(Query::Check(names(ask)?))),
+    (Get, "/v1/connect/intentions/match", matching),
+];
+
+/// A query for intentions.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Query {
+    /// All intentions, by precedence.
+    List(Option<Filter>),
+    /// The intention with this id.
+    ById(Uuid),
+    /// The intention with this source and destination.
+    Exact([String; 2]),
+    /// Whether this source may connect to this destination.
+    Check([String; 2]),
+    /// The intentions that apply to some services, by precedence.
+    Match {
+        /// The services, as the client has written them.
+        names: Vec<String>,
+        /// Whether they are sources, or else destinations.
+        are_sources: bool,
+    },
+}
+
+impl Evaluate for Query {
+    fn topic(&self) -> Topic {
+        mesh::Topic.into()
+    }
+
+    fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
+        let rows = cx.snapshot;
+        let one = |it: Option<&Intention>| {
+            it.map(Json::of).ok_or_else(|| Error::not_found("Intention not found"))
+        };
+        let json = match self {
+            Self::List(filter) => {
+                let wanted = rows
+                    .intentions()
+                    .filter(|row| filter.as_ref().is_none_or(|it| it.accepts(*row)));
+                Json::of(&by_precedence(wanted.collect()))
+            }
+            Self::ById(id) => one(rows.intention(*id))?,
+            Self::Exact([source, destination]) => one(rows.intention_between(source, destination))?,
+            Self::Check([source, destination]) => {
+                let allowed = rows
+                    .allows_connection(source, destination, true)
+                    .ok_or(Error::PermissionDenied)?;
+                Json::of(&object! { "Allowed": allowed })
+            }
+            Self::Match { names, are_sources } => {
+                let mut matches = BTreeMap::new();
+                for name in names {
+                    let found = rows
+                        .intentions_of(service(name), *are_sources)
+                        .ok_or(Error::PermissionDenied)?;
+                    matches.insert(name, by_precedence(found));
+                }
+                Json::of(&matches)
+            }
+        };
+        Ok(json.into())
+    }
+
+    fn is_discovery(&self) -> bool {
+        false
+    }
+}
+
+object! { Intention, it =>
+    "ID": it.id,
+    "Description": it.description,
+    "SourceNS": split_name(&it.source)[0],
+    "SourceName": split_name(&it.source)[1],
+    "DestinationNS": split_name(&it.destination)[0],
+    "DestinationName": split_name(&it.destination)[1],
+    "SourceType": "consul",
+    "Action": action(it),
+    "DefaultAddr": "",
+    "DefaultPort": 0_u64,
+    "Meta": it.meta,
+    "Precedence": it.precedence(),
+    "CreatedAt": format!("{:#}", it.created_at),
+    "UpdatedAt": format!("{:#}", it.updated_at),
+    "Hash": Base64(&Digest::of(&[&tribune_base::cbor::encode(it)]).0),
+    "CreateIndex": it.create,
+    "ModifyIndex": it.modify,
+}
+
+pub(crate) const fn action(intention: &Intention) -> &'static str {
+    if intention.allows { "allow" } else { "deny" }
+}
+
+fn by_precedence(mut intentions: Vec<&Intention>) -> Vec<&Intention> {
+    intentions.sort_by_key(|it| Reverse(it.precedence()));
+    intentions
+}
+
+fn matching(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let are_sources = match required(ask, "by")? {
+        "source" => true,
+        "destination" => false,
+        _ => return Err(Error::bad("'by' parameter must be one of 'source' or 'destination'")),
+    };
+    required(ask, "name")?;
+    ask.read(Query::Match { names: ask.params("name").map(str::to_owned).collect(), are_sources })
+}
+
+fn id(ask: &Ask<'_>) -> Result<Uuid, Error> {
+    ask.rest_text()
+        .parse()
+        .map_err(|it| Error::bad(format!("Bad request: the ID is not a UUID: {it}")))
+}
+
+/// The source and the destination in the parameters.
+fn names(ask: &Ask<'_>) -> Result<[String; 2], Error> {
+    Ok([required(ask, "source")?, required(ask, "destination")?].map(|it| service(it).to_owned()))
+}
+
+/// The name of a service without the default partition and namespace.
+fn service(name: &str) -> &str {
+    name.trim_start_matches("default/")
+}
+
+fn required<'a>(ask: &'a Ask<'_>, name: &str) -> Result<&'a str, Error> {
+    ask.filled(name).ok_or_else(|| Error::bad(format!("required query parameter '{name}' not set")))
+}
+
+fn decode(ask: &Ask<'_>) -> Result<Intention, Error> {
+    let (mut it, mut action) = (Intention::default(), String::new());
+    let mut namespaces = [String::new(), String::new()];
+    Field::body(&limited_body(ask)?).each("structs.Intention", |name, field| {
+        match name {
+            "sourcename" => it.source = field.string()?,
+            "destinationname" => it.destination = field.string()?,
+            "action" => action = field.string()?,
+            "description" => it.description = field.string()?,
+            "meta" => it.meta = field.map()?.unwrap_or_default(),
+            // Clients send back what they read.
+            "id" | "precedence" | "createdat" | "updatedat" | "hash" | "createindex"
+            | "modifyindex" => {}
+            _ if field.is_unset() => {}
+            "sourcetype" if field.raw() == "consul" => {}
+            "sourcens" => namespaces[0] = field.string()? + "/",
+            "destinationns" => namespaces[1] = field.string()? + "/",
+            "sourcepartition" | "destinationpartition" if field.raw() == "default" => {}
+            "permissions" => return Err(Error::Unsupported("intentions with Permissions are")),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    })?;
+    for (name, namespace) in [&mut it.source, &mut it.destination].into_iter().zip(namespaces) {
+        *name = service(&(namespace + name)).to_owned();
+    }
+    match action.as_str() {
+        "allow" | "deny" => Ok(Intention { allows: action == "allow", ..it }),
+        _ => Err(Error::bad("Action must be set to 'allow' or 'deny'")),
+    }
+}
+
+fn validated(it: Intention) -> Result<Box<Intention>, Error> {
+    for (field, name) in [("SourceName", &it.source), ("DestinationName", &it.destination)] {
+        let [namespace, name] = split_name(name);
+        if name.is_empty() {
+            return Err(Error::bad(format!("{field} must be set")));
+        }
+        if name != WILDCARD && name.contains(WILDCARD)
+            || namespace.contains(WILDCARD) && [namespace, name] != [WILDCARD; 2]
+        {
+            let problem = "wildcard character '*' cannot be used with partial values";
+            return Err(Error::bad(format!("{field}: {problem}")));
+        }
+    }
+    Ok(it.into())
+}

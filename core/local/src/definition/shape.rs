@@ -1,0 +1,114 @@
+//! The types of JSON documents that Tribune stores without using most of their fields.
+//!
+//! A [`Shape`] checks a document, and gives its fields the spelling and the order of the API. Clients with
+//! typed fields can then read all documents that other clients have written.
+
+use serde_json::{Map, Value};
+use tribune_base::duration;
+
+use super::decode::{self, DecodeError, Field, UnknownFields};
+use super::{as_items, is_default_name};
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)] // The others are the types of JSON.
+pub enum Shape {
+    Text,
+    Int,
+    Float,
+    Bool,
+    /// A text such as `10s`, or nanoseconds.
+    Duration,
+    /// An object whose fields are stored as they are.
+    Opaque,
+    List(&'static Self),
+    /// An object with any names, and values of one type.
+    Map(&'static Self),
+    /// An object with these fields. Those with a default value are left out.
+    Object(&'static [(&'static str, Self)]),
+    /// A field that is not left out if it has its default value.
+    Always(&'static Self),
+}
+
+impl Shape {
+    /// Returns `value` in the form of the API. `at` is its path, for errors.
+    ///
+    /// # Errors
+    ///
+    /// A field is unknown, or has another type.
+    pub fn read(
+        self,
+        value: &Value,
+        at: &str,
+        policy: UnknownFields,
+    ) -> Result<Value, DecodeError> {
+        let field = Field { value, at };
+        // Converters from HCL to JSON write a block as a list of one object.
+        let block = if let [value] = as_items(value) { Field { value, at } } else { field };
+        Ok(match self {
+            Self::Always(shape) => shape.read(value, at, policy)?,
+            Self::Text => field.string()?.into(),
+            Self::Int => field.int()?.into(),
+            Self::Bool => field.bool()?.into(),
+            Self::Object(fields) => read_object(fields, block, policy)?,
+            _ if value.is_null() => Value::Null,
+            Self::Float if value.is_number() => value.clone(),
+            Self::Float => return Err(field.mismatch("float32")),
+            Self::Duration => {
+                Some(field.duration()?).filter(|it| !it.is_zero()).map(duration::format).into()
+            }
+            Self::List(shape) => as_items(value)
+                .iter()
+                .map(|it| shape.read(it, at, policy))
+                .collect::<Result<_, _>>()?,
+            Self::Opaque => {
+                let mut value = Value::from(block.object("map")?.cloned());
+                value.sort_all_objects();
+                value
+            }
+            Self::Map(shape) => {
+                let mut map = Map::new();
+                for (name, value) in block.object("map")?.into_iter().flatten() {
+                    map.insert(name.clone(), shape.read(value, at, policy)?);
+                }
+                map.sort_keys();
+                map.into()
+            }
+        })
+    }
+
+    /// Whether a field with this value, which [`read`](Self::read) has returned, is left out.
+    pub(super) fn omits(self, value: &Value) -> bool {
+        let default = || self.read(&Value::Null, "", UnknownFields::Refused);
+        let is_empty = value.as_array().is_some_and(Vec::is_empty)
+            || value.as_object().is_some_and(Map::is_empty);
+        !matches!(self, Self::Always(_)) && (is_empty || default().as_ref() == Ok(value))
+    }
+}
+
+fn read_object(
+    fields: &[(&str, Shape)],
+    object: Field<'_>,
+    policy: UnknownFields,
+) -> Result<Value, DecodeError> {
+    let mut values = vec![&Value::Null; fields.len()];
+    for (name, value) in object.object("struct")?.into_iter().flatten() {
+        let plain = decode::normalized(name);
+        let is_scope = plain.ends_with("namespace") || plain.ends_with("partition");
+        match fields.iter().position(|it| it.0.eq_ignore_ascii_case(&plain)) {
+            Some(n) => values[n] = value,
+            None if is_scope && is_default_name(value) => {}
+            // Clients send back what they read.
+            None if ["createindex", "modifyindex", "hash"].contains(&plain.as_str()) => {}
+            None => decode::unknown(name, policy)?,
+        }
+    }
+    let mut read = Map::new();
+    for ((name, shape), value) in fields.iter().zip(values) {
+        let value = shape.read(value, &format!("{}.{name}", object.at), policy)?;
+        if !shape.omits(&value) {
+            read.insert((*name).to_owned(), value);
+        }
+    }
+    Ok(read.into())
+}

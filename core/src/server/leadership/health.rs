@@ -1,0 +1,85 @@
+//! The leader's part in health checking: it runs the checks of external nodes, and reports mass failures.
+
+use std::collections::BTreeSet;
+
+use tribune_base::id::Term;
+use tribune_base::time::Instant;
+use tribune_local::external::ExternalChecks;
+use tribune_local::{CheckOutcome, RunId};
+use tribune_state::mass_failure::Command;
+
+use super::LeaderContext;
+use crate::cx::Cx;
+use crate::event::Event;
+use crate::output::Output;
+
+#[derive(Debug)]
+pub(super) struct Health {
+    /// `None`: the configuration does not enable them.
+    external: Option<ExternalChecks>,
+    /// The services whose mass failure this leader has reported.
+    reported: BTreeSet<String>,
+}
+
+impl Health {
+    pub(super) fn new(cx: &Cx, term: Term) -> Self {
+        let config = &cx.config().agent;
+        let external =
+            config.external_checks.then(|| ExternalChecks::new(config.clone(), term.0, cx.now()));
+        Self { external, reported: BTreeSet::new() }
+    }
+
+    /// Stores this leader's settings for mass failures.
+    pub(super) fn begin(leader: &mut LeaderContext<'_>) {
+        let settings = leader.cx.config().context.mass_failure;
+        if settings != leader.replica.view().mass_failure_settings() {
+            // This fails only if the server no longer leads. The next leader then stores its own.
+            _ = leader.propose(Command::Configure(settings));
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
+        let Some(external) = &mut self.external else { return };
+        while let Some((run, spec, timeout)) =
+            external.poll_run(leader.cx.now(), leader.replica.view())
+        {
+            leader.cx.push(Output::RunCheck { run, spec, timeout });
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        self.external.as_ref().map_or(Instant::NEVER, ExternalChecks::poll_timeout)
+    }
+
+    pub(super) fn checked(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        run: RunId,
+        outcome: &CheckOutcome,
+    ) {
+        if let Some(external) = &mut self.external
+            && let Some(command) =
+                external.checked(leader.cx.now(), run, outcome, leader.replica.view())
+            && !leader.consensus.is_disk_full()
+        {
+            // If this fails, the next run has a new result.
+            _ = leader.propose(command);
+        }
+    }
+
+    /// Reports the mass failures that have begun or ended.
+    pub(super) fn on_applied(&mut self, leader: &mut LeaderContext<'_>) {
+        let rows = leader.replica.view().all();
+        for service in self.reported.extract_if(.., |it| rows.mass_failure(it).is_none()) {
+            leader.cx.event(Event::MassFailureEnded { service });
+        }
+        for failure in rows.mass_failures() {
+            if self.reported.insert(failure.service.to_owned()) {
+                leader.cx.event(Event::MassFailure {
+                    service: failure.service.to_owned(),
+                    keeps: failure.keeps,
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Configuration entries, and the gateways that they link to services.
+
+use minicbor::{Decode, Encode};
+use tribune_acl::{Needs, Resource};
+use tribune_base::id::Index;
+
+use super::{Key, Topic, WILDCARD, key};
+use crate::catalog::{self, HealthInstance};
+use crate::outcome::Reply;
+use crate::reader::Reader;
+use crate::table::Tx;
+
+/// The kind of the entry with the defaults of all proxies.
+pub const PROXY_DEFAULTS: &str = "proxy-defaults";
+/// The kind of the entries and services for connections into the mesh.
+pub const INGRESS_GATEWAY: &str = "ingress-gateway";
+/// The kind of the entries and services for connections out of the mesh.
+pub const TERMINATING_GATEWAY: &str = "terminating-gateway";
+
+/// The central settings of a service, a gateway or all proxies.
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
+#[allow(missing_docs)] // The fields are those of the API, `/v1/config`.
+pub struct ConfigEntry {
+    #[n(0)]
+    pub kind: String,
+    #[n(1)]
+    pub name: String,
+    /// The whole entry without its indexes, as a JSON object.
+    #[n(2)]
+    pub json: String,
+    /// The services behind a gateway.
+    #[n(3)]
+    pub services: Vec<String>,
+    /// Ignored in a command.
+    #[n(4)]
+    pub create: Index,
+    /// Ignored in a command.
+    #[n(5)]
+    pub modify: Index,
+}
+
+/// How a client wants to reach a service.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Route {
+    /// At its own instances.
+    #[default]
+    Direct,
+    /// From inside the mesh: at its proxies, native instances and terminating gateways.
+    Connect,
+    /// From outside the mesh: at its ingress gateways.
+    Ingress,
+}
+
+impl ConfigEntry {
+    pub(crate) fn key(&self) -> Key {
+        key(&self.kind, &self.name)
+    }
+}
+
+pub(super) fn needs(kind: &str, name: &str, needs: &mut Needs<'_>) {
+    if kind.starts_with("service-") {
+        needs.write(Resource::Service, name);
+    } else {
+        needs.write(Resource::Mesh, "");
+    }
+}
+
+/// Adds, replaces or removes an entry.
+pub(super) fn replace(
+    tx: &mut Tx<'_>,
+    key: Key,
+    new: Option<&ConfigEntry>,
+    cas: Option<Index>,
+) -> Reply {
+    let (entries, at) = (&mut tx.state.mesh.entries, tx.effects.at);
+    let old = entries.get(&key).map(|it| &**it);
+    if cas.is_some_and(|it| it != old.map_or(Index(0), |it| it.modify)) {
+        return Reply::Unmet;
+    }
+    if old.map(|it| &it.json) == new.map(|it| &it.json) {
+        return Reply::Done;
+    }
+    tx.effects.touch(Topic);
+    if old.into_iter().chain(new).any(|it| !it.services.is_empty()) {
+        // See `Reader::routed`.
+        tx.effects.touch(catalog::Topic::All);
+    }
+    let create = old.map_or(at, |it| it.create);
+    match new {
+        Some(new) => entries.insert(key, ConfigEntry { create, modify: at, ..new.clone() }.into()),
+        None => entries.remove(&key),
+    };
+    Reply::Done
+}
+
+/// Configuration entries. Their topic is [`Topic`].
+impl<'a> Reader<'a> {
+    /// All entries, by kind and name.
+    pub fn config_entries(self) -> impl Iterator<Item = &'a ConfigEntry> {
+        self.state.mesh.entries.values().map(|it| &**it).filter(move |it| self.sees_entry(it))
+    }
+
+    /// One entry.
+    pub fn config_entry(self, kind: &str, name: &str) -> Option<&'a ConfigEntry> {
+        self.state
+            .mesh
+            .entries
+            .get(&key(kind, name))
+            .map(|it| &**it)
+            .filter(|it| self.sees_entry(it))
+    }
+
+    /// The instances at which clients reach a service. Unless the route is direct, their topic is
+    /// [`catalog::Topic::All`], and their index is the greater one of that topic and [`Topic`].
+    pub fn routed(self, service: &str, route: Route) -> Vec<HealthInstance<'a>> {
+        let (mut found, kind) = match route {
+            Route::Direct => return self.health_service(service).1,
+            _ if !self.sees(Resource::Service, service) => return Vec::new(),
+            Route::Connect => (self.proxies(service), TERMINATING_GATEWAY),
+            Route::Ingress => (Vec::new(), INGRESS_GATEWAY),
+        };
+        let is_linked = |it: &String| {
+            it.eq_ignore_ascii_case(service) || it == WILDCARD && self.matches_wildcard(service)
+        };
+        let gateways = self
+            .state
+            .mesh
+            .entries
+            .range(key(kind, "")..)
+            .map(|it| it.1)
+            .take_while(|it| it.kind == kind);
+        for gateway in gateways.filter(|it| it.services.iter().any(is_linked)) {
+            let instances = self.health_service(&gateway.name).1.into_iter();
+            found.extend(instances.filter(|it| *it.service.kind == *kind));
+        }
+        found
+    }
+
+    /// Whether the wildcard of a gateway includes a service: it is registered, and is neither part of the
+    /// mesh itself nor the service of the servers.
+    pub fn matches_wildcard(self, service: &str) -> bool {
+        service != "consul" && self.service(service).1.iter().any(|it| it.service.kind.is_empty())
+    }
+
+    fn sees_entry(self, entry: &ConfigEntry) -> bool {
+        entry.kind == PROXY_DEFAULTS || self.sees(Resource::Service, &entry.name)
+    }
+}

@@ -1,0 +1,63 @@
+//! Alias checks of other nodes. They read the catalog like a client with the token of the check.
+
+use bytes::Bytes;
+use serde_json::Value;
+use tribune_api::http::{Method, Request, Response};
+use tribune_base::secret::Secret;
+use tribune_core::{Answer, Step};
+use tribune_local::{CheckOutcome, alias};
+use tribune_state::Check;
+
+use super::critical;
+use crate::handle::AgentHandle;
+
+/// Returns the worst status of a node and of its `service`, if that is not empty.
+pub(crate) async fn run(
+    agent: &AgentHandle,
+    node: &str,
+    service: &str,
+    token: &Secret,
+) -> CheckOutcome {
+    let outcome = async {
+        let found = read(agent, "catalog", node, token).await?;
+        if found.is_null() || !service.is_empty() && found["Services"][service].is_null() {
+            return Ok(alias::missing(node, service));
+        }
+        let checks = read(agent, "health", node, token).await?;
+        let checks = checks.as_array().into_iter().flatten();
+        let checks: Vec<_> = checks
+            .filter(|it| it["ServiceID"] == "" || it["ServiceID"] == service)
+            .map(row)
+            .collect();
+        Ok(alias::worst(&checks.iter().collect::<Vec<_>>()))
+    };
+    outcome.await.unwrap_or_else(|error: String| {
+        critical(format!("Failure checking aliased node or service: {error}"))
+    })
+}
+
+/// Reads the rows of a node from any server, so that an election does not fail the check.
+async fn read(
+    agent: &AgentHandle,
+    module: &str,
+    node: &str,
+    token: &Secret,
+) -> Result<Value, String> {
+    let path =
+        node.bytes().fold(format!("/v1/{module}/node/"), |path, it| path + &format!("%{it:02x}"));
+    let token = Some(token.borrowed()).filter(|it| !it.0.is_empty());
+    let request = Request { token, ..Request::new(Method::Get, &path, "stale", Bytes::new()) };
+    let response = Response::from(match agent.step(&request, None) {
+        Step::Done(answer) => answer,
+        Step::Submit(call) => agent.submit(call).await.map_or_else(Answer::from, Answer::from),
+        Step::Download(_) | Step::Join { .. } => unreachable!("{path} is a query"),
+    });
+    let rows = serde_json::from_slice(&response.body).ok().filter(|_| response.status == 200);
+    rows.ok_or_else(|| String::from_utf8_lossy(&response.body).into_owned())
+}
+
+fn row(check: &Value) -> Check {
+    let text = |name| check[name].as_str().unwrap_or_default().to_owned();
+    let status = text("Status").parse().unwrap_or_default();
+    Check { name: text("Name"), status, output: text("Output"), ..Check::default() }
+}

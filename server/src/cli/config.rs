@@ -1,0 +1,176 @@
+//! `tribune config`: configuration entries.
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use tribune_base::hcl::{self, Format};
+
+use super::client::{Client, Reply};
+use super::target::Target;
+use super::terminal::{Failure, Terminal};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Delete a configuration entry
+    Delete {
+        #[command(flatten)]
+        entry: Entry,
+        #[command(flatten)]
+        condition: Condition,
+    },
+    /// List the names of the configuration entries of a kind
+    List {
+        #[command(flatten)]
+        kind: Kind,
+        /// List only the entries that match this expression.
+        #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
+        filter: String,
+    },
+    /// Print a configuration entry as JSON
+    Read(Entry),
+    /// Create or replace a configuration entry
+    Write(Write),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Kind {
+    /// The kind of entry, such as service-defaults.
+    #[arg(long, value_name = "string")]
+    kind: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Entry {
+    /// The name of the entry.
+    #[arg(long, value_name = "string")]
+    name: Option<String>,
+    #[command(flatten)]
+    kind: Kind,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Condition {
+    /// Change the entry only if its ModifyIndex is that of -modify-index.
+    #[arg(long)]
+    cas: bool,
+    /// The index for -cas. Without it, the entry must not exist.
+    #[arg(long, value_name = "uint")]
+    modify_index: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Write {
+    #[command(flatten)]
+    condition: Condition,
+    #[command(flatten)]
+    target: Target,
+    /// A file with the entry in HCL or JSON, or - for the standard input.
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+}
+
+impl Config {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Delete { entry, condition } => {
+                let (name, cas) = (entry.full_name()?, condition.index()?);
+                let cas = cas.as_deref().map(|it| ("cas", it));
+                let reply =
+                    open(&entry.kind.target, terminal)?.delete(&path(&name), cas.as_slice());
+                let reply: Value = reply
+                    .and_then(Reply::json)
+                    .map_err(|error| format!("Error deleting config entry {name}: {error}"))?;
+                if reply == false {
+                    return Err(format!("Config entry not deleted: {name}").into());
+                }
+                terminal.line(format!("Config entry deleted: {name}"));
+            }
+            Self::List { kind, filter } => {
+                let name = kind.name()?;
+                let reply = open(&kind.target, terminal)?.get(&path(name), &[("filter", filter)]);
+                let entries: Vec<Value> = reply.and_then(Reply::json).map_err(|error| {
+                    format!("Error listing config entries for kind {name:?}: {error}")
+                })?;
+                entries
+                    .iter()
+                    .filter_map(|it| it["Name"].as_str())
+                    .for_each(|it| terminal.line(it));
+            }
+            Self::Read(entry) => {
+                let name = entry.full_name()?;
+                let reply =
+                    open(&entry.kind.target, terminal)?.get(&path(&name), &[("pretty", "")]);
+                let reply = reply
+                    .and_then(Reply::ok)
+                    .map_err(|error| format!("Error reading config entry {name}: {error}"))?;
+                terminal.line(String::from_utf8_lossy(&reply.body).trim_end());
+            }
+            Self::Write(command) => command.run(terminal)?,
+        }
+        Ok(())
+    }
+}
+
+impl Write {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let [file] = self.args.as_slice() else {
+            return Err(Failure::new(
+                "Must provide exactly one positional argument to specify the config entry to write",
+            ));
+        };
+        let entry = tribune_api::config::parse(&read_file(file, terminal)?)
+            .map_err(|error| format!("Failed to decode config entry input: {error}"))?;
+        let (name, cas) = (format!("{}/{}", entry.kind, entry.name), self.condition.index()?);
+        let cas = cas.as_deref().map(|it| ("cas", it));
+        let reply = open(&self.target, terminal)?.put("/v1/config", cas.as_slice(), entry.json);
+        let is_written = reply
+            .and_then(Reply::applied)
+            .map_err(|error| format!("Error writing config entry {name}: {error}"))?;
+        if !is_written {
+            return Err(format!("Config entry not updated: {name}").into());
+        }
+        terminal.line(format!("Config entry written: {name}"));
+        Ok(())
+    }
+}
+
+impl Kind {
+    fn name(&self) -> Result<&str, Failure> {
+        self.kind.as_deref().ok_or_else(|| Failure::new("Must specify the -kind parameter"))
+    }
+}
+
+impl Entry {
+    fn full_name(&self) -> Result<String, Failure> {
+        let kind = self.kind.name()?;
+        let name =
+            self.name.as_ref().ok_or_else(|| Failure::new("Must specify the -name parameter"))?;
+        Ok(format!("{kind}/{name}"))
+    }
+}
+
+impl Condition {
+    fn index(&self) -> Result<Option<String>, Failure> {
+        if !self.cas && self.modify_index.is_some() {
+            return Err(Failure::new("Cannot specify -modify-index without -cas"));
+        }
+        Ok(self.cas.then(|| self.modify_index.unwrap_or(0).to_string()))
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("/v1/config/{name}")
+}
+
+pub(super) fn open(target: &Target, terminal: &Terminal<'_>) -> Result<Client, String> {
+    Client::new(target, terminal)
+        .map_err(|error| format!("Error connecting to Consul agent: {error}"))
+}
+
+/// Parses a file in HCL or JSON, or the standard input for `-`.
+pub(super) fn read_file(file: &str, terminal: &mut Terminal<'_>) -> Result<Value, String> {
+    let data = terminal.data(&if file == "-" { file.to_owned() } else { format!("@{file}") })?;
+    hcl::parse(&String::from_utf8_lossy(&data), Format::Hcl)
+        .map_err(|error| format!("Failed to parse {file}: {error}"))
+}

@@ -1,0 +1,74 @@
+//! Checks the settings for external nodes, mass failures and the service mesh.
+
+use std::ops::RangeInclusive;
+
+use tribune_state::mass_failure::Settings;
+use tribune_state::mesh::ConfigEntry;
+
+use super::check::Checker;
+
+/// The settings for external nodes, mass failures and the service mesh.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Catalog {
+    /// Whether the leader runs the checks of external nodes.
+    pub external_checks: bool,
+    /// `None`: mass failures are not detected.
+    pub mass_failure: Option<Settings>,
+    /// The ports for sidecars that name none.
+    pub sidecar_ports: RangeInclusive<u16>,
+    /// The configuration entries that a new leader creates, unless they exist.
+    pub config_entries: Vec<ConfigEntry>,
+}
+
+impl Checker<'_> {
+    pub(crate) fn catalog(&mut self) -> Catalog {
+        let external_checks = self.flag("enable_external_checks", false);
+        let first = self.within("ports.sidecar_min_port", 21_000, 0..=u16::MAX);
+        let last = self.within("ports.sidecar_max_port", 21_255, first..=u16::MAX);
+        let mut config_entries = Vec::new();
+        for block in self.settings.blocks(ENTRIES).unwrap_or_default() {
+            match tribune_api::config::parse(block) {
+                Ok(entry) => config_entries.push(entry),
+                Err(error) if error.status() == 501 => self.warn(format!("{ENTRIES}: {error}")),
+                Err(error) => self.report(ENTRIES, format!("{ENTRIES}: {error}")),
+            }
+        }
+        Catalog {
+            external_checks,
+            mass_failure: self.mass_failure(),
+            sidecar_ports: first..=last,
+            config_entries,
+        }
+    }
+
+    fn mass_failure(&mut self) -> Option<Settings> {
+        let action = self.settings.text(ACTION).unwrap_or("report");
+        if !["keep", "report", "off"].contains(&action) {
+            self.report(ACTION, format!("{ACTION} cannot be {action:?}. Use keep, report or off"));
+        }
+        let settings = Settings {
+            keeps: action == "keep",
+            percent: self.within("mass_failure.percent", 50, 1..=99).into(),
+            instances_min: self.within("mass_failure.min_instances", 3, 1..=u16::MAX).into(),
+            window: self.span("mass_failure.window", "30s"),
+            duration: self.span("mass_failure.duration", "5m"),
+        };
+        (action != "off").then_some(settings)
+    }
+
+    /// Returns a number that must be in `range`.
+    fn within(&mut self, path: &str, default: u16, range: RangeInclusive<u16>) -> u16 {
+        let number = self.settings.int(path).unwrap_or_else(|| default.into());
+        u16::try_from(number).ok().filter(|it| range.contains(it)).unwrap_or_else(|| {
+            let (min, max) = range.into_inner();
+            self.report(
+                path,
+                format!("{path} cannot be {number}. Must be between {min} and {max}"),
+            );
+            default
+        })
+    }
+}
+
+const ACTION: &str = "mass_failure.action";
+const ENTRIES: &str = "config_entries.bootstrap";

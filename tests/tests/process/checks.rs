@@ -1,0 +1,39 @@
+//! Tests of checks that involve the catalog, with agents as processes.
+
+use tribune_tests::agent::{Agent, eventually};
+
+fn register(agent: &Agent, node: &str, status: &str) {
+    let check = format!(r#"{{"Name":"up","ServiceID":"db","Status":"{status}"}}"#);
+    let body = format!(
+        r#"{{"Node":"{node}","Address":"192.0.2.1","Service":{{"Service":"db"}},"Check":{check}}}"#
+    );
+    assert_eq!(agent.put("/v1/catalog/register", body).status, 200);
+}
+
+#[test]
+fn an_alias_follows_a_service_on_another_node() {
+    let agent = Agent::dev();
+    let alias = r#"{"Name":"alias","AliasNode":"other","AliasService":"db","Interval":"1s"}"#;
+    assert_eq!(agent.put("/v1/agent/check/register", alias).status, 200);
+    let shows = |text| agent.get("/v1/agent/checks").text().contains(text);
+    eventually("the target is missing", || shows("Service db could not be found"));
+    register(&agent, "other", "warning");
+    eventually("the alias has the status of its target", || shows("warning"));
+}
+
+#[test]
+fn by_default_a_mass_failure_is_only_reported() {
+    let agent = Agent::dev();
+    for status in ["passing", "critical"] {
+        for node in ["a", "b", "c"] {
+            register(&agent, node, status);
+        }
+    }
+    let passing = agent.get("/v1/health/service/db?passing");
+    assert_eq!((passing.text().trim(), passing.header("x-mass-failure")), ("[]", Some("report")));
+    let metrics = agent.get("/v1/agent/metrics?format=prometheus");
+    assert!(
+        metrics.text().lines().any(|it| it.contains("state_mass_failures") && it.ends_with(" 1"))
+    );
+    eventually("the leader logs it", || agent.log().contains("mass failure: most instances"));
+}

@@ -17,6 +17,7 @@ use crate::backup::download::Downloads;
 use crate::cache::AnswerCache;
 use crate::clock::Clock;
 use crate::entropy::Ids;
+use crate::http::cached::ResponseCache;
 use crate::meter::Meter;
 use crate::observer::Observer;
 use crate::protection::Protection;
@@ -33,6 +34,7 @@ pub struct AgentHandle {
 pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
     pub(crate) answers: AnswerCache,
+    pub(crate) responses: ResponseCache,
     pub(crate) clock: Clock,
     ids: Ids,
     pub(crate) downloads: Downloads,
@@ -77,6 +79,7 @@ impl AgentHandle {
         let downloads = Downloads::default();
         let shared = Shared {
             view,
+            responses: ResponseCache::default(),
             answers,
             clock,
             ids,

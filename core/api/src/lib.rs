@@ -61,6 +61,7 @@ pub mod admission;
 pub mod agent;
 mod ask;
 mod body;
+pub mod cached;
 pub mod catalog;
 pub mod changes;
 pub mod config;

@@ -54,6 +54,8 @@ pub struct Context {
     pub session_ttl_min: Duration,
     /// Whether clients may read the coordinates of nodes.
     pub coordinates: bool,
+    /// Whether `?cached` has an effect.
+    pub use_cache: bool,
     /// The DNS domain, without dots at its ends.
     pub domain: String,
     /// The URL of a service's dashboard, with the placeholders `{{Service.Name}}` and `{{Datacenter}}`.
@@ -258,6 +260,7 @@ impl Context {
             discovery_max_stale: Duration::ZERO,
             session_ttl_min: Duration::from_secs(10),
             coordinates: true,
+            use_cache: true,
             domain: "consul".to_owned(),
             dashboard_url: None,
             mass_failure: None,

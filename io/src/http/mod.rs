@@ -2,6 +2,7 @@
 //! request, even if its processing fails.
 
 mod body;
+pub(crate) mod cached;
 mod convert;
 mod escaping;
 mod limit;
@@ -219,6 +220,8 @@ async fn handle(
             let start = api.agent.now();
             let answer = if path.starts_with("/ui/") {
                 Ok(Box::pin(ui::answer(&request, &head.headers, api)).await)
+            } else if request.query.contains("cached") {
+                Box::pin(cached::answer(&request, &head.headers, api)).await
             } else {
                 answer(&request, api).await
             };

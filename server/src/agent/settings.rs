@@ -196,6 +196,7 @@ pub(super) fn context(config: &Config) -> Context {
         coordinates: !config.disable_coordinates,
         domain: config.dns.domain.clone(),
         dashboard_url: config.ui.dashboard_url.clone(),
+        use_cache: config.catalog.use_cache,
         mass_failure: config.catalog.mass_failure,
         config_entries: config.catalog.config_entries.clone(),
         health_history_max: config.limits.health_history,

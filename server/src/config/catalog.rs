@@ -1,4 +1,4 @@
-//! Checks the settings for external nodes, mass failures and the service mesh.
+//! Checks the settings for cached reads, external nodes, mass failures and the service mesh.
 
 use std::ops::RangeInclusive;
 
@@ -7,9 +7,11 @@ use tribune_state::mesh::ConfigEntry;
 
 use super::check::Checker;
 
-/// The settings for external nodes, mass failures and the service mesh.
+/// The settings for cached reads, external nodes, mass failures and the service mesh.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Catalog {
+    /// Whether `?cached` has an effect.
+    pub use_cache: bool,
     /// Whether the leader runs the checks of external nodes.
     pub external_checks: bool,
     /// `None`: mass failures are not detected.
@@ -34,6 +36,7 @@ impl Checker<'_> {
             }
         }
         Catalog {
+            use_cache: self.flag("http_config.use_cache", true),
             external_checks,
             mass_failure: self.mass_failure(),
             sidecar_ports: first..=last,

@@ -362,7 +362,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("http_config.allowed_hosts", Texts),
     honoured("http_config.allow_write_http_from", Texts),
     honoured("http_config.max_header_bytes", Int),
-    ignored("http_config.use_cache", Bool),
+    honoured("http_config.use_cache", Bool),
     ignored("http_config.read_timeout", Duration),
     ignored("http_config.read_header_timeout", Duration),
     ignored("http_config.write_timeout", Duration),

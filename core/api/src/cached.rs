@@ -1,0 +1,114 @@
+//! `?cached`: when an agent may answer its client with an earlier answer of the servers.
+
+use std::net::IpAddr;
+
+use tribune_base::secret::Digest;
+use tribune_base::time::Duration;
+
+use crate::ask;
+use crate::error::Error;
+use crate::http::{Method, Request};
+use crate::plan::Context;
+
+/// Requests share an answer only if their keys are equal.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Key {
+    token: Option<Digest>,
+    /// The path and the parameters.
+    target: Digest,
+    /// The address of the client, by which a prepared query may sort.
+    client: Option<IpAddr>,
+}
+
+/// How a request may use the cache. The age of an answer counts from the request to the servers.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Policy {
+    /// Identifies the answer.
+    pub key: Key,
+    /// A younger answer is used without a request to the servers.
+    pub fresh: Duration,
+    /// A younger answer is used if the servers do not answer.
+    pub fallback: Duration,
+}
+
+impl Policy {
+    /// The policy for a request with this header `Cache-Control`. `None`: the request does not concern the cache.
+    ///
+    /// # Errors
+    ///
+    /// The header is invalid.
+    pub fn of(
+        request: &Request<'_>,
+        cache_control: &str,
+        context: &Context,
+        is_server: bool,
+    ) -> Result<Option<Self>, Error> {
+        let (path, params) = (request.path, ask::parse(request.query));
+        let has = |name: &str| params.iter().any(|it| it.0 == name);
+        let is_execution = path.starts_with("/v1/query/") && path.ends_with("/execute");
+        let is_cacheable = is_execution || PREFIXES.iter().any(|it| path.starts_with(it));
+        if !(context.use_cache && request.method == Method::Get && is_cacheable && has("cached")) {
+            return Ok(None);
+        }
+        let (mut fresh, mut fallback) = limits(cache_control)?;
+        // Only the servers know whether a token is still valid, and what it may see.
+        if request.token.is_some() || has("token") {
+            (fresh, fallback) =
+                (fresh.min(if is_server { Duration::ZERO } else { FRESH }), Duration::ZERO);
+        }
+        if params.iter().any(|it| it.0 == "index" && it.1 != "0") {
+            (fresh, fallback) = (Duration::ZERO, Duration::ZERO);
+        }
+        let key = Key {
+            token: request.token.map(|it| it.digest()),
+            target: Digest::of(&[path.as_bytes(), b"?", request.query.as_bytes()]),
+            client: request.forwarded_for.or(request.remote).filter(|_| is_execution),
+        };
+        Ok(Some(Self { key, fresh, fallback }))
+    }
+}
+
+/// The values for [`Policy::fresh`] and [`Policy::fallback`] that a client asks for.
+fn limits(cache_control: &str) -> Result<(Duration, Duration), Error> {
+    let (mut max_age, mut if_error, mut revalidates) = (None, None, false);
+    for directive in cache_control.to_ascii_lowercase().split(',').map(str::trim) {
+        let (name, value) = directive.split_once('=').unwrap_or((directive, ""));
+        let seconds = || {
+            value
+                .parse()
+                .map(Duration::from_secs)
+                .map_err(|_| Error::bad("Invalid Cache-Control header."))
+        };
+        match name {
+            "max-age" => max_age = Some(seconds()?),
+            "stale-if-error" => if_error = Some(seconds()?),
+            "must-revalidate" | "no-cache" => revalidates = true,
+            _ => {}
+        }
+    }
+    let max_age = if revalidates { Some(Duration::ZERO) } else { max_age };
+    Ok((max_age.unwrap_or(FRESH), if_error.or(max_age).unwrap_or(FALLBACK)))
+}
+
+const PREFIXES: [&str; 3] = ["/v1/catalog/", "/v1/health/", "/v1/connect/intentions/match"];
+const FRESH: Duration = Duration::from_secs(1);
+const FALLBACK: Duration = Duration::from_secs(72 * 3_600);
+
+#[test]
+fn a_client_with_a_token_gets_only_its_own_answers_of_the_last_second() {
+    let policy = |token: Option<&str>, query, header, is_server| {
+        let request = Request::new(Method::Get, "/v1/catalog/services", query, Default::default());
+        let request = Request { token: token.map(tribune_base::secret::Secret), ..request };
+        Policy::of(&request, header, &Context::new("dc1", "n1"), is_server).unwrap().unwrap()
+    };
+    let seconds = |it: Policy| (it.fresh.as_secs(), it.fallback.as_secs());
+    let long = "max-age=60, stale-if-error=90";
+    assert_eq!(seconds(policy(None, "cached", "", false)), (1, 259_200));
+    assert_eq!(seconds(policy(None, "cached", long, false)), (60, 90));
+    assert_eq!(seconds(policy(None, "cached", "must-revalidate", false)), (0, 0));
+    assert_eq!(seconds(policy(None, "cached&index=5", long, false)), (0, 0));
+    assert_eq!(seconds(policy(Some("a"), "cached", long, false)), (1, 0));
+    assert_eq!(seconds(policy(Some("a"), "cached", long, true)), (0, 0));
+    let keys = [None, Some("a"), Some("b")].map(|it| policy(it, "cached", "", false).key);
+    assert_eq!(std::collections::BTreeSet::from(keys).len(), 3);
+}

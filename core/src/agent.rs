@@ -1,7 +1,10 @@
 //! One agent: its components, and the events that pass between them.
 
+mod access;
+
 use std::sync::Arc;
 
+use tribune_api::acl::Mode;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::id::{ClusterId, ServerId};
@@ -29,6 +32,7 @@ use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
 use crate::stats;
+use crate::tokens::Tokens;
 use crate::view::{View, ViewVersion};
 
 /// One agent of a datacenter: a server, or a client agent. See the [crate documentation](crate) for the
@@ -40,6 +44,7 @@ pub struct Agent {
     /// The gossip pools.
     membership: Membership,
     events: UserEvents,
+    tokens: Tokens,
     /// The services and checks of this agent.
     local: LocalSync,
     /// `None` until the agent leaves or stops.
@@ -78,6 +83,7 @@ impl Agent {
         let mut this = Self {
             membership: Membership::new(&cx, pool_seeds),
             events: UserEvents::default(),
+            tokens: Tokens::default(),
             local: LocalSync::new(cx.config(), registered, seed, now),
             leave: None,
             server: is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed))),
@@ -94,6 +100,7 @@ impl Agent {
         match input {
             Input::Request { id, call, wait_max } => self.request(id, call, wait_max),
             Input::Cancel(id) => self.cancel(id),
+            Input::Tolerated(text) => cx.tolerate(text),
             Input::Packet { pool, from, packet } => membership.on_packet(now, pool, from, packet),
             Input::KeyringExecuted { pool, id, outcome } => {
                 membership.on_keyring_executed(now, pool, id, outcome);
@@ -137,7 +144,7 @@ impl Agent {
 
     /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
-        let Self { cx, membership, events, local, leave, server } = self;
+        let Self { cx, membership, events, local, leave, server, .. } = self;
         cx.advance(now);
         if let Some(server) = server {
             server.handle_raft_timeout(cx);
@@ -202,7 +209,7 @@ impl Agent {
             any = true;
             match &mut self.server {
                 Some(server) => server.sync(&mut self.cx, &mut self.local, request),
-                None => LocalSync::call_server(&mut self.cx, request),
+                None => self.local.call_server(&mut self.cx, request),
             }
         }
         for pool in [PoolKind::Lan, PoolKind::Wan] {
@@ -255,10 +262,13 @@ impl Agent {
                 Some(server) => return server.wait_for_lock(cx, id, call, wait_max),
                 None => Err(Error::NotReady),
             },
-            Call::Agent(AgentCall::Leave) => return self.leave(id),
-            Call::Agent(call) => {
+            Call::Confirm(token) => return self.confirm(id, token, wait_max),
+            Call::ReloadAcl(settings) => return self.reload_acl(id, *settings),
+            Call::Agent(AgentCall::Leave, _) => return self.leave(id),
+            Call::Agent(call, caller) => {
                 let server = server.as_deref();
-                return local.call(cx, id, call, |cx, it| facts(cx, membership, server, it));
+                return local
+                    .call(cx, id, call, &caller, |cx, it| facts(cx, membership, server, it));
             }
             Call::Reload(reload) => return local.reload(cx, id, *reload),
             Call::Join { pool, addrs } => return membership.join(cx, pool, id, addrs),
@@ -326,7 +336,7 @@ impl Agent {
                 let reply = membership.on_exchange(cx.now(), pool, from, payload);
                 reply.ok_or(RpcError::Denied)
             }
-            (call, Some(server)) => return server.on_call(cx, id, call),
+            (call, Some(server)) => return server.on_call(cx, id, peer, call),
             (_, None) => Err(RpcError::Denied),
         };
         cx.push(Output::Respond { to: id, result });
@@ -345,6 +355,12 @@ impl Agent {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
                 Ok(_) | Err(_) => cx.fail(id, Error::AgentUnreachable),
             },
+            (Origin::Token(question), _) => {
+                let response = result
+                    .and_then(rpc::Reply::into_response)
+                    .map_err(|it| cx.client_error(&target, it));
+                self.tokens.on_response(cx, question, response);
+            }
             (Origin::Sync(id), _) => local.on_sync_result(cx, id, result),
             (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
             (Origin::Removal, _) => {
@@ -460,7 +476,6 @@ impl Agent {
             is_server: config.server,
             is_leaving: self.leave.is_some(),
             started: config.started,
-            cluster_keys: self.cx.security().cluster_keys.clone(),
             tls: self.cx.security().tls,
             coordinates: Arc::clone(self.cx.directory.coordinates()),
             ..View::new(Arc::clone(&config.context))
@@ -573,6 +588,10 @@ fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) 
         }
         return;
     };
+    // A client agent follows its servers, so that an incomplete configuration does not leave it open.
+    if !cx.acl().is_on() && access::announces_acl(member) {
+        cx.acl_mut().mode = Mode::Enforcing;
+    }
     let datacenter = cx.config().datacenter.clone();
     let replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
     replaced.iter().for_each(|it| cx.on_server_failed(*it));

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use tribune_acl::Caller;
+use tribune_api::acl;
 use tribune_api::agent::AgentCall;
 use tribune_api::event::{EventList, FireEvent};
 use tribune_api::http::OwnedRequest;
@@ -9,6 +11,7 @@ use tribune_api::keyring::KeyringCall;
 use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorCall;
 use tribune_api::plan::{Read, Write};
+use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
 use crate::pool_kind::PoolKind;
@@ -30,7 +33,12 @@ pub enum Call {
         seen: Option<u64>,
     },
     /// Read or change the services and checks of this agent.
-    Agent(AgentCall),
+    Agent(AgentCall, Caller),
+    /// Find out what this token, or the anonymous one, permits now. The reply is a restart.
+    Confirm(Option<Digest>),
+    /// Apply the settings of access control from a new configuration. Tokens that clients have set stay, unless
+    /// the configuration has a new one for the same purpose.
+    ReloadAcl(Box<acl::Settings>),
     /// Apply the services and checks of a new configuration.
     Reload(Box<tribune_local::Reload>),
     /// Join the members of a pool at these addresses.
@@ -93,6 +101,13 @@ pub enum Call {
     },
 }
 
+/// A call of the agent's own process.
+impl From<AgentCall> for Call {
+    fn from(call: AgentCall) -> Self {
+        Self::Agent(call, Caller::UNRESTRICTED)
+    }
+}
+
 impl Call {
     /// Whether the call may still take effect if the agent stops before it replies, and must not be repeated.
     pub fn changes(&self) -> bool {
@@ -102,7 +117,9 @@ impl Call {
             Self::Forward { forward, .. } => forward.request.changes(),
             Self::Read { .. }
             | Self::Lock(_)
-            | Self::Agent(_)
+            | Self::Agent(..)
+            | Self::Confirm(_)
+            | Self::ReloadAcl(_)
             | Self::Reload(_)
             | Self::Join { .. }
             | Self::NeedsRejoin { .. }

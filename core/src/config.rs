@@ -8,12 +8,13 @@ use tribune_api::agent::{NodeFacts, Stats};
 use tribune_api::plan::Context;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::NodeId;
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Autopilot;
 
 use crate::rpc::Request;
 
-/// The configuration of an agent. It does not change while the agent runs.
+/// The configuration of an agent. Only the security settings in `context` change while the agent runs.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The id of the node. It never changes, even if the name does.
@@ -104,6 +105,8 @@ pub struct KvReplication {
     pub source: String,
     /// The prefixes of the keys.
     pub prefixes: Vec<String>,
+    /// The token that may read them there.
+    pub token: Option<Secret>,
 }
 
 impl Config {
@@ -155,7 +158,7 @@ impl Config {
     /// The member tags that only servers have.
     fn server_tags(&self) -> Vec<(&'static str, String)> {
         let mut tags = vec![
-            ("acls", "0".to_owned()),
+            ("acls", u8::from(self.context.acl.is_on()).to_string()),
             ("format", FORMAT.to_string()),
             ("port", self.server_port.to_string()),
             ("raft_vsn", "3".to_owned()),
@@ -180,7 +183,13 @@ impl Config {
             node: self.name.clone(),
             id: self.id,
             datacenter: self.datacenter.clone(),
-            primary_datacenter: self.datacenter.clone(),
+            primary_datacenter: self
+                .context
+                .acl
+                .primary
+                .as_ref()
+                .unwrap_or(&self.datacenter)
+                .clone(),
             version: self.version.clone(),
             revision: self.revision.clone(),
             build_date: self.build_date.clone(),

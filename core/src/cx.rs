@@ -3,7 +3,10 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use tribune_acl::{Caller, Needs};
+use tribune_api::acl;
 use tribune_api::error::Error;
 use tribune_base::id::ServerId;
 use tribune_base::rng::Rng;
@@ -19,6 +22,7 @@ use crate::rpc::calls::{CallResult, Calls, Origin, Target};
 use crate::rpc::directory::ServerDirectory;
 use crate::rpc::{self, Call, CallId, Forward, Peer, Recipient, Request, Route, RpcError};
 use crate::security::Security;
+use crate::tolerated::Tolerated;
 
 /// The context of a step of the agent.
 #[derive(Debug)]
@@ -33,8 +37,9 @@ pub(crate) struct Cx {
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
     calls: Calls,
+    tolerated: Tolerated,
     security: Security,
-    /// The number of changes of `security`.
+    /// The number of changes of `security` and of the settings of access control.
     security_version: u64,
     /// The number of calls and messages that their senders were not allowed to send.
     denied_count: u64,
@@ -54,6 +59,7 @@ impl Cx {
             outputs: VecDeque::new(),
             rng,
             pending: PendingRequests::default(),
+            tolerated: Tolerated::default(),
         }
     }
 
@@ -70,6 +76,7 @@ impl Cx {
     }
 
     pub(crate) fn set_security(&mut self, security: Security) {
+        Arc::make_mut(&mut self.config.context).cluster_keys = security.cluster_keys.clone();
         self.security = security;
         self.security_version += 1;
     }
@@ -112,6 +119,35 @@ impl Cx {
 
     pub(crate) fn event(&mut self, event: Event) {
         self.push(Output::Event(event));
+    }
+
+    /// Checks the permissions that `list` names. Reports what only the permissive mode permits.
+    pub(crate) fn check(
+        &mut self,
+        caller: &Caller,
+        list: impl Fn(&mut Needs<'_>),
+    ) -> Result<(), Error> {
+        caller.permissions.check(&list).map_err(|it| Error::Denied(caller.lacks(it)))?;
+        if let Some(Err(denied)) = caller.enforced.as_ref().map(|it| it.check(list)) {
+            self.tolerate(caller.lacks(denied));
+        }
+        Ok(())
+    }
+
+    /// Reports a request that only the permissive mode permits.
+    pub(crate) fn tolerate(&mut self, text: String) {
+        self.outputs.extend(self.tolerated.add(self.now, text).map(Output::Event));
+    }
+
+    /// The settings of access control.
+    pub(crate) fn acl(&self) -> &acl::Settings {
+        &self.config.context.acl
+    }
+
+    /// The same settings, for a change that the next view shows.
+    pub(crate) fn acl_mut(&mut self) -> &mut acl::Settings {
+        self.security_version += 1;
+        &mut Arc::make_mut(&mut self.config.context).acl
     }
 
     pub(crate) fn has_output(&self) -> bool {
@@ -267,13 +303,18 @@ impl Cx {
     }
 
     pub(crate) fn handle_timeout(&mut self) {
+        self.outputs.extend(self.tolerated.handle_timeout(self.now).into_iter().map(Output::Event));
         self.directory.handle_timeout(self.now, &mut self.rng);
         self.with_calls(|calls, now, servers| calls.handle_timeout(now, servers));
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
         let pending = self.pending.poll_timeout().unwrap_or(Instant::NEVER);
-        self.calls.poll_timeout().min(self.directory.poll_timeout()).min(pending)
+        self.calls
+            .poll_timeout()
+            .min(self.directory.poll_timeout())
+            .min(pending)
+            .min(self.tolerated.poll_timeout())
     }
 
     fn with_calls(&mut self, act: impl FnOnce(&mut Calls, Instant, &mut ServerDirectory)) {

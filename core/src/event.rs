@@ -104,6 +104,15 @@ pub enum Event {
         /// The name of the service.
         service: String,
     },
+    /// The permissive mode has permitted requests that the rules forbid.
+    Tolerated {
+        /// What their token lacks.
+        text: String,
+        /// The number of such requests since the last event with this text.
+        count: u64,
+    },
+    /// The leader cannot copy the tokens and policies of the primary datacenter, for this reason.
+    AclCopyFailed(String),
     /// The disk is full.
     NoSpace {
         /// Which disk, and what the operator can do.

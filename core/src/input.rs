@@ -32,6 +32,8 @@ pub enum Input {
     },
     /// A client has closed its connection and no longer needs the reply.
     Cancel(RequestId),
+    /// The permissive mode has permitted a request. The text says what its token lacks.
+    Tolerated(String),
     /// The new answer of [`Render`](crate::Output::Render) equals the one that the clients have.
     Unchanged {
         /// The requests of the clients.

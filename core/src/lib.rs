@@ -26,7 +26,7 @@
 //!
 //! # How requests travel
 //!
-//! The task of a connection takes the first [`step`](request::step) of a request. It answers most reads
+//! The task of a connection takes the first [`step`](Arrival::step) of a request. It answers most reads
 //! itself, from the view that the agent publishes after each step. Everything else is a [`Call`] to the
 //! agent's thread: a write is proposed, made durable together with all others that wait, applied, and
 //! replied to; a blocking query becomes an entry in a map with a deadline. The task makes the response of
@@ -67,6 +67,8 @@ pub mod rpc;
 pub mod security;
 mod server;
 mod stats;
+mod tokens;
+mod tolerated;
 pub mod view;
 
 pub use agent::{Agent, Restored};
@@ -79,7 +81,7 @@ pub use output::Output;
 pub use pending::RequestId;
 pub use pool_kind::PoolKind;
 pub use render::{Answer, Answers, Question, RenderJob, Rendered, Uncached, digest};
-pub use reply::Reply;
-pub use request::Step;
+pub use reply::{Reply, Restart};
+pub use request::{Arrival, Attempt, Step};
 pub use server::bootstrap;
 pub use view::{Freshness, View, ViewVersion};

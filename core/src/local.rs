@@ -1,7 +1,10 @@
 //! The services and checks of this agent: their persistence, and their synchronisation with the catalog.
 
+use tribune_acl::Caller;
+use tribune_api::acl::{AgentToken, Settings};
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::http::Response;
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{
     self as local, CatalogRows, ChangeSeq, CheckDefinition, CheckOutcome, LocalServices,
@@ -15,7 +18,7 @@ use crate::event::Event;
 use crate::output::Output;
 use crate::pending::{Pending, RequestId};
 use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, Reply, RpcError};
+use crate::rpc::{Call, Reply, RpcError, SyncTokens};
 
 /// The services and checks that are registered with this agent.
 #[derive(Debug)]
@@ -77,17 +80,57 @@ impl LocalSync {
         cx: &mut Cx,
         id: RequestId,
         call: AgentCall,
+        caller: &Caller,
         facts: impl FnOnce(&Cx, &LocalServices) -> NodeFacts,
     ) {
         let now = cx.now();
+        let services = &self.services;
+        if let Err(error) =
+            cx.check(caller, |it| call.needs(&services.config().node, Some(services), it))
+        {
+            return cx.fail(id, error);
+        }
+        if let AgentCall::SetToken(purpose, token) = call {
+            cx.acl_mut().set_tokens.insert(purpose, token);
+            let change = self.on_tokens_changed(cx);
+            return self.reply_when_settled(cx, id, change, Response::empty(200));
+        }
         if cx.pending.waits_for_local_change(now, id, &call, &self.services) {
             return;
         }
         let facts = facts(cx, &self.services);
-        let (response, change) = tribune_api::agent::perform(call, &mut self.services, &facts, now);
+        let (response, change) = tribune_api::agent::perform(
+            call,
+            &caller.visibility(),
+            &mut self.services,
+            &facts,
+            now,
+        );
         match change {
             None => cx.reply(id, response),
             Some(change) => self.reply_when_settled(cx, id, change, response),
+        }
+    }
+
+    /// The agent has other tokens. Returns the change that saves them.
+    pub(crate) fn on_tokens_changed(&mut self, cx: &Cx) -> ChangeSeq {
+        let file = || (Settings::TOKENS_FILE.to_owned(), cx.acl().tokens_file().into());
+        self.services.on_tokens_changed(cx.now(), cx.acl().persists_tokens.then(file))
+    }
+
+    /// The tokens with which the agent may make these changes of the catalog.
+    pub(crate) fn tokens_for(&self, cx: &Cx, commands: &[Command]) -> SyncTokens<Secret> {
+        use AgentToken::{Agent, ConfigFile, Default};
+        let first_of =
+            |purposes: &[AgentToken]| cx.acl().token(purposes).map(|it| it.secret.clone());
+        let of_command = |command| match self.services.token_for(command) {
+            Some((own, _)) if !own.0.is_empty() => Some(own.owned()),
+            Some((_, local::Origin::Config)) => first_of(&[ConfigFile, Default]),
+            Some((_, local::Origin::Api)) | None => first_of(&[Default]),
+        };
+        SyncTokens {
+            agent: first_of(&[Agent, Default]),
+            commands: commands.iter().map(of_command).collect(),
         }
     }
 
@@ -113,8 +156,9 @@ impl LocalSync {
 
     /// Replies to the clients whose change is settled.
     pub(crate) fn settle(&self, cx: &mut Cx) {
-        for (id, response) in cx.pending.take_settled(&self.services) {
-            cx.reply(id, response);
+        let has_acl = cx.acl().is_on();
+        for (id, reply) in cx.pending.take_settled(&self.services, has_acl) {
+            cx.reply(id, reply);
         }
     }
 
@@ -175,13 +219,19 @@ impl LocalSync {
     }
 
     /// Sends a request of a client agent to a server.
-    pub(crate) fn call_server(cx: &mut Cx, request: SyncRequest) {
+    pub(crate) fn call_server(&self, cx: &mut Cx, request: SyncRequest) {
         let node = cx.config().name.clone();
         let (call, origin) = match request {
             SyncRequest::Sync { id, commands } => {
-                (Call::Sync { node, command: Entry::from(commands).encode() }, Origin::Sync(id))
+                let tokens = self.tokens_for(cx, &commands);
+                (
+                    Call::Sync { node, tokens, command: Entry::from(commands).encode() },
+                    Origin::Sync(id),
+                )
             }
-            SyncRequest::ReadCatalog { id } => (Call::ReadNode(node), Origin::ReadCatalog(id)),
+            SyncRequest::ReadCatalog { id } => {
+                (Call::ReadNode(node, self.tokens_for(cx, &[]).agent), Origin::ReadCatalog(id))
+            }
         };
         cx.call(call, Target::AnyServer, origin, cx.now() + SYNC_MAX);
     }

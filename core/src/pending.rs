@@ -12,6 +12,7 @@ use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, SyncId};
 
+use crate::reply::{Reply, Restart};
 use crate::rpc::IncomingId;
 
 /// Identifies a client's request until the agent has replied to it.
@@ -121,6 +122,8 @@ pub(crate) struct PendingOperatorCall {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
     pub(crate) read: Read,
+    /// Whether the request waits only for a fresh state, and then starts again.
+    pub(crate) is_confirmation: bool,
     /// A hash of the answer the client has.
     pub(crate) seen: Option<u64>,
     /// When the client gets the current answer, even if nothing has changed.
@@ -221,8 +224,12 @@ impl PendingRequests {
     }
 
     /// Removes the requests whose change of `local` is on the disk and in the catalog, and those whose service
-    /// has changed. Returns them with their responses.
-    pub(crate) fn take_settled(&mut self, local: &LocalServices) -> Vec<(RequestId, Response)> {
+    /// has changed. Returns them with their replies.
+    pub(crate) fn take_settled(
+        &mut self,
+        local: &LocalServices,
+        has_acl: bool,
+    ) -> Vec<(RequestId, Reply)> {
         if self.local == 0 {
             return Vec::new();
         }
@@ -235,8 +242,9 @@ impl PendingRequests {
                 || matches!(it, Pending::LocalChange(read) if !read.is_known(local))
         });
         let taken = ids.into_iter().map(|id| match self.take(id) {
-            Some(Pending::Settling { response, .. }) => (id, response),
-            Some(Pending::LocalChange(read)) => (id, read.answer(local)),
+            Some(Pending::Settling { response, .. }) => (id, response.into()),
+            Some(Pending::LocalChange(_)) if has_acl => (id, Restart::Outdated.into()),
+            Some(Pending::LocalChange(read)) => (id, read.answer(local).into()),
             other => unreachable!("{id:?} has settled, and waits for {other:?}"),
         });
         taken.collect()

@@ -3,9 +3,9 @@
 //! The task of a connection and the task that renders one answer for many clients use the same functions.
 
 use bytes::{Bytes, BytesMut};
-use tribune_acl::Visibility;
+use tribune_acl::{Caller, Visibility};
 use tribune_api::error::Error;
-use tribune_api::http::{Content, Response};
+use tribune_api::http::{Content, FILTERED, Response};
 use tribune_api::kv::Pieces;
 use tribune_api::plan::{Consistency, Evaluation, Query};
 use tribune_base::hash::{FNV1A_START, fnv1a_from};
@@ -29,6 +29,8 @@ pub struct Answer {
 pub struct RenderJob {
     /// The requests of these clients.
     pub ids: Vec<RequestId>,
+    /// Their callers, if access control is on.
+    pub callers: Vec<Caller>,
     /// The query.
     pub query: Query,
     /// Which rows the answer may contain.
@@ -79,6 +81,10 @@ impl Answers for Uncached {}
 impl RenderJob {
     /// Renders the answer from `view`.
     pub fn run(&self, view: &View, now: Instant, answers: &impl Answers) -> Rendered {
+        // The view may be newer than the job. The agent restarts those requests, and renders the others again.
+        if !self.callers.iter().all(|it| view.snapshot.confirms(it)) {
+            return Rendered::Unchanged(Index(0));
+        }
         let question = (&self.query, &self.visibility, self.pretty);
         let answer = answer(view, now, answers, question, self.consistency);
         let Response { status, body, meta, .. } = &answer.response;
@@ -107,7 +113,7 @@ pub(crate) fn answer(
     let evaluation = if pieces.is_some() {
         let index = query.index(&view.snapshot);
         let (content, body) = (Content::Json, Bytes::new());
-        Evaluation { index, status: 200, content, body, next: None, header: None }
+        Evaluation { index, status: 200, content, body, next: None, header: None, hidden: None }
     } else {
         answers.evaluate(view, question)
     };
@@ -115,9 +121,11 @@ pub(crate) fn answer(
     if !query.is_discovery() {
         meta.effective = None;
     }
-    let Evaluation { status, content, body, next, header, .. } = evaluation;
-    let headers = header.map(|(name, value)| (*name, (*value).to_owned())).into_iter().collect();
-    let response = Response { status, content, meta: Some(meta), headers, body, next };
+    let Evaluation { status, content, body, next, header, hidden, .. } = evaluation;
+    let headers = header.into_iter().chain(hidden.map(|_| &(FILTERED, "true")));
+    let headers = headers.map(|(name, value)| (*name, (*value).to_owned())).collect();
+    let response =
+        Response { content, meta: Some(meta), headers, body, next, ..Response::empty(status) };
     Answer { response, pieces }
 }
 

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
-use tribune_acl::ClusterKey;
+use tribune_acl::{Caller, ClusterKey};
 use tribune_api::agent::{Member, Stats};
+use tribune_api::error::Error;
 use tribune_api::event::UserEvent;
 use tribune_api::http::{ReadMeta, Response};
 use tribune_api::kv::lock_response;
@@ -21,6 +22,8 @@ use crate::render::Answer;
 pub enum Reply {
     /// The call has succeeded and returns no data.
     Done,
+    /// Take the first step of the request again, with the newest view.
+    Restart(Restart),
     /// A complete answer: to a read, from another agent, or about the services of this one.
     Answer(Answer),
     /// The log entry at `index` was applied with these outcomes. `answer` is the form of the response.
@@ -45,9 +48,32 @@ pub enum Reply {
     Stats(Box<Stats>),
 }
 
+/// Why a request starts again.
+#[derive(Clone, Debug)]
+pub enum Restart {
+    /// The state of this server now includes all changes from before the request.
+    Confirmed,
+    /// A server has told this client agent who the caller is.
+    Resolved(Box<Caller>),
+    /// The request has waited, and its permissions may have changed meanwhile.
+    Outdated,
+}
+
+impl From<Restart> for Reply {
+    fn from(reason: Restart) -> Self {
+        Self::Restart(reason)
+    }
+}
+
 impl From<()> for Reply {
     fn from((): ()) -> Self {
         Self::Done
+    }
+}
+
+impl From<Answer> for Reply {
+    fn from(answer: Answer) -> Self {
+        Self::Answer(answer)
     }
 }
 
@@ -62,6 +88,7 @@ impl From<Reply> for Answer {
     fn from(reply: Reply) -> Self {
         let response = match reply {
             Reply::Answer(answer) => return answer,
+            Reply::Restart(_) => Error::NotReady.into(),
             // The API has no endpoints for the data in these replies.
             Reply::Done
             | Reply::NeedsRejoin(_)

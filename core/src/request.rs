@@ -8,16 +8,22 @@
 //! HTTP, DNS, the requests that other agents forward, and the simulators all use these functions. They are
 //! pure: equal arguments give the same step.
 
+mod access;
+
 use tribune_acl::Caller;
+use tribune_api::acl::AgentToken;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
 use tribune_api::plan::{self, Context, Plan, PoolCall, Read};
+use tribune_api::query::RemoteQuery;
 use tribune_api::snapshot::Download;
 use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 
+pub use self::access::Attempt;
 use crate::call::Call;
 use crate::pool_kind::PoolKind;
 use crate::render::{self, Answer, Answers};
@@ -43,66 +49,133 @@ pub enum Step {
     },
 }
 
-/// Takes the first step of a request. `from`: another agent has forwarded the request, and these agents may
-/// answer it. `new_id` returns an unpredictable id for a new row.
-pub fn step(
-    request: &Request<'_>,
-    from: Option<&Recipient>,
-    view: &View,
-    now: Instant,
-    answers: &impl Answers,
-    new_id: impl FnOnce() -> Uuid,
-) -> Step {
-    let across = matches!(from, Some(Recipient::Datacenter(_)));
-    let owned = || request.to_owned(&view.context.node);
-    let plan = plan(request, &view.caller(request), from, &view.context);
-    let is_open = plan.is_open_to_agents();
-    match plan {
-        Plan::Answer(response) => Step::Done(response.into()),
-        _ if !is_open && matches!(from, Some(Recipient::Agent(_))) => {
-            Step::Done(Error::UnknownPath.into())
+/// The circumstances in which a request arrives.
+#[derive(Debug)]
+pub struct Arrival<'a, A> {
+    /// Another agent has forwarded the request, and these agents may answer it.
+    pub from: Option<&'a Recipient>,
+    /// The newest view.
+    pub view: &'a View,
+    /// The time.
+    pub now: Instant,
+    /// Evaluates queries.
+    pub answers: &'a A,
+}
+
+impl<A: Answers> Arrival<'_, A> {
+    /// Takes the first step of a request. `new_id` returns unpredictable ids for new rows. After
+    /// [`Reply::Restart`](crate::Reply::Restart), take it again with the same `attempt`.
+    pub fn step(
+        &self,
+        request: &Request<'_>,
+        attempt: &mut Attempt,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
+        let settings = &self.view.context.acl;
+        if !settings.is_on() {
+            let caller = Caller { address: request.remote, ..Caller::UNRESTRICTED };
+            return self.route(request, self.plan(request, &caller), caller, new_id);
         }
-        Plan::Pool(PoolCall::FireEvent(fire)) if from.is_none() || across => {
-            Step::Submit(Call::FireEvent(FireEvent { id: new_id(), ..fire }))
+        if request.token.is_none()
+            && self.from.is_none()
+            && let Some(default) = settings.token(&[AgentToken::Default])
+        {
+            let request = Request { token: Some(default.secret.borrowed()), ..request.clone() };
+            return self.authorize(&request, attempt, new_id);
         }
-        // Each agent answers such requests for its own clients.
-        Plan::Agent(_) | Plan::Pool(_) if from.is_some() && !is_open => {
-            Step::Done(Error::UnknownPath.into())
+        self.authorize(request, attempt, new_id)
+    }
+
+    /// Takes the first step of a prepared query that has found nothing in another datacenter.
+    pub fn remote_query(&self, query: RemoteQuery) -> Step {
+        match self.view.caller(query.token.as_ref().map(Secret::digest), self.now) {
+            Some(caller) => {
+                read(query.read(caller.visibility()), self.view, self.now, self.answers)
+            }
+            None => Step::Done(Error::UnknownToken.into()),
         }
-        Plan::Agent(call) => Step::Submit(Call::Agent(call)),
-        Plan::Pool(call) => in_pool(call),
-        // A request crosses the border of a datacenter only once.
-        Plan::Remote(_) if across && !bug!(D02) => Step::Done(Error::NoPathToDatacenter.into()),
-        Plan::Remote(there) => {
-            let request =
-                if from.is_none() { there.addressed(request, &view.context) } else { owned() };
-            let datacenter = Recipient::Datacenter(there.datacenter);
-            let recipient = if view.is_server { datacenter } else { Recipient::AnyServer };
-            forward(rpc::Request::Http(request), recipient, there.wait)
+    }
+
+    /// Decides which agent and which of its threads executes a plan.
+    fn route(
+        &self,
+        request: &Request<'_>,
+        plan: Plan,
+        caller: Caller,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
+        let Self { from, view, now, answers } = *self;
+        let across = matches!(from, Some(Recipient::Datacenter(_)));
+        let owned = || request.to_owned(&view.context.node);
+        let is_open = plan.is_open_to_agents();
+        match plan {
+            Plan::Answer(response) => Step::Done(response.into()),
+            _ if !is_open && matches!(from, Some(Recipient::Agent(_))) => {
+                Step::Done(Error::UnknownPath.into())
+            }
+            Plan::Pool(PoolCall::FireEvent(fire)) if from.is_none() || across => {
+                Step::Submit(Call::FireEvent(FireEvent { id: new_id(), ..fire }))
+            }
+            // Each agent answers such requests for its own clients.
+            Plan::Agent(_) | Plan::Pool(_) if from.is_some() && !is_open => {
+                Step::Done(Error::UnknownPath.into())
+            }
+            Plan::Agent(call) => Step::Submit(Call::Agent(call, caller)),
+            Plan::Pool(call) => in_pool(call),
+            // A request crosses the border of a datacenter only once.
+            Plan::Remote(_) if across && !bug!(D02) => Step::Done(Error::NoPathToDatacenter.into()),
+            Plan::Remote(there) => {
+                let request =
+                    if from.is_none() { there.addressed(request, &view.context) } else { owned() };
+                let datacenter = Recipient::Datacenter(there.datacenter);
+                let recipient = if view.is_server { datacenter } else { Recipient::AnyServer };
+                forward(rpc::Request::Http(request), recipient, there.wait)
+            }
+            plan if !view.is_server => {
+                forward(rpc::Request::Http(owned()), Recipient::AnyServer, plan.wait())
+            }
+            Plan::OtherAgent(name) => {
+                forward(rpc::Request::Http(owned()), Recipient::Agent(name), Duration::ZERO)
+            }
+            Plan::Status(call) => {
+                let datacenters = view.coordinates.datacenter_names(&view.context);
+                let leader = view.leader_addr.as_deref();
+                Step::Done(call.response(leader, &view.peers, &datacenters).into())
+            }
+            Plan::Operator { call, pretty } => {
+                let request = (from != Some(&Recipient::Leader)).then(owned);
+                Step::Submit(Call::Operator { call, pretty, request })
+            }
+            Plan::Write(mut write) => {
+                write.identify(new_id);
+                write.set_author(request, &view.context, &view.snapshot);
+                Step::Submit(Call::Write(write))
+            }
+            Plan::Lock(lock) => Step::Submit(Call::Lock(lock)),
+            Plan::Download(download) => Step::Download(download),
+            Plan::Acl { .. } => Step::Done(Error::NoAcl.into()),
+            Plan::Read(read) => {
+                let mut step = self::read(read, view, now, answers);
+                if let Step::Submit(Call::Read { read, .. }) = &mut step
+                    && caller.token.is_some()
+                {
+                    read.caller = Some(caller.into());
+                }
+                step
+            }
         }
-        plan if !view.is_server => {
-            forward(rpc::Request::Http(owned()), Recipient::AnyServer, plan.wait())
+    }
+
+    fn plan(&self, request: &Request<'_>, caller: &Caller) -> Plan {
+        let (from, context) = (self.from, &*self.view.context);
+        let plan = plan::plan(request, caller, context);
+        if bug!(D01)
+            && let (Plan::Remote(there), Some(Recipient::AnyServer)) = (&plan, from)
+        {
+            let datacenter = there.datacenter.clone();
+            return plan::plan(request, caller, &Context { datacenter, ..context.clone() });
         }
-        Plan::OtherAgent(name) => {
-            forward(rpc::Request::Http(owned()), Recipient::Agent(name), Duration::ZERO)
-        }
-        Plan::Status(call) => {
-            let datacenters = view.coordinates.datacenter_names(&view.context);
-            let leader = view.leader_addr.as_deref();
-            Step::Done(call.response(leader, &view.peers, &datacenters).into())
-        }
-        Plan::Operator { call, pretty } => {
-            let request = (from != Some(&Recipient::Leader)).then(owned);
-            Step::Submit(Call::Operator { call, pretty, request })
-        }
-        Plan::Write(mut write) => {
-            write.identify(new_id);
-            write.set_author(request, &view.context, &view.snapshot);
-            Step::Submit(Call::Write(write))
-        }
-        Plan::Lock(lock) => Step::Submit(Call::Lock(lock)),
-        Plan::Download(download) => Step::Download(download),
-        Plan::Read(read) => self::read(read, view, now, answers),
+        plan
     }
 }
 
@@ -124,22 +197,6 @@ pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -
     let is_known = read.query.index(&view.snapshot).max(Index(1)) == read.min_index;
     let seen = (is_known && read.may_hide_changes()).then(|| answers.digest(view, question));
     Step::Submit(Call::Read { read, seen })
-}
-
-fn plan(
-    request: &Request<'_>,
-    caller: &Caller,
-    from: Option<&Recipient>,
-    context: &Context,
-) -> Plan {
-    let plan = plan::plan(request, caller, context);
-    if bug!(D01)
-        && let (Plan::Remote(there), Some(Recipient::AnyServer)) = (&plan, from)
-    {
-        let datacenter = there.datacenter.clone();
-        return plan::plan(request, caller, &Context { datacenter, ..context.clone() });
-    }
-    plan
 }
 
 fn in_pool(call: PoolCall) -> Step {

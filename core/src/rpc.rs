@@ -30,7 +30,8 @@ use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
-use tribune_base::id::{Index, Uuid};
+use tribune_base::id::Index;
+use tribune_base::secret::{Digest, Secret};
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
@@ -111,10 +112,13 @@ pub enum Call {
         /// The changes, as an encoded [`Entry`](tribune_state::Entry).
         #[cbor(n(2), with = "cbor::bytes")]
         command: Bytes,
+        /// The tokens for the changes.
+        #[cbor(n(3), default)]
+        tokens: SyncTokens<Secret>,
     },
-    /// Return the catalog's rows of a node, by name.
+    /// Return the catalog's rows of a node, by name. The token is that of the node's agent.
     #[n(4)]
-    ReadNode(#[n(0)] String),
+    ReadNode(#[n(0)] String, #[n(1)] Option<Secret>),
     /// Return the cluster keys.
     #[n(20)]
     ClusterKey,
@@ -150,15 +154,61 @@ pub struct Proposal {
     /// The encoded [`Entry`](tribune_state::Entry).
     #[cbor(n(0), with = "cbor::bytes")]
     pub entry: Bytes,
-    /// The public id of the caller's token. `None`: access control is off.
+    /// The token of the caller. `None`: the sender answers for the entry.
+    #[n(2)]
+    pub token: Option<Digest>,
+    /// The agent whose own rows the entry changes.
+    #[n(3)]
+    pub sync: Option<Box<SyncCaller>>,
+}
+
+/// The tokens with which an agent changes its rows in the catalog. `None` is the anonymous one.
+#[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
+pub struct SyncTokens<T> {
+    /// The token of the agent itself.
+    #[n(0)]
+    pub agent: Option<T>,
+    /// The token of the rows in each command.
     #[n(1)]
-    pub accessor: Option<Uuid>,
+    pub commands: Vec<Option<T>>,
+}
+
+impl<T> Default for SyncTokens<T> {
+    fn default() -> Self {
+        Self { agent: None, commands: Vec::new() }
+    }
+}
+
+/// An agent that changes its rows in the catalog.
+#[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
+pub struct SyncCaller {
+    /// The name of its node.
+    #[n(0)]
+    pub node: String,
+    /// Whether it has proven that name, so that it needs no token for the node.
+    #[n(1)]
+    pub is_proven: bool,
+    /// Its tokens.
+    #[n(2)]
+    pub tokens: SyncTokens<Digest>,
+}
+
+impl SyncCaller {
+    /// The agent that has sent these secrets.
+    pub fn new(node: String, is_proven: bool, secrets: &SyncTokens<Secret>) -> Self {
+        let digest = |it: &Option<Secret>| it.as_ref().map(Secret::digest);
+        let tokens = SyncTokens {
+            agent: digest(&secrets.agent),
+            commands: secrets.commands.iter().map(digest).collect(),
+        };
+        Self { node, is_proven, tokens }
+    }
 }
 
 /// The proposal of an encoded entry without a token.
 impl From<Bytes> for Proposal {
     fn from(entry: Bytes) -> Self {
-        Self { entry, accessor: None }
+        Self { entry, token: None, sync: None }
     }
 }
 
@@ -321,7 +371,7 @@ impl Call {
             | Self::Keyring { pool: PoolKind::Wan, .. }
             | Self::Exchange { pool: PoolKind::Wan, .. } => Channel::Wan,
             Self::Forward(_)
-            | Self::ReadNode(_)
+            | Self::ReadNode(..)
             | Self::Exchange { pool: PoolKind::Lan, .. }
             | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
             Self::Propose(_) | Self::Sync { .. } | Self::ClusterKey => Channel::Control,
@@ -334,9 +384,10 @@ impl Call {
             Self::Forward(forward) => !forward.request.changes(),
             // After a failure, the caller synchronises its newest state instead.
             Self::Propose(_) | Self::Sync { .. } => false,
-            Self::ReadNode(_) | Self::Exchange { .. } | Self::ClusterKey | Self::Keyring { .. } => {
-                true
-            }
+            Self::ReadNode(..)
+            | Self::Exchange { .. }
+            | Self::ClusterKey
+            | Self::Keyring { .. } => true,
         }
     }
 }

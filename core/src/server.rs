@@ -17,6 +17,8 @@ mod read;
 mod replica;
 mod write;
 
+use tribune_acl::{Access, Caller, Resource, Visibility};
+use tribune_api::acl::Mode;
 use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorReply;
 use tribune_base::id::{Index, LogId, ServerId};
@@ -36,7 +38,7 @@ use crate::output::Output;
 use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin};
-use crate::rpc::{self, Call, Committed, IncomingId, RpcError};
+use crate::rpc::{self, Call, Committed, IncomingId, Peer, RpcError, SyncCaller};
 use crate::view::{View, ViewVersion};
 use bootstrap::Bootstrap;
 use consensus::{Consensus, LeaderClock};
@@ -118,6 +120,7 @@ impl Server {
             }
             Input::Request { .. }
             | Input::Cancel(_)
+            | Input::Tolerated(_)
             | Input::Packet { .. }
             | Input::KeyringExecuted { .. }
             | Input::Response { .. }
@@ -233,6 +236,18 @@ impl Server {
         self.locks.advance(cx, &mut self.consensus, &self.replica, &mut self.writes)
     }
 
+    /// The settings of access control have changed. `before` was the mode.
+    pub(crate) fn on_acl_settings(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        before: Mode,
+    ) {
+        self.reads.restart_outdated(cx, &self.replica, before != cx.acl().mode);
+        self.locks.recheck();
+        self.lead(cx, membership, |it, leader| it.acl_mut().configure(leader));
+    }
+
     /// Queues a request until there is a leader.
     pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
         self.consensus.hold(cx, id, request);
@@ -252,15 +267,23 @@ impl Server {
     }
 
     /// Executes a call of another agent.
-    pub(crate) fn on_call(&mut self, cx: &mut Cx, id: IncomingId, call: Call) {
+    pub(crate) fn on_call(&mut self, cx: &mut Cx, id: IncomingId, peer: &Peer, call: Call) {
         let Self { consensus, replica, writes, .. } = self;
         match call {
             Call::Propose(entries) => writes.on_propose(cx, consensus, replica, id, &entries),
-            Call::Sync { node, command } => {
-                writes.on_sync(cx, consensus, replica, id, &node, command);
+            Call::Sync { node, command, tokens } => {
+                let caller = SyncCaller::new(node, peer.node.is_some(), &tokens);
+                writes.on_sync(cx, consensus, replica, id, caller, command);
             }
-            Call::ReadNode(name) => {
-                let result = self.read_node(&name).map(|it| rpc::Reply::Node(Box::new(it)));
+            Call::ReadNode(name, token) => {
+                let caller = replica
+                    .caller(cx, token.map(|it| it.digest()))
+                    .unwrap_or_else(Caller::powerless);
+                let is_own = peer.node.is_some()
+                    || caller.permissions.access(Resource::Node, name.as_bytes()) == Access::Write;
+                let visibility = if is_own { Visibility::All } else { caller.visibility() };
+                let result =
+                    self.read_node(&name, &visibility).map(|it| rpc::Reply::Node(Box::new(it)));
                 cx.push(Output::Respond { to: id, result });
             }
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
@@ -299,13 +322,20 @@ impl Server {
                     );
                 });
             }
+            Origin::AclReplication(term) if term == consensus.raft().term() => {
+                let response = result
+                    .and_then(rpc::Reply::into_response)
+                    .unwrap_or_else(|it| cx.client_error(&target, it).into());
+                self.lead(cx, membership, |it, leader| it.acl_mut().on_response(leader, &response));
+            }
             // An earlier leader has made the call.
-            Origin::KvReplication { .. } => {}
+            Origin::KvReplication { .. } | Origin::AclReplication(_) => {}
             Origin::Proposals { proposers, len } => {
                 writes.on_results(cx, consensus, local, (proposers, len), result);
                 writes.on_applied(cx, replica, local);
             }
             Origin::Client(_)
+            | Origin::Token(_)
             | Origin::Sync(_)
             | Origin::ReadCatalog(_)
             | Origin::Exchange(..)
@@ -317,25 +347,27 @@ impl Server {
 
     /// Executes a request of this agent's services and checks.
     pub(crate) fn sync(&mut self, cx: &mut Cx, local: &mut LocalSync, request: SyncRequest) {
-        let Self { consensus, writes, .. } = self;
+        let Self { consensus, replica, writes, .. } = self;
         match request {
             SyncRequest::Sync { id, commands } => {
-                writes.sync(cx, consensus, local, id, commands.into());
+                writes.sync(cx, consensus, replica, local, id, commands);
             }
-            SyncRequest::ReadCatalog { id } => match self.read_node(&cx.config().name) {
-                Ok(rows) => local.compare(cx, id, rows),
-                Err(_) => local.synced(cx.now(), id, Err(SyncFailed)),
-            },
+            SyncRequest::ReadCatalog { id } => {
+                match self.read_node(&cx.config().name, &Visibility::All) {
+                    Ok(rows) => local.compare(cx, id, rows),
+                    Err(_) => local.synced(cx.now(), id, Err(SyncFailed)),
+                }
+            }
         }
     }
 
     /// Returns the catalog's rows of a node, so that its agent can compare them with its own. The state of a
     /// follower is good enough: an agent that misses a row writes it again, which changes nothing.
-    fn read_node(&self, name: &str) -> Result<Registration, RpcError> {
+    fn read_node(&self, name: &str, visibility: &Visibility) -> Result<Registration, RpcError> {
         if !self.consensus.leads() && self.consensus.other_leader().is_none() {
             return Err(RpcError::NotLeader);
         }
-        let rows = self.replica.view().all();
+        let rows = self.replica.view().reader(visibility);
         let mut registration = Registration::default();
         if let Some(node) = rows.node(name).1 {
             registration.id = node.id;
@@ -453,6 +485,8 @@ impl Server {
     ) {
         let (mut has_configuration, mut has_new_term) = (false, false);
         let restored_at = self.replica.view().restored_at();
+        let (had_acl, revised) =
+            (self.replica.view().has_acl(), self.replica.view().acl_status().revised);
         for entry in entries {
             self.replica.advance(entry.id.index);
             match entry.payload {
@@ -474,6 +508,13 @@ impl Server {
                 Payload::Empty => has_new_term = true,
             }
         }
+        if revised != self.replica.view().acl_status().revised {
+            self.reads.restart_outdated(cx, &self.replica, false);
+            self.locks.recheck();
+            if !had_acl {
+                local.retry_sync(cx.now());
+            }
+        }
         if restored_at != self.replica.view().restored_at() {
             self.reads.recheck_parked(cx, &self.replica);
         }
@@ -481,7 +522,7 @@ impl Server {
             self.consensus.update_directory(cx);
             self.consensus.on_configuration(cx);
         }
-        self.reads.on_applied(cx, &self.consensus, &self.replica);
+        self.reads.on_applied(cx, &mut self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);
         self.establish(cx, membership, local);
         self.lead(cx, membership, |leadership, leader| {
@@ -575,9 +616,10 @@ impl Server {
     fn on_installed(&mut self, cx: &mut Cx, local: &mut LocalSync, last: LogId, store: Store) {
         self.replica = Replica::new(store, last.index);
         self.consensus.on_snapshot_installed(cx, last);
+        self.reads.restart_outdated(cx, &self.replica, false);
         self.reads.recheck_parked(cx, &self.replica);
         self.locks.recheck();
-        self.reads.on_applied(cx, &self.consensus, &self.replica);
+        self.reads.on_applied(cx, &mut self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);
     }
 

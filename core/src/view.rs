@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use tribune_acl::{Caller, ClusterKeys};
+use tribune_acl::Caller;
 use tribune_api::coordinate::Coordinates;
-use tribune_api::http::{Effective, ReadMeta, Request};
+use tribune_api::http::{Effective, ReadMeta};
 use tribune_api::plan::{Consistency, Context};
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId, Term};
+use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Snapshot;
 
@@ -31,8 +32,6 @@ pub struct View {
     pub snapshot: Snapshot,
     /// How fresh the state is.
     pub freshness: Freshness,
-    /// The keys of the secrets in the state. Empty on client agents.
-    pub cluster_keys: ClusterKeys,
     /// TLS between agents.
     pub tls: TlsStatus,
     /// The current Raft term.
@@ -67,7 +66,7 @@ pub struct ViewVersion {
     pub leader: Option<ServerId>,
     pub lease_until: Option<Instant>,
     pub current_as_of: Option<Instant>,
-    /// Changes with the keys and certificates.
+    /// Changes with the keys, the certificates and the settings of access control.
     pub security: u64,
     /// Changes with the coordinates.
     pub coordinates: u64,
@@ -128,7 +127,6 @@ impl View {
             started: WallTime::default(),
             snapshot: Snapshot::default(),
             freshness: Freshness::default(),
-            cluster_keys: ClusterKeys::default(),
             tls: TlsStatus::default(),
             term: Term(0),
             leader_addr: None,
@@ -137,9 +135,9 @@ impl View {
         }
     }
 
-    /// The caller of a request. There are no tokens yet, so each caller may do everything.
-    pub fn caller(&self, request: &Request<'_>) -> Caller {
-        Caller { address: request.remote, ..Caller::UNRESTRICTED }
+    /// The caller with this token at a server, or the anonymous one. `None`: the view has no such token.
+    pub fn caller(&self, token: Option<Digest>, now: Instant) -> Option<Caller> {
+        self.context.acl.caller(&self.snapshot, token, self.wall(now))
     }
 
     /// As [`Freshness::satisfies`].

@@ -12,12 +12,13 @@ use tribune_api::dns::{Config, ForwardedQuestion};
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::query::QuerySource;
 use tribune_base::cbor::{decode, encode};
-use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term, Uuid};
+use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
 use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
+    SyncCaller, SyncTokens,
 };
 use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
@@ -45,7 +46,8 @@ fn frames_keep_their_bytes() {
 
 #[test]
 fn a_field_of_a_later_release_is_skipped() {
-    let request = Frame::Request { id: CallId(7), wait_ms: 500, call: Call::ReadNode("c1".into()) };
+    let request =
+        Frame::Request { id: CallId(7), wait_ms: 500, call: Call::ReadNode("c1".into(), None) };
     let mut bytes = encode(&request).to_vec();
     // The map of fields has a fourth one, number 24.
     assert_eq!(bytes[2], 0xa3);
@@ -117,6 +119,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         node: "c1".into(),
         zone: Config::new(""),
         translate_wan_addrs: true,
+        token: None,
     };
     let (request, recipient) = (Request::Dns(Box::new(question)), Recipient::AnyServer);
     let question = Call::Forward(Forward { request, recipient });
@@ -138,10 +141,14 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ),
         (
             "propose",
-            Call::Propose(vec![Proposal { entry: command.clone(), accessor: Some(Uuid(7)) }]),
+            Call::Propose(vec![Proposal {
+                entry: command.clone(),
+                token: Some(Secret("t").digest()),
+                sync: Some(SyncCaller::new("c1".into(), true, &tokens()).into()),
+            }]),
         ),
-        ("sync", Call::Sync { node: "c1".into(), command }),
-        ("read node", Call::ReadNode("c1".into())),
+        ("sync", Call::Sync { node: "c1".into(), command, tokens: tokens() }),
+        ("read node", Call::ReadNode("c1".into(), None)),
         ("exchange in the LAN pool", exchange(PoolKind::Lan)),
         ("exchange in the WAN pool", exchange(PoolKind::Wan)),
     ]
@@ -220,4 +227,8 @@ fn consensus() -> impl Iterator<Item = (&'static str, Message)> {
         ("installed", Message::InstallSnapshotResponse { term, last: last_log, offset: 12 }),
     ]
     .into_iter()
+}
+
+fn tokens() -> SyncTokens<Secret> {
+    SyncTokens { agent: Some(Secret("a").owned()), commands: vec![None, Some(Secret("b").owned())] }
 }

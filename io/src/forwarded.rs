@@ -9,14 +9,13 @@ use std::pin::pin;
 use bytes::BytesMut;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
-use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::{self, Response};
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Forward, IncomingId, Recipient, Reply, Request, RpcError};
-use tribune_core::{Answer, Call, Step, request};
+use tribune_core::{Answer, Call, Step};
 
 use crate::backup::download;
 use crate::dns::{self, Settings};
@@ -119,8 +118,8 @@ async fn answer(
             answer_http(agent, from, &request.as_request(), &recipient, wait).await
         }
         Request::Query(query) => {
-            let step = request::read(query.read(), &agent.view(), agent.now(), agent.answers());
-            execute(agent, step, wait).await
+            let step = agent.arrival(&agent.view(), None).remote_query(*query);
+            execute(agent, step, wait).await.map(Answer::from)
         }
         Request::Report => {
             let body = Box::pin(observer::report(agent)).await.map(|it| cbor::encode(&it));
@@ -149,24 +148,24 @@ async fn answer_http(
         Recipient::Datacenter(_) => Origin::OtherDatacenter,
         Recipient::Leader | Recipient::Agent(_) => Origin::Counted,
     };
-    let answer = pin!(async {
-        let step = agent.step(request, Some(recipient));
-        if matches!(step, Step::Submit(Call::Agent(_) | Call::ForceLeave { .. })) {
+    let answer = pin!(agent.answer(request, Some(recipient), |step| async move {
+        if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
             agent.protection().admission.admit_forwarded(request)?;
         }
         execute(agent, step, wait).await
-    });
+    }));
     guard(agent, request, origin, answer).await
 }
 
-async fn execute(agent: &AgentHandle, step: Step, wait: Duration) -> Result<Answer, Error> {
+async fn execute(
+    agent: &AgentHandle,
+    step: Step,
+    wait: Duration,
+) -> Result<tribune_core::Reply, Error> {
     match step {
-        Step::Done(answer) => {
-            agent.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
-            Ok(answer)
-        }
+        Step::Done(answer) => Ok(answer.into()),
         Step::Submit(call) => observer::execute(agent, call, Some(wait)).await,
-        Step::Download(step) => Box::pin(download::answer(agent, step)).await,
+        Step::Download(step) => Box::pin(download::answer(agent, step)).await.map(Into::into),
         Step::Join { .. } => unreachable!("agents do not forward join requests"),
     }
 }

@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::sync::{mpsc, oneshot};
+use tribune_api::acl;
+use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_base::hash::fnv1a;
-use tribune_base::id::Uuid;
+use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::Recipient;
-use tribune_core::{Call, Input, Reply, RequestId, Step, View, request};
+use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, View};
 
 use crate::backup::download::Downloads;
 use crate::cache::AnswerCache;
@@ -54,7 +56,7 @@ pub(crate) enum ToAgent {
     Report(Input),
     /// The answer was rendered again for these clients, and it equals the one that they already
     /// have.
-    Unchanged { clients: Vec<(RequestId, Client)>, index: tribune_base::id::Index },
+    Unchanged { clients: Vec<(RequestId, Client)>, index: Index },
     /// Stops the agent as soon as the other agents can continue without it. Clients that still wait
     /// then receive an error, and the outcome of their writes is unknown.
     Stop,
@@ -123,11 +125,76 @@ impl AgentHandle {
         self.shared.clock.now()
     }
 
-    /// Takes the first step of a client's request, with the newest view. If another agent has forwarded the
-    /// request, `from` says which agents may answer it.
-    pub fn step(&self, request: &Request<'_>, from: Option<&Recipient>) -> Step {
-        let new_id = || self.new_id();
-        request::step(request, from, &self.view(), self.now(), self.answers(), new_id)
+    /// Answers a client's request. `execute` takes the step that the newest view leads to. If another agent has
+    /// forwarded the request, `from` says which agents may answer it.
+    pub(crate) async fn answer<F: Future<Output = Result<Reply, Error>>>(
+        &self,
+        request: &Request<'_>,
+        from: Option<&Recipient>,
+        execute: impl Fn(Step) -> F,
+    ) -> Result<Answer, Error> {
+        let mut attempt = Attempt::default();
+        let mut answer = loop {
+            let result = match self.step(request, from, &mut attempt) {
+                Step::Done(answer) => {
+                    // Only answers from the replicated state have metadata.
+                    self.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
+                    break answer;
+                }
+                step @ (Step::Submit(_) | Step::Download(_) | Step::Join { .. }) => {
+                    execute(step).await
+                }
+            };
+            match result {
+                Ok(Reply::Restart(reason)) => attempt.restart(reason),
+                Ok(reply) => break reply.into(),
+                // The audit log needs the accessor. An agent that has forwarded the request may retry others.
+                Err(error)
+                    if attempt.accessor().is_some()
+                        && (from.is_none() || error.status() == 403) =>
+                {
+                    break error.into();
+                }
+                Err(error) => return Err(error),
+            }
+        };
+        attempt.finish(&mut answer.response);
+        Ok(answer)
+    }
+
+    pub(crate) fn step(
+        &self,
+        request: &Request<'_>,
+        from: Option<&Recipient>,
+        attempt: &mut Attempt,
+    ) -> Step {
+        let view = self.view();
+        if request.path == acl::BOOTSTRAP
+            && let Some(file) = &view.context.acl.reset_file
+        {
+            let text = std::fs::read_to_string(file).unwrap_or_default();
+            attempt.bootstrap_reset = Index(text.trim().parse().unwrap_or(0));
+        }
+        let step = self.arrival(&view, from).step(request, attempt, &mut || self.new_id());
+        if let Some(text) = attempt.tolerated.take() {
+            self.tolerate(text);
+        }
+        step
+    }
+
+    /// Returns the circumstances of a request that arrives now.
+    pub(crate) fn arrival<'a>(
+        &'a self,
+        view: &'a View,
+        from: Option<&'a Recipient>,
+    ) -> Arrival<'a, AnswerCache> {
+        Arrival { from, view, now: self.now(), answers: self.answers() }
+    }
+
+    /// Reports a request that only the permissive mode permits.
+    pub(crate) fn tolerate(&self, text: String) {
+        // This fails only if the agent has already stopped.
+        let _ = self.shared.messages.send(ToAgent::Report(Input::Tolerated(text)));
     }
 
     /// Returns an unpredictable id.

@@ -61,6 +61,12 @@ pub fn report(event: &Event) {
             error!(target: TARGET, service, clients_still_get_them = keeps, "{MASS_FAILURE}");
         }
         Event::MassFailureEnded { service } => warn!(target: TARGET, service, "{MASS_FAILURE_END}"),
+        Event::Tolerated { text, count } => {
+            warn!(target: TARGET, count, "permitted only by acl.mode = \"permissive\": {text}");
+        }
+        Event::AclCopyFailed(error) => {
+            warn!(target: TARGET, error, "cannot copy tokens and policies from the primary datacenter");
+        }
         Event::NoSpace { advice } => error!(target: TARGET, "{advice}"),
         Event::Space => {
             info!(target: TARGET, "the disk has room again: this server accepts writes");

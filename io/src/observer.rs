@@ -92,7 +92,7 @@ pub(crate) async fn execute(
     agent: &AgentHandle,
     mut call: Call,
     wait_max: Option<Duration>,
-) -> Result<Answer, Error> {
+) -> Result<Reply, Error> {
     if let Call::Agent(call, ..) = &mut call
         && let Some(response) = Box::pin(answer(agent, call)).await?
     {
@@ -109,7 +109,7 @@ pub(crate) async fn execute(
     if let Ok(Reply::Operator { reply: OperatorReply::Page(view), .. }) = &mut reply {
         view.diagnosis = Arc::clone(&agent.observer().lock().diagnosis);
     }
-    reply.map(Answer::from)
+    reply
 }
 
 /// Answers a call about the process. `None`: the agent has to answer it.

@@ -341,7 +341,7 @@ async fn serve(
             tokio::select! {
                 biased;
                 () = signals.stop() => process::exit(1),
-                _ = agent.submit(Call::Agent(AgentCall::Leave)) => {}
+                _ = agent.submit(Call::from(AgentCall::Leave)) => {}
             }
             stopped.await
         }

@@ -161,6 +161,7 @@ fn every_package_is_in_the_table() {
 const COMPONENTS: &[(&str, &str, &[&str])] = &[
     ("membership", "Membership", &[]),
     ("local", "LocalSync", &[]),
+    ("tokens", "Tokens", &[]),
     ("server/consensus", "Consensus", &[]),
     ("server/replica", "Replica", &[]),
     ("leave", "Leave", &["Consensus", "Membership"]),
@@ -202,10 +203,7 @@ fn only_the_own_work_of_servers_is_proposed_without_a_caller() {
         .into_iter()
         .filter(|it| fs::read_to_string(it).unwrap().contains(permits))
         .collect();
-    assert_eq!(
-        found,
-        ["leadership.rs", "write.rs"].map(|it| root().join("core/src/server").join(it))
-    );
+    assert_eq!(found, [root().join("core/src/server/leadership.rs")]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use tribune_base::id::Uuid;
+use tribune_base::secret::Digest;
 
 use crate::permissions::Permissions;
 use crate::rules::{Access, Resource};
@@ -16,21 +17,72 @@ pub struct Caller {
     pub accessor: Option<Uuid>,
     /// What the client may do.
     pub permissions: Permissions,
+    /// In the permissive mode: what the client could do if the rules were enforced.
+    pub enforced: Option<Permissions>,
+    /// The token from which the permissions come. The leader looks it up again before it proposes a write.
+    pub token: Option<Digest>,
     /// The address of the client, if it is known.
     pub address: Option<IpAddr>,
 }
 
 impl Caller {
     /// A caller without an address, while access control is off.
-    pub const UNRESTRICTED: Self =
-        Self { accessor: None, permissions: Permissions::ALL, address: None };
+    pub const UNRESTRICTED: Self = Self {
+        accessor: None,
+        permissions: Permissions::ALL,
+        enforced: None,
+        token: None,
+        address: None,
+    };
+
+    /// A caller that may do nothing.
+    pub fn powerless() -> Self {
+        Permissions::none().clone().into()
+    }
+
+    /// Says that this caller may not see rows of the answer to `question`.
+    pub fn misses_rows(&self, resource: Resource, question: &str) -> String {
+        self.lacks(format_args!("'{}:read' on some rows of {question:?}", resource.name()))
+    }
+
+    /// The same caller in the permissive mode.
+    #[must_use]
+    pub fn lenient(self) -> Self {
+        Self { permissions: self.permissions.lenient(), enforced: Some(self.permissions), ..self }
+    }
+
+    /// In the permissive mode: the same caller if the rules were enforced.
+    pub fn strict(&self) -> Option<Self> {
+        Some(Self { permissions: self.enforced.clone()?, enforced: None, ..self.clone() })
+    }
+
+    /// The rows that an answer may contain which has only rows of these resources. All callers that may see all
+    /// of them share one answer.
+    pub fn visibility_of(&self, resources: &[Resource]) -> Visibility {
+        if self.permissions.reads_all(resources) { Visibility::All } else { self.visibility() }
+    }
+
+    /// Says that this caller lacks a permission.
+    pub fn lacks(&self, denied: impl fmt::Display) -> String {
+        match self.accessor {
+            Some(id) => format!("token with AccessorID '{id}' lacks permission {denied}"),
+            None => format!("token lacks permission {denied}"),
+        }
+    }
 
     /// The rows that answers for this caller may contain.
     pub fn visibility(&self) -> Visibility {
-        if self.permissions.is_unrestricted() {
+        if self.permissions.is_total() {
             return Visibility::All;
         }
         Visibility::Filtered(self.permissions.clone())
+    }
+}
+
+/// A caller without a token.
+impl From<Permissions> for Caller {
+    fn from(permissions: Permissions) -> Self {
+        Self { permissions, ..Self::UNRESTRICTED }
     }
 }
 
@@ -38,26 +90,33 @@ impl Caller {
 #[derive(Debug)]
 pub struct Needs<'a> {
     permissions: &'a Permissions,
+    /// The node whose agent makes the request.
+    own_node: Option<String>,
     first_missing: Option<Denied>,
 }
 
 impl Permissions {
-    /// Checks the permissions that `list` names. While access control is off, `list` is not called.
+    /// Checks the permissions that `list` names. If everything is permitted, `list` is not called.
     ///
     /// # Errors
     ///
     /// The first permission that is missing.
     pub fn check(&self, list: impl FnOnce(&mut Needs<'_>)) -> Result<(), Denied> {
-        if self.is_unrestricted() {
+        if self.is_total() {
             return Ok(());
         }
-        let mut needs = Needs { permissions: self, first_missing: None };
+        let mut needs = Needs { permissions: self, own_node: None, first_missing: None };
         list(&mut needs);
         needs.first_missing.map_or(Ok(()), Err)
     }
 }
 
 impl Needs<'_> {
+    /// The caller has proven that it is the agent of this node, so it may change the node without a rule.
+    pub fn grant_node(&mut self, name: &str) {
+        self.own_node = Some(name.to_owned());
+    }
+
     /// The request reads the object `name`. The name is empty for resources without names.
     pub fn read(&mut self, resource: Resource, name: impl AsRef<[u8]>) {
         self.one(resource, name.as_ref(), Access::Read);
@@ -70,7 +129,7 @@ impl Needs<'_> {
 
     /// The request needs `access` to the object `name`.
     pub fn one(&mut self, resource: Resource, name: &[u8], access: Access) {
-        self.compare(self.permissions.access(resource, name), resource, name, access);
+        self.compare(self.granted(resource, name), resource, name, access);
     }
 
     /// The request needs `access` to all objects whose names start with `prefix`, whether or not they exist.
@@ -85,7 +144,17 @@ impl Needs<'_> {
 
     /// Whether the caller may change the object `name`. This is for requests that need one of two permissions.
     pub fn may_write(&self, resource: Resource, name: &str) -> bool {
-        self.permissions.access(resource, name.as_bytes()) == Access::Write
+        self.granted(resource, name.as_bytes()) == Access::Write
+    }
+
+    fn granted(&self, resource: Resource, name: &[u8]) -> Access {
+        let is_own =
+            self.own_node.as_ref().is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(name));
+        if is_own && resource == Resource::Node {
+            Access::Write
+        } else {
+            self.permissions.access(resource, name)
+        }
     }
 
     fn compare(&mut self, granted: Access, resource: Resource, name: &[u8], access: Access) {

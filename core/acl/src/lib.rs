@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   text of a policy ──parse──┐
-//!                             ├─> Rules ──merge──> Rules ──Compiler──> Permissions ──> access(name)
+//!                             ├─> Rules ──merge──> Rules ──compile───> Permissions ──> access(name)
 //!   service, node ──identity──┘                                             │
 //!                                                                           └──> Visibility
 //! ```
@@ -28,6 +28,7 @@ mod cluster_key;
 mod permissions;
 mod policy;
 mod rules;
+mod template;
 mod trie;
 mod visibility;
 
@@ -36,7 +37,8 @@ mod tests;
 
 pub use caller::{Caller, Denied, Needs};
 pub use cluster_key::{ClusterKey, ClusterKeys, Sealed};
-pub use permissions::{Compiler, Permissions};
+pub use permissions::Permissions;
 pub use policy::PolicyError;
-pub use rules::{Access, Resource, Rules, Scope};
+pub use rules::{Access, Resource, Rule, Rules, Scope};
+pub use template::Template;
 pub use visibility::Visibility;

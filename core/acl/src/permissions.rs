@@ -1,10 +1,9 @@
 //! Compiled rules, which decide about access.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use crate::rules::{Access, Resource, Rules};
+use crate::rules::{Access, Resource, Rules, Scope};
 use crate::trie::Trie;
 
 /// What a caller may do. A clone shares the compiled rules.
@@ -19,6 +18,8 @@ struct Compiled {
     named: [Trie; Resource::NAMED],
     /// The access to the other resources.
     unnamed: [Access; Resource::ALL.len() - Resource::NAMED],
+    /// Whether the rules permit everything.
+    is_total: bool,
 }
 
 impl Permissions {
@@ -40,13 +41,40 @@ impl Permissions {
             operator,
             unnamed(Resource::Peering, operator),
         ];
-        let named = std::array::from_fn(named);
-        Self(Some(Arc::new(Compiled { named, unnamed })))
+        let named: [Trie; Resource::NAMED] = std::array::from_fn(named);
+        let is_total =
+            named.iter().map(|it| it.extremes(b"").0).chain(unnamed).all(|it| it == Access::Write);
+        Self(Some(Arc::new(Compiled { named, unnamed, is_total })))
     }
 
-    /// Whether these are the permissions [`ALL`](Self::ALL).
-    pub const fn is_unrestricted(&self) -> bool {
-        self.0.is_none()
+    /// Permits nothing.
+    pub fn none() -> &'static Self {
+        static NONE: LazyLock<Permissions> =
+            LazyLock::new(|| Permissions::new(&Rules::default(), Access::Deny));
+        &NONE
+    }
+
+    /// The permissions for the permissive mode: everything, but no more access to tokens and policies than
+    /// before. Otherwise any client could create a token that stays valid when the rules are enforced.
+    pub(crate) fn lenient(&self) -> Self {
+        static BY_ACCESS: LazyLock<[Permissions; 4]> = LazyLock::new(|| {
+            Access::ALL.map(|access| {
+                let mut rules = Rules::default();
+                rules.add(Resource::Acl, b"", Scope::Exact, access);
+                Permissions::new(&rules, Access::Write)
+            })
+        });
+        BY_ACCESS[self.access(Resource::Acl, b"") as usize].clone()
+    }
+
+    /// Whether everything is permitted, by rules or because access control is off.
+    pub fn is_total(&self) -> bool {
+        self.0.as_ref().is_none_or(|it| it.is_total)
+    }
+
+    /// Whether all objects of these resources may be read.
+    pub fn reads_all(&self, resources: &[Resource]) -> bool {
+        resources.iter().all(|it| Access::Read <= self.least(*it, b""))
     }
 
     /// The access to the object `name`. Resources without names ignore it.
@@ -74,14 +102,6 @@ impl Permissions {
     }
 }
 
-#[cfg(test)]
-impl Permissions {
-    /// Whether both share the same compiled rules.
-    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
-        matches!((&self.0, &other.0), (Some(a), Some(b)) if Arc::ptr_eq(a, b))
-    }
-}
-
 impl Ord for Permissions {
     fn cmp(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
@@ -105,39 +125,3 @@ impl PartialEq for Permissions {
 }
 
 impl Eq for Permissions {}
-
-/// Compiles each set of rules once, because thousands of tokens can have the same policies.
-#[derive(Debug)]
-pub struct Compiler {
-    default: Access,
-    /// The permissions by rules, each with the number of its last use.
-    compiled: BTreeMap<Rules, (u64, Permissions)>,
-    uses: u64,
-}
-
-impl Compiler {
-    /// Creates a compiler. `default` applies where there is no rule: `Deny` or `Write`.
-    pub const fn new(default: Access) -> Self {
-        Self { default, compiled: BTreeMap::new(), uses: 0 }
-    }
-
-    /// The permissions that `rules` give. Equal rules give clones of one value.
-    pub fn compile(&mut self, rules: Rules) -> Permissions {
-        self.uses += 1;
-        if let Some((last_use, found)) = self.compiled.get_mut(&rules) {
-            *last_use = self.uses;
-            return found.clone();
-        }
-        if SETS_MAX <= self.compiled.len() {
-            let oldest = self.compiled.iter().min_by_key(|it| it.1.0).map(|it| it.0.clone());
-            oldest.map(|it| self.compiled.remove(&it));
-        }
-        let permissions = Permissions::new(&rules, self.default);
-        self.compiled.insert(rules, (self.uses, permissions.clone()));
-        permissions
-    }
-}
-
-/// The maximum number of compiled sets that are kept. The one that was not used for the longest time is
-/// discarded.
-pub(crate) const SETS_MAX: usize = 10_000;

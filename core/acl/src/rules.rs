@@ -1,64 +1,94 @@
 //! Sets of rules.
 
 use std::collections::BTreeMap;
+use std::fmt;
+
+use minicbor::{Decode, Encode};
 
 /// What a caller may do. Each level includes those before it.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Decode, Encode)]
+#[cbor(index_only)]
 pub enum Access {
     /// Nothing.
     #[default]
+    #[n(1)]
     Deny,
     /// Read single objects.
+    #[n(2)]
     Read,
     /// Also list keys.
+    #[n(3)]
     List,
     /// Everything.
+    #[n(4)]
     Write,
 }
 
 /// A kind of object that rules protect.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Decode, Encode)]
+#[cbor(index_only)]
 pub enum Resource {
     /// The agent of a node, by the name of the node.
+    #[n(1)]
     Agent,
     /// User events, by name.
+    #[n(2)]
     Event,
     /// Intentions, by the name of a service. The rules are part of those for services.
+    #[n(13)]
     Intention,
     /// Keys.
+    #[n(3)]
     Key,
     /// Nodes, by name.
+    #[n(4)]
     Node,
     /// Prepared queries, by name.
+    #[n(5)]
     Query,
     /// Services, by name.
+    #[n(6)]
     Service,
     /// Sessions, by the name of their node.
+    #[n(7)]
     Session,
     /// Tokens, policies and backups. This resource and the following ones have no names.
+    #[n(8)]
     Acl,
     /// The keys of the gossip pools.
+    #[n(9)]
     Keyring,
     /// The service mesh.
+    #[n(10)]
     Mesh,
     /// The servers of the cluster.
+    #[n(11)]
     Operator,
     /// Connections to other clusters.
+    #[n(12)]
     Peering,
 }
 
 /// The names that a rule applies to.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Decode, Encode)]
+#[cbor(index_only)]
 pub enum Scope {
     /// Only the name of the rule.
+    #[n(1)]
     Exact,
     /// All names that start with the name of the rule, also the name itself.
+    #[n(2)]
     Prefix,
 }
 
 /// A set of rules from any number of policies and identities.
-#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Rules(BTreeMap<(Resource, Vec<u8>, Scope), Access>);
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Decode, Encode)]
+#[cbor(transparent)]
+pub struct Rules(#[n(0)] BTreeMap<(Resource, Vec<u8>, Scope), Access>);
+
+/// One rule of a set. It is displayed as in a policy.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Rule((Resource, Vec<u8>, Scope), Access);
 
 /// All rules for one name of a resource.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +99,9 @@ pub(crate) struct NameRules<'a> {
 }
 
 impl Access {
+    /// All levels, in their order.
+    pub const ALL: [Self; 4] = [Self::Deny, Self::Read, Self::List, Self::Write];
+
     /// The name in policies.
     pub const fn name(self) -> &'static str {
         match self {
@@ -184,6 +217,28 @@ impl Rules {
         rules
     }
 
+    /// The rule that decides about the object `name`. `None`: the default policy decides.
+    pub fn deciding(&self, resource: Resource, name: &[u8]) -> Option<Rule> {
+        let name =
+            if resource.ignores_case() { name.to_ascii_lowercase() } else { name.to_owned() };
+        let applying = self.0.iter().filter(|((of, label, scope), _)| {
+            let fits =
+                if *scope == Scope::Exact { name == *label } else { name.starts_with(label) };
+            *of == resource && (fits || !resource.is_named())
+        });
+        match applying.max_by_key(|((_, label, scope), _)| (*scope == Scope::Exact, label.len())) {
+            None if matches!(resource, Resource::Mesh | Resource::Peering) => {
+                self.deciding(Resource::Operator, b"")
+            }
+            found => found.map(|(key, access)| Rule(key.clone(), *access)),
+        }
+    }
+
+    /// Whether the set has this rule.
+    pub fn contains(&self, Rule(key, access): &Rule) -> bool {
+        self.0.get(key) == Some(access)
+    }
+
     /// The rule for a resource without names.
     pub(crate) fn unnamed(&self, resource: Resource) -> Option<Access> {
         self.0.get(&(resource, Vec::new(), Scope::Exact)).copied()
@@ -205,5 +260,17 @@ impl Rules {
             }
         }
         found
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self((resource, name, scope), access) = self;
+        let (block, access) = (resource.name(), access.name());
+        if !resource.is_named() {
+            return write!(f, "{block} = {access:?}");
+        }
+        let suffix = if *scope == Scope::Prefix { "_prefix" } else { "" };
+        write!(f, "{block}{suffix} {:?} {{ policy = {access:?} }}", String::from_utf8_lossy(name))
     }
 }

@@ -7,8 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use self::model::{Model, Rule};
-use super::permissions::SETS_MAX;
-use super::{Access, Compiler, Permissions, PolicyError, Resource, Rules, Scope, Visibility};
+use super::{Access, Permissions, PolicyError, Resource, Rules, Scope, Visibility};
 
 fn permissions(policy: &str, default: Access) -> Permissions {
     Permissions::new(&Rules::parse(policy).unwrap(), default)
@@ -163,24 +162,6 @@ fn a_rule_that_would_be_ignored_is_an_error() {
         assert!(error.contains(want), "{policy}: {error}");
     }
     assert!(matches!(Rules::parse("{"), Err(PolicyError::Syntax(_))));
-}
-
-#[test]
-fn equal_sets_of_rules_are_compiled_once() {
-    let set = |n: usize| {
-        let mut rules = Rules::default();
-        rules.add(Resource::Key, n.to_string().as_bytes(), Scope::Exact, Access::Read);
-        rules
-    };
-    let mut compiler = Compiler::new(Access::Deny);
-    let first = compiler.compile(set(0));
-    assert!(first.is_clone_of(&compiler.compile(set(0))));
-    assert_ne!(first, compiler.compile(set(1)));
-    for n in 2..=SETS_MAX {
-        compiler.compile(set(0));
-        compiler.compile(set(n));
-    }
-    assert!(first.is_clone_of(&compiler.compile(set(0))), "a set in use was discarded");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod itself;
 mod log;
 mod measure;
 mod metrics;
+mod needs;
 mod perform;
 mod render;
 mod service;
@@ -14,6 +15,7 @@ mod stats;
 use tribune_local::{CheckDefinition, ServiceDefinition};
 use tribune_state::Status;
 
+use crate::acl::{AgentToken, Credential};
 use crate::ask::{Ask, parse_bool};
 use crate::body::{self, Field};
 use crate::endpoint::Endpoint;
@@ -75,7 +77,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
     }),
     (Put, "/v1/agent/check/register", |ask| {
-        let definition = Box::new(CheckDefinition::from_json(&ask.request.body)?);
+        let mut definition = Box::new(CheckDefinition::from_json(&ask.request.body)?);
+        keep_token(ask, &mut definition.token);
         plan(AgentCall::RegisterCheck { definition })
     }),
     (Put, "/v1/agent/check/deregister/", |ask| {
@@ -88,6 +91,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/agent/metrics", metrics::metrics),
     (Get, "/v1/agent/metrics/stream", metrics::stream),
     (Get, "/v1/agent/monitor", log::monitor),
+    (Put, "/v1/agent/token/", set_token),
     (Put, "/v1/agent/leave", |_| plan(AgentCall::Leave)),
     (Put, "/v1/agent/reload", |_| plan(AgentCall::Reload)),
     (Put, "/v1/agent/join/", |ask| {
@@ -144,6 +148,8 @@ pub enum AgentCall {
     Metrics(MetricsCall),
     /// `/v1/agent/monitor`.
     Log(LogCall),
+    /// `/v1/agent/token/<purpose>`. The caller of [`perform`] stores the token.
+    SetToken(AgentToken, Credential),
     /// `/v1/agent/leave`. The caller of [`perform`] leaves the cluster after the response.
     Leave,
     /// `/v1/agent/reload`. The caller of [`perform`] reloads the configuration before the response.
@@ -170,8 +176,31 @@ fn register_service(ask: &Ask<'_>) -> Result<Plan, Error> {
         Some(text) => parse_bool(text)
             .ok_or_else(|| Error::bad(format!("Invalid value for {name}: {text:?}")))?,
     };
-    let definition = Box::new(ServiceDefinition::from_json(&ask.request.body)?);
+    let mut definition = Box::new(ServiceDefinition::from_json(&ask.request.body)?);
+    keep_token(ask, &mut definition.token);
     plan(AgentCall::RegisterService { definition, replace_checks })
+}
+
+/// The agent writes a registration to the catalog with the token of its request.
+fn keep_token(ask: &Ask<'_>, token: &mut String) {
+    if let Some(secret) = ask.request.token {
+        secret.0.clone_into(token);
+    }
+}
+
+fn set_token(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let name = ask.rest_text();
+    let purpose = AgentToken::parse(&name)
+        .ok_or_else(|| Error::not_found(format!("Token {name:?} is unknown")))?;
+    let mut token = None;
+    Field::body(&body::parse(&ask.request.body)?).each("api.AgentToken", |name, field| {
+        token = Some(field.string()?);
+        Ok(name == "token")
+    })?;
+    plan(AgentCall::SetToken(
+        purpose,
+        token.ok_or_else(|| Error::bad("Missing Token"))?.as_str().into(),
+    ))
 }
 
 /// Whether to enable or to disable maintenance, and the reason.

@@ -56,9 +56,18 @@ impl<'a> Ask<'a> {
         }
         let Freshness { consistency, max_stale } = self.freshness(query.is_discovery())?;
         let (min_index, wait) = self.waiting()?;
-        let (query, pretty) = (query.into(), self.pretty());
-        let visibility = self.caller.visibility();
-        Ok(Plan::Read(Read { query, visibility, consistency, max_stale, min_index, wait, pretty }))
+        let (visibility, query, pretty) =
+            (query.visibility(self.caller), query.into(), self.pretty());
+        Ok(Plan::Read(Read {
+            query,
+            visibility,
+            caller: None,
+            consistency,
+            max_stale,
+            min_index,
+            wait,
+            pretty,
+        }))
     }
 
     /// Commits `command` and responds with `true` or `false`.

@@ -23,6 +23,20 @@ pub(crate) fn parse(body: &[u8]) -> Result<Value, Error> {
     Ok(definition::parse(body)?)
 }
 
+/// The text in one field of a body, whose name is given in lower case. The body and the field may be missing.
+pub(crate) fn text_field(body: &[u8], wanted: &str) -> Result<String, Error> {
+    let mut text = String::new();
+    if !body.is_empty() {
+        Field::body(&parse(body)?).each("request", |name, field| {
+            if name == wanted {
+                text = field.string()?;
+            }
+            Ok(true)
+        })?;
+    }
+    Ok(text)
+}
+
 /// The reason of a decoding error, without the prefix that most endpoints use.
 pub(crate) fn reason(error: &Error) -> String {
     let text = error.to_string();
@@ -166,7 +180,10 @@ impl<'a> Field<'a> {
         is_unset(self.value)
     }
 
-    fn object(&self, expected: &'static str) -> Result<Option<&'a Map<String, Value>>, Error> {
+    pub(crate) fn object(
+        &self,
+        expected: &'static str,
+    ) -> Result<Option<&'a Map<String, Value>>, Error> {
         if self.is_null() {
             return Ok(None);
         }

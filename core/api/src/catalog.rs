@@ -6,6 +6,7 @@ pub(crate) mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_acl::{Caller, Resource, Visibility};
 use tribune_base::id::Index;
 use tribune_state::catalog::{Command, Topic};
 use tribune_state::mesh::Route;
@@ -98,6 +99,10 @@ impl Evaluate for Query {
 
     fn index(&self, snapshot: &Snapshot) -> Index {
         catalog_index(&self.topic(), snapshot)
+    }
+
+    fn visibility(&self, caller: &Caller) -> Visibility {
+        caller.visibility_of(&[Resource::Node, Resource::Service])
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {

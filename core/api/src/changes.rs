@@ -24,6 +24,7 @@
 //! again, and continues from the index of that answer, as the stream does by itself.
 
 use bytes::Bytes;
+use tribune_acl::Needs;
 use tribune_base::id::Index;
 use tribune_state::catalog::{self, NodeState};
 use tribune_state::change_log::{BeforeAfter, Change, ChangeLog};
@@ -39,8 +40,8 @@ use crate::health;
 use crate::http::Content;
 use crate::http::Method::Get;
 use crate::json::{Json, Render, Text, object};
-use crate::kv::Row;
-use crate::plan::{Consistency, Plan, Read};
+use crate::kv::{Row, needs_list};
+use crate::plan::{Consistency, Context, Plan, Read};
 use crate::wan::Translate;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/v1/changes/", changes)];
@@ -89,6 +90,12 @@ pub enum Form {
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
         self.rows.topic()
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        if let Followed::Keys { prefix, exact: false } = &self.rows {
+            needs_list(prefix, context, needs);
+        }
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {

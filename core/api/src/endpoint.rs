@@ -73,6 +73,7 @@ modules! {
     changes Changes,
     history History,
     operator Operator,
+    acl Acl,
     agent,
     event,
     snapshot,
@@ -95,6 +96,9 @@ pub(crate) fn plan(
         Found::Route(route, rest) => (route, rest),
         Found::Moved(path) => return Ok(Plan::Answer(redirect(path, request.query))),
     };
+    if !context.acl.is_on() && ACL.iter().any(|it| route.path.starts_with(it)) {
+        return Err(Error::NoAcl);
+    }
     let Some(endpoint) = route.endpoint(request.method) else {
         return Ok(Plan::Answer(route.refuse(request.method)));
     };
@@ -105,7 +109,12 @@ pub(crate) fn plan(
 
 /// The paths of all endpoints. A path with several methods occurs several times.
 pub fn paths() -> impl Iterator<Item = &'static str> {
-    MODULES.iter().flat_map(|(_, endpoints)| endpoints.iter()).map(|(_, path, _)| *path)
+    all().map(|(_, path)| path)
+}
+
+/// The method and the path of each endpoint.
+pub fn all() -> impl Iterator<Item = (Method, &'static str)> {
+    MODULES.iter().flat_map(|(_, endpoints)| endpoints.iter()).map(|it| (it.0, it.1))
 }
 
 /// The number of endpoints. A path with several methods is several endpoints.
@@ -253,9 +262,6 @@ fn unsupported(path: &str) -> Error {
     let is_below = |prefix: &str| {
         path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    if ACL.iter().any(|it| is_below(it)) {
-        return Error::NoAcl;
-    }
     let known = UNSUPPORTED.iter().find(|(prefix, _)| is_below(prefix));
     known.map_or(Error::UnknownPath, |(_, what)| Error::Unsupported(what))
 }

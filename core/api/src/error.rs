@@ -18,6 +18,7 @@
 //! | catalog/register that conflicts with the state | 500 | 500 | clients retry it |
 //! | an invalid prepared query | 500 | 400 | the request is invalid |
 //! | a prepared query that conflicts with the state | 500 | 500 | as catalog/register |
+//! | a policy with an unknown block | 200 | 400 | a misspelt `deny` would permit access |
 //! | endpoints that only the original has, such as peering | 200 | 501 | clients need the result |
 //! | `/v1/changes` after an index that is too old | – | 410 | the client has to list the rows again |
 //! | unknown datacenter, no leader | 500 | 500 | clients recognise the text and retry |
@@ -44,9 +45,15 @@ pub enum Error {
     #[error("")]
     UnprintablePath,
 
-    /// The token does not have this permission, or does not exist. The client must not learn which.
+    /// Another agent has refused the request, because its token or its sender lacks a permission.
     #[error("Permission denied")]
     PermissionDenied,
+    /// The token lacks the permission that the text names. Nothing changed.
+    #[error("Permission denied: {0}")]
+    Denied(String),
+    /// The token of the request does not exist, or the token or policy that it asks for.
+    #[error("ACL not found")]
+    UnknownToken,
 
     /// No endpoint has this path.
     #[error("Invalid URL path: not a recognized HTTP API endpoint")]
@@ -57,7 +64,7 @@ pub enum Error {
     #[error("{0} not supported by this release of Tribune")]
     Unsupported(&'static str),
 
-    /// This release has no access control. It responds like the original with ACLs disabled.
+    /// Access control is off; see `acl.enabled`.
     #[error("ACL support disabled")]
     NoAcl,
 
@@ -278,7 +285,12 @@ impl Error {
         match self {
             Self::BadRequest(_) | Self::UnprintablePath | Self::NoWanPool => 400,
             Self::NoAcl | Self::NoCoordinates => 401,
-            Self::PermissionDenied | Self::Blocked | Self::Restricted | Self::OtherSite => 403,
+            Self::PermissionDenied
+            | Self::Denied(_)
+            | Self::UnknownToken
+            | Self::Blocked
+            | Self::Restricted
+            | Self::OtherSite => 403,
             Self::UnknownPath | Self::NoWebInterface | Self::NotFound(_) => 404,
             Self::UnknownHost(_) => 403,
             Self::MethodNotAllowed(_) => 405,

@@ -1,6 +1,9 @@
 //! The evaluation of queries: from a snapshot of the replicated state to an answer.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
+use tribune_acl::{Caller, Needs, Resource, Visibility};
 use tribune_base::id::Index;
 use tribune_state::mesh::{self, Route};
 use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
@@ -22,6 +25,15 @@ pub(crate) trait Evaluate {
 
     /// The answer, or the error that the client gets. Equal arguments give equal answers.
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error>;
+
+    /// Lists the permissions without which the request is refused. Rows need none, because they are filtered.
+    fn needs(&self, _: &Context, _: &mut Needs<'_>) {}
+
+    /// The rows that a caller may see. `All` for callers who may see each row that the answer can contain lets
+    /// them share it.
+    fn visibility(&self, caller: &Caller) -> Visibility {
+        caller.visibility()
+    }
 
     /// The index of the answer. It is computed without the answer, because blocking queries need
     /// only this.
@@ -93,6 +105,8 @@ pub struct Evaluation {
     pub next: Option<String>,
     /// A further header of the response.
     pub header: Option<Header>,
+    /// The resource of a row that was left out because the caller may not see it.
+    pub hidden: Option<Resource>,
 }
 
 /// The name and the value of a header.
@@ -202,14 +216,15 @@ impl Query {
         context: &Context,
         pretty: bool,
     ) -> Evaluation {
-        let module = self.module();
+        let (module, hidden) = (self.module(), Cell::new(None));
+        let snapshot = snapshot.reporting(&hidden);
         match module.evaluate(&QueryContext { snapshot, coordinates, context }) {
             Ok(answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
                 let (status, next, header) = (answer.status, answer.next.clone(), answer.header);
                 let (content, body) = answer.finish(pretty);
-                Evaluation { index, status, content, body, next, header }
+                Evaluation { index, status, content, body, next, header, hidden: hidden.get() }
             }
             Err(error) => {
                 let Response { status, content, body, .. } = error.into();
@@ -220,6 +235,7 @@ impl Query {
                     body,
                     next: None,
                     header: None,
+                    hidden: None,
                 }
             }
         }

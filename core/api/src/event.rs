@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
@@ -90,6 +91,8 @@ pub struct EventList {
     pub index: Index,
     /// How long to wait, before jitter.
     pub wait: Duration,
+    /// The events that the client may see.
+    pub visibility: Visibility,
     /// Whether the client wants indented JSON.
     pub pretty: bool,
 }
@@ -161,7 +164,9 @@ impl EventList {
         let events = received.iter().filter(|it| {
             if self.name.is_empty() { it.name != REMOTE_EXEC } else { it.name == self.name }
         });
-        let events: Vec<_> = events.collect();
+        let events: Vec<_> = events
+            .filter(|it| self.visibility.permits(Resource::Event, it.name.as_bytes(), Access::Read))
+            .collect();
         // An empty list has index 1, because a client cannot wait for a change of index 0.
         let index = events.last().map_or(Index(1), |it| it.index());
         if waits && index == self.index {
@@ -187,7 +192,13 @@ fn fire(ask: &Ask<'_>) -> Result<Plan, Error> {
 fn list(ask: &Ask<'_>) -> Result<Plan, Error> {
     let (index, wait) = ask.waiting()?;
     let name = ask.param("name").unwrap_or_default().to_owned();
-    Ok(Plan::Pool(PoolCall::Events(EventList { name, index, wait, pretty: ask.pretty() })))
+    Ok(Plan::Pool(PoolCall::Events(EventList {
+        name,
+        index,
+        wait,
+        visibility: ask.caller.visibility(),
+        pretty: ask.pretty(),
+    })))
 }
 
 #[test]
@@ -219,7 +230,13 @@ fn the_index_of_a_list_is_that_of_its_last_event() {
     let received = [event(5 << 64 | 3, "a"), event(9 << 64 | 1, "b"), event(2, REMOTE_EXEC)].into();
     let index_of = |name: &str, index, waits| {
         let (name, index) = (name.to_owned(), Index(index));
-        let list = EventList { name, index, wait: Duration::ZERO, pretty: false };
+        let list = EventList {
+            name,
+            index,
+            wait: Duration::ZERO,
+            visibility: Visibility::All,
+            pretty: false,
+        };
         list.answer(&received, waits).map(|it| it.headers[0].1.clone())
     };
     assert_eq!(index_of("", 0, true).as_deref(), Some("8"));

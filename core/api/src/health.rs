@@ -1,5 +1,6 @@
 //! `/v1/health/*`: checks, and the instances of services with their checks.
 
+use tribune_acl::{Caller, Resource, Visibility};
 use tribune_base::id::Index;
 use tribune_state::mesh::Route;
 use tribune_state::{Check, HealthInstance, Snapshot, Status, Topic, catalog};
@@ -89,6 +90,10 @@ impl Evaluate for Query {
 
     fn index(&self, snapshot: &Snapshot) -> Index {
         catalog_index(&self.topic(), snapshot)
+    }
+
+    fn visibility(&self, caller: &Caller) -> Visibility {
+        caller.visibility_of(&[Resource::Node, Resource::Service])
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chrono::DateTime;
+use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 use tribune_state::change_log::BeforeAfter;
@@ -16,8 +17,8 @@ use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::Content;
 use crate::http::Method::{Get, Put};
 use crate::json::{Base64, Json, Text, object};
-use crate::kv::{Row, require_key};
-use crate::plan::Plan;
+use crate::kv::{Row, needs_list, require_key};
+use crate::plan::{Context, Plan};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/history/versions/", versions),
@@ -41,6 +42,16 @@ pub enum Query {
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
         kv_history::Topic.into()
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        let (Self::Versions { keys, .. } | Self::AsOf { keys, .. } | Self::Diff { keys, .. }) =
+            self;
+        if keys.is_prefix {
+            needs_list(&keys.name, context, needs);
+        } else {
+            needs.read(Resource::Key, &keys.name);
+        }
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {

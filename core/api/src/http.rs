@@ -1,6 +1,5 @@
 //! HTTP requests and responses as plain data.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use minicbor::decode::{Decoder, Error as DecodeError};
 use minicbor::{Decode, Encode};
 use tribune_base::cbor;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 
@@ -23,7 +22,7 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// The parameters after the question mark, still percent-encoded.
     pub query: &'a str,
-    /// `X-Consul-Token`, or the bearer token of `Authorization`.
+    /// The parameter `token`, `X-Consul-Token`, or the bearer token of `Authorization`.
     pub token: Option<Secret<&'a str>>,
     /// The body. The HTTP server has checked its length.
     pub body: Bytes,
@@ -128,6 +127,9 @@ pub struct Response {
     /// a piece is an ordinary request, which any agent may answer or forward.
     #[n(6)]
     pub next: Option<String>,
+    /// The public id of the caller's token, for the audit log.
+    #[n(7)]
+    pub accessor: Option<Uuid>,
 }
 
 /// The type of a body, which determines `Content-Type` and related headers.
@@ -228,13 +230,6 @@ impl<'a> Request<'a> {
         Self { method, path, query, token, body, remote, forwarded_for, wants_text: false, agent }
     }
 
-    /// The token in the parameters, or else in the headers.
-    pub fn sent_token(&self) -> Option<Secret<Cow<'a, str>>> {
-        let parameter = crate::ask::parse(self.query).into_iter().find(|it| it.0 == "token");
-        let sources = [parameter.map(|it| it.1), self.token.map(|it| it.0.into())];
-        sources.into_iter().flatten().find(|it| !it.is_empty()).map(Secret)
-    }
-
     /// The request in the form in which agents forward it. `node` is the node of this agent.
     pub fn to_owned(&self, node: &str) -> OwnedRequest {
         OwnedRequest {
@@ -305,6 +300,7 @@ impl Response {
             headers: Vec::new(),
             body: Bytes::new(),
             next: None,
+            accessor: None,
         }
     }
 
@@ -329,7 +325,7 @@ impl Response {
 
 /// The headers that responses have besides those of [`ReadMeta`]. Agents omit others when they
 /// forward a response.
-const HEADERS: [&str; 9] = [
+const HEADERS: &[&str] = &[
     "Allow",
     "Cache-Control",
     "Location",
@@ -339,7 +335,11 @@ const HEADERS: [&str; 9] = [
     "X-Consul-Reason",
     "X-Consul-Index",
     FENCING_TOKEN,
+    FILTERED,
 ];
+
+/// Tells a caller with a token that an answer lacks rows which it may not see.
+pub const FILTERED: &str = "X-Consul-Results-Filtered-By-ACLs";
 
 /// The number of an acquisition of a lock. Later acquisitions of the same key have greater ones.
 pub(crate) const FENCING_TOKEN: &str = "X-Fencing-Token";
@@ -361,7 +361,7 @@ fn decode_headers<C>(
     _: &mut C,
 ) -> Result<Vec<(&'static str, String)>, DecodeError> {
     let headers: Vec<(String, String)> = decoder.decode()?;
-    let known = |(name, value)| Some((HEADERS.into_iter().find(|it| *it == name)?, value));
+    let known = |(name, value)| Some((HEADERS.iter().copied().find(|it| *it == name)?, value));
     Ok(headers.into_iter().filter_map(known).collect())
 }
 

@@ -4,6 +4,7 @@ mod lock;
 mod pieces;
 
 use bytes::Bytes;
+use tribune_acl::{Access, Caller, Needs, Resource, Visibility};
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
@@ -16,7 +17,7 @@ use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::{Content, Method};
 use crate::json::{Base64, Json, Text, object};
-use crate::plan::{Plan, WriteAnswer};
+use crate::plan::{Context, Plan, WriteAnswer};
 use crate::session;
 
 pub(crate) use lock::waits_for_lock;
@@ -61,6 +62,25 @@ impl Evaluate for Query {
                 kv::Topic::Prefix(prefix.clone()).into()
             }
         }
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        match self {
+            Self::One { key, .. } => needs.read(Resource::Key, key),
+            Self::Prefix { prefix } | Self::Names { prefix, .. } => {
+                needs_list(prefix, context, needs);
+            }
+        }
+    }
+
+    fn visibility(&self, caller: &Caller) -> Visibility {
+        let access = match self {
+            Self::One { key, .. } => caller.permissions.access(Resource::Key, key),
+            Self::Prefix { prefix } | Self::Names { prefix, .. } => {
+                caller.permissions.least(Resource::Key, prefix)
+            }
+        };
+        if Access::Read <= access { Visibility::All } else { caller.visibility() }
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
@@ -115,6 +135,13 @@ impl Evaluate for Query {
 
     fn is_discovery(&self) -> bool {
         false
+    }
+}
+
+/// Lists the permission to find out which keys start with `prefix`.
+pub(crate) fn needs_list(prefix: &[u8], context: &Context, needs: &mut Needs<'_>) {
+    if context.acl.key_list_policy {
+        needs.one(Resource::Key, prefix, Access::List);
     }
 }
 

@@ -23,6 +23,9 @@
 //! 3. Add requests to `tests/testdata`. `UPDATE_GOLDEN=1 cargo test -p tribune-api` writes their
 //!    responses. A new file there needs a test in `tests/http/golden.rs`.
 //!
+//! Add the request to the matrix in `core/tests/agent/acl/matrix.rs`, with the permissions that it needs. Rows
+//! are filtered for each caller. A query that refuses callers instead says so in `Evaluate::needs`.
+//!
 //! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and
 //! client agents. The body is `ask.request.body`, and `ask.rs` has the methods for parameters.
 //!
@@ -57,6 +60,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod acl;
 pub mod admission;
 pub mod agent;
 mod ask;

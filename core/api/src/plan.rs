@@ -1,8 +1,11 @@
 //! The plan for a request: what is necessary to answer it.
 
+mod needs;
+
 use minicbor::{Decode, Encode};
-use tribune_acl::Visibility;
+use tribune_acl::{ClusterKeys, Visibility};
 use tribune_base::id::{Index, SessionId, Uuid};
+use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_state::kv_history::Rule;
 use tribune_state::{
@@ -20,10 +23,11 @@ use crate::keyring::KeyringCall;
 use crate::kv::{LockWait, lock_response};
 use crate::operator::OperatorCall;
 use crate::snapshot::Download;
-use crate::{txn, wan};
+use crate::{acl, txn, wan};
 
 pub use tribune_acl::Caller;
 
+pub use self::needs::Authority;
 pub use crate::endpoint::Query;
 pub use crate::evaluate::{Evaluation, Selection};
 pub use crate::status::StatusCall;
@@ -69,6 +73,10 @@ pub struct Context {
     /// The rules for the history of keys that this server sets when it leads. `None`: it keeps those of the
     /// cluster.
     pub kv_history: Option<Vec<Rule>>,
+    /// Access control.
+    pub acl: acl::Settings,
+    /// The keys for the secrets in the state. Client agents have none.
+    pub cluster_keys: ClusterKeys,
 }
 
 /// What is necessary to answer a request.
@@ -78,6 +86,13 @@ pub enum Plan {
     Answer(Response),
     /// Commit a command.
     Write(Write),
+    /// Prepare a change of access control, and commit it.
+    Acl {
+        /// The change.
+        change: Box<acl::Change>,
+        /// Whether the client wants indented JSON.
+        pretty: bool,
+    },
     /// Wait in the queue of a lock.
     Lock(LockWait),
     /// Evaluate a query on the replicated state.
@@ -169,6 +184,8 @@ pub enum WriteAnswer {
     Empty,
     /// The rows that a transaction has read or written, or the errors of its operations.
     Txn,
+    /// The row of access control that was written.
+    Acl(acl::Written),
     /// The next page of the web interface.
     Form(crate::ui::Form),
 }
@@ -180,6 +197,8 @@ pub struct Read {
     pub query: Query,
     /// Which rows the answer may contain.
     pub visibility: Visibility,
+    /// The caller of a read that has to wait. If its permissions change meanwhile, the request starts again.
+    pub caller: Option<Box<Caller>>,
     /// How fresh the answer must be.
     pub consistency: Consistency,
     /// How far behind the leader a stale answer may be. A server that is further behind asks the
@@ -267,6 +286,8 @@ impl Context {
             config_entries: Vec::new(),
             health_history_max: tribune_state::history::HEALTH_MAX,
             kv_history: None,
+            acl: acl::Settings::default(),
+            cluster_keys: ClusterKeys::default(),
         }
     }
 }
@@ -295,6 +316,17 @@ impl Write {
         }
     }
 
+    /// Replaces the token of a prepared query by its digest and a sealed copy.
+    pub fn hide_secrets(&mut self, context: &Context) {
+        use prepared_query::Command::{Create, Update};
+        if let [Command::PreparedQuery(Create(query) | Update(query))] = &mut *self.entry.commands
+            && !query.token.is_empty()
+        {
+            query.stored_token =
+                Some(context.store_secret(Secret(&std::mem::take(&mut query.token))));
+        }
+    }
+
     /// Sets the id of a new row, if the command creates one. `draw` returns a new id.
     pub fn identify(&mut self, draw: impl FnOnce() -> Uuid) {
         let ([command], WriteAnswer::Id(id @ Uuid(0))) =
@@ -320,6 +352,9 @@ impl WriteAnswer {
             return txn::response(&outcomes, pretty);
         }
         let done = match combine(outcomes) {
+            Ok(Reply::Acl(row)) if let Self::Acl(written) = self => {
+                return written.response(*row, pretty);
+            }
             Ok(reply) => reply != Reply::Unmet,
             Err(refusal) => return Error::from(refusal).into(),
         };
@@ -328,13 +363,27 @@ impl WriteAnswer {
             Self::Bool => Json::of(&done).response(pretty),
             Self::EmptyObject => Response::json(200, "{}"),
             Self::Id(id) => Json::of(&object! { "ID": id }).response(pretty),
-            Self::Empty | Self::Txn => Response::empty(200),
+            Self::Empty | Self::Txn | Self::Acl(_) => Response::empty(200),
             Self::Form(form) => form.response(done, index),
         }
     }
 }
 
 impl Read {
+    /// A read of all rows with the default consistency, which does not wait.
+    pub fn new(query: impl Into<Query>) -> Self {
+        Self {
+            query: query.into(),
+            visibility: Visibility::All,
+            caller: None,
+            consistency: Consistency::Default,
+            max_stale: None,
+            min_index: Index(0),
+            wait: Duration::ZERO,
+            pretty: false,
+        }
+    }
+
     /// Whether the state can change without a change of the answer. A hidden row can always change.
     pub fn may_hide_changes(&self) -> bool {
         self.query.may_hide_changes() || self.visibility != Visibility::All

@@ -14,14 +14,16 @@ mod rows;
 mod template;
 
 use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::Secret;
 use tribune_state::prepared_query::Command;
-use tribune_state::{Reader, Snapshot, Topic, prepared_query};
+use tribune_state::{PreparedQuery, Reader, Snapshot, Topic, prepared_query};
 
 pub(crate) use self::definition::{ttl, uuid_error_text};
 pub(crate) use self::execute::Resolved;
 pub use self::execute::{Execution, QuerySource};
 pub use self::failover::Failover;
 pub use self::rows::{RemoteQuery, Rows};
+use crate::acl::HIDDEN;
 use crate::ask::{Ask, parse_bool};
 use crate::coordinate::Coordinates;
 use crate::endpoint::Endpoint;
@@ -30,7 +32,7 @@ use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::Method::{Delete, Get, Post, Put};
 use crate::http::Response;
 use crate::json::Json;
-use crate::plan::{self, Consistency, Plan, Read, WriteAnswer};
+use crate::plan::{self, Consistency, Context, Plan, Read, WriteAnswer};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/query", |ask| ask.read(Query::All)),
@@ -65,11 +67,13 @@ impl Evaluate for Query {
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let json = match self {
-            Self::All => Json::of(&cx.snapshot.prepared_queries().1.collect::<Vec<_>>()),
+            Self::All => Json::of(
+                &cx.snapshot.prepared_queries().1.map(|it| shown(it, cx)).collect::<Vec<_>>(),
+            ),
             Self::One(id) => {
                 let (_, query) = cx.snapshot.prepared_query(*id);
                 let query = query.ok_or_else(|| Error::not_found("Query not found"))?;
-                Json::of(&[query][..])
+                Json::of(&[shown(query, cx)][..])
             }
             Self::Explain { name, consistency } => {
                 let resolved = Resolved::find(cx.snapshot, name)?;
@@ -77,7 +81,7 @@ impl Evaluate for Query {
                 if cx.snapshot.prepared_query(query.id).1.is_none() {
                     return Err(Error::not_found("Query not found"));
                 }
-                render::explained(query, *consistency)
+                render::explained(&shown(query, cx), *consistency)
             }
             Self::Execute(execution) => return execution.evaluate(cx),
         };
@@ -95,6 +99,23 @@ impl Evaluate for Query {
     fn is_cacheable(&self) -> bool {
         // Each execution has its own random order.
         !matches!(self, Self::Execute(_))
+    }
+}
+
+/// A query with its token, if the caller may see that.
+fn shown(query: &PreparedQuery, cx: &QueryContext<'_>) -> PreparedQuery {
+    if query.token.is_empty() && query.stored_token.is_none() {
+        return query.clone();
+    }
+    let token = token_of(query, cx.context).filter(|_| cx.snapshot.sees_secrets());
+    PreparedQuery { token: token.map_or_else(|| HIDDEN.to_owned(), |it| it.0), ..query.clone() }
+}
+
+/// The token that a query runs with, if it has one that this server can read.
+fn token_of(query: &PreparedQuery, context: &Context) -> Option<Secret> {
+    match &query.stored_token {
+        Some(stored) => context.reveal_secret(stored),
+        None => (!query.token.is_empty()).then(|| Secret(query.token.clone())),
     }
 }
 
@@ -196,6 +217,7 @@ fn execute(name: &str, ask: &Ask<'_>) -> Result<Plan, Error> {
         limit: limit(ask)?,
         near: ask.filled("near").unwrap_or_default().to_owned(),
         connect,
+        token: ask.request.token.map(|it| it.owned()),
         query_source: QuerySource {
             agent: ask.agent().to_owned(),
             ip: ask.request.forwarded_for.or(ask.request.remote),

@@ -3,6 +3,7 @@
 //! Renewals do not enter the log, so only the leader knows how long a session still lives. Requests for one
 //! session, and renewals, are an [`OperatorCall`] for the leader.
 
+use tribune_acl::Resource;
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
@@ -133,7 +134,7 @@ fn info(ask: &Ask<'_>) -> Result<Plan, Error> {
     let session = id(ask)?;
     let is_plain =
         ask.waiting()?.0 == Index(0) && ask.freshness(false)?.consistency == Consistency::Default;
-    if is_plain {
+    if is_plain && ask.caller.permissions.reads_all(&[Resource::Session]) {
         return operator::call(ask, OperatorCall::Session(session));
     }
     ask.read(Query::One(session))

@@ -78,7 +78,6 @@ impl UploadStep {
 }
 
 fn save(ask: &Ask<'_>) -> Result<Plan, Error> {
-    ask.caller.permissions.check(|it| it.management()).map_err(|_| Error::PermissionDenied)?;
     if let Some(number) = ask.number("piece")? {
         let piece = Piece { download: id(ask, "download")?, number };
         return Ok(at_agent(ask, Plan::Download(Download::Piece(piece))));

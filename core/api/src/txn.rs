@@ -5,6 +5,7 @@
 
 mod operation;
 
+use tribune_acl::{Access, Needs, Resource};
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_state::catalog::Row as CatalogRow;
@@ -17,7 +18,8 @@ use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::{Method, Response};
 use crate::json::{Json, Render, object};
-use crate::plan::{Plan, WriteAnswer};
+use crate::kv::needs_list;
+use crate::plan::{Context, Plan, WriteAnswer};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Method::Put, "/v1/txn", transact)];
 
@@ -29,6 +31,18 @@ impl Evaluate for Query {
     /// No client waits for the answer to change.
     fn topic(&self) -> Topic {
         kv::Topic::Prefix(bytes::Bytes::new()).into()
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        for read in &self.0 {
+            match read {
+                Read::CheckIndex { key, .. }
+                | Read::CheckSession { key, .. }
+                | Read::CheckNotExists(key) => needs.read(Resource::Key, key),
+                Read::GetTree(prefix) => needs_list(prefix, context, needs),
+                Read::Get(_) | Read::GetOrEmpty(_) | Read::Catalog(_) | Read::Omitted => {}
+            }
+        }
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
@@ -47,6 +61,20 @@ impl Evaluate for Query {
 
     fn is_discovery(&self) -> bool {
         false
+    }
+}
+
+impl Query {
+    /// The operations.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = state::Command> {
+        self.0.iter().map(|it| Command::Read(it.clone()).into())
+    }
+}
+
+/// Lists the permission that an operation of a writing transaction needs to list keys.
+pub(crate) fn needs_list_for(command: &state::Command, context: &Context, needs: &mut Needs<'_>) {
+    if let state::Command::Txn(Command::Read(Read::GetTree(prefix))) = command {
+        needs_list(prefix, context, needs);
     }
 }
 
@@ -79,7 +107,7 @@ pub(crate) fn response(outcomes: &[Outcome], pretty: bool) -> Response {
 
 fn results(outcomes: &[Outcome]) -> (u16, Json) {
     let failures = outcomes.iter().enumerate().filter_map(|(index, outcome)| match outcome {
-        Ok(Reply::Done | Reply::Rows(_)) => None,
+        Ok(Reply::Done | Reply::Rows(_) | Reply::Acl(_)) => None,
         Ok(Reply::Unmet) => Some(Failure { index, text: "the condition does not hold" }),
         Err(refusal) => Some(Failure { index, text: &refusal.text }),
     });
@@ -89,7 +117,7 @@ fn results(outcomes: &[Outcome]) -> (u16, Json) {
     }
     let rows = outcomes.iter().flat_map(|it| match it {
         Ok(Reply::Rows(rows)) => rows.as_slice(),
-        Ok(Reply::Done | Reply::Unmet) | Err(_) => &[],
+        Ok(Reply::Done | Reply::Unmet | Reply::Acl(_)) | Err(_) => &[],
     });
     let rows: Vec<_> = rows.collect();
     (200, Json::of(&object! { "Results": rows, "Errors": None::<&Row> }))
@@ -113,7 +141,14 @@ fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {
     if refused.iter().any(Result::is_err) {
         return Ok(Plan::Answer(response(&refused, ask.pretty())));
     }
-    let commands: Vec<Command> = operations.into_iter().flatten().collect();
+    let mut commands: Vec<Command> = operations.into_iter().flatten().collect();
+    for command in &mut commands {
+        if let Command::Read(Read::Get(key) | Read::GetOrEmpty(key)) = command
+            && ask.caller.permissions.access(Resource::Key, key) == Access::Deny
+        {
+            *command = Command::Read(Read::Omitted);
+        }
+    }
     let read = |it: &Command| match it {
         Command::Read(read) => Some(read.clone()),
         Command::Kv(_) | Command::EndSession(_) | Command::Put { .. } | Command::Remove { .. } => {

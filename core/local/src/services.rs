@@ -5,6 +5,7 @@ mod exchange;
 mod register;
 mod reload;
 mod restore;
+mod token;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +19,7 @@ use crate::config::Config;
 use crate::output::{ChangeSeq, CheckOutcome, Event, Output, RunId, Settled};
 use crate::persist::Files;
 use crate::sync::{Key, Sync};
-use crate::table::{LocalService, Tables};
+use crate::table::{LocalService, Origin, Tables};
 use crate::ttl::expired_output;
 
 pub use register::{MaintenanceError, RegisterError, UpdateCheckError};
@@ -45,6 +46,8 @@ pub struct LocalServices {
 
     files: Files,
     sync: Sync,
+    /// The tokens of removed rows, until the catalog has removed them too.
+    former_tokens: BTreeMap<Key, (String, Origin)>,
     outputs: VecDeque<Output>,
 }
 
@@ -73,6 +76,7 @@ impl LocalServices {
             reap_due: now + config.reap_interval,
             files: Files::default(),
             sync: Sync::new(seed, now),
+            former_tokens: BTreeMap::new(),
             outputs: VecDeque::new(),
             config,
         };
@@ -285,6 +289,9 @@ impl LocalServices {
             self.refresh_aliases(now);
         }
         self.outputs.extend(self.files.next());
+        if !self.former_tokens.is_empty() && self.sync.has_synced(self.change) {
+            self.former_tokens.clear();
+        }
         self.start_exchange(now);
         self.check_invariants();
     }

@@ -13,7 +13,7 @@ use tribune_local::LocalServices;
 use super::Membership;
 use crate::cx::Cx;
 use crate::pending::RequestId;
-use crate::reply::Reply;
+use crate::reply::{Reply, Restart};
 
 /// The user events that this agent has received, and the clients that wait for new ones.
 #[derive(Debug, Default)]
@@ -49,7 +49,12 @@ impl UserEvents {
         self.received.push_back(received);
         self.waiting.retain(|id, (list, _)| match list.answer(&self.received, true) {
             Some(response) => {
-                cx.reply(*id, response);
+                let reply = if cx.acl().is_on() {
+                    Reply::Restart(Restart::Outdated)
+                } else {
+                    response.into()
+                };
+                cx.reply(*id, reply);
                 false
             }
             None => true,

@@ -20,11 +20,19 @@ fn view(is_server: bool) -> View {
     if is_server { View { is_server, freshness, ..view } } else { view }
 }
 
+fn step(request: &Request<'_>, from: Option<&Recipient>, view: &View, id: Uuid) -> Step {
+    Arrival { from, view, now: Instant::START, answers: &Uncached }.step(
+        request,
+        &mut Attempt::default(),
+        &mut || id,
+    )
+}
+
 /// The step in a few words.
 fn take(method: Method, target: &str, from: Option<Recipient>, is_server: bool) -> String {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let request = Request::new(method, path, query, Bytes::new());
-    match step(&request, from.as_ref(), &view(is_server), Instant::START, &Uncached, || Uuid(7)) {
+    match step(&request, from.as_ref(), &view(is_server), Uuid(7)) {
         Step::Done(answer) => {
             let text = String::from_utf8_lossy(&answer.response.body).into_owned();
             format!("{} {text}", answer.response.status)
@@ -148,7 +156,16 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
         let (consistency, wait) = (Consistency::Stale, Duration::from_secs(1));
         let query = query.clone();
         let (visibility, max_stale, pretty) = (Visibility::All, None, false);
-        let read = Read { query, visibility, consistency, max_stale, min_index, wait, pretty };
+        let read = Read {
+            query,
+            visibility,
+            consistency,
+            max_stale,
+            min_index,
+            wait,
+            pretty,
+            caller: None,
+        };
         match super::read(read, view, Instant::START, &Uncached) {
             Step::Submit(Call::Read { seen, .. }) => seen,
             step @ (Step::Done(_) | Step::Download(_) | Step::Join { .. } | Step::Submit(_)) => {
@@ -159,7 +176,8 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
     let tell = |view: &View, seen| {
         let (query, visibility) = (query.clone(), Visibility::All);
         let (ids, consistency, pretty) = (Vec::new(), Consistency::Stale, false);
-        let job = RenderJob { ids, query, visibility, pretty, consistency, seen };
+        let job =
+            RenderJob { ids, query, visibility, pretty, consistency, seen, callers: Vec::new() };
         job.run(view, Instant::START, &Uncached)
     };
     assert!(
@@ -175,7 +193,7 @@ fn a_new_row_gets_the_id_that_the_shell_draws() {
     let body = Bytes::from_static(br#"{"Name":"a","Service":{"Service":"web"}}"#);
     let request = Request::new(Method::Post, "/v1/query", "", body);
     let (view, id) = (view(true), Uuid::from_entropy(7));
-    let step = step(&request, None, &view, Instant::START, &Uncached, || id);
+    let step = step(&request, None, &view, id);
     let Step::Submit(Call::Write(write)) = step else { panic!("{step:?}") };
     assert_eq!(write.answer, WriteAnswer::Id(id));
 }

@@ -19,6 +19,7 @@ use super::{Call, CallId, Channel, Forward, Reply, Request, RpcError};
 use crate::output::Output;
 use crate::pending::{Proposer, RequestId};
 use crate::pool_kind::PoolKind;
+use crate::tokens;
 
 /// Calls to other agents. Each ends with exactly one [`CallResult`], unless it is cancelled.
 #[derive(Debug)]
@@ -73,6 +74,10 @@ pub(crate) enum Origin {
     Client(RequestId),
     /// A client whose prepared query found nothing in this datacenter.
     Failover(RequestId),
+    /// A client of this client agent, whose token a server looks up.
+    Token(tokens::Question),
+    /// The leader's copy of the primary datacenter's tokens and policies.
+    AclReplication(Term),
     /// The leader's copy of another datacenter's keys.
     KvReplication { stream: usize, term: Term },
     /// This server's clients and components, each with a command.
@@ -391,7 +396,9 @@ impl Origin {
     const fn client(&self) -> Option<RequestId> {
         match self {
             Self::Client(id) | Self::Failover(id) | Self::ClusterKeys(id) => Some(*id),
-            Self::KvReplication { .. }
+            Self::Token(question) => Some(question.client),
+            Self::AclReplication(_)
+            | Self::KvReplication { .. }
             | Self::Proposals { .. }
             | Self::Sync(_)
             | Self::ReadCatalog(_)

@@ -79,7 +79,7 @@ impl Call {
             },
             Self::Propose(_) => ("Propose", Servers, Servers),
             Self::Sync { node, .. } => ("Sync", Node(&**node), Servers),
-            Self::ReadNode(node) => ("ReadNode", Node(&**node), Servers),
+            Self::ReadNode(node, _) => ("ReadNode", Node(&**node), Servers),
             Self::Exchange { pool: PoolKind::Lan, .. } => ("Exchange, LAN", Members, Members),
             Self::Exchange { pool: PoolKind::Wan, .. } => ("Exchange, WAN", AllServers, AllServers),
             Self::Keyring { pool: PoolKind::Lan, .. } => ("Keyring, LAN", Agents, Servers),

@@ -19,7 +19,8 @@ use crate::rpc::calls::Origin;
 pub(super) fn of_read(cx: &Cx, replica: &Replica, read: &Read) -> Option<Box<Failover>> {
     let execution = read.query.execution()?;
     let rows = replica.view().reader(&read.visibility);
-    Failover::begin(execution, rows, cx.directory.coordinates(), read.pretty).map(Box::new)
+    Failover::begin(execution, rows, cx.directory.coordinates(), read.pretty)
+        .map(|it| it.with_token(replica.view(), &cx.config().context).into())
 }
 
 /// Sends the query to the next datacenter, or replies if there is none.

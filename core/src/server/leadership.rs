@@ -1,5 +1,6 @@
 //! What the leader does besides Raft. Each duty is a component with its own timers.
 
+mod acl;
 mod autopilot;
 mod catalog;
 mod configuration;
@@ -27,6 +28,7 @@ use crate::cx::Cx;
 use crate::membership::Membership;
 use crate::pending::Proposer;
 use crate::pool_kind::PoolKind;
+use acl::AclDuties;
 pub(super) use autopilot::ServerObservation;
 use autopilot::{Autopilot, Decision};
 use catalog::CatalogSync;
@@ -41,6 +43,7 @@ use tombstone::Tombstones;
 pub(crate) struct Leadership {
     expiry: Expiry,
     health: Health,
+    acl: AclDuties,
     tombstones: Tombstones,
     autopilot: Autopilot,
     configuration: ServerChanges,
@@ -90,6 +93,7 @@ impl Leadership {
         Self {
             expiry: Expiry::new(replica.view(), clock, now),
             health: Health::new(cx, consensus.raft().term()),
+            acl: AclDuties::default(),
             tombstones: Tombstones::new(now),
             autopilot: Autopilot::new(now, heartbeat_interval),
             configuration: ServerChanges::new(now),
@@ -100,6 +104,7 @@ impl Leadership {
 
     /// Registers the members, and stores the settings of this leader that the state lacks.
     pub(super) fn begin(&mut self, leader: &mut LeaderContext<'_>) {
+        self.acl.configure(leader);
         self.catalog.begin(leader);
         Health::begin(leader);
         for entry in leader.cx.config().context.config_entries.clone() {
@@ -132,6 +137,7 @@ impl Leadership {
         self.tombstones.handle_timeout(leader);
         self.run_autopilot(leader);
         self.catalog.handle_timeout(leader);
+        self.acl.advance(leader);
         self.replication.advance(leader);
     }
 
@@ -139,7 +145,7 @@ impl Leadership {
         let duties = self.expiry.poll_timeout().min(self.tombstones.poll_timeout());
         let duties = duties.min(self.health.poll_timeout());
         let duties = duties.min(self.autopilot.poll_timeout()).min(self.catalog.poll_timeout());
-        duties.min(self.replication.poll_timeout())
+        duties.min(self.replication.poll_timeout()).min(self.acl.poll_timeout())
     }
 
     /// Entries were applied. Among them may be a Raft configuration, or the first entry of a term.
@@ -155,6 +161,7 @@ impl Leadership {
         }
         self.health.on_applied(leader);
         self.expiry.schedule(leader.replica.view());
+        self.acl.advance(leader);
         self.replication.advance(leader);
         if has_configuration || has_new_term {
             ServerChanges::update_own_address(leader);
@@ -214,6 +221,11 @@ impl Leadership {
     /// The health of the servers.
     pub(super) const fn autopilot(&self) -> &Autopilot {
         &self.autopilot
+    }
+
+    /// The duties for access control.
+    pub(super) const fn acl_mut(&mut self) -> &mut AclDuties {
+        &mut self.acl
     }
 
     /// The timers of sessions.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_acl::Caller;
+use tribune_acl::{Access, Caller, Resource};
 use tribune_api::error::Error;
 use tribune_api::kv::LockWait;
 use tribune_base::bug;
@@ -119,7 +119,7 @@ impl LockWaits {
         }
     }
 
-    /// The leader has changed, or a snapshot has replaced the state.
+    /// The leader or permissions have changed, or a snapshot has replaced the state.
     pub(crate) fn recheck(&mut self) {
         self.woken.extend(self.waits.keys());
     }
@@ -151,8 +151,10 @@ impl LockWaits {
             let Some(wait) = self.waits.get_mut(&id) else { continue };
             self.timers.remove(&(wait.wake_at, id));
             if let Some(command) = wait.step(cx, replica, consensus.raft().leader().is_some()) {
-                let (entry, accessor) = (Entry::from(command).encode(), wait.caller.accessor);
-                writes.commit_lock(cx, consensus, replica, id, Proposal { entry, accessor });
+                // A request is also withdrawn after its token was deleted.
+                let token = wait.caller.token.filter(|_| wait.stage == Stage::Enqueuing);
+                let proposal = Proposal { token, ..Entry::from(command).encode().into() };
+                writes.commit_lock(cx, consensus, replica, id, proposal);
             }
             if wait.stage == Stage::Done {
                 self.by_session.remove(&(wait.request.session, id));
@@ -182,6 +184,13 @@ impl Wait {
         // A server that is cut off would not learn of the grant. The client should ask another one.
         if self.leader_deadline <= now {
             self.answer(cx, Err(Error::NoClusterLeader));
+        }
+        let may_write =
+            |it: Caller| it.permissions.access(Resource::Key, &self.request.key) == Access::Write;
+        if self.caller.token.is_some()
+            && !replica.caller(cx, self.caller.token).is_some_and(may_write)
+        {
+            self.answer(cx, Err(Error::PermissionDenied));
         }
         let has_client = cx.pending.is_waiting(self.id);
         let is_over = !has_client || self.deadline <= now;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tribune_acl::Visibility;
-use tribune_api::kv;
+use tribune_acl::{Caller, Visibility};
 use tribune_api::plan::{Consistency, Query, Read};
+use tribune_api::{acl, kv};
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
@@ -19,6 +19,7 @@ use crate::cx::Cx;
 use crate::output::Output;
 use crate::pending::{Pending, PendingRead, RequestId, ServerRequest};
 use crate::render::RenderJob;
+use crate::reply::Restart;
 
 /// The clients that wait for a change of the state.
 #[derive(Debug, Default)]
@@ -41,7 +42,24 @@ impl PendingRead {
         // Jitter spreads the next requests of clients that arrived at the same time.
         let wait = read.wait + cx.rng.up_to(read.wait / 16);
         let deadline = cx.wait_deadline(wait, wait_max);
-        Self { read, seen, deadline, leader_deadline: cx.leader_deadline(wait_max) }
+        Self {
+            read,
+            is_confirmation: false,
+            seen,
+            deadline,
+            leader_deadline: cx.leader_deadline(wait_max),
+        }
+    }
+
+    /// Waits until the state is as fresh as for a default read.
+    pub(crate) fn confirmation(cx: &Cx, wait_max: Option<Duration>) -> Self {
+        let (read, deadline) = (Read::new(acl::Query::Replication), cx.leader_deadline(wait_max));
+        Self { read, is_confirmation: true, seen: None, deadline, leader_deadline: deadline }
+    }
+
+    /// Whether the permissions of the caller have changed since the request began.
+    fn is_outdated(&self, replica: &Replica) -> bool {
+        self.read.caller.as_ref().is_some_and(|it| !replica.view().confirms(it))
     }
 }
 
@@ -75,7 +93,7 @@ impl Reads {
     pub(crate) fn on_confirmed(
         &mut self,
         cx: &mut Cx,
-        consensus: &Consensus,
+        consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
         index: Index,
@@ -101,8 +119,20 @@ impl Reads {
         self.wake(cx, replica, woken, false);
     }
 
+    /// Restarts the parked reads whose permissions have changed, or all of them.
+    pub(crate) fn restart_outdated(&mut self, cx: &mut Cx, replica: &Replica, all: bool) {
+        for id in cx
+            .pending
+            .waiting(|it| matches!(it, Pending::Change(it) if all || it.is_outdated(replica)))
+        {
+            self.cancel(id);
+            cx.pending.take(id);
+            cx.reply(id, Restart::Outdated);
+        }
+    }
+
     /// Answers the reads whose entries are applied now.
-    pub(crate) fn on_applied(&mut self, cx: &mut Cx, consensus: &Consensus, replica: &Replica) {
+    pub(crate) fn on_applied(&mut self, cx: &mut Cx, consensus: &mut Consensus, replica: &Replica) {
         if !cx.pending.waits_for_apply() {
             return;
         }
@@ -119,12 +149,19 @@ impl Reads {
     fn evaluate_or_park(
         &mut self,
         cx: &mut Cx,
-        consensus: &Consensus,
+        consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
         pending: PendingRead,
     ) {
-        if pending.read.waits(replica.view()) {
+        if pending.is_confirmation && !replica.view().has_acl() {
+            // The leader is about to write the first tokens.
+            consensus.hold(cx, id, ServerRequest::Read(pending));
+        } else if pending.is_confirmation {
+            cx.reply(id, Restart::Confirmed);
+        } else if pending.is_outdated(replica) {
+            cx.reply(id, Restart::Outdated);
+        } else if pending.read.waits(replica.view()) {
             self.park(cx, id, pending);
         } else if let Some(failover) = failover::of_read(cx, replica, &pending.read) {
             failover::call_next(cx, consensus, id, failover);
@@ -193,7 +230,9 @@ impl Reads {
         for id in ids {
             let Some(Pending::Rendering(mut pending)) = cx.pending.take(id) else { continue };
             pending.read.min_index = if bug!(K07) { replica.view().index() } else { index };
-            if pending.deadline <= cx.now() {
+            if pending.is_outdated(replica) {
+                cx.reply(id, Restart::Outdated);
+            } else if pending.deadline <= cx.now() {
                 expired.push((id, pending));
             } else if versions.waits(&pending.read) {
                 self.park(cx, id, pending);
@@ -219,17 +258,19 @@ fn render(
     reads: impl IntoIterator<Item = (RequestId, PendingRead)>,
     even_if_known: bool,
 ) {
-    let mut groups: BTreeMap<Group, Vec<RequestId>> = BTreeMap::new();
+    let mut groups: BTreeMap<Group, (Vec<RequestId>, Vec<Caller>)> = BTreeMap::new();
     for (id, pending) in reads {
         let seen = pending.seen.filter(|_| !even_if_known);
         let read = &pending.read;
         let (query, visibility) = (read.query.clone(), read.visibility.clone());
         let group = (query, visibility, read.pretty, read.consistency, seen);
-        groups.entry(group).or_default().push(id);
+        let (ids, callers) = groups.entry(group).or_default();
+        ids.push(id);
+        callers.extend(read.caller.as_deref().filter(|it| callers.last() != Some(it)).cloned());
         cx.pending.wait(id, Pending::Rendering(pending), Instant::NEVER);
     }
-    for ((query, visibility, pretty, consistency, seen), ids) in groups {
-        let job = RenderJob { ids, query, visibility, pretty, consistency, seen };
+    for ((query, visibility, pretty, consistency, seen), (ids, callers)) in groups {
+        let job = RenderJob { ids, callers, query, visibility, pretty, consistency, seen };
         cx.push(Output::Render(job));
     }
 }
@@ -277,10 +318,7 @@ fn cached_versions_agree_with_the_read_on_whether_it_blocks() {
     });
     for query in queries {
         for min_index in (0..8).map(Index) {
-            let (consistency, wait) = (Consistency::Stale, Duration::ZERO);
-            let query = query.clone();
-            let (visibility, max_stale, pretty) = (Visibility::All, None, false);
-            let read = Read { query, visibility, consistency, max_stale, min_index, wait, pretty };
+            let read = Read { min_index, ..Read::new(query.clone()) };
             assert_eq!(versions.waits(&read), read.waits(store.view()), "{read:?}");
         }
     }

@@ -1,11 +1,14 @@
 //! The replicated state of this server.
 
-use crate::rpc::RpcError;
-
 use bytes::Bytes;
-use tribune_acl::Permissions;
-use tribune_base::id::{Index, LogId, Uuid};
-use tribune_state::{Applied, Entry, Permit, Snapshot, Store};
+use tribune_acl::{Access, Caller, Needs, Resource};
+use tribune_api::error::Error;
+use tribune_base::id::{Index, LogId};
+use tribune_base::secret::Digest;
+use tribune_state::{Applied, Command, Entry, Permit, Snapshot, Store, acl, catalog};
+
+use crate::cx::Cx;
+use crate::rpc::{RpcError, SyncCaller};
 
 /// The state after the applied log entries.
 #[derive(Debug)]
@@ -37,15 +40,50 @@ impl Replica {
         self.store.apply(at.index, &entry)
     }
 
-    /// Authorises the entry of the caller whose token has this public id. `None`: access control is off.
+    /// The caller with this token, or the anonymous one. `None`: the token is not valid.
+    pub(crate) fn caller(&self, cx: &Cx, token: Option<Digest>) -> Option<Caller> {
+        cx.acl().caller(self.view(), token, cx.wall())
+    }
+
+    /// Authorises the entry of the caller with this token. `None`: a server answers for the entry.
     pub(crate) fn authorize<'a>(
         &self,
+        cx: &Cx,
         entry: &'a mut Entry,
-        accessor: Option<Uuid>,
+        token: Option<Digest>,
     ) -> Result<Permit<'a>, RpcError> {
-        // The state has no tokens, so it knows no accessor.
-        let permissions = accessor.map_or(Ok(Permissions::ALL), |_| Err(RpcError::Denied))?;
-        Permit::new(entry, &permissions, self.view()).map_err(|_| RpcError::Denied)
+        let caller =
+            if token.is_some() { self.caller(cx, token) } else { Some(Caller::UNRESTRICTED) };
+        Permit::new(entry, &caller.ok_or(RpcError::Denied)?.permissions, self.view())
+            .map_err(|_| RpcError::Denied)
+    }
+
+    /// Replaces the commands that an agent may not make by refusals, so that its other commands succeed.
+    pub(crate) fn authorize_sync(&self, cx: &mut Cx, entry: &mut Entry, sync: &SyncCaller) {
+        let agent = self.caller(cx, sync.tokens.agent).unwrap_or_else(Caller::powerless);
+        let agent = agent.strict().unwrap_or(agent);
+        let owns_node = sync.is_proven
+            || agent.permissions.access(Resource::Node, sync.node.as_bytes()) == Access::Write;
+        for (n, command) in entry.commands.iter_mut().enumerate() {
+            // A service needs no permission for its node, if the node stays as it is.
+            if let Command::Catalog(catalog::Command::Register(it)) = command {
+                it.skip_node_update |= !owns_node && it.services.len() + it.checks.len() != 0;
+            }
+            let list = |needs: &mut Needs<'_>| {
+                if owns_node {
+                    needs.grant_node(&sync.node);
+                }
+                self.view().needs(command, needs);
+            };
+            if agent.permissions.check(list).is_ok() {
+                continue;
+            }
+            let caller = self.caller(cx, sync.tokens.commands.get(n).copied().flatten());
+            if let Err(error) = caller.ok_or(Error::UnknownToken).and_then(|it| cx.check(&it, list))
+            {
+                *command = acl::Command::Refuse(error.to_string()).into();
+            }
+        }
     }
 
     /// The last applied entry.

@@ -9,7 +9,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::Instant;
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
-use tribune_state::{Command, Entry, Outcome, Permit};
+use tribune_state::{Command, Entry, Outcome, Permit, Refusal, acl};
 
 use super::consensus::Consensus;
 use super::replica::Replica;
@@ -20,7 +20,7 @@ use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
 use crate::reply::Reply;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::incoming::{CommandResult, IncomingProposals};
-use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError};
+use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError, SyncCaller};
 
 /// The log entries without a result, by where they are.
 #[derive(Debug, Default)]
@@ -51,11 +51,11 @@ impl Writes {
         write: Write,
         leader_deadline: Instant,
     ) {
-        if consensus.raft().is_leader() {
+        if can_authorize(cx, consensus) {
             self.propose_write(cx, consensus, replica, id, write, leader_deadline);
         } else if consensus.other_leader().is_some() {
             let proposal =
-                Proposal { entry: write.entry.encode(), accessor: write.caller.accessor };
+                Proposal { entry: write.entry.encode(), token: write.caller.token, sync: None };
             self.forward(proposal, Proposer::Client(id));
             let deadline = cx.now() + cx.config().hold_max;
             cx.pending.wait(id, Pending::ForwardedWrite(write, leader_deadline), deadline);
@@ -76,7 +76,7 @@ impl Writes {
         if consensus.is_disk_full() {
             return cx.fail(id, Error::DiskFull);
         }
-        let permit = match replica.authorize(&mut write.entry, write.caller.accessor) {
+        let permit = match replica.authorize(cx, &mut write.entry, write.caller.token) {
             Ok(permit) => permit,
             Err(error) => return cx.fail(id, error.into()),
         };
@@ -250,40 +250,51 @@ impl Writes {
     /// Commits changes of this agent's services.
     pub(crate) fn sync(
         &mut self,
-        cx: &Cx,
+        cx: &mut Cx,
         consensus: &mut Consensus,
+        replica: &Replica,
         local: &mut LocalSync,
         id: SyncId,
-        mut entry: Entry,
+        commands: Vec<Command>,
     ) {
-        let proposer = Proposer::Sync(id);
-        if consensus.other_leader().is_some() {
-            return self.forward(entry.encode().into(), proposer);
-        }
-        let proposed = consensus.leads()
-            && !consensus.is_disk_full()
-            && self.propose(cx, consensus, Permit::for_duty(&mut entry), proposer).is_ok();
-        if !proposed {
-            local.synced(cx.now(), id, Err(SyncFailed));
+        let caller =
+            SyncCaller::new(cx.config().name.clone(), true, &local.tokens_for(cx, &commands));
+        let proposal =
+            Proposal { sync: Some(caller.into()), ..Entry::from(commands).encode().into() };
+        if let Some(result) = self.commit(cx, consensus, replica, proposal, Proposer::Sync(id)) {
+            local.synced(cx.now(), id, result.map(|it| it.outcomes).map_err(|_| SyncFailed));
+            local.settle(cx);
         }
     }
 
     /// Commits a command for a client that waits for a lock. Exactly one result follows.
     pub(crate) fn commit_lock(
         &mut self,
-        cx: &Cx,
+        cx: &mut Cx,
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
         proposal: Proposal,
     ) {
-        let proposer = Proposer::Lock(id);
+        if let Some(result) = self.commit(cx, consensus, replica, proposal, Proposer::Lock(id)) {
+            self.on_lock_result(id, result);
+        }
+    }
+
+    /// Commits an entry here or through the leader. Returns its result if it enters no log.
+    fn commit(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        replica: &Replica,
+        proposal: Proposal,
+        proposer: Proposer,
+    ) -> Option<CommandResult> {
         if consensus.other_leader().is_some() {
             self.forward(proposal, proposer);
-        } else if let Err(error) = self.propose_encoded(cx, consensus, replica, &proposal, proposer)
-        {
-            self.on_lock_result(id, Err(error));
+            return None;
         }
+        self.propose_encoded(cx, consensus, replica, &proposal, proposer).transpose()
     }
 
     pub(crate) fn on_lock_result(&mut self, id: RequestId, result: CommandResult) {
@@ -306,8 +317,10 @@ impl Writes {
         self.incoming.insert(call, entries.len());
         for (n, entry) in entries.iter().enumerate() {
             let proposer = Proposer::Peer { call, n };
-            if let Err(error) = self.propose_encoded(cx, consensus, replica, entry, proposer) {
-                self.respond(cx, call, n, Err(error));
+            if let Some(result) =
+                self.propose_encoded(cx, consensus, replica, entry, proposer).transpose()
+            {
+                self.respond(cx, call, n, result);
             }
         }
     }
@@ -319,36 +332,49 @@ impl Writes {
         consensus: &mut Consensus,
         replica: &Replica,
         call: IncomingId,
-        node: &str,
+        caller: SyncCaller,
         entry: Bytes,
     ) {
-        if let Err(error) = check_sync(node, &entry) {
+        if let Err(error) = check_sync(&caller.node, &entry) {
             return cx.push(Output::Respond { to: call, result: Err(error) });
         }
-        if consensus.other_leader().is_none() {
-            return self.on_propose(cx, consensus, replica, call, &[entry.into()]);
-        }
         self.incoming.insert(call, 1);
-        self.forward(entry.into(), Proposer::Peer { call, n: 0 });
+        let proposal = Proposal { sync: Some(caller.into()), ..entry.into() };
+        if let Some(result) =
+            self.commit(cx, consensus, replica, proposal, Proposer::Peer { call, n: 0 })
+        {
+            self.respond(cx, call, 0, result);
+        }
     }
 
+    /// Returns outcomes at once if the entry has nothing but refusals.
     fn propose_encoded(
         &mut self,
-        cx: &Cx,
+        cx: &mut Cx,
         consensus: &mut Consensus,
         replica: &Replica,
         proposal: &Proposal,
         proposer: Proposer,
-    ) -> Result<Index, RpcError> {
-        if !consensus.raft().is_leader() {
+    ) -> Result<Option<Committed>, RpcError> {
+        if !can_authorize(cx, consensus) {
             return Err(RpcError::NotLeader);
         }
         if consensus.is_disk_full() {
             return Err(RpcError::DiskFull);
         }
         let mut entry = decode(&proposal.entry)?;
-        let permit = replica.authorize(&mut entry, proposal.accessor)?;
-        Ok(self.propose(cx, consensus, permit, proposer)?)
+        if let Some(caller) = proposal.sync.as_ref().filter(|_| cx.acl().is_on()) {
+            // The first tokens are in the log, and an agent repeats a refused change only after a minute.
+            if !replica.view().has_acl() {
+                return Err(RpcError::NotLeader);
+            }
+            replica.authorize_sync(cx, &mut entry, caller);
+            if let Some(outcomes) = entry.commands.iter().map(refusal).collect() {
+                return Ok(Some(Committed { index: Index(0), outcomes }));
+            }
+        }
+        self.propose(cx, consensus, replica.authorize(cx, &mut entry, proposal.token)?, proposer)?;
+        Ok(None)
     }
 
     /// Stores the result of entry `n` of another agent's call, and responds after the last one.
@@ -376,6 +402,20 @@ impl Writes {
     /// A connection of another agent is closed, and with it all its calls.
     pub(crate) fn on_connection_closed(&mut self, connection: u64) {
         self.incoming.on_connection_closed(connection);
+    }
+}
+
+/// Whether this server leads and knows all tokens. A new leader may not have applied the last revocation yet.
+fn can_authorize(cx: &Cx, consensus: &Consensus) -> bool {
+    if cx.acl().is_on() { consensus.leads() } else { consensus.raft().is_leader() }
+}
+
+/// The outcome of a command that stands for a refusal.
+fn refusal(command: &Command) -> Option<Outcome> {
+    if let Command::Acl(acl::Command::Refuse(text)) = command {
+        Some(Err(Refusal::new(text)))
+    } else {
+        None
     }
 }
 

@@ -24,7 +24,7 @@
 //!
 //! [`Store::apply`] executes log entries. [`table`] has the list of tables and the trait that they
 //! implement: [`kv`], [`catalog`], [`session`], [`prepared_query`], [`autopilot`], [`coordinate`],
-//! [`mesh`] (configuration entries and intentions), [`mass_failure`],
+//! [`mesh`] (configuration entries and intentions), [`mass_failure`], [`acl`], [`trust`],
 //! [`history`] (of health and leaders) and [`kv_history`] (of keys). [`txn`] has the operations of
 //! transactions, and [`restore`] those that restore a backup. [`watch`] parks blocking queries,
 //! [`change_log`] keeps the newest changes, and [`snapshot`] describes the format of snapshots.
@@ -49,6 +49,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod acl;
 pub mod autopilot;
 pub mod catalog;
 pub mod change_log;

@@ -20,6 +20,9 @@ pub enum Reply {
     /// The state is as the command demands, and these are the rows that it read or wrote.
     #[n(2)]
     Rows(#[n(0)] Vec<Row>),
+    /// The command has written this row of access control.
+    #[n(3)]
+    Acl(#[n(0)] Box<crate::acl::Row>),
 }
 
 /// Why a command was refused. Nothing has changed.
@@ -57,9 +60,12 @@ pub const fn has_failed(outcome: &Outcome) -> bool {
     matches!(outcome, Err(_) | Ok(Reply::Unmet))
 }
 
-/// The outcome of an entry for a client that made one request: the first failure, if any.
+/// The outcome of an entry for a client that made one request: the first failure or row of access control.
 pub fn combine(outcomes: Vec<Outcome>) -> Outcome {
-    outcomes.into_iter().find(has_failed).unwrap_or(Ok(Reply::Done))
+    outcomes
+        .into_iter()
+        .find(|it| has_failed(it) || matches!(it, Ok(Reply::Acl(_))))
+        .unwrap_or(Ok(Reply::Done))
 }
 
 impl Refusal {

@@ -9,11 +9,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::{Needs, Resource};
+use tribune_acl::{Needs, Permissions, Resource, Sealed};
 use tribune_base::cbor;
 use tribune_base::id::{Index, SessionId, Uuid};
+use tribune_base::secret::Secret;
 use tribune_base::tree::Tree;
 
+use crate::acl::StoredSecret;
 use crate::catalog::{Name, fold};
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
@@ -33,8 +35,12 @@ pub struct PreparedQuery {
     /// The query ends with this session.
     #[n(2)]
     pub session: Option<SessionId>,
+    /// The token that the query runs with, if it was written while access control was off.
     #[n(3)]
     pub token: String,
+    /// The token that the query runs with otherwise.
+    #[n(9)]
+    pub stored_token: Option<StoredSecret>,
     #[n(4)]
     pub template: Template,
     #[n(5)]
@@ -141,6 +147,7 @@ impl PreparedQuery {
             && self.name == other.name
             && self.session == other.session
             && self.token == other.token
+            && self.stored_token == other.stored_token
             && self.template == other.template
             && self.service == other.service
             && self.dns_ttl == other.dns_ttl
@@ -174,6 +181,10 @@ impl table::Table for Table {
             Command::Delete(id) => (*id, None),
         };
         let old = state.prepared_query.rows.get(&id).map(|it| &**it);
+        // Otherwise a client without any permission could fill the state.
+        if let Some(query) = new.filter(|it| !it.is_named()) {
+            needs.read(Resource::Service, &query.service.service);
+        }
         // A query without a name is protected by its secret id.
         for query in old.into_iter().chain(new) {
             if !query.name.is_empty() || query.is_template() {
@@ -251,12 +262,25 @@ impl table::Table for Table {
 
 /// Prepared queries. Their topic is [`Topic`].
 impl<'a> Reader<'a> {
+    /// The rows that a prepared query may find: those that its token may see, if it has one.
+    #[must_use]
+    pub fn for_query(self, query: &PreparedQuery) -> Self {
+        let plain = || (!query.token.is_empty()).then(|| Secret(&query.token).digest());
+        match query.stored_token.as_ref().map(|it| it.digest).or_else(plain) {
+            Some(digest) if self.state.acl_status().settings.is_enforced => {
+                let found = self.state.token(&digest).map(|it| it.1);
+                self.with(found.unwrap_or_else(|| Permissions::none()))
+            }
+            _ => self,
+        }
+    }
+
     /// All prepared queries, by id.
     pub fn prepared_queries(self) -> (Index, impl DoubleEndedIterator<Item = &'a PreparedQuery>) {
         let rows = self.state.prepared_query.rows.values().map(|it| &**it);
         let rows = rows.filter(move |it| match it.is_named() {
             true => self.sees(Resource::Query, &it.name),
-            false => self.sees_unnamed(),
+            false => self.sees_secrets(),
         });
         (self.state.index_of(&Topic.into()), rows)
     }
@@ -278,6 +302,14 @@ impl<'a> Reader<'a> {
 }
 
 impl Table {
+    /// Replaces the sealed token of a query, unless the query has changed.
+    pub(crate) fn reseal(&mut self, id: Uuid, old: &Sealed, new: &Sealed) {
+        let token = self.rows.get_mut(&id).and_then(|it| Arc::make_mut(it).stored_token.as_mut());
+        if let Some(token) = token.filter(|it| it.sealed.as_ref() == Some(old)) {
+            token.sealed = Some(new.clone());
+        }
+    }
+
     fn set(&mut self, query: &PreparedQuery, effects: &mut Effects) -> Result<(), Refusal> {
         if let Some(refusal) = self.refusal(query) {
             return Err(refusal);

@@ -1,6 +1,8 @@
 //! Look-ups for a caller.
 
-use tribune_acl::{Access, Resource, Visibility};
+use std::cell::Cell;
+
+use tribune_acl::{Access, Permissions, Resource, Visibility};
 
 use crate::catalog::Check;
 use crate::table::Snapshot;
@@ -12,13 +14,16 @@ use crate::table::Snapshot;
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     pub(crate) state: &'a Snapshot,
-    visibility: &'a Visibility,
+    /// `None`: the caller may see all rows.
+    permissions: Option<&'a Permissions>,
+    hidden: Option<&'a Cell<Option<Resource>>>,
 }
 
 impl Snapshot {
     /// Look-ups for a caller who may see these rows.
     pub const fn reader<'a>(&'a self, visibility: &'a Visibility) -> Reader<'a> {
-        Reader { state: self, visibility }
+        let permissions = if let Visibility::Filtered(it) = visibility { Some(it) } else { None };
+        Reader { state: self, permissions, hidden: None }
     }
 
     /// Look-ups that return all rows, for the servers' own work.
@@ -35,19 +40,19 @@ impl<'a> Reader<'a> {
 
     /// Whether the caller may see all rows of all tables.
     pub(crate) const fn sees_all(self) -> bool {
-        matches!(self.visibility, Visibility::All)
+        self.permissions.is_none()
     }
 
     /// Whether the caller may see the row `name` of a resource.
     #[inline]
     pub(crate) fn sees(self, resource: Resource, name: &str) -> bool {
-        self.visibility.permits(resource, name.as_bytes(), Access::Read)
+        self.may_read(resource, name.as_bytes())
     }
 
     /// Whether the caller may see a key.
     #[inline]
     pub(crate) fn sees_key(self, key: &[u8]) -> bool {
-        self.visibility.permits(Resource::Key, key, Access::Read)
+        self.may_read(Resource::Key, key)
     }
 
     /// Whether the caller may see a check. A check of a service is as visible as the service.
@@ -56,10 +61,30 @@ impl<'a> Reader<'a> {
             && (check.is_of_node() || self.sees(Resource::Service, &check.service_name))
     }
 
-    /// Whether the caller may list rows without a name. The id of such a row is secret, because it is
-    /// sufficient to read the row.
-    pub(crate) fn sees_unnamed(self) -> bool {
-        self.visibility.permits(Resource::Acl, b"", Access::Write)
+    /// Whether the caller may see secrets: those of tokens, and the ids of rows without a name.
+    pub fn sees_secrets(self) -> bool {
+        self.permissions.is_none_or(|it| it.access(Resource::Acl, b"") == Access::Write)
+    }
+
+    /// The same look-ups, which store in `hidden` the resource of the last row that they have left out.
+    #[must_use]
+    pub const fn reporting(self, hidden: &'a Cell<Option<Resource>>) -> Self {
+        Self { hidden: Some(hidden), ..self }
+    }
+
+    /// Look-ups for another caller.
+    pub(crate) const fn with(self, permissions: &'a Permissions) -> Self {
+        Self { permissions: Some(permissions), ..self }
+    }
+
+    #[inline]
+    fn may_read(self, resource: Resource, name: &[u8]) -> bool {
+        let is_visible =
+            self.permissions.is_none_or(|it| Access::Read <= it.access(resource, name));
+        if !is_visible && let Some(hidden) = self.hidden {
+            hidden.set(Some(resource));
+        }
+        is_visible
     }
 }
 

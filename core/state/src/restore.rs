@@ -81,11 +81,14 @@ pub enum Part {
     /// Configuration entries and intentions.
     #[n(9)]
     Mesh,
+    /// Tokens, policies, roles, auth methods and binding rules.
+    #[n(8)]
+    Acl,
 }
 
 /// A word is not the name of a [`Part`].
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("unknown part {0:?}: a backup has kv, catalog, query, mesh and autopilot")]
+#[error("unknown part {0:?}: a backup has acl, kv, catalog, query, mesh and autopilot")]
 pub struct UnknownPart(String);
 
 /// No table reacts to uploads.
@@ -286,7 +289,8 @@ impl Upload {
 
 impl Part {
     /// All parts.
-    pub const ALL: [Self; 5] = [Self::Kv, Self::Catalog, Self::Query, Self::Autopilot, Self::Mesh];
+    pub const ALL: [Self; 6] =
+        [Self::Acl, Self::Kv, Self::Catalog, Self::Query, Self::Autopilot, Self::Mesh];
 
     /// Parses names that are separated by commas. `None` stands for all parts.
     ///
@@ -303,6 +307,7 @@ impl FromStr for Part {
 
     fn from_str(name: &str) -> Result<Self, UnknownPart> {
         match name {
+            "acl" => Ok(Self::Acl),
             "kv" => Ok(Self::Kv),
             "catalog" => Ok(Self::Catalog),
             "mesh" => Ok(Self::Mesh),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{Index, NodeId, SessionId, Term, Uuid};
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, LeaderTime, WallTime};
 
 use crate::catalog::{
@@ -15,8 +16,8 @@ use crate::kv_history::{self, Keys, Moment, Rule};
 use crate::prepared_query::{Failover, PreparedQuery, ServiceQuery, Template};
 use crate::store::{Applied, Store};
 use crate::{
-    Autopilot, Command, Entry, Session, Snapshot, Topic, autopilot, catalog, coordinate, history,
-    kv, mesh, prepared_query, session, txn,
+    Autopilot, Command, Entry, Session, Snapshot, Topic, acl, autopilot, catalog, coordinate,
+    history, kv, mesh, prepared_query, session, txn,
 };
 
 pub(crate) const NODES: [&str; 4] = ["n1", "n2", "N1", "n3"];
@@ -376,6 +377,44 @@ fn queue_command() -> impl Strategy<Value = kv::Command> {
 }
 
 /// Any command. The strategies are boxed, because all of them together would overflow the stack of a test.
+fn acl_command() -> impl Strategy<Value = acl::Command> {
+    use acl::Command::{Copy, Create, Delete, Expire, Update};
+    use acl::{Body, Grants, Link, Row, StoredSecret, Token};
+    let parts = (0..5_usize, 0..3, 3..6_u128, "[aAb]", prop::option::of(3..6_u128));
+    parts.prop_map(|(command, kind, id, name, link)| {
+        let policies =
+            link.map(|it| Link { id: Uuid(it), name: String::new() }).into_iter().collect();
+        let grants = Grants { policies, ..Grants::default() };
+        let (secret, expires) = (
+            StoredSecret { digest: Secret(&name).digest(), sealed: None },
+            (id == 3).then_some(WallTime(0)),
+        );
+        let row = match kind {
+            0 => Row { name, ..Row::new(Uuid(id), "", Body::Policy(acl::Policy::default())) },
+            1 => Row { name, ..Row::new(Uuid(id), "", Body::Role(grants)) },
+            _ => Row::new(
+                Uuid(id),
+                "",
+                Body::Token(Token {
+                    secret,
+                    grants,
+                    expires,
+                    created: WallTime(1),
+                    ..Token::default()
+                }),
+            ),
+        };
+        [
+            Delete(row.key()),
+            Create(row.clone().into()),
+            Update(row.clone().into()),
+            Copy(Vec::new(), vec![row]),
+            Expire,
+        ][command]
+            .clone()
+    })
+}
+
 pub(crate) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         8 => kv_command().prop_map(Command::from).boxed(),
@@ -387,6 +426,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         1 => set_autopilot().prop_map(Command::from).boxed(),
         3 => query_command().prop_map(Command::from).boxed(),
         3 => mesh_command().prop_map(Command::from).boxed(),
+        4 => acl_command().prop_map(Command::from).boxed(),
         6 => operation().prop_map(Command::from).boxed(),
         2 => (name(&NODES), -1.0..1.0).prop_map(|(node, height)| {
             let coordinate = Coordinate { height, ..Coordinate::default() }.into();
@@ -429,6 +469,7 @@ pub(crate) fn topics() -> Vec<Topic> {
         catalog.extend([Catalog::node_services(name), Catalog::node_checks(name)]);
     }
     topics.extend(catalog.into_iter().map(Topic::from));
+    topics.push(acl::Topic.into());
     topics.push(kv_history::Topic.into());
     topics.push(mesh::Topic.into());
     topics.push(session::Topic::All.into());
@@ -463,6 +504,7 @@ pub(crate) fn answer(state: &Snapshot, topic: &Topic) -> String {
         Topic::Session(session::Topic::One(id)) => format!("{:?}", state.all().session(*id).1),
         Topic::Catalog(topic) => catalog_answer(state, topic),
         Topic::Trust(_) => format!("{:?}", state.trust),
+        Topic::Acl(_) => format!("{:?}", state.all().acl_rows().collect::<Vec<_>>()),
         Topic::Autopilot(autopilot::Topic) => format!("{:?}", state.all().autopilot().1),
         Topic::PreparedQuery(prepared_query::Topic) => {
             format!("{:?}", state.all().prepared_queries().1.collect::<Vec<_>>())

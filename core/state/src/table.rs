@@ -301,6 +301,7 @@ tables! {
     5 autopilot      Autopilot
     6 coordinate     Coordinate
     7 txn            Txn
+    8 acl            Acl
     9 kv_history     KvHistory
     10 restore       Restore
     11 trust         Trust

@@ -97,6 +97,9 @@ pub enum Read {
     /// Returns a row of the catalog.
     #[n(7)]
     Catalog(#[n(0)] RowName),
+    /// Returns no row. It replaces the read of a key that the client may not see.
+    #[n(8)]
+    Omitted,
 }
 
 /// A row that an operation has read or written.
@@ -141,6 +144,7 @@ impl table::Table for Table {
                 | Read::CheckSession { key, .. }
                 | Read::CheckNotExists(key),
             ) => needs.read(Resource::Key, key),
+            Command::Read(Read::Omitted) => {}
             Command::Read(Read::GetTree(prefix)) => {
                 needs.all_below(Resource::Key, prefix, Access::Read);
             }
@@ -232,7 +236,7 @@ impl Reader<'_> {
             Read::CheckNotExists(key) if entry(key).is_some() => {
                 return refuse(format!("key {} exists", Quoted(key)));
             }
-            Read::CheckNotExists(_) => Vec::new(),
+            Read::CheckNotExists(_) | Read::Omitted => Vec::new(),
             Read::Catalog(name) => match self.catalog_row(name) {
                 Some(row) => vec![Row::Catalog(row)],
                 None => return refuse(format!("{name} doesn't exist")),

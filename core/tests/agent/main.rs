@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
+mod acl;
 mod client;
 mod cluster;
 mod coordinates;

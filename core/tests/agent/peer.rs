@@ -53,9 +53,9 @@ fn a_call_is_denied_unless_the_role_and_the_node_of_its_caller_permit_it() {
         (other(), Call::ClusterKey, true),
         (Role::Agent, Call::Propose(Vec::new()), true),
         (other(), Call::Propose(Vec::new()), true),
-        (Role::Agent, Call::ReadNode("C1".into()), false),
-        (Role::Agent, Call::ReadNode("c2".into()), true),
-        (other(), Call::ReadNode("c1".into()), true),
+        (Role::Agent, Call::ReadNode("C1".into(), None), false),
+        (Role::Agent, Call::ReadNode("c2".into(), None), true),
+        (other(), Call::ReadNode("c1".into(), None), true),
     ];
     for (role, call, want) in cases {
         let (name, id) =

@@ -110,6 +110,7 @@ fn a_blocking_query_for_the_list_wakes_only_when_a_prepared_query_changes() {
         min_index: Index(0),
         wait: Duration::from_secs(60),
         pretty: false,
+        caller: None,
     };
     let follower = world.follower();
     let index = world.index(&follower, &read);

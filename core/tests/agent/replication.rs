@@ -12,7 +12,7 @@ use crate::world::{World, kv_set};
 fn world() -> World {
     let mut world = World::of_datacenters(&[1, 3]);
     let (source, prefixes) = ("dc1".to_owned(), vec!["config/".to_owned()]);
-    world.replication.insert(2, KvReplication { source, prefixes });
+    world.replication.insert(2, KvReplication { source, prefixes, token: None });
     for name in ["b1", "b2", "b3"] {
         world.stop(name);
         world.start(name);

@@ -343,7 +343,7 @@ fn a_query_with_a_content_hash_blocks_until_the_service_changes() {
     let query = |seen: Option<&str>| {
         let (id, seen) = ("web".to_owned(), seen.map(ToOwned::to_owned));
         let query = ServiceRead { id, pretty: false, seen, wait: Duration::from_secs(2) };
-        Call::Agent(AgentCall::Service(query))
+        Call::from(AgentCall::Service(query))
     };
     let id = server.ask(query(None));
     let headers = &server.replies[&id].headers;

@@ -29,15 +29,19 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::task::JoinSet;
+use tribune_acl::Caller;
+use tribune_api::acl::Credential;
 use tribune_api::dns::{Config, Elsewhere, ForwardedQuestion, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::plan::Consistency;
 use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
+use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Forward, Recipient, Request};
 use tribune_core::{Answer, Call, View};
+use tribune_state::acl::ANONYMOUS_SECRET;
 
 pub use self::recursor::Recursion;
 use self::wire::refuse;
@@ -48,8 +52,8 @@ use crate::net::{Listener as _, Net, Udp};
 
 /// The data and the settings that answers depend on.
 pub trait Source: Send + Sync + 'static {
-    /// Returns the newest data, or `None` if it is not fresh enough. With `allow_stale`, it may be older than
-    /// that of the leader.
+    /// Returns the newest data, or `None` if it is not fresh enough or lacks the token. With `allow_stale`,
+    /// it may be older than that of the leader.
     fn view(&self, allow_stale: bool) -> Option<DnsView>;
 
     /// Returns the current settings.
@@ -58,6 +62,11 @@ pub trait Source: Send + Sync + 'static {
     /// Returns the agent that this source belongs to. It forwards questions to other agents.
     fn agent(&self) -> Option<&AgentHandle> {
         None
+    }
+
+    /// Returns the token with which questions are answered. `None`: the anonymous one.
+    fn token<'a>(&'a self, view: &'a View) -> Option<&'a Credential> {
+        view.context.acl.dns_token()
     }
 
     /// Returns the client for recursors, if there is one.
@@ -71,6 +80,8 @@ pub trait Source: Send + Sync + 'static {
 pub struct DnsView {
     /// The catalog and the network coordinates of nodes.
     pub view: Arc<View>,
+    /// The holder of the token for DNS.
+    pub caller: Caller,
     /// The seconds since 1970, which are the serial number of the zone.
     pub now_unix: u64,
 }
@@ -127,6 +138,8 @@ pub struct Catalog {
     agent: AgentHandle,
     settings: Settings,
     recursion: Option<Arc<Recursion>>,
+    /// The token of the agent that has forwarded the question.
+    forwarded: Option<Credential>,
 }
 
 impl Catalog {
@@ -136,7 +149,7 @@ impl Catalog {
         settings: Settings,
         recursion: Option<Arc<Recursion>>,
     ) -> Self {
-        Self { agent, settings, recursion }
+        Self { agent, settings, recursion, forwarded: None }
     }
 }
 
@@ -145,7 +158,16 @@ impl Source for Catalog {
         let (view, now) = (self.agent.view(), self.agent.now());
         let is_fresh = view.satisfies(now, Consistency::Default, None)
             || allow_stale && view.satisfies(now, Consistency::Stale, None);
-        is_fresh.then(|| DnsView { view: Arc::clone(&view), now_unix: view.wall(now).0 / 1_000 })
+        let caller = view.caller(self.token(&view).map(|it| it.digest), now)?;
+        is_fresh.then(|| DnsView {
+            view: Arc::clone(&view),
+            caller,
+            now_unix: view.wall(now).0 / 1_000,
+        })
+    }
+
+    fn token<'a>(&'a self, view: &'a View) -> Option<&'a Credential> {
+        self.forwarded.as_ref().or_else(|| view.context.acl.dns_token())
     }
 
     fn config(&self) -> Arc<Config> {
@@ -173,7 +195,7 @@ async fn forward<S: Source>(source: &Arc<S>, question: &ReceivedQuestion) -> Byt
     let response = if recursor::needs_recursor(&**source, question) {
         question.refuse(Rcode::Refused)
     } else {
-        let answered = ask(agent, question, &source.config(), Recipient::AnyServer).await;
+        let answered = ask(agent, question, &**source, Recipient::AnyServer).await;
         answered.unwrap_or_else(|_| question.refuse(Rcode::ServFail))
     };
     recursor::complete(source, question, response).await
@@ -191,33 +213,36 @@ async fn ask_elsewhere<S: Source>(
         (Elsewhere::Recursor, _) | (_, None) => fallback,
         (Elsewhere::Datacenter(datacenter), Some(agent)) => {
             let recipient = Recipient::Datacenter(datacenter);
-            match ask(agent, question, &source.config(), recipient).await {
+            match ask(agent, question, &**source, recipient).await {
                 Ok(response) => response,
                 Err(Error::NoPathToDatacenter) => fallback,
                 Err(_) => question.refuse(Rcode::ServFail),
             }
         }
-        (Elsewhere::Query(execution), Some(agent)) => match execute(agent, execution).await {
-            Some(found) => {
-                let mut responder = Responder::new(Arc::clone(source), agent.draw());
-                let (caller, mut response) = (caller_at(question.from), Vec::new());
-                let (packet, transport) = (&question.packet, question.transport);
-                responder.respond(packet, transport, &caller, Some(&found), &mut response);
-                response.into()
+        (Elsewhere::Query(execution), Some(agent)) => {
+            match execute(agent, &**source, execution).await {
+                Some(found) => {
+                    let mut responder = Responder::new(Arc::clone(source), agent.draw());
+                    let (caller, mut response) = (caller_at(question.from), Vec::new());
+                    let (packet, transport) = (&question.packet, question.transport);
+                    responder.respond(packet, transport, &caller, Some(&found), &mut response);
+                    response.into()
+                }
+                None => fallback,
             }
-            None => fallback,
-        },
+        }
     };
     recursor::complete(source, question, response).await
 }
 
-/// Forwards a question to `recipient`, with the settings `config` of this agent, and returns the response.
+/// Forwards a question to `recipient`, with the settings of `source`, and returns the response.
 async fn ask(
     agent: &AgentHandle,
     question: &ReceivedQuestion,
-    config: &Config,
+    source: &impl Source,
     recipient: Recipient,
 ) -> Result<Bytes, Error> {
+    let config = &*source.config();
     let forwarded = ForwardedQuestion {
         packet: question.packet.clone(),
         tcp: question.transport == Transport::Tcp,
@@ -225,10 +250,19 @@ async fn ask(
         node: config.node.clone(),
         zone: config.clone(),
         translate_wan_addrs: config.translate_wan_addrs,
+        token: token_to_send(source, &agent.view()),
     };
     let forward = Forward { request: Request::Dns(Box::new(forwarded)), recipient };
     let reply = agent.submit(Call::Forward { forward, wait: Duration::ZERO }).await?;
     Ok(Response::from(Answer::from(reply)).body)
+}
+
+/// Returns the token for a forwarded question. A server forwards to other datacenters, which get no local token.
+fn token_to_send(source: &impl Source, view: &View) -> Option<Secret> {
+    let token = source
+        .token(view)
+        .filter(|it| !view.is_server || view.snapshot.has_global_token(&it.digest));
+    token.map(|it| it.secret.clone())
 }
 
 /// Answers a question that another agent has forwarded to this server. `own` are the settings of this server.
@@ -240,7 +274,11 @@ pub(crate) async fn answer_forwarded(
 ) -> Bytes {
     let is_remote = matches!(recipient, Recipient::Datacenter(_));
     let settings = Settings::new(forwarded.config(&own.get(), is_remote));
-    let source = Arc::new(Catalog::new(agent.clone(), settings, None));
+    let token = forwarded.token.as_ref().map_or(ANONYMOUS_SECRET, Secret::borrowed);
+    let source = Arc::new(Catalog {
+        forwarded: Some(token.0.into()),
+        ..Catalog::new(agent.clone(), settings, None)
+    });
     let transport = if forwarded.tcp { Transport::Tcp } else { Transport::Udp };
     let from = (forwarded.client, 0).into();
     let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
@@ -257,8 +295,15 @@ pub(crate) async fn answer_forwarded(
 
 /// Executes a prepared query, and returns the instances that it finds in any datacenter. Returns `None` if
 /// that fails.
-async fn execute(agent: &AgentHandle, execution: Box<Execution>) -> Option<Rows> {
-    let reply = agent.submit(Call::Read { read: (*execution).into(), seen: None }).await.ok()?;
+async fn execute(
+    agent: &AgentHandle,
+    source: &impl Source,
+    execution: Box<Execution>,
+) -> Option<Rows> {
+    let DnsView { view, caller, .. } = source.view(true)?;
+    let read =
+        Execution { token: token_to_send(source, &view), ..*execution }.read(caller.visibility());
+    let reply = agent.submit(Call::Read { read, seen: None }).await.ok()?;
     let response = Response::from(Answer::from(reply));
     Rows::decode(&response.body).ok().filter(|_| response.status == 200)
 }

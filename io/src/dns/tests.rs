@@ -12,6 +12,7 @@ use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use proptest::prelude::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tribune_acl::Caller;
 use tribune_api::dns::Config;
 use tribune_api::plan::Context;
 use tribune_api::query::QuerySource;
@@ -35,7 +36,11 @@ struct FixedSource {
 impl Source for FixedSource {
     fn view(&self, _: bool) -> Option<DnsView> {
         let snapshot = self.snapshot.clone()?;
-        Some(DnsView { view: view_of(snapshot), now_unix: 1_700_000_000 })
+        Some(DnsView {
+            view: view_of(snapshot),
+            now_unix: 1_700_000_000,
+            caller: Caller::UNRESTRICTED,
+        })
     }
 
     fn config(&self) -> Arc<Config> {

@@ -1,12 +1,14 @@
 //! Decodes questions, and encodes answers within the length that the client accepts.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::Name;
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use tribune_acl::{Caller, Resource};
 use tribune_api::dns::{
     self, Answer, Config, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
 };
@@ -121,17 +123,20 @@ impl<S: Source> Responder<S> {
         let answers_max = client.answers_max(kind, config);
         let query_source = &client.caller(caller);
         let question = Question { name: &self.name, kind, answers_max, query_source, found };
-        match self.source.view(config.allow_stale) {
-            Some(DnsView { view, now_unix }) => dns::answer(
-                &question,
-                view.snapshot.all(),
-                &view.coordinates,
-                config,
-                now_unix,
-                &mut self.rng,
-            ),
-            None => dns::unavailable(&question, config),
+        let Some(DnsView { view, caller, now_unix }) = self.source.view(config.allow_stale) else {
+            return dns::unavailable(&question, config);
+        };
+        let hidden = Cell::new(None);
+        let mut answer_for = |caller: &Caller| {
+            let visibility = caller.visibility_of(&[Resource::Node, Resource::Service]);
+            let rows = view.snapshot.reader(&visibility).reporting(&hidden);
+            dns::answer(&question, rows, &view.coordinates, config, now_unix, &mut self.rng)
+        };
+        if let (Some(strict), Some(agent)) = (caller.strict(), self.source.agent()) {
+            answer_for(&strict);
+            hidden.get().inspect(|it| agent.tolerate(strict.misses_rows(*it, question.name)));
         }
+        answer_for(&caller)
     }
 }
 

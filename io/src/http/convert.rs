@@ -5,9 +5,10 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use hyper::header::{self, AsHeaderName, HeaderMap, HeaderName, HeaderValue};
+use tribune_acl::Access;
 use tribune_api::admission::Sender;
 use tribune_api::http::{Content, Effective, Method};
-use tribune_core::Answer;
+use tribune_core::{Answer, View};
 
 use super::body::{Body, ResponseBody};
 use super::pieces::LaterPieces;
@@ -64,7 +65,7 @@ impl<'a> RequestHeaders<'a> {
     /// Returns the value of `X-Consul-Token`, or else the bearer token of `Authorization`. The name of the
     /// scheme is case-insensitive.
     pub(super) fn token(&self) -> Option<&'a str> {
-        self.token.or_else(|| {
+        self.token.filter(|it| !it.is_empty()).or_else(|| {
             let (scheme, token) = self.authorization?.split_once(' ')?;
             scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
         })
@@ -181,6 +182,15 @@ pub(super) fn response(
     out
 }
 
+/// Tells clients what applies where there is no rule, if access control is on.
+pub(super) fn add_default_policy(headers: &mut HeaderMap, view: &View) {
+    let settings = &view.context.acl;
+    if settings.is_on() {
+        let policy = if settings.default == Access::Deny { "deny" } else { "allow" };
+        headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
+    }
+}
+
 /// Adds the security headers for pages, styles and scripts of the web interface. Returns `content_type`.
 fn protect_page(headers: &mut HeaderMap, content_type: &'static str) -> &'static str {
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -199,3 +209,4 @@ const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 const EFFECTIVE: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
+const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");

@@ -33,10 +33,10 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
-use tribune_api::snapshot;
+use tribune_api::{acl, snapshot};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
-use tribune_core::{Answer, Call, PoolKind, Step};
+use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
 use crate::backup::download;
 use crate::handle::AgentHandle;
@@ -187,7 +187,8 @@ async fn handle(
         }
     };
     let headers = convert::RequestHeaders::new(&head.headers);
-    let parameters = headers.parameters(head.uri.query().unwrap_or_default());
+    let (query, token) = acl::split_token(head.uri.query().unwrap_or_default());
+    let parameters = headers.parameters(&query);
     let is_value = head.uri.path().starts_with("/v1/kv/");
     let (body_max, setting) = if is_value {
         (api.agent.view().context.kv_value_max as u64, "limits.kv_max_value_size")
@@ -203,7 +204,7 @@ async fn handle(
             .await
     };
     let request = Request {
-        token: headers.token().map(Secret),
+        token: token.as_ref().map(Secret::borrowed).or_else(|| headers.token().map(Secret)),
         remote: Some(from.ip()),
         forwarded_for: headers.forwarded_for(),
         wants_text: headers.wants_text(),
@@ -237,7 +238,9 @@ async fn handle(
         api.agent.meter().count(Counter::HttpErrors, 1);
     }
     debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
-    convert::response(answer, later, &api.headers, head, guard)
+    let mut response = convert::response(answer, later, &api.headers, head, guard);
+    convert::add_default_policy(response.headers_mut(), &api.agent.view());
+    response
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.
@@ -251,22 +254,24 @@ fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPie
 
 /// Answers a request from the view if possible, and otherwise submits a call to the agent.
 async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
-    let (agent, meter) = (&api.agent, api.agent.meter());
-    let call = match agent.step(request, None) {
-        Step::Done(answer) => {
-            // Only answers from the replicated state have metadata.
-            meter.count(Counter::RpcQuery, answer.response.meta.is_some().into());
-            return Ok(answer);
+    api.agent.answer(request, None, |step| execute(step, request, api)).await
+}
+
+async fn execute(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, Error> {
+    let agent = &api.agent;
+    let call = match step {
+        Step::Done(answer) => return Ok(answer.into()),
+        Step::Submit(Call::Agent(AgentCall::Reload, _)) if api.reloads.is_some() => {
+            return reload(api).await.map(Reply::from);
         }
-        Step::Submit(Call::Agent(AgentCall::Reload)) if api.reloads.is_some() => {
-            return reload(api).await.map(Answer::from);
-        }
-        Step::Submit(Call::Agent(AgentCall::Log(call))) if let Some(log) = &api.log => {
+        Step::Submit(Call::Agent(AgentCall::Log(call), _)) if let Some(log) = &api.log => {
             let (lines, last) = log.read(&call).await;
             return Ok(call.response(lines, last).into());
         }
         Step::Submit(call) => call,
-        Step::Download(step) => return Box::pin(download::answer(agent, step)).await,
+        Step::Download(step) => {
+            return Box::pin(download::answer(agent, step)).await.map(Reply::Answer);
+        }
         Step::Join { address, pool } => {
             let port = match pool {
                 PoolKind::Lan => api.join_port,

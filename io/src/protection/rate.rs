@@ -114,8 +114,8 @@ impl RateLimiter {
         if let Some(source) = origin.source() {
             check("limits.per_address", &rates.per_address, Key::Address(source), false)?;
         }
-        if let Some(token) = request.sent_token() {
-            check("limits.per_token", &rates.per_token, Key::Token(&token.0), false)?;
+        if let Some(token) = request.token {
+            check("limits.per_token", &rates.per_token, Key::Token(token.0), false)?;
         }
         let view = agent.view();
         if view.is_server && !EXEMPT.iter().any(|it| request.path.starts_with(it)) {

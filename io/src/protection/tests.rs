@@ -11,6 +11,7 @@ use serde_json::Value;
 use tribune_api::http::Method::{self, Get, Put};
 use tribune_api::http::Response;
 use tribune_api::plan::Context;
+use tribune_base::secret::Secret;
 use tribune_core::{Step, View};
 
 use super::*;
@@ -28,7 +29,10 @@ fn leader(rates: Rates, audit: AuditLog) -> AgentHandle {
 
 fn request(method: Method, url: &str) -> Request<'_> {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
-    Request::new(method, path, query, Bytes::new())
+    Request {
+        token: query.strip_prefix("token=").map(Secret),
+        ..Request::new(method, path, query, Bytes::new())
+    }
 }
 
 async fn send(agent: &AgentHandle, from: &str, method: Method, url: &str) -> Response {
@@ -93,7 +97,9 @@ async fn each_limit_has_its_status_and_its_exceptions() {
 #[tokio::test]
 async fn one_address_gets_a_quarter_of_the_waiting_requests() {
     let agent = leader(Rates::default(), AuditLog::default());
-    let Step::Submit(call) = agent.step(&request(Get, "/v1/kv/a?index=9"), None) else {
+    let Step::Submit(call) =
+        agent.step(&request(Get, "/v1/kv/a?index=9"), None, &mut Default::default())
+    else {
         panic!("no wait")
     };
     let park = |from: &str| agent.protection().park(&call, from.parse().ok());

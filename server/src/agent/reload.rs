@@ -2,7 +2,7 @@
 
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info, warn};
-use tribune_api::dns;
+use tribune_api::{acl, dns};
 use tribune_base::time::Duration;
 use tribune_core::Call;
 use tribune_io::dns::Settings;
@@ -125,6 +125,8 @@ impl Reloader {
             discard_check_output: config.check.discard_output,
         };
         // The whole configuration has been validated. From here on, only a stopped agent can cause an error.
+        let acl = acl::Settings { primary: self.started.acl.primary.clone(), ..config.acl.clone() };
+        self.agent.submit(Call::ReloadAcl(acl.into())).await.map_err(|it| it.to_string())?;
         let done = self.agent.submit(Call::Reload(Box::new(reload))).await;
         done.map_err(|it| it.to_string())?;
         self.live.set(&config);

@@ -201,6 +201,7 @@ pub(super) fn context(config: &Config) -> Context {
         config_entries: config.catalog.config_entries.clone(),
         health_history_max: config.limits.health_history,
         kv_history: config.kv_history.clone(),
+        acl: config.acl.clone(),
         ..Context::new(&config.datacenter, &config.node_name)
     }
 }

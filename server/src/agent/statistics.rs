@@ -11,7 +11,7 @@ use crate::log;
 
 /// Writes the statistics of `/v1/agent/self` to standard error, regardless of the log level.
 pub(super) async fn write(agent: &AgentHandle) {
-    let call = Call::Agent(AgentCall::Itself { pretty: false, runtime: Default::default() });
+    let call = Call::from(AgentCall::Itself { pretty: false, runtime: Default::default() });
     let Ok(reply) = agent.submit(call).await else { return };
     let response = Answer::from(reply).response;
     // Ignore a closed standard error: it is no reason to stop the agent.

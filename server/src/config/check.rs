@@ -86,7 +86,6 @@ impl Checker<'_> {
         let primary = primary.or_else(|| self.datacenter("acl_datacenter"));
         let addresses = Addresses::read(self);
         let watches = self.watches(!addresses.http.is_empty());
-        self.check_default_policy();
         self.check_unguarded();
         Config {
             dev,
@@ -97,6 +96,7 @@ impl Checker<'_> {
             tagged_addresses: self.tagged_addresses(),
             kv_replication: self.kv_replication(&datacenter, server),
             backup: self.backup(&datacenter).filter(|_| server),
+            acl: self.acl(primary.clone().filter(|it| *it != datacenter)),
             primary_datacenter: primary.unwrap_or_else(|| datacenter.clone()),
             datacenter,
             data_dir: self.data_dir(dev),
@@ -361,15 +361,6 @@ impl Checker<'_> {
                  Remove the key, or accept that with allow_unguarded = true"
             );
             self.report_at(&origin, message);
-        }
-    }
-
-    fn check_default_policy(&mut self) {
-        for path in ["acl.default_policy", "acl_default_policy"] {
-            let policy = self.settings.some_text(path).unwrap_or("allow").to_lowercase();
-            if !["allow", "deny"].contains(&policy.as_str()) {
-                self.report(path, format!("Unsupported default ACL policy: {policy}"));
-            }
         }
     }
 }

@@ -298,17 +298,17 @@ fn later_scalars_replace_lists_append_and_maps_merge() {
 #[test]
 fn an_unsupported_key_is_reported_unless_its_value_requests_nothing() {
     let settings = merged(&[serde_json::json!({
-        "acl": { "enabled": true, "down_policy": "" }, "connect": { "enabled": false },
+        "auto_config": { "enabled": true }, "connect": { "enabled": false },
         "disable_update_check": true, "ports": { "https": -1, "grpc": 8502 },
     })]);
-    assert_eq!(unsupported(&settings), [("acl.enabled", true), ("ports.grpc", false)]);
+    assert_eq!(unsupported(&settings), [("auto_config", true), ("ports.grpc", false)]);
 }
 
 #[test]
 fn the_last_source_decides_whether_a_key_is_unsupported() {
-    let enabled = |it: bool| serde_json::json!({ "acl": { "enabled": it } });
+    let enabled = |it: bool| serde_json::json!({ "auto_config": { "enabled": it } });
     assert_eq!(unsupported(&merged(&[enabled(true), enabled(false)])), []);
-    assert_eq!(unsupported(&merged(&[enabled(false), enabled(true)])), [("acl.enabled", true)]);
+    assert_eq!(unsupported(&merged(&[enabled(false), enabled(true)])), [("auto_config", true)]);
     let settings = merged(&[
         serde_json::json!({ "auto_config": { "enabled": true } }),
         serde_json::json!({ "auto_config": { "intro_token": "" } }),

@@ -13,6 +13,7 @@
 //! A new setting needs a row in `key.rs`, a field in `runtime.rs`, and a line in `check.rs` that fills the
 //! field. `agent/settings.rs` passes it on to the core. A key without an effect needs a reason in `effect.rs`.
 
+mod acl;
 mod address;
 mod catalog;
 mod check;

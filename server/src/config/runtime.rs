@@ -82,6 +82,8 @@ pub struct Config {
     pub kv_replication: Option<KvReplication>,
     /// The rules for the history of keys. `None` keeps those of the cluster.
     pub kv_history: Option<Vec<Rule>>,
+    /// Access control.
+    pub acl: tribune_api::acl::Settings,
     /// The backups that this server takes while it leads, if configured.
     pub backup: Option<Schedule>,
     /// The initial autopilot settings of a new cluster.

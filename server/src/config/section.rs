@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribune_api::admission::{HttpAdmission, Network};
+use tribune_base::secret::Secret;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_state::history::HEALTH_MAX;
@@ -122,7 +123,11 @@ impl Checker<'_> {
             let path = "kv_replication.prefixes";
             self.report(path, format!("{path} is missing. To copy all keys, set it to [\"\"]"));
         }
-        server.then_some(KvReplication { source, prefixes })
+        server.then_some(KvReplication {
+            source,
+            prefixes,
+            token: self.settings.some_text("kv_replication.token").map(|it| Secret(it).owned()),
+        })
     }
 
     /// Returns the schedule of backups, if there is one.

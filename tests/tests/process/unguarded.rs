@@ -3,17 +3,17 @@
 use tribune_tests::agent::Agent;
 
 #[test]
-fn an_agent_refuses_to_start_without_configured_access_control() {
-    let mut agent = Agent::prepare(&["-dev", "-hcl=acl { enabled = true }"]);
+fn an_agent_refuses_to_start_without_a_configured_protection() {
+    let mut agent = Agent::prepare(&["-dev", "-hcl=auto_config { enabled = true }"]);
     agent.spawn();
     assert_eq!(agent.wait(), Some(1));
     let log = agent.log();
-    assert!(log.contains("acl.enabled is not supported yet"), "{log}");
+    assert!(log.contains("auto_config is not supported yet"), "{log}");
     assert!(log.contains("allow_unguarded = true"), "{log}");
 
     agent.add_argument("-hcl=allow_unguarded = true");
     agent.spawn();
     agent.wait_until_ready();
     let log = agent.log();
-    assert!(log.contains("[ERROR] agent: acl.enabled is not supported yet"), "{log}");
+    assert!(log.contains("[ERROR] agent: auto_config is not supported yet"), "{log}");
 }

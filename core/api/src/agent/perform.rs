@@ -1,9 +1,10 @@
 //! The execution of requests about the agent itself.
 
+use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, Origin};
 
-use super::{AgentCall, NodeFacts, health, itself, render};
+use super::{AgentCall, NodeFacts, health, itself, needs, render};
 use crate::error::Error;
 use crate::http::Response;
 
@@ -14,11 +15,15 @@ use crate::http::Response;
 /// only get their response here.
 pub fn perform(
     call: AgentCall,
+    visibility: &Visibility,
     local: &mut LocalServices,
     facts: &NodeFacts,
     now: Instant,
 ) -> (Response, Option<ChangeSeq>) {
     let read = |response| (response, None);
+    let sees = |(resource, name): (Resource, &str)| {
+        visibility.permits(resource, name.as_bytes(), Access::Read)
+    };
     match call {
         AgentCall::Itself { pretty, runtime } => {
             read(itself::itself(facts, &runtime).response(pretty))
@@ -26,14 +31,15 @@ pub fn perform(
         AgentCall::Version { pretty } => read(itself::version(facts).response(pretty)),
         AgentCall::Members { wan, filter, pretty } => {
             let members = if wan { &facts.members_wan } else { &facts.members };
-            read(render::members(members, filter.as_ref()).response(pretty))
+            read(render::members(members, filter.as_ref(), visibility).response(pretty))
         }
         AgentCall::Services { filter, pretty } => {
-            let services: Vec<_> = local.services().collect();
+            let services: Vec<_> =
+                local.services().filter(|it| sees((Resource::Service, &it.name))).collect();
             read(render::services(&services, filter.as_ref()).response(pretty))
         }
         AgentCall::Checks { filter, pretty } => {
-            let checks: Vec<_> = local.checks().collect();
+            let checks: Vec<_> = local.checks().filter(|it| sees(needs::owner(it))).collect();
             read(render::checks(&checks, filter.as_ref()).response(pretty))
         }
         AgentCall::Service(call) => read(call.answer(local)),
@@ -70,7 +76,9 @@ pub fn perform(
         | AgentCall::Diagnose { .. } => {
             read(Error::not_found("this agent does not run in a process of its own").into())
         }
-        AgentCall::Leave | AgentCall::Reload => read(Response::empty(200)),
+        AgentCall::Leave | AgentCall::Reload | AgentCall::SetToken(..) => {
+            read(Response::empty(200))
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! JSON of the agent's own services, checks and members.
 
+use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::hash::fnv1a;
 use tribune_state::{Check, Service};
 
@@ -21,8 +22,14 @@ pub(super) fn checks(checks: &[&Check], filter: Option<&Filter>) -> Json {
 }
 
 /// The answer to `/v1/agent/members`.
-pub(super) fn members(members: &[Member], filter: Option<&Filter>) -> Json {
-    let wanted = || members.iter().filter(|it| accepts(filter, *it)).collect::<Vec<_>>();
+pub(super) fn members(
+    members: &[Member],
+    filter: Option<&Filter>,
+    visibility: &Visibility,
+) -> Json {
+    let sees = |it: &&Member| visibility.permits(Resource::Node, it.name.as_bytes(), Access::Read);
+    let wanted =
+        || members.iter().filter(sees).filter(|it| accepts(filter, *it)).collect::<Vec<_>>();
     // An agent is always a member of its own pools, so without members it is not in this pool.
     Json::of(&(!members.is_empty()).then(wanted))
 }

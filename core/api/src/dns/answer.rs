@@ -187,7 +187,7 @@ fn of_query(
         answer.elsewhere = Some(Elsewhere::Query(Box::new(execution)));
         return false;
     }
-    let instances = execution.instances(&found.service, zone.snapshot, zone.coordinates);
+    let instances = execution.instances(found, zone.snapshot, zone.coordinates);
     let candidates: Vec<_> = instances.iter().map(Candidate::of).collect();
     let ttl = query_ttl(zone, &found.service.service, &found.dns_ttl);
     of_candidates(zone, question, name, &candidates, ttl, rng, answer)

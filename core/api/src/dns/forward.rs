@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_base::cbor;
+use tribune_base::secret::Secret;
 
 use super::Config;
 
@@ -30,6 +31,9 @@ pub struct ForwardedQuestion {
     /// Whether that agent requests the addresses tagged `wan` from other datacenters.
     #[n(5)]
     pub translate_wan_addrs: bool,
+    /// The token for the DNS clients of that agent.
+    #[n(7)]
+    pub token: Option<Secret>,
 }
 
 impl ForwardedQuestion {

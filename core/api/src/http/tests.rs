@@ -78,7 +78,7 @@ fn meta() -> impl Strategy<Value = ReadMeta> {
 }
 
 fn response() -> impl Strategy<Value = Response> {
-    let headers = prop::collection::vec((select(&HEADERS[..]), "[a-z]{0,5}"), 0..3);
+    let headers = prop::collection::vec((select(HEADERS), "[a-z]{0,5}"), 0..3);
     let content = select(&CONTENTS[..]);
     let next = prop::option::of("[a-z=]{0,5}");
     (100..1_000_u16, content, prop::option::of(meta()), headers, body(), next).prop_map(
@@ -89,6 +89,7 @@ fn response() -> impl Strategy<Value = Response> {
             headers,
             body,
             next,
+            accessor: None,
         },
     )
 }

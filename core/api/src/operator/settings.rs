@@ -1,5 +1,6 @@
 //! `/v1/operator/autopilot/configuration`: the settings of autopilot.
 
+use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_state::autopilot::{Autopilot, Row};
@@ -11,7 +12,7 @@ use crate::body::{self, Field};
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::json::{Json, object};
-use crate::plan::Plan;
+use crate::plan::{Context, Plan};
 
 /// A query about the maintenance of servers.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -30,6 +31,10 @@ impl Evaluate for Query {
             Self::Autopilot => autopilot::Topic.into(),
             Self::JoinTokens | Self::ClusterKey => trust::Topic.into(),
         }
+    }
+
+    fn needs(&self, _: &Context, needs: &mut Needs<'_>) {
+        needs.read(Resource::Operator, "");
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {

@@ -8,6 +8,7 @@ use tribune_state::PreparedQuery;
 use tribune_state::prepared_query::{Failover, ServiceQuery, Template};
 
 use super::template;
+use crate::acl::HIDDEN;
 use crate::body::{self, Field};
 use crate::error::Error;
 
@@ -47,6 +48,9 @@ fn read_value(body: &serde_json::Value) -> Result<UncheckedQuery, Error> {
             "id" => id = field.string()?,
             "name" => query.name = field.string()?,
             "session" => session = field.string()?,
+            "token" if field.string()? == HIDDEN => {
+                return Err(Error::bad("Bad Token '<hidden>': send the token itself, or none"));
+            }
             "token" => query.token = field.string()?,
             "template" => query.template = read_template(field)?,
             "service" => query.service = read_service(field)?,

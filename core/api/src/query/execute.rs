@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use minicbor::{Decode, Encode};
 use tribune_base::rng::Rng;
+use tribune_base::secret::Secret;
 use tribune_state::mesh::Route;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status};
@@ -29,6 +30,8 @@ pub struct Execution {
     pub connect: bool,
     /// The client.
     pub query_source: QuerySource,
+    /// The token of the client, for other datacenters.
+    pub token: Option<Secret>,
     /// The rules themselves instead of a name. Other datacenters send them, because each datacenter
     /// has its own prepared queries.
     pub rules: Option<ServiceQuery>,
@@ -102,20 +105,21 @@ impl Execution {
     pub(super) fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let resolved = Resolved::of(self, cx.snapshot)?;
         let query = resolved.query();
-        let instances = &self.instances(&query.service, cx.snapshot, cx.coordinates);
+        let instances = &self.instances(query, cx.snapshot, cx.coordinates);
         let datacenter = &cx.context.datacenter;
         let answer = Executed { query, instances, datacenter, failovers: 0 }.answer(self);
         Ok(answer.about(&query.service.service, cx.snapshot))
     }
 
-    /// The instances that `rules` select in this datacenter, in the order in which clients should
+    /// The instances that a query selects in this datacenter, in the order in which clients should
     /// try them.
     pub(crate) fn instances<'a>(
         &self,
-        rules: &ServiceQuery,
+        query: &PreparedQuery,
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
     ) -> Vec<HealthInstance<'a>> {
+        let (rules, snapshot) = (&query.service, snapshot.for_query(query));
         let route = if rules.connect || self.connect { Route::Connect } else { Route::Direct };
         let mut found = select(rules, route, snapshot);
         Rng::new(self.seed).shuffle(&mut found);

@@ -13,12 +13,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
-use tribune_state::{HealthInstance, OwnedInstance, Reader};
+use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 
 use super::execute::{Executed, Execution, Resolved};
 use super::rows::{RemoteQuery, Rows};
 use crate::coordinate::Coordinates;
 use crate::http::{ReadMeta, Response};
+use crate::plan::Context;
 
 /// The execution of a prepared query in other datacenters, one after the other.
 #[derive(Clone, Debug)]
@@ -56,9 +57,7 @@ impl Failover {
         let resolved = Resolved::of(execution, snapshot).ok()?;
         let query = resolved.query();
         let remaining = candidates(&query.service, &others);
-        if remaining.is_empty()
-            || !execution.instances(&query.service, snapshot, coordinates).is_empty()
-        {
+        if remaining.is_empty() || !execution.instances(query, snapshot, coordinates).is_empty() {
             return None;
         }
         Some(Self {
@@ -73,6 +72,14 @@ impl Failover {
         })
     }
 
+    /// Chooses the token for other datacenters: that of the query, or else the client's, but never a local one.
+    #[must_use]
+    pub fn with_token(mut self, state: &Snapshot, context: &Context) -> Self {
+        let token = super::token_of(&self.query, context).or(self.execution.token);
+        self.execution.token = token.filter(|it| state.has_global_token(&it.digest()));
+        self
+    }
+
     /// The next datacenter and the request for it; `None` if no datacenter is left.
     pub fn ask_next(&mut self) -> Option<(Arc<str>, RemoteQuery)> {
         self.current = self.remaining.pop_front()?;
@@ -80,7 +87,13 @@ impl Failover {
         // The other datacenter has neither this prepared query nor the coordinates of nodes here.
         let rules = ServiceQuery { near: String::new(), ..self.query.service.clone() };
         let Execution { limit, connect, consistency, .. } = self.execution;
-        let query = RemoteQuery { rules, limit: limit as u64, connect, consistency };
+        let query = RemoteQuery {
+            rules,
+            limit: limit as u64,
+            connect,
+            consistency,
+            token: self.execution.token.clone(),
+        };
         Some((Arc::clone(&self.current), query))
     }
 
@@ -244,8 +257,8 @@ mod tests {
 
         // The other datacenter executes the request.
         let there = with_web(Store::default());
-        let context = crate::plan::Context::new("far", "n9");
-        let read = query.read();
+        let context = Context::new("far", "n9");
+        let read = query.read(tribune_acl::Visibility::All);
         let rows = there.view().reader(&read.visibility);
         let evaluation = read.query.evaluate(rows, &Coordinates::default(), &context, false);
         let response = Response { body: evaluation.body, ..Response::empty(200) };

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_acl::Visibility;
 use tribune_base::cbor::{self, Malformed};
-use tribune_base::id::Index;
-use tribune_base::time::Duration;
+use tribune_base::secret::Secret;
 use tribune_state::{OwnedInstance, ServiceQuery};
 
 use super::execute::{Executed, Execution};
@@ -40,11 +39,14 @@ pub struct RemoteQuery {
     pub(super) connect: bool,
     #[n(3)]
     pub(super) consistency: Consistency,
+    /// The token that decides which instances are found.
+    #[n(4)]
+    pub token: Option<Secret>,
 }
 
 impl RemoteQuery {
     /// The read that answers the query. Its answer contains [`Rows`].
-    pub fn read(self) -> Read {
+    pub fn read(self, visibility: Visibility) -> Read {
         let execution = Execution {
             rules: Some(self.rules),
             limit: usize::try_from(self.limit).unwrap_or(usize::MAX),
@@ -53,21 +55,17 @@ impl RemoteQuery {
             rows: true,
             ..Execution::default()
         };
-        execution.into()
+        execution.read(visibility)
     }
 }
 
-/// The read that executes the query, which never waits for a change.
-impl From<Execution> for Read {
-    fn from(execution: Execution) -> Self {
-        Self {
-            consistency: execution.consistency,
-            query: super::Query::Execute(Box::new(execution)).into(),
-            visibility: Visibility::All,
-            max_stale: None,
-            min_index: Index(0),
-            wait: Duration::ZERO,
-            pretty: false,
+impl Execution {
+    /// The read that executes the query, which never waits for a change.
+    pub fn read(self, visibility: Visibility) -> Read {
+        Read {
+            consistency: self.consistency,
+            visibility,
+            ..Read::new(super::Query::Execute(Box::new(self)))
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribune_acl::Visibility;
 use tribune_base::id::SessionId;
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_state::{Session, Snapshot};
@@ -24,6 +25,7 @@ use crate::replication;
 pub struct LeaderPage {
     place: Place,
     page: Page,
+    visibility: Visibility,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -56,12 +58,16 @@ pub struct LeaderView {
     pub context: Arc<Context>,
 }
 
-pub(super) fn plan(place: Place, page: Page) -> Plan {
-    let call = OperatorCall::Page(Box::new(LeaderPage { place, page }));
+pub(super) fn plan(place: Place, page: Page, visibility: Visibility) -> Plan {
+    let call = OperatorCall::Page(Box::new(LeaderPage { place, page, visibility }));
     Plan::Operator { call, pretty: false }
 }
 
 impl LeaderPage {
+    pub(crate) const fn is_about_servers(&self) -> bool {
+        !matches!(self.page, Page::Locks(_))
+    }
+
     pub(crate) const fn needs_leader(&self) -> bool {
         !self.place.is_unconfirmed
     }
@@ -77,7 +83,7 @@ impl LeaderPage {
 impl LeaderView {
     /// Renders the page.
     pub(crate) fn response(&self) -> Response {
-        let (place, snapshot) = (self.page.place, self.snapshot.all());
+        let (place, snapshot) = (self.page.place, self.snapshot.reader(&self.page.visibility));
         let cx = QueryContext { snapshot, coordinates: &self.coordinates, context: &self.context };
         let html = match &self.page.page {
             Page::Cluster => cluster::render(place, self, &cx),

@@ -185,7 +185,8 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
     if let Some(link) = moved_page(&path) {
         return Ok(moved(&link));
     }
-    let of_leader = |page| Ok(leader::plan(Place::new(ask, path.depth), page));
+    let of_leader =
+        |page| Ok(leader::plan(Place::new(ask, path.depth), page, ask.caller.visibility()));
     let page = match (path.section, path.rest) {
         ("services" | "nodes" | "locks", _) if ask.has("ask") => {
             let (subject, action) = Subject::parse(ask, path.section, path.name())?;

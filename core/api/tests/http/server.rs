@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use tribune_acl::Visibility;
 use tribune_api::agent::{
     self, AgentCall, Counter, Distribution, Measures, Member, MemberStatus, NodeFacts, PoolStats,
     ProcessStats, Resources, ServerStats, Stats, Timer,
@@ -81,7 +82,8 @@ impl Server {
             Plan::Read(read) => self.read(&read),
             Plan::Agent(AgentCall::Metrics(call)) => call.response(&self.facts.stats, &process()),
             Plan::Agent(call) => {
-                let (response, _) = agent::perform(call, &mut self.local, &self.facts, self.now);
+                let (response, _) =
+                    agent::perform(call, &Visibility::All, &mut self.local, &self.facts, self.now);
                 self.sync();
                 response
             }
@@ -95,6 +97,7 @@ impl Server {
                 let reply = self.session(&call).unwrap_or_else(|| operate(&call));
                 reply.map_or_else(Response::from, |it| it.response(pretty))
             }
+            Plan::Acl { .. } => unreachable!("access control is off"),
             Plan::Download(step) => Response::text(599, format!("{step:?}")),
             Plan::Pool(call) => self.execute_in_pool(call),
             Plan::OtherAgent(name) => Response::text(599, format!("to the agent {name}")),

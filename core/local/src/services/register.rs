@@ -422,6 +422,7 @@ impl LocalServices {
             return false;
         }
         self.change = ChangeSeq(self.change.0 + 1);
+        self.keep_token(Key::Service(id.to_owned()));
         let checks: Vec<_> = self.tables.check_ids(id).cloned().collect();
         for check in checks {
             self.remove_check(&check);
@@ -438,6 +439,7 @@ impl LocalServices {
     }
 
     pub(super) fn remove_check(&mut self, id: &str) {
+        self.keep_token(Key::Check(id.to_owned()));
         let check = self.tables.remove_check(id).expect("the caller has found the check");
         self.stop(&check);
         self.remove_file(check.origin, persist::check_path(id));

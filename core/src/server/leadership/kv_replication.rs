@@ -86,7 +86,9 @@ impl KvReplication {
             self.poll(now, leader.replica.applied(), leader.replica.view())
         {
             match action {
-                Action::Request(request) => {
+                Action::Request(mut request) => {
+                    request.token =
+                        leader.cx.config().kv_replication.as_ref().and_then(|it| it.token.clone());
                     let term = leader.consensus.raft().term();
                     let (origin, wait) = (Origin::KvReplication { stream, term }, WAIT + WAIT / 8);
                     leader.cx.call_datacenter(&self.source, Request::Http(request), wait, origin);

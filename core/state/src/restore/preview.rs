@@ -43,6 +43,8 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
     add(&mut list, "config", entries, |it| format!("{}/{}", it.kind, it.name));
     let intentions = pairs(old.intentions(), new.intentions(), |it| it.key());
     add(&mut list, "intention", intentions, |it| format!("{} => {}", it.source, it.destination));
+    let acl = pairs(old.acl_rows(), new.acl_rows(), |it| it.key());
+    add(&mut list, "acl", acl, |it| format!("{} {} {:?}", it.kind().name(), it.id, it.name));
     let sessions = pairs(old.sessions().1, new.sessions().1, |it| it.id);
     add(&mut list, "session", sessions, |it| it.id.to_string());
     let queries = pairs(old.prepared_queries().1, new.prepared_queries().1, |it| it.id);

@@ -7,13 +7,17 @@ use super::Part;
 use crate::catalog::{self, Check, Deregistration, Node, Registration, SERF_HEALTH, Status};
 use crate::reader::Reader;
 use crate::table::{Command, Snapshot, Tx};
-use crate::{autopilot, coordinate, kv, mesh, prepared_query};
+use crate::{acl, autopilot, coordinate, kv, mesh, prepared_query};
 
 /// Writes the rows of these parts in which the backup differs from the state.
 pub(super) fn write(tx: &mut Tx<'_>, backup: &Snapshot, parts: &[Part]) {
     for part in Part::ALL.into_iter().filter(|it| parts.contains(it)) {
         let (current, saved) = (tx.state.all(), backup.all());
         let commands = match part {
+            Part::Acl => {
+                acl::restore(tx, backup);
+                continue;
+            }
             Part::Kv => {
                 kv::restore_keys(tx, backup);
                 continue;

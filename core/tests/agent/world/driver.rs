@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use tribune_api::http::Response;
 use tribune_base::time::Duration;
 use tribune_core::rpc::IncomingId;
-use tribune_core::{Answer, Event, Input, Output, PoolKind, Rendered, Reply, Uncached};
+use tribune_core::{Event, Input, Output, PoolKind, Rendered, Reply, Uncached};
 
 use super::net::Net;
 use super::{Arrival, Host, Sent, World};
@@ -81,8 +81,7 @@ impl World {
 
     /// Executes all outputs of an agent.
     pub(super) fn drain(&mut self, name: &str) {
-        let (id, connection) = (self.id(name), self.connection_of(name));
-        let now = self.now;
+        let (id, connection, now) = (self.id(name), self.connection_of(name), self.now);
         let addresses: Vec<_> = self.callers.iter().map(|it| self.address(&it.0)).collect();
         let host = self.hosts.get_mut(name).unwrap();
         let mut net = Net {
@@ -113,18 +112,18 @@ impl World {
                     net.send(now, id, address, Sent::Response { id: to, result });
                 }
                 Output::Packet { pool, to, bytes } => net.send_packet(now, (pool, from), to, bytes),
-                // Gossip is not encrypted here.
-                Output::Keyring { .. } => {}
+                Output::Keyring { .. } => {} // Gossip is not encrypted here.
                 Output::Reply { id, result } => {
                     if let Ok(Reply::NeedsRejoin(needs_rejoin)) = result {
                         self.needs_rejoin = needs_rejoin;
                     }
-                    finished.push((id, result.map(|it| Answer::from(it).into())));
+                    finished.push((id, result));
                 }
                 Output::Render(job) => match job.run(&agent.view(), now, &Uncached) {
                     Rendered::Answer(answer) => {
                         let response = Response::from(answer);
-                        finished.extend(job.ids.iter().map(|id| (*id, Ok(response.clone()))));
+                        finished
+                            .extend(job.ids.iter().map(|id| (*id, Ok(response.clone().into()))));
                         agent.handle(now, Input::Rendered(job.ids));
                     }
                     Rendered::Unchanged(index) => {
@@ -140,6 +139,7 @@ impl World {
                 }
                 Output::Save { seq, .. } => agent.handle(now, Input::Saved(seq)),
                 Output::Event(Event::Conflict { .. }) => host.conflicts += 1,
+                Output::Event(Event::Tolerated { text, .. }) => self.tolerated.push(text),
                 Output::Stop => host.stopped = true,
                 Output::Recovered => host.recover = None,
                 Output::RunCheck { .. } | Output::StopCheck { .. } | Output::Event(_) => {}

@@ -56,6 +56,10 @@ pub struct World {
     pub replication: BTreeMap<u8, tribune_core::config::KvReplication>,
     /// How many requests were forwarded between datacenters.
     pub forwards: usize,
+    /// What the permissive mode has reported.
+    pub tolerated: Vec<String>,
+    /// The HTTP requests in progress, which may start again.
+    requests: BTreeMap<RequestId, request::InProgress>,
     /// The last answer to [`Call::NeedsRejoin`].
     needs_rejoin: bool,
 }
@@ -131,6 +135,8 @@ impl World {
             losses: Losses::default(),
             misrouting: false,
             forwards: 0,
+            tolerated: Vec::new(),
+            requests: BTreeMap::new(),
             needs_rejoin: false,
             replication: BTreeMap::new(),
         };

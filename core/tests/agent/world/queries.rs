@@ -32,7 +32,7 @@ pub fn write_call(command: Command) -> Call {
 /// Registers the local service that `json` defines.
 pub fn register_call(json: &str) -> Call {
     let definition = Box::new(ServiceDefinition::from_json(json.as_bytes()).unwrap());
-    Call::Agent(AgentCall::RegisterService { definition, replace_checks: false })
+    Call::from(AgentCall::RegisterService { definition, replace_checks: false })
 }
 
 /// Writes a key.
@@ -55,6 +55,7 @@ pub fn kv_get(key: &str) -> Read {
         min_index: Index(0),
         wait: Duration::ZERO,
         pretty: false,
+        caller: None,
     }
 }
 

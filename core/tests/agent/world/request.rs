@@ -1,20 +1,29 @@
 //! Sending requests to agents, and collecting their responses.
 
 use bytes::Bytes;
+use tribune_api::acl::split_token;
 use tribune_api::agent::AgentCall;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::plan::Read;
+use tribune_api::query::QuerySource;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::rpc::{self, Recipient};
-use tribune_core::{Call, Input, RequestId, Step, Uncached, request};
+use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, Uncached};
 use tribune_state::Command;
 
 use super::{World, register_call, stale, write_call};
 
 /// Identifies a request for [`World::reply`]: the agent that received it, and its id.
 pub type Ticket = (String, RequestId);
+
+/// An HTTP request. If it was forwarded, `from` has its recipient and how long its sender waits.
+pub(super) struct InProgress {
+    request: OwnedRequest,
+    from: Option<(Recipient, Duration)>,
+    attempt: Attempt,
+}
 
 impl World {
     /// Sends an HTTP request to an agent.
@@ -39,7 +48,7 @@ impl World {
     }
 
     pub fn call_agent(&mut self, name: &str, call: AgentCall) -> Ticket {
-        self.call(name, Call::Agent(call))
+        self.call(name, Call::from(call))
     }
 
     /// Registers a service with an agent.
@@ -69,7 +78,7 @@ impl World {
         host.replies.remove(&id).expect("the request has been answered")
     }
 
-    pub(super) fn call(&mut self, name: &str, call: Call) -> Ticket {
+    pub fn call(&mut self, name: &str, call: Call) -> Ticket {
         let id = self.next_request();
         self.input(name, Input::Request { id, call, wait_max: None });
         (name.to_owned(), id)
@@ -84,29 +93,62 @@ impl World {
         request: rpc::Request,
         from: Option<(&Recipient, Duration)>,
     ) {
-        let view = self.hosts[name].agent.as_ref().expect("the agent is running").view();
-        let recipient = from.map(|(it, _)| it);
-        let step = match request {
-            rpc::Request::Http(it) => {
-                let new_id = || Uuid::from_entropy(u128::from(id.0) << 96);
-                request::step(&it.as_request(), recipient, &view, self.now, &Uncached, new_id)
+        match request {
+            rpc::Request::Http(request) => {
+                let from = from.map(|(recipient, wait)| (recipient.clone(), wait));
+                self.attempt(name, id, InProgress { request, from, attempt: Attempt::default() });
             }
-            rpc::Request::Query(query) => request::read(query.read(), &view, self.now, &Uncached),
+            rpc::Request::Query(query) => {
+                let arrival = Arrival {
+                    from: None,
+                    view: &self.agent(name).view(),
+                    now: self.now,
+                    answers: &Uncached,
+                };
+                self.take_step(name, id, arrival.remote_query(*query), from.map(|it| it.1));
+            }
             rpc::Request::Report => panic!("only processes diagnose"),
             rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
-        };
+        }
+    }
+
+    fn attempt(&mut self, name: &str, id: RequestId, mut it: InProgress) {
+        let (from, wait_max) = it.from.as_ref().map(|(from, wait)| (from, *wait)).unzip();
+        let arrival =
+            Arrival { from, view: &self.agent(name).view(), now: self.now, answers: &Uncached };
+        let mut ids = (u128::from(id.0) << 96..).map(Uuid::from_entropy);
+        let step =
+            arrival.step(&it.request.as_request(), &mut it.attempt, &mut || ids.next().unwrap());
+        if let Some(text) = it.attempt.tolerated.take() {
+            self.input(name, Input::Tolerated(text));
+        }
+        self.requests.insert(id, it);
+        self.take_step(name, id, step, wait_max);
+    }
+
+    fn take_step(&mut self, name: &str, id: RequestId, step: Step, wait_max: Option<Duration>) {
         match step {
             Step::Done(answer) => self.finish(name, id, Ok(answer.into())),
-            Step::Submit(call) => {
-                let wait_max = from.map(|(_, wait)| wait);
-                self.input(name, Input::Request { id, call, wait_max });
+            Step::Submit(call) => self.input(name, Input::Request { id, call, wait_max }),
+            Step::Download(_) | Step::Join { .. } => {
+                self.finish(name, id, Ok(Response::text(599, "a step of the shell").into()));
             }
-            Step::Download(_) | Step::Join { .. } => panic!("{step:?}"),
         }
     }
 
     /// Sends the result of a request to its client, or to the agent that has forwarded it.
-    pub(super) fn finish(&mut self, name: &str, id: RequestId, result: Result<Response, Error>) {
+    pub(super) fn finish(&mut self, name: &str, id: RequestId, result: Result<Reply, Error>) {
+        let result = match (result, self.requests.remove(&id)) {
+            (Ok(Reply::Restart(reason)), Some(mut it)) => {
+                it.attempt.restart(reason);
+                return self.attempt(name, id, it);
+            }
+            (result, request) => result.map(|reply| {
+                let mut response = Answer::from(reply).into();
+                request.inspect(|it| it.attempt.finish(&mut response));
+                response
+            }),
+        };
         let host = self.hosts.get_mut(name).unwrap();
         if let Some(call) = host.forwarded.remove(&id) {
             return self.respond_to(name, call, rpc::Reply::to_forward(result));
@@ -124,13 +166,16 @@ impl World {
 /// Builds a request. `target` is a path with an optional query string.
 pub(super) fn http_request(method: Method, target: &str, body: &str) -> OwnedRequest {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    // Only agents may use the internal endpoints.
+    let agent = if path.contains("/internal/") { "n1" } else { "" };
+    let (query, token) = split_token(query);
     OwnedRequest {
         method,
         path: path.to_owned(),
-        query: query.to_owned(),
-        token: None,
+        query: query.into_owned(),
+        token,
         body: Bytes::copy_from_slice(body.as_bytes()),
-        query_source: Default::default(),
+        query_source: QuerySource { agent: agent.to_owned(), ip: None },
         remote: None,
     }
 }

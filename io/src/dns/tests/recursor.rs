@@ -6,6 +6,7 @@ use hickory_proto::rr::Record;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tribune_acl::Caller;
 use tribune_api::dns::Recursors;
 
 use super::*;
@@ -22,7 +23,7 @@ struct Agent {
 impl Source for Agent {
     fn view(&self, _: bool) -> Option<DnsView> {
         let snapshot = self.snapshot.clone();
-        Some(DnsView { view: view_of(snapshot), now_unix: 0 })
+        Some(DnsView { view: view_of(snapshot), now_unix: 0, caller: Caller::UNRESTRICTED })
     }
 
     fn config(&self) -> Arc<Config> {

@@ -154,8 +154,7 @@ fn problems_with_addresses_limits_and_definitions_are_reported() {
 #[test]
 fn an_unsupported_protection_is_an_error_unless_allow_unguarded_is_set() {
     let guards = [
-        ("acl { enabled = true }", "acl.enabled"),
-        ("acl_datacenter = \"dc1\"", "acl_datacenter"),
+        ("auto_config { enabled = true }", "auto_config"),
         ("verify_incoming = true", "verify_incoming"),
         ("verify_server_hostname = true", "verify_server_hostname"),
         ("tls { defaults { verify_outgoing = true } }", "tls.defaults.verify_outgoing"),

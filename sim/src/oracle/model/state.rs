@@ -137,6 +137,7 @@ impl State {
                 self.rows.get(key).filter(|it| it.session() == *session).map(|it| checked(key, it))
             }
             Read(R::CheckNotExists(key)) => (!self.rows.contains_key(key)).then(Vec::new),
+            Read(R::Omitted) => Some(Vec::new()),
             Read(R::Catalog(_)) | Put { .. } | Remove { .. } | EndSession(_) => {
                 unreachable!("no client sends {command:?}")
             }

@@ -13,7 +13,7 @@ use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self, Forward, IncomingId, Recipient};
 use tribune_core::{
-    Answer, Call, Input, RenderJob, Rendered, Reply, RequestId, Step, View, request,
+    Answer, Arrival, Attempt, Call, Input, RenderJob, Rendered, Reply, RequestId, Step, View,
 };
 
 use super::{Host, World};
@@ -98,8 +98,9 @@ impl World {
         let Host { shell, incarnation, .. } = &self.hosts[n];
         let unique =
             (n as u128) << 96 | u128::from(*incarnation) << 32 | u128::from(shell.next_request);
-        let (now, new_id) = (shell.now, || Uuid::from_entropy(unique));
-        match request::step(request, from, &view, now, &shell.answers, new_id) {
+        let now = shell.now;
+        let arrival = Arrival { from, view: &view, now, answers: &shell.answers };
+        match arrival.step(request, &mut Attempt::default(), &mut || Uuid::from_entropy(unique)) {
             Step::Done(answer) => {
                 let response = Response::from(answer);
                 if response.meta.is_some()
@@ -128,6 +129,7 @@ impl World {
                 node: String::new(),
                 zone: dns::Config::new(""),
                 translate_wan_addrs: false,
+                token: None,
             }));
             let forward = Forward { request, recipient: Recipient::AnyServer };
             return self.submit(n, sender, Call::Forward { forward, wait: Duration::ZERO });

@@ -49,7 +49,11 @@ impl Setup {
 
     /// Begins the replication of a new leader.
     fn elect(&mut self) {
-        let config = config::KvReplication { source: "dc1".into(), prefixes: vec!["a/".into()] };
+        let config = config::KvReplication {
+            source: "dc1".into(),
+            prefixes: vec!["a/".into()],
+            token: None,
+        };
         self.replication = KvReplication::new(Some(&config), self.now);
     }
 

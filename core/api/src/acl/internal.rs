@@ -1,0 +1,144 @@
+//! The requests about access control that agents make to each other. Their answers are binary.
+
+use bytes::Bytes;
+use minicbor::{Decode, Encode};
+use tribune_acl::{Access, Caller, Permissions, Rules};
+use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::{Duration, WallTime};
+use tribune_base::{cbor, json};
+use tribune_state::acl::{Body, Row, RowKey};
+
+use super::{Mode, Query};
+use crate::ask::Ask;
+use crate::error::Error;
+use crate::evaluate::{Answer, QueryContext};
+use crate::http::{Content, Method, OwnedRequest, Request};
+use crate::plan::Plan;
+
+/// The path for [`TokenRules`].
+pub const RULES: &str = "/v1/acl/internal/rules";
+
+/// The path for [`Changes`].
+pub const CHANGES: &str = "/v1/acl/internal/changes";
+
+/// What a token permits, for the endpoints that a client agent answers itself.
+#[derive(Debug, Decode, Default, Encode)]
+#[cbor(map)]
+pub struct TokenRules {
+    #[n(1)]
+    accessor: Option<Uuid>,
+    #[n(2)]
+    rules: Rules,
+    #[n(3)]
+    default: Access,
+    /// Whether the servers are in the permissive mode.
+    #[n(4)]
+    pub is_permissive: bool,
+    /// When the token expires.
+    #[n(5)]
+    pub expires: Option<WallTime>,
+}
+
+/// The changes of the primary datacenter's global rows. They contain no secret, not even a sealed one.
+#[derive(Debug, Decode, Encode)]
+#[cbor(map)]
+pub struct Changes {
+    /// The new and the changed rows.
+    #[n(1)]
+    pub written: Vec<Row>,
+    /// All global rows in their order, unless none was removed.
+    #[n(2)]
+    pub remaining: Option<Vec<RowKey>>,
+}
+
+/// A text that takes the place of a token in a request between agents. The receiver can find out what the
+/// token permits, but cannot make requests with it.
+pub fn reference(token: Digest) -> Secret {
+    Secret(json::base64(&token.0))
+}
+
+/// The token that a [`reference()`] stands for. An invalid one stands for a token that does not exist.
+pub fn referenced(reference: Secret<&str>) -> Digest {
+    Digest(
+        json::base64_decode(reference.0).ok().and_then(|it| it.try_into().ok()).unwrap_or_default(),
+    )
+}
+
+impl TokenRules {
+    /// The request of the agent of `node`.
+    pub fn request(node: &str, token: Option<Digest>) -> OwnedRequest {
+        OwnedRequest {
+            token: token.map(reference),
+            ..Request::new(Method::Get, RULES, "", Bytes::new()).to_owned(node)
+        }
+    }
+
+    pub(super) fn answer(token: Option<Digest>, cx: &QueryContext<'_>) -> Result<Answer, Error> {
+        let state = cx.snapshot.snapshot();
+        let mut it =
+            Self { is_permissive: cx.context.acl.mode == Mode::Permissive, ..Self::default() };
+        if let Some(token) = token {
+            let (row, _) = state.token(&token).ok_or(Error::UnknownToken)?;
+            (it.accessor, it.expires) = (Some(row.id), row.token().and_then(|it| it.expires));
+            if let Some(rules) = row.grants().and_then(|it| state.rules_of(it)) {
+                (it.rules, it.default) = (rules, state.acl_status().settings.default);
+            }
+        }
+        Ok(Answer::new(Content::None, cbor::encode(&it)))
+    }
+
+    /// The caller with the token.
+    pub fn caller(&self) -> Caller {
+        let caller = Caller {
+            accessor: self.accessor,
+            ..Permissions::new(&self.rules, self.default).into()
+        };
+        if self.is_permissive { caller.lenient() } else { caller }
+    }
+}
+
+impl Changes {
+    /// The request of the server `node`, which waits for changes after an index. After zero, all rows are new.
+    pub fn request(
+        node: &str,
+        token: Option<Secret>,
+        after: Index,
+        wait: Duration,
+    ) -> OwnedRequest {
+        let query = format!("index={after}&wait={}ms", wait.as_millis());
+        OwnedRequest {
+            token,
+            ..Request::new(Method::Get, CHANGES, &query, Bytes::new()).to_owned(node)
+        }
+    }
+
+    pub(super) fn answer(after: Index, cx: &QueryContext<'_>) -> Answer {
+        let state = cx.snapshot.snapshot();
+        // Such an index is one of an earlier cluster.
+        let after =
+            if (state.restored_at()..=state.index()).contains(&after) { after } else { Index(0) };
+        let global = || cx.snapshot.acl_rows().filter(|it| it.is_global());
+        let mut written: Vec<_> = global().filter(|it| after < it.modify).cloned().collect();
+        for row in &mut written {
+            if let Body::Token(token) = &mut row.body {
+                token.secret.sealed = None;
+            }
+        }
+        let remaining = (after == Index(0) || after < state.acl_status().removed)
+            .then(|| global().map(Row::key).collect());
+        Answer::new(Content::None, cbor::encode(&Self { written, remaining }))
+    }
+}
+
+pub(super) fn rules(ask: &Ask<'_>) -> Result<Plan, Error> {
+    for_agents(ask, Query::Rules(ask.caller.token))
+}
+
+pub(super) fn changes(ask: &Ask<'_>) -> Result<Plan, Error> {
+    for_agents(ask, Query::Changes(ask.waiting()?.0))
+}
+
+fn for_agents(ask: &Ask<'_>, query: Query) -> Result<Plan, Error> {
+    if ask.request.agent.is_some() { ask.read(query) } else { Err(Error::UnknownPath) }
+}

@@ -1,0 +1,53 @@
+//! Where secrets enter and leave the API.
+
+use std::borrow::Cow;
+
+use tribune_base::secret::Secret;
+use tribune_state::acl::{ANONYMOUS_SECRET, StoredSecret};
+
+use crate::ask::decode;
+use crate::plan::Context;
+
+/// What clients see instead of a secret.
+pub const HIDDEN: &str = "<hidden>";
+
+/// Splits the parameter `token` off the parameters of a request, so that no other code sees it.
+pub fn split_token(query: &str) -> (Cow<'_, str>, Option<Secret>) {
+    if !query.contains("token") {
+        return (query.into(), None);
+    }
+    let (tokens, others): (Vec<_>, Vec<_>) =
+        query.split(['&', ';']).partition(|it| it.starts_with("token="));
+    let token = tokens.first().and_then(|it| it.strip_prefix("token=")).filter(|it| !it.is_empty());
+    (others.join("&").into(), token.map(|it| Secret(decode(it).into_owned())))
+}
+
+impl Context {
+    /// A secret in the form for the state.
+    pub fn store_secret(&self, secret: Secret<&str>) -> StoredSecret {
+        let digest = secret.digest();
+        StoredSecret {
+            digest,
+            sealed: self.cluster_keys.seal(&digest.0, secret).filter(|_| self.acl.readable_secrets),
+        }
+    }
+
+    /// The secret itself, if this server has its key or knows it from its configuration.
+    pub fn reveal_secret(&self, stored: &StoredSecret) -> Option<Secret> {
+        let initial = self.acl.initial_management.as_ref().filter(|_| self.acl.readable_secrets);
+        let mut known =
+            initial.map(|it| it.secret.borrowed()).into_iter().chain([ANONYMOUS_SECRET]);
+        let opened =
+            stored.sealed.as_ref().and_then(|it| self.cluster_keys.open(&stored.digest.0, it));
+        opened.or_else(|| known.find(|it| it.digest() == stored.digest).map(|it| it.owned()))
+    }
+}
+
+#[test]
+fn no_token_stays_among_the_parameters() {
+    assert_eq!(
+        split_token("a=1&token=s%201;token=2&xtoken=3"),
+        ("a=1&xtoken=3".into(), Some(Secret("s 1").owned()))
+    );
+    assert_eq!(split_token("token="), ("".into(), None));
+}

@@ -1,0 +1,203 @@
+//! The settings of access control, and the caller that follows from them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use tribune_acl::{Access, Caller, Permissions, Resource, Rules, Scope};
+use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::{Duration, WallTime};
+use tribune_state::Snapshot;
+use tribune_state::acl::{ANONYMOUS, ANONYMOUS_SECRET, Row};
+
+/// The block `acl` of an agent's configuration. A reload can change it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Settings {
+    /// Whether rules are enforced.
+    pub mode: Mode,
+    /// The access where there is no rule. The leader's setting applies to the whole datacenter.
+    pub default: Access,
+    /// What applies while tokens cannot be confirmed.
+    pub down_policy: DownPolicy,
+    /// With [`DownPolicy::Deny`]: how old the copy of the primary datacenter's tokens may be.
+    pub token_ttl: Duration,
+    /// Whether a list of keys needs the access `list` to its prefix.
+    pub key_list_policy: bool,
+    /// Whether the state keeps sealed copies of new secrets.
+    pub readable_secrets: bool,
+    /// Whether tokens that clients give to the agent are written to [`Self::TOKENS_FILE`].
+    pub persists_tokens: bool,
+    /// The datacenter in which global rows are written, if it is another one.
+    pub primary: Option<String>,
+    /// The secret of the management token that a new cluster gets.
+    pub initial_management: Option<Credential>,
+    /// The tokens of the agent.
+    pub tokens: BTreeMap<AgentToken, Credential>,
+    /// Those that clients have set. They replace the configured ones, and an empty one removes it.
+    pub set_tokens: BTreeMap<AgentToken, Credential>,
+    /// The file with which an operator permits another bootstrap.
+    pub reset_file: Option<PathBuf>,
+}
+
+/// Whether rules are enforced.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Mode {
+    /// There is no access control.
+    Off,
+    /// Requests that the rules forbid are logged and executed. Tokens and policies are protected.
+    Permissive,
+    /// Requests that the rules forbid are refused.
+    Enforcing,
+}
+
+/// What a client agent permits while it reaches no server.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum DownPolicy {
+    /// What each token has last permitted.
+    ExtendCache,
+    /// Only what the recovery token permits.
+    Deny,
+    /// Everything.
+    Allow,
+}
+
+/// The purpose of one of the agent's own tokens.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum AgentToken {
+    /// For requests without a token.
+    Default,
+    /// For the rows of the agent's node.
+    Agent,
+    /// Gives control over this agent, also without servers.
+    Recovery,
+    /// For the copy of the primary datacenter's rows.
+    Replication,
+    /// For services and checks in configuration files.
+    ConfigFile,
+    /// For DNS.
+    Dns,
+}
+
+/// The secret of a token with its digest.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Credential {
+    /// The secret.
+    pub secret: Secret,
+    /// Its digest.
+    pub digest: Digest,
+}
+
+impl From<&str> for Credential {
+    fn from(secret: &str) -> Self {
+        Self { secret: Secret(secret).owned(), digest: Secret(secret).digest() }
+    }
+}
+
+impl AgentToken {
+    /// All purposes, each with its name and then its earlier names.
+    pub const ALL: [(Self, &[&str]); 6] = [
+        (Self::Default, &["default", "acl_token"]),
+        (Self::Agent, &["agent", "acl_agent_token"]),
+        (Self::Recovery, &["agent_recovery", "agent_master", "acl_agent_master_token"]),
+        (Self::Replication, &["replication", "acl_replication_token"]),
+        (Self::ConfigFile, &["config_file_service_registration"]),
+        (Self::Dns, &["dns"]),
+    ];
+
+    /// The purpose with this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.1.contains(&name)).map(|it| it.0)
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            mode: Mode::Off,
+            default: Access::Write,
+            down_policy: DownPolicy::ExtendCache,
+            token_ttl: Duration::from_secs(30),
+            key_list_policy: false,
+            readable_secrets: true,
+            persists_tokens: false,
+            primary: None,
+            initial_management: None,
+            tokens: BTreeMap::new(),
+            set_tokens: BTreeMap::new(),
+            reset_file: None,
+        }
+    }
+}
+
+impl Settings {
+    /// The file in the data directory with [`set_tokens`](Self::set_tokens).
+    pub const TOKENS_FILE: &str = "acl-tokens.json";
+
+    /// Whether there is access control.
+    pub fn is_on(&self) -> bool {
+        self.mode != Mode::Off
+    }
+
+    /// The first of these tokens that the agent has.
+    pub fn token(&self, purposes: &[AgentToken]) -> Option<&Credential> {
+        let mut tokens = purposes
+            .iter()
+            .filter_map(|it| self.set_tokens.get(it).or_else(|| self.tokens.get(it)));
+        tokens.find(|it| !it.secret.0.is_empty())
+    }
+
+    /// The token for the DNS clients of this agent.
+    pub fn dns_token(&self) -> Option<&Credential> {
+        self.token(&[AgentToken::Dns, AgentToken::Default])
+    }
+
+    /// The content of [`Self::TOKENS_FILE`].
+    pub fn tokens_file(&self) -> Vec<u8> {
+        let tokens = self
+            .set_tokens
+            .iter()
+            .map(|(of, it)| (AgentToken::ALL[*of as usize].1[0], &it.secret.0));
+        serde_json::to_vec(&tokens.collect::<BTreeMap<_, _>>()).expect("all keys are texts")
+    }
+
+    /// The caller with this token, or the anonymous one, at a server whose clock shows `now`. `None`: the token
+    /// is not valid in this state.
+    pub fn caller(&self, state: &Snapshot, token: Option<Digest>, now: WallTime) -> Option<Caller> {
+        let find = |token: Option<Digest>| {
+            let token = token.unwrap_or_else(|| ANONYMOUS_SECRET.digest());
+            let (row, permissions) =
+                state.token(&token).filter(|it| self.is_valid(state, it.0, now))?;
+            Some(Caller {
+                accessor: Some(row.id),
+                token: Some(token),
+                ..permissions.clone().into()
+            })
+        };
+        match self.mode {
+            Mode::Off => Some(Caller::UNRESTRICTED),
+            Mode::Enforcing => find(token),
+            Mode::Permissive => Some(find(token).unwrap_or_else(Caller::powerless).lenient()),
+        }
+    }
+
+    /// The caller with the recovery token at the agent of `node`, if this is that token.
+    pub fn recovery(&self, token: Option<Digest>, node: &str) -> Option<Caller> {
+        self.token(&[AgentToken::Recovery]).filter(|it| Some(it.digest) == token)?;
+        let mut rules = Rules::default();
+        rules.add(Resource::Agent, node.as_bytes(), Scope::Exact, Access::Write);
+        rules.add(Resource::Node, b"", Scope::Prefix, Access::Read);
+        Some(Permissions::new(&rules, Access::Deny).into())
+    }
+
+    fn is_valid(&self, state: &Snapshot, row: &Row, now: WallTime) -> bool {
+        let is_expired =
+            row.token().and_then(|it| it.expires).is_some_and(|at| at + CLOCK_ERROR_MAX <= now);
+        let is_copy = self.primary.is_some() && row.is_global() && row.id != ANONYMOUS;
+        let is_outdated = self.down_policy == DownPolicy::Deny
+            && is_copy
+            && state.acl_status().copied.1 + self.token_ttl < now;
+        !is_expired && !is_outdated
+    }
+}
+
+/// The leader deletes a token when it expires. Without a leader, a server's own clock ends it this much later.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(60);

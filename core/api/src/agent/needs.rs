@@ -1,0 +1,65 @@
+//! The permissions for requests about the agent itself.
+
+use tribune_acl::{Access, Needs, Resource};
+use tribune_local::LocalServices;
+use tribune_state::Check;
+
+use super::{AgentCall, ServiceRead};
+
+impl AgentCall {
+    /// Lists the permissions for the call at the agent of `node`. Those that depend on its services and checks
+    /// are listed only with `local`, which the agent's thread has. Lists need none, because they are filtered.
+    pub fn needs(&self, node: &str, local: Option<&LocalServices>, needs: &mut Needs<'_>) {
+        let service = |id: &str, access, needs: &mut Needs<'_>| {
+            if let Some(service) = local.and_then(|it| it.service(id)) {
+                needs.one(Resource::Service, service.name.as_bytes(), access);
+            }
+        };
+        let check = |id: &str, needs: &mut Needs<'_>| {
+            if let Some((resource, name)) = local.and_then(|it| it.check(id)).map(owner) {
+                needs.write(resource, name);
+            }
+        };
+        match self {
+            Self::Members { .. } | Self::Services { .. } | Self::Checks { .. } => {}
+            Self::Itself { .. } | Self::Version { .. } | Self::Metrics(_) | Self::Log(_) => {
+                needs.read(Resource::Agent, node);
+            }
+            Self::Leave | Self::Reload | Self::SetToken(..) => needs.write(Resource::Agent, node),
+            Self::Host { .. } | Self::Diagnose { .. } => needs.read(Resource::Operator, ""),
+            Self::Maintenance { .. } => needs.write(Resource::Node, node),
+            Self::Service(ServiceRead { id, .. }) | Self::HealthById { id, .. } => {
+                service(id, Access::Read, needs);
+            }
+            Self::HealthByName { name, .. } => needs.read(Resource::Service, name),
+            Self::DeregisterService { id } | Self::ServiceMaintenance { id, .. } => {
+                service(id, Access::Write, needs);
+            }
+            Self::DeregisterCheck { id } | Self::UpdateTtl { id, .. } => check(id, needs),
+            Self::RegisterService { definition, .. } => {
+                needs.write(Resource::Service, &definition.name);
+                service(definition.id(), Access::Write, needs);
+                definition.named_checks().iter().for_each(|it| check(&it.id, needs));
+            }
+            Self::RegisterCheck { definition } => {
+                if definition.service_id.is_empty() {
+                    needs.write(Resource::Node, node);
+                }
+                service(&definition.service_id, Access::Write, needs);
+                check(
+                    if definition.id.is_empty() { &definition.name } else { &definition.id },
+                    needs,
+                );
+            }
+        }
+    }
+}
+
+/// The object whose rules apply to a check.
+pub(super) fn owner(check: &Check) -> (Resource, &str) {
+    if check.service_id.is_empty() {
+        (Resource::Node, &check.node)
+    } else {
+        (Resource::Service, &check.service_name)
+    }
+}

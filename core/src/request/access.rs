@@ -1,0 +1,255 @@
+//! Access control for the first step of a request.
+//!
+//! A server finds the caller in its view. It refuses a request only from a state that the leader has confirmed,
+//! so a new token works at once. A client agent leaves the decision to a server, and asks for the rules of the
+//! token only for its own endpoints. In both cases the request starts again afterwards. So does one whose
+//! permissions change while it waits.
+
+use tribune_acl::Caller;
+use tribune_api::acl::{self, Prepared, Target, internal};
+use tribune_api::agent::AgentCall;
+use tribune_api::error::Error;
+use tribune_api::http::{FILTERED, Request, Response};
+use tribune_api::plan::{Authority, Consistency, Plan, PoolCall, Query};
+use tribune_api::snapshot::Download;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::Duration;
+use tribune_state::acl::{ANONYMOUS, Kind};
+
+use super::{Arrival, Step, forward};
+use crate::call::Call;
+use crate::render::Answers;
+use crate::reply::Restart;
+use crate::rpc::{self, Recipient};
+
+/// What the attempts of one request have found out. The shell keeps it until the response.
+#[derive(Clone, Debug, Default)]
+pub struct Attempt {
+    /// Whether the state includes all changes from before the request.
+    is_confirmed: bool,
+    /// The caller, as a server has described it to this client agent.
+    resolved: Option<Box<Caller>>,
+    /// Whether the request has waited for a change already.
+    has_waited: bool,
+    accessor: Option<Uuid>,
+    /// For a bootstrap, the shell sets this to the index in the reset file.
+    pub bootstrap_reset: Index,
+    /// Why the request is permitted only in the permissive mode. The shell reports this as
+    /// [`Input::Tolerated`](crate::Input::Tolerated).
+    pub tolerated: Option<String>,
+}
+
+impl Attempt {
+    /// Prepares the next attempt.
+    pub fn restart(&mut self, reason: Restart) {
+        match reason {
+            Restart::Confirmed => self.is_confirmed = true,
+            Restart::Resolved(caller) => self.resolved = Some(caller),
+            Restart::Outdated => self.has_waited = true,
+        }
+    }
+
+    /// The public id of the caller's token, if this agent has looked it up.
+    pub const fn accessor(&self) -> Option<Uuid> {
+        self.accessor
+    }
+
+    /// Completes the response. Only a caller with a token learns that rows are hidden.
+    pub fn finish(&self, response: &mut Response) {
+        response.accessor = response.accessor.or(self.accessor);
+        if self.accessor == Some(ANONYMOUS) {
+            response.headers.retain(|it| it.0 != FILTERED);
+        }
+    }
+}
+
+impl<A: Answers> Arrival<'_, A> {
+    /// Takes the first step while access control is on.
+    pub(super) fn authorize(
+        &self,
+        request: &Request<'_>,
+        attempt: &mut Attempt,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
+        let (view, token) = (self.view, self.token(request));
+        let (state, context) = (&view.snapshot, &*view.context);
+        let is_confirmed = attempt.is_confirmed
+            || state.has_acl() && view.satisfies(self.now, Consistency::Default, None);
+        let confirm = || Step::Submit(Call::Confirm(token));
+        let found = match view.is_server {
+            true => view.caller(token, self.now),
+            false => attempt.resolved.take().map(|it| *it),
+        };
+        let is_known = found.is_some();
+        let mut caller =
+            Caller { address: request.remote, ..found.unwrap_or_else(Caller::powerless) };
+        attempt.accessor = caller.accessor;
+        let mut plan = self.plan(request, &caller);
+        match plan.authority() {
+            Authority::Agent if let Some(recovery) = context.acl.recovery(token, &context.node) => {
+                caller = recovery;
+                plan = self.plan(request, &caller);
+            }
+            Authority::Agent if !view.is_server && !is_known => return confirm(),
+            Authority::None | Authority::Server | Authority::Recipient if !view.is_server => {
+                return self.route(request, plan, caller, new_id);
+            }
+            Authority::None => {}
+            _ if !is_known && !is_confirmed => return confirm(),
+            Authority::Recipient => return self.pass_on(request, plan, caller, new_id),
+            _ if !is_known => return Step::Done(Error::UnknownToken.into()),
+            Authority::Agent | Authority::Server => {}
+        }
+        if let Some(refusal) = plan.refusal(&caller, state, context) {
+            // The agent's own endpoints do not wait for a leader.
+            let is_final =
+                is_confirmed || plan.authority() == Authority::Agent && view.leader_addr.is_none();
+            return if is_final { Step::Done(refusal.into()) } else { confirm() };
+        }
+        if !is_confirmed && needs_confirmation(&plan) {
+            return confirm();
+        }
+        attempt.tolerated = caller.strict().and_then(|it| self.violation(request, &it));
+        if attempt.has_waited {
+            stop_waiting(&mut plan);
+        }
+        self.proceed(request, plan, caller, attempt.bootstrap_reset, new_id)
+    }
+
+    /// The token of the request. Agents send each other references where the secret is not needed.
+    fn token(&self, request: &Request<'_>) -> Option<Digest> {
+        let is_reference = match self.from {
+            Some(Recipient::Agent(_)) => true,
+            Some(Recipient::AnyServer) => request.path == internal::RULES,
+            Some(Recipient::Leader | Recipient::Datacenter(_)) | None => false,
+        };
+        request.token.map(|it| if is_reference { internal::referenced(it) } else { it.digest() })
+    }
+
+    /// Forwards a request. No local token leaves the datacenter, and no secret goes to a client agent.
+    fn pass_on(
+        &self,
+        request: &Request<'_>,
+        plan: Plan,
+        caller: Caller,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
+        let reference = self.token(request).map(internal::reference);
+        let token = match matches!(plan, Plan::OtherAgent(_)) {
+            true => reference.as_ref().map(Secret::borrowed),
+            false => self.without_local(request.token),
+        };
+        self.route(&Request { token, ..request.clone() }, plan, caller, new_id)
+    }
+
+    fn without_local<'a>(&self, token: Option<Secret<&'a str>>) -> Option<Secret<&'a str>> {
+        token.filter(|it| {
+            self.view.snapshot.token(&it.digest()).is_none_or(|(row, _)| row.is_global())
+        })
+    }
+
+    /// Continues with a plan that the caller may execute.
+    fn proceed(
+        &self,
+        request: &Request<'_>,
+        mut plan: Plan,
+        caller: Caller,
+        reset: Index,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
+        let view = self.view;
+        // A reference to a token must lead to nothing but the plans that are open to agents.
+        if matches!(self.from, Some(Recipient::Agent(_))) {
+            return self.route(request, plan, caller, new_id);
+        }
+        if let Plan::Acl { change, pretty } = plan {
+            let mut server = acl::Server {
+                state: &view.snapshot,
+                context: &view.context,
+                now: view.wall(self.now),
+                reset,
+                new_id,
+            };
+            return match server.prepare(*change, caller, pretty) {
+                Ok(Prepared::Write(write)) => Step::Submit(Call::Write(*write)),
+                Ok(Prepared::Primary) => self.to_primary(request, Duration::ZERO),
+                Err(error) => Step::Done(error.into()),
+            };
+        }
+        if let Plan::Write(write) = &mut plan {
+            write.hide_secrets(&view.context);
+        } else if let Plan::Read(read) = &mut plan
+            && let Query::Acl(query) = &read.query
+        {
+            if matches!(query, acl::Query::Rules(_)) && view.leader_addr.is_none() {
+                read.consistency = Consistency::Stale;
+            } else if self.is_secret_of_primary(query, &caller) {
+                return self.to_primary(request, plan.wait());
+            }
+        }
+        self.route(request, plan, caller, new_id)
+    }
+
+    /// Whether the answer has the secret of a global token, which only the primary datacenter can show.
+    fn is_secret_of_primary(&self, query: &acl::Query, caller: &Caller) -> bool {
+        let (state, primary) = (&self.view.snapshot, self.view.context.acl.primary.as_deref());
+        let acl::Query::One { target: target @ Target::Id(Kind::Token, _), .. } = query else {
+            return false;
+        };
+        let servers =
+            self.view.coordinates.datacenters.iter().filter(|it| Some(&*it.name) == primary);
+        servers.flat_map(|it| &it.members).any(|it| it.failed.is_none())
+            && target.find(state.all()).is_none_or(|it| it.is_global())
+            && caller.token.is_some_and(|it| state.has_global_token(&it))
+    }
+
+    fn to_primary(&self, request: &Request<'_>, wait: Duration) -> Step {
+        let context = &self.view.context;
+        // Two datacenters may each name the other as the primary.
+        let Some(primary) =
+            context.acl.primary.clone().filter(|_| !request.query.starts_with(TO_PRIMARY))
+        else {
+            return Step::Done(Error::NoPathToDatacenter.into());
+        };
+        let request = Request { token: self.without_local(request.token), ..request.clone() };
+        let request =
+            request.to_owned(&context.node).for_next(&format!("{TO_PRIMARY}&dc={primary}"));
+        forward(rpc::Request::Http(request), Recipient::Datacenter(primary), wait)
+    }
+
+    /// What the caller would lack if the rules were enforced.
+    fn violation(&self, request: &Request<'_>, caller: &Caller) -> Option<String> {
+        let (plan, view) = (self.plan(request, caller), self.view);
+        if let Err(denied) =
+            caller.permissions.check(|it| plan.needs(&view.snapshot, &view.context, it))
+        {
+            return Some(caller.lacks(&denied));
+        }
+        let Plan::Read(read) = plan else { return None };
+        let hidden =
+            self.answers.evaluate(view, (&read.query, &read.visibility, read.pretty)).hidden?;
+        Some(caller.misses_rows(hidden, request.path))
+    }
+}
+
+/// Whether the plan depends on the newest rows of access control, and no later step looks at them again.
+fn needs_confirmation(plan: &Plan) -> bool {
+    matches!(plan, Plan::Acl { .. })
+        || matches!(plan, Plan::Download(Download::Begin(read)) if read.consistency != Consistency::Stale)
+        || matches!(plan, Plan::Operator { call, .. } if call.changes())
+}
+
+/// Turns a blocking query into one that is answered at once.
+fn stop_waiting(plan: &mut Plan) {
+    if let Plan::Read(read) = plan {
+        read.min_index = Index(0);
+    } else if let Plan::Pool(PoolCall::Events(list)) = plan {
+        list.index = Index(0);
+    } else if let Plan::Agent(AgentCall::Service(read)) = plan {
+        read.seen = None;
+    }
+}
+
+/// The parameter of a request that a secondary datacenter has passed on.
+const TO_PRIMARY: &str = "to-primary";

@@ -1,0 +1,190 @@
+//! The leader's duties for access control: it stores its settings, deletes expired tokens, and copies the global
+//! rows of the primary datacenter.
+//!
+//! The copy is one blocking query after the other. A new leader compares all rows, as each leader does once an
+//! hour and after a restore.
+
+use std::collections::VecDeque;
+
+use tribune_api::acl::internal::Changes;
+use tribune_api::acl::{AgentToken, Mode};
+use tribune_api::http::Response;
+use tribune_base::cbor;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::time::{Duration, Instant};
+use tribune_state::acl::{Body, Command, Grants, Row, Settings, Token};
+use tribune_state::{Entry, Snapshot};
+
+use super::LeaderContext;
+use crate::event::Event;
+use crate::rpc::Request;
+use crate::rpc::calls::Origin;
+
+/// The state of these duties.
+#[derive(Debug, Default)]
+pub(crate) struct AclDuties {
+    /// The entries to propose. Each follows after the previous one was applied.
+    queue: VecDeque<Entry>,
+    proposed: Index,
+    wake_at: Option<Instant>,
+    /// The index of the primary datacenter after which the next request asks for changes.
+    after: Index,
+    /// When that request is sent. `NEVER`: one is in progress.
+    request_at: Instant,
+    /// When all rows were last requested, and the last restore before that.
+    compared: (Instant, Index),
+}
+
+impl AclDuties {
+    /// Stores the settings of this leader, and the first management token.
+    pub(crate) fn configure(&mut self, leader: &mut LeaderContext<'_>) {
+        let (context, state) = (leader.cx.config().context.clone(), leader.replica.view());
+        let (own, status) = (&context.acl, state.acl_status());
+        if !own.is_on() && !state.has_acl() {
+            return;
+        }
+        // A leader that lacks the configuration must not open the servers that have it.
+        let default = if own.is_on() { own.default } else { status.settings.default };
+        let settings = Settings {
+            datacenter: context.datacenter.clone(),
+            default,
+            is_enforced: own.mode == Mode::Enforcing,
+        };
+        let mut commands = vec![Command::Configure(settings).into()];
+        if let Some(initial) = &own.initial_management
+            && own.primary.is_none()
+            && status.bootstrapped == Index(0)
+        {
+            let secret = context.store_secret(initial.secret.borrowed());
+            let token =
+                Body::Token(Token { secret, grants: Grants::management(), ..Token::default() });
+            let accessor = Uuid::from_entropy(
+                u128::from(leader.cx.rng.draw()) << 64 | u128::from(leader.cx.rng.draw()),
+            );
+            commands.push(
+                Command::Bootstrap(
+                    Row::new(accessor, "Initial Management Token", token).into(),
+                    Index(0),
+                )
+                .into(),
+            );
+        }
+        self.queue.push_back(commands.into());
+        self.advance(leader);
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        self.wake_at.unwrap_or(Instant::NEVER)
+    }
+
+    /// Takes the next step, if one is due.
+    pub(super) fn advance(&mut self, leader: &mut LeaderContext<'_>) {
+        self.wake_at = None;
+        if leader.replica.applied() < self.proposed
+            || self.queue.is_empty() && !leader.cx.acl().is_on()
+        {
+            return;
+        }
+        let (now, wall) = (leader.cx.now(), leader.cx.wall());
+        let expiry = leader.replica.view().next_token_expiry();
+        let expiry = expiry
+            .map_or(Instant::NEVER, |at| now + Duration::from_millis(at.0.saturating_sub(wall.0)));
+        if expiry <= now && self.queue.is_empty() {
+            self.queue.push_back(Command::Expire.into());
+        }
+        let Some(entry) = self.queue.front().cloned() else {
+            self.wake_at = Some(expiry.min(self.request(leader)));
+            return;
+        };
+        match (!leader.consensus.is_disk_full()).then(|| leader.propose(entry)) {
+            Some(Ok(index)) => {
+                self.proposed = index;
+                self.queue.pop_front();
+            }
+            Some(Err(_)) | None => self.wake_at = Some(now + RETRY),
+        }
+    }
+
+    /// Asks the primary datacenter for changes, if that is due. Returns when it is due next.
+    fn request(&mut self, leader: &mut LeaderContext<'_>) -> Instant {
+        let (cx, restored_at) = (&mut *leader.cx, leader.replica.view().restored_at());
+        let Some(primary) = &cx.acl().primary else { return Instant::NEVER };
+        if self.request_at <= cx.now() {
+            if self.compared.0 + COMPARE_INTERVAL <= cx.now() || self.compared.1 != restored_at {
+                (self.after, self.compared) = (Index(0), (cx.now(), restored_at));
+            }
+            let token = cx.acl().token(&[AgentToken::Replication]).map(|it| it.secret.clone());
+            let wait = (cx.acl().token_ttl / 3).clamp(RETRY, WAIT_MAX);
+            let request =
+                Request::Http(Changes::request(&cx.config().name, token, self.after, wait));
+            let (primary, origin) =
+                (primary.clone(), Origin::AclReplication(leader.consensus.raft().term()));
+            let wait = if self.after == Index(0) { cx.config().hold_max } else { wait };
+            cx.call_datacenter(&primary, request, wait, origin);
+            self.request_at = Instant::NEVER;
+        }
+        self.request_at
+    }
+
+    /// The primary datacenter has answered, or the response says why it has not.
+    pub(crate) fn on_response(&mut self, leader: &mut LeaderContext<'_>, response: &Response) {
+        let (now, state) = (leader.cx.now(), leader.replica.view());
+        if let (200, Some(meta), Ok(changes)) =
+            (response.status, response.meta, cbor::decode(&response.body))
+        {
+            self.queue.extend(copy(changes, state).into_iter().map(Entry::from));
+            self.queue.push_back(Command::Copied(Ok(meta.index)).into());
+            (self.after, self.request_at) = (meta.index, now + PAUSE);
+        } else {
+            let (text, status) = (
+                String::from_utf8_lossy(&response.body).chars().take(500).collect(),
+                state.acl_status(),
+            );
+            if status.copy_error.0 != text || status.copy_error.1 < status.copied.1 {
+                leader.cx.event(Event::AclCopyFailed(String::clone(&text)));
+                self.queue.push_back(Command::Copied(Err(text)).into());
+            }
+            // The primary may return as a new cluster, with other rows at the same indexes.
+            (self.after, self.request_at) = (Index(0), now + RETRY);
+        }
+        self.advance(leader);
+    }
+}
+
+/// The commands that make the changes of the primary datacenter. Removals come first.
+fn copy(Changes { written, remaining }: Changes, state: &Snapshot) -> Vec<Command> {
+    let mut removed = Vec::new();
+    if let Some(remaining) = remaining {
+        let global = state.all().acl_rows().filter(|it| it.is_global());
+        removed.extend(global.map(Row::key).filter(|it| remaining.binary_search(it).is_err()));
+    }
+    let mut commands: Vec<_> =
+        removed.chunks(REMOVALS_MAX).map(|it| Command::Copy(it.to_vec(), Vec::new())).collect();
+    let mut len = 0;
+    for row in written
+        .into_iter()
+        .filter(|it| state.all().acl_row(it.key()).is_none_or(|own| !own.same(it)))
+    {
+        let row_len = cbor::encode(&row).len();
+        match commands.last_mut() {
+            Some(Command::Copy(_, rows)) if len + row_len <= BATCH_LEN_MAX => rows.push(row),
+            _ => {
+                commands.push(Command::Copy(Vec::new(), vec![row]));
+                len = 0;
+            }
+        }
+        len += row_len;
+    }
+    commands
+}
+
+/// The longest wait for a change. A lost connection is noticed after this time.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The pause after a response. Changes that follow each other quickly are then copied together.
+const PAUSE: Duration = Duration::from_millis(50);
+
+const RETRY: Duration = Duration::from_secs(1);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(3_600);
+const BATCH_LEN_MAX: usize = 256 << 10;
+const REMOVALS_MAX: usize = 5_000;

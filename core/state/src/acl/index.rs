@@ -1,0 +1,95 @@
+//! The rows of access control with their indexes.
+
+use std::sync::Arc;
+
+use tribune_base::id::Uuid;
+use tribune_base::secret::Digest;
+use tribune_base::time::WallTime;
+use tribune_base::tree::Tree;
+
+use super::permissions::Compiled;
+use super::{Grants, Kind, Row, RowKey, Status};
+use crate::catalog::{Name, fold};
+
+/// Invariant: the fields after `by_key` follow from it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Rows {
+    pub(super) status: Status,
+    pub(super) by_key: Tree<RowKey, Arc<Row>>,
+    /// While a copy from the primary datacenter is incomplete, two rows may have the same name.
+    by_name: Tree<(Kind, Name, Uuid), ()>,
+    pub(super) by_digest: Tree<Digest, Arc<Row>>,
+    pub(super) by_expiry: Tree<(WallTime, Uuid), ()>,
+    /// The permissions of tokens, and how many tokens share them.
+    pub(super) by_grants: Tree<Arc<Grants>, (Compiled, usize)>,
+    /// The number of rows of each kind.
+    pub(super) counts: [usize; 5],
+}
+
+impl Rows {
+    pub(super) fn get(&self, key: RowKey) -> Option<&Row> {
+        self.by_key.get(&key).map(|it| &**it)
+    }
+
+    pub(super) fn named(&self, kind: Kind, name: &str) -> Option<&Row> {
+        let name = fold(name);
+        let mut found =
+            self.by_name.range((kind, name.clone(), Uuid(0))..=(kind, name, Uuid(u128::MAX)));
+        self.get((kind, found.next()?.0.2))
+    }
+
+    /// The token with the same secret as `row`.
+    pub(super) fn with_secret_of(&self, row: &Row) -> Option<&Row> {
+        self.by_digest.get(&row.token()?.secret.digest).map(|it| &**it)
+    }
+
+    pub(super) fn with_names(&self, row: &Row) -> Row {
+        let mut row = row.clone();
+        for (kind, links) in row.links_mut() {
+            links.retain_mut(|link| {
+                self.get((kind, link.id)).map(|it| link.name.clone_from(&it.name)).is_some()
+            });
+        }
+        row
+    }
+
+    /// Adds a row whose id and secret are new.
+    pub(super) fn insert(&mut self, row: Arc<Row>) {
+        if !row.name.is_empty() {
+            self.by_name.insert((row.kind(), fold(&row.name), row.id), ());
+        }
+        if let Some(token) = row.token() {
+            self.by_digest.insert(token.secret.digest, Arc::clone(&row));
+            if let Some(at) = token.expires {
+                self.by_expiry.insert((at, row.id), ());
+            }
+            match self.by_grants.get_mut(&token.grants) {
+                Some((_, count)) => *count += 1,
+                None => {
+                    _ = self
+                        .by_grants
+                        .insert(token.grants.clone().into(), (Compiled::default(), 1));
+                }
+            }
+        }
+        self.counts[row.kind() as usize] += 1;
+        self.by_key.insert(row.key(), row);
+    }
+
+    pub(super) fn remove(&mut self, key: RowKey) -> Option<Arc<Row>> {
+        let row = self.by_key.remove(&key)?;
+        self.counts[row.kind() as usize] -= 1;
+        self.by_name.remove(&(row.kind(), fold(&row.name), row.id));
+        if let Some(token) = row.token() {
+            self.by_digest.remove(&token.secret.digest);
+            if let Some(at) = token.expires {
+                self.by_expiry.remove(&(at, row.id));
+            }
+            match self.by_grants.get_mut(&token.grants) {
+                Some((_, count @ 2..)) => *count -= 1,
+                _ => _ = self.by_grants.remove(&token.grants),
+            }
+        }
+        Some(row)
+    }
+}

@@ -1,0 +1,271 @@
+//! The rules for changes of access control. The texts of refusals are those that clients expect.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_acl::Sealed;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::time::WallTime;
+
+use super::index::Rows;
+use super::{
+    ANONYMOUS, AuthMethod, Body, Command, Kind, Link, MANAGEMENT, READ_ONLY, Row, RowKey, SealedIn,
+    Settings, StoredSecret, Token, Topic,
+};
+use crate::outcome::{Outcome, Refusal, Reply};
+use crate::table::{Effects, Snapshot, Tx};
+
+/// The execution of one command.
+struct Writer<'a> {
+    rows: &'a mut Rows,
+    effects: &'a mut Effects,
+    stamp: WallTime,
+    /// The policies and roles that it has changed.
+    changed: BTreeSet<RowKey>,
+}
+
+pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
+    let (rows, stamp) = (Arc::make_mut(&mut tx.state.acl.0), tx.stamp);
+    let mut writer = Writer { rows, effects: &mut tx.effects, stamp, changed: BTreeSet::new() };
+    let mut reply = Reply::Done;
+    match command {
+        Command::Configure(settings) => writer.configure(settings),
+        Command::Bootstrap(row, previous) if *previous == writer.rows.status.bootstrapped => {
+            reply = writer.create(row)?;
+            writer.rows.status.bootstrapped = writer.effects.at;
+        }
+        Command::Bootstrap(..) => return refuse("ACL bootstrap no longer allowed"),
+        Command::Create(row) => reply = writer.create(row)?,
+        Command::Update(row) => reply = writer.update(row)?,
+        Command::Delete(key) => writer.delete(*key)?,
+        Command::Expire => {
+            let due = writer.rows.by_expiry.range(..=(stamp, Uuid(u128::MAX))).take(EXPIRED_MAX);
+            let due: Vec<_> = due.map(|((_, id), ())| (Kind::Token, *id)).collect();
+            due.into_iter().for_each(|it| writer.remove(it));
+        }
+        Command::Copy(removed, written) => {
+            removed.iter().for_each(|it| writer.remove(*it));
+            written.iter().for_each(|it| writer.put(it.clone()));
+        }
+        Command::Copied(Ok(index)) => writer.rows.status.copied = (*index, stamp),
+        Command::Copied(Err(text)) => writer.rows.status.copy_error = (text.clone(), stamp),
+        Command::Reseal(secrets) => {
+            for (row, old, new) in secrets {
+                match row {
+                    SealedIn::Row(key) => writer.reseal(*key, old, new),
+                    SealedIn::Query(id) => tx.state.prepared_query.reseal(*id, old, new),
+                }
+            }
+        }
+        Command::Refuse(text) => return refuse(text),
+    }
+    if !writer.changed.is_empty() {
+        writer.rows.recompile(Some(&writer.changed));
+    }
+    Ok(reply)
+}
+
+/// Replaces the rows by those of a backup. One without access control changes nothing, because no token
+/// would be left.
+pub(crate) fn restore(tx: &mut Tx<'_>, backup: &Snapshot) {
+    if !backup.has_acl() {
+        return;
+    }
+    let removed =
+        tx.state.all().acl_rows().map(Row::key).filter(|it| backup.all().acl_row(*it).is_none());
+    let command = Command::Copy(removed.collect(), backup.all().acl_rows().cloned().collect());
+    apply(tx, &command).expect("a copy is never refused");
+    if backup.acl_status().bootstrapped != Index(0) {
+        Arc::make_mut(&mut tx.state.acl.0).status.bootstrapped = tx.effects.at;
+    }
+}
+
+impl Writer<'_> {
+    fn configure(&mut self, settings: &Settings) {
+        if self.rows.status.settings != *settings {
+            (self.rows.status.settings, self.rows.status.revised) =
+                (settings.clone(), self.effects.at);
+            self.rows.recompile(None);
+            self.effects.touch(Topic);
+        }
+        for row in Row::built_in() {
+            // This is refused if the row exists.
+            _ = self.create(&row);
+        }
+    }
+
+    fn create(&mut self, row: &Row) -> Outcome {
+        let (kind, mut row) = (row.kind(), row.clone());
+        if self.rows.get(row.key()).is_some() {
+            return refuse("Invalid Token: AccessorID is already in use");
+        }
+        if self.rows.with_secret_of(&row).is_some() {
+            return refuse("Invalid Token: SecretID is already in use");
+        }
+        if kind.count_max() <= self.rows.counts[kind as usize] {
+            return refuse(format!(
+                "Cannot create another {}: the limit is {}",
+                kind.name(),
+                kind.count_max()
+            ));
+        }
+        let method = row.auth_method();
+        if !method.is_empty() && self.rows.named(Kind::AuthMethod, method).is_none() {
+            return refuse(format!("cannot find auth method with name {method:?}"));
+        }
+        if let Body::Token(token) = &mut row.body
+            && token.created == WallTime(0)
+        {
+            token.created = self.stamp;
+        }
+        self.link_and_put(row)
+    }
+
+    fn update(&mut self, row: &Row) -> Outcome {
+        let mut row = row.clone();
+        let Some(old) = self.rows.get(row.key()) else {
+            return refuse(format!("cannot find {} {}", row.kind().name(), row.id));
+        };
+        match (&old.body, &mut row.body) {
+            (Body::Token(old), Body::Token(new)) => {
+                *new = Token { grants: new.grants.clone(), ..old.clone() }
+            }
+            (Body::Policy(before), Body::Policy(new))
+                if matches!(row.id, MANAGEMENT | READ_ONLY) && before != new =>
+            {
+                return refuse(format!(
+                    "Changing the Rules for the builtin {} policy is not permitted",
+                    old.name
+                ));
+            }
+            (Body::AuthMethod(old), Body::AuthMethod(new)) if old.kind != new.kind => {
+                return refuse("the Type field of an Auth Method is immutable");
+            }
+            (Body::BindingRule(old), Body::BindingRule(new))
+                if old.auth_method != new.auth_method =>
+            {
+                return refuse("the AuthMethod field of an Binding Rule is immutable");
+            }
+            _ => {}
+        }
+        self.link_and_put(row)
+    }
+
+    /// Writes a client's row, if its name is free and its links lead to rows.
+    fn link_and_put(&mut self, mut row: Row) -> Outcome {
+        if self.rows.named(row.kind(), &row.name).is_some_and(|it| it.id != row.id) {
+            let kind = row.kind();
+            return refuse(format!(
+                "Invalid {kind:?}: A {kind:?} with Name {:?} already exists",
+                row.name
+            ));
+        }
+        for (kind, links) in row.links_mut() {
+            let mut seen = BTreeSet::new();
+            *links = links.iter().map(|it| self.resolve(kind, it)).collect::<Result<_, _>>()?;
+            links.retain(|it| seen.insert(it.id));
+        }
+        let key = row.key();
+        self.put(row);
+        Ok(Reply::Acl(
+            self.rows.with_names(self.rows.get(key).expect("the row was written")).into(),
+        ))
+    }
+
+    fn resolve(&self, kind: Kind, link: &Link) -> Result<Link, Refusal> {
+        let (found, wanted) = match link.id {
+            Uuid(0) => (self.rows.named(kind, &link.name), format!("name {:?}", link.name)),
+            id => (self.rows.get((kind, id)), format!("ID \"{id}\"")),
+        };
+        let Some(row) = found else {
+            return refuse(format!("No such ACL {} with {wanted}", kind.name()));
+        };
+        Ok(Link { id: row.id, name: String::new() })
+    }
+
+    fn delete(&mut self, key: RowKey) -> Result<(), Refusal> {
+        let Some(row) = self.rows.get(key) else { return Ok(()) };
+        match key {
+            (Kind::Token, ANONYMOUS) => {
+                return refuse("Delete operation not permitted on the anonymous token");
+            }
+            (Kind::Policy, MANAGEMENT | READ_ONLY) => {
+                return refuse(format!(
+                    "Delete operation not permitted on the builtin {} policy",
+                    row.name
+                ));
+            }
+            (Kind::AuthMethod, _) => {
+                let issued = self
+                    .rows
+                    .by_key
+                    .values()
+                    .filter(|it| it.auth_method().eq_ignore_ascii_case(&row.name));
+                // In a secondary datacenter, global tokens are those of the primary's auth method.
+                let is_secondary = self.rows.status.copied.0 != Index(0);
+                let own: Vec<_> = issued
+                    .filter(|it| !is_secondary || !it.is_global())
+                    .map(|it| it.key())
+                    .collect();
+                own.into_iter().for_each(|it| self.remove(it));
+            }
+            _ => {}
+        }
+        self.remove(key);
+        Ok(())
+    }
+
+    /// The indexes of the row stay, because clients see no difference.
+    fn reseal(&mut self, key: RowKey, old: &Sealed, new: &Sealed) {
+        let Some(mut row) = self.rows.remove(key) else { return };
+        if let Body::Token(Token { secret: StoredSecret { sealed: Some(sealed), .. }, .. })
+        | Body::AuthMethod(AuthMethod { credential: Some(sealed), .. }) =
+            &mut Arc::make_mut(&mut row).body
+            && sealed == old
+        {
+            sealed.clone_from(new);
+        }
+        self.rows.insert(row);
+    }
+
+    /// Writes a row in place of those with the same id or secret.
+    fn put(&mut self, row: Row) {
+        if self.rows.get(row.key()).is_some_and(|it| it.same(&row)) {
+            return;
+        }
+        let (old, at) = (self.rows.remove(row.key()), self.effects.at);
+        if let Some(other) = self.rows.with_secret_of(&row) {
+            self.remove(other.key());
+        }
+        // A copied token may already link to a new policy or role.
+        if old.is_some() || row.kind() != Kind::Token {
+            self.revise(row.key());
+        }
+        self.rows.insert(Row { create: old.map_or(at, |it| it.create), modify: at, ..row }.into());
+        self.effects.touch(Topic);
+    }
+
+    fn remove(&mut self, key: RowKey) {
+        let Some(row) = self.rows.remove(key) else { return };
+        if row.is_global() {
+            self.rows.status.removed = self.effects.at;
+        }
+        self.revise(key);
+        self.effects.touch(Topic);
+    }
+
+    /// Records that the permissions of tokens may have changed with this row.
+    fn revise(&mut self, key: RowKey) {
+        self.rows.status.revised = self.effects.at;
+        if matches!(key.0, Kind::Policy | Kind::Role) {
+            self.changed.insert(key);
+        }
+    }
+}
+
+fn refuse<T>(text: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::new(text))
+}
+
+/// One command removes at most this many tokens.
+const EXPIRED_MAX: usize = 1_000;

@@ -1,0 +1,91 @@
+//! The tokens of agents and of their services.
+
+use serde_json::json;
+use tribune_api::acl::{AgentToken, DownPolicy, Settings};
+use tribune_api::http::Method::Put;
+
+use super::{ROOT, closed, cluster, text};
+use crate::world::secs;
+
+#[test]
+fn a_service_enters_and_leaves_the_catalog_with_its_own_token() {
+    let mut world = cluster();
+    let token = world.token(r#"service "web" { policy = "write" }"#).secret;
+    for at in ["c9", "n2"] {
+        // As from a configuration file, without a token.
+        world.register(at, "db");
+        world.send(
+            at,
+            &token,
+            Put,
+            "agent/service/register",
+            r#"{"Name":"web","Check":{"TTL":"1m"}}"#,
+        );
+        assert_eq!(
+            text(&world.get(at, ROOT, "catalog/services")),
+            r#"{"consul":[],"web":[]}"#,
+            "{at}"
+        );
+        let taken =
+            world.send(at, &token, Put, "agent/service/register", r#"{"Name":"web","ID":"db"}"#);
+        assert_eq!(taken.status, 403);
+        world.send(at, &token, Put, "agent/service/deregister/web", "");
+        assert_eq!(text(&world.get(at, ROOT, "catalog/services")), r#"{"consul":[]}"#, "{at}");
+    }
+}
+
+#[test]
+fn an_agent_writes_refused_rows_when_it_gets_a_token() {
+    let mut world = cluster();
+    let token = world.token(r#"node "c9" { policy = "write" }"#).secret;
+    world.send("c9", ROOT, Put, "agent/maintenance?enable=true", "");
+    assert!(!text(&world.get("n1", ROOT, "health/node/c9")).contains("maintenance"));
+    world.send("c9", ROOT, Put, "agent/token/agent", &json!({ "Token": token }).to_string());
+    world.run(secs(4));
+    assert!(text(&world.get("n1", ROOT, "health/node/c9")).contains("maintenance"));
+}
+
+#[test]
+fn the_default_token_of_a_server_is_not_for_the_clients_of_other_agents() {
+    let mut world = cluster();
+    let settings = Settings { tokens: [(AgentToken::Default, ROOT.into())].into(), ..closed() };
+    ["n1", "n2", "n3"].iter().for_each(|it| world.configure(it, settings.clone()));
+    assert_eq!(["n1", "c9"].map(|it| world.get(it, "", "kv/a").status), [404, 403]);
+}
+
+#[test]
+fn a_request_for_another_agent_is_checked_there() {
+    let mut world = cluster();
+    let [own, other] = ["c9", "n1"]
+        .map(|it| world.token(&format!(r#"node "{it}" {{ policy = "write" }}"#)).secret);
+    let statuses = ["", &other, &own]
+        .map(|it| world.send("n1", it, Put, "agent/maintenance?enable=1&agent=c9", "").status);
+    assert_eq!(statuses, [403, 403, 200]);
+}
+
+#[test]
+fn without_servers_the_down_policy_decides_and_the_recovery_token_works() {
+    let mut world = cluster();
+    assert_eq!(world.get("c9", ROOT, "agent/self").status, 200);
+    ["n1", "n2", "n3"].iter().for_each(|it| world.stop(it));
+    world.run(secs(2));
+    for (down_policy, want) in [
+        (DownPolicy::ExtendCache, [200, 500, 200]),
+        (DownPolicy::Deny, [500, 500, 200]),
+        (DownPolicy::Allow, [200; 3]),
+    ] {
+        world.configure(
+            "c9",
+            Settings {
+                down_policy,
+                tokens: [(AgentToken::Recovery, "help".into())].into(),
+                ..closed()
+            },
+        );
+        assert_eq!(
+            [ROOT, "unknown", "help"].map(|it| world.get("c9", it, "agent/self").status),
+            want,
+            "{down_policy:?}"
+        );
+    }
+}

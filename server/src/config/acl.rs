@@ -1,0 +1,123 @@
+//! Checks the block `acl`, and the flat keys that early releases of the original had.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use tribune_acl::Access;
+use tribune_api::acl::{AgentToken, Credential, DownPolicy, Mode, Settings};
+use tribune_base::id::Uuid;
+
+use super::check::Checker;
+use crate::agent::read_optional;
+
+impl Checker<'_> {
+    /// Returns the settings of access control. `primary` is the primary datacenter, if that is another one.
+    pub(crate) fn acl(&mut self, primary: Option<String>) -> Settings {
+        let settings = self.settings;
+        let is_on = self.flag("acl.enabled", settings.some_text("acl_datacenter").is_some());
+        let mode = self.choice(
+            &["acl.mode"],
+            "ACL mode",
+            &[("enforcing", Mode::Enforcing), ("permissive", Mode::Permissive)],
+        );
+        let defaults = [("allow", Access::Write), ("deny", Access::Deny)];
+        let default = self.choice(
+            &["acl.default_policy", "acl_default_policy"],
+            "default ACL policy",
+            &defaults,
+        );
+        if !is_on && default == Access::Deny {
+            self.warn("acl.default_policy has no effect without acl.enabled = true");
+        }
+        let persists_tokens = self.flag("acl.enable_token_persistence", false);
+        let data_dir = settings.some_text("data_dir").map(Path::new);
+        let tokens = AgentToken::ALL
+            .into_iter()
+            .filter_map(|(purpose, names)| Some((purpose, self.token(names)?)));
+        Settings {
+            mode: if is_on { mode } else { Mode::Off },
+            default,
+            tokens: tokens.collect(),
+            set_tokens: data_dir
+                .filter(|_| persists_tokens)
+                .map(|it| self.saved_tokens(it))
+                .unwrap_or_default(),
+            down_policy: self.down_policy(),
+            token_ttl: settings
+                .span("acl.token_ttl")
+                .unwrap_or_else(|| self.span("acl_ttl", "30s")),
+            key_list_policy: self
+                .flag("acl.enable_key_list_policy", self.flag("acl_enable_key_list_policy", false)),
+            readable_secrets: self.flag("acl.readable_secrets", true),
+            persists_tokens,
+            primary,
+            initial_management: self.initial_management(),
+            reset_file: data_dir.map(|it| it.join("acl-bootstrap-reset")),
+        }
+    }
+
+    fn down_policy(&mut self) -> DownPolicy {
+        use DownPolicy::{Allow, Deny, ExtendCache};
+        let choices = [
+            ("extend-cache", ExtendCache),
+            ("async-cache", ExtendCache),
+            ("deny", Deny),
+            ("allow", Allow),
+        ];
+        let policy =
+            self.choice(&["acl.down_policy", "acl_down_policy"], "ACL down policy", &choices);
+        if policy == Allow {
+            self.warn("acl.down_policy is \"allow\": each client controls this agent while it reaches no server");
+        }
+        policy
+    }
+
+    fn initial_management(&mut self) -> Option<Credential> {
+        let token = self.token(&["initial_management", "master", "acl_master_token"])?;
+        if token.secret.0.parse::<Uuid>().is_err() {
+            self.warn("acl.tokens.initial_management is not a UUID. A weak secret can be guessed from a backup");
+        }
+        Some(token)
+    }
+
+    /// Returns the token with the first of these names that is set.
+    fn token(&self, names: &[&str]) -> Option<Credential> {
+        let path = |name: &str| {
+            if name.starts_with("acl_") { name.to_owned() } else { format!("acl.tokens.{name}") }
+        };
+        names.iter().find_map(|it| self.settings.some_text(&path(it))).map(Credential::from)
+    }
+
+    /// Returns the tokens that clients have set before the last stop.
+    fn saved_tokens(&mut self, data_dir: &Path) -> BTreeMap<AgentToken, Credential> {
+        let path = data_dir.join(Settings::TOKENS_FILE);
+        let parse =
+            |text: Option<String>| Ok(serde_json::from_str(text.as_deref().unwrap_or("{}"))?);
+        let saved: BTreeMap<String, String> =
+            read_optional(&path).and_then(parse).unwrap_or_else(|error| {
+                self.warn(format!(
+                    "the tokens in {} are not used: {}",
+                    path.display(),
+                    error.kind()
+                ));
+                BTreeMap::new()
+            });
+        saved
+            .iter()
+            .filter_map(|(name, it)| Some((AgentToken::parse(name)?, it.as_str().into())))
+            .collect()
+    }
+
+    /// Returns the choice that the first of `paths` names which is set. The default is the first choice.
+    fn choice<T: Copy>(&mut self, paths: &[&str], what: &str, choices: &[(&str, T)]) -> T {
+        let settings = self.settings;
+        if let Some((path, word)) = paths.iter().find_map(|it| Some((it, settings.some_text(it)?)))
+        {
+            match choices.iter().find(|it| it.0.eq_ignore_ascii_case(word)) {
+                Some((_, choice)) => return *choice,
+                None => self.report(path, format!("Unsupported {what}: {word}")),
+            }
+        }
+        choices[0].1
+    }
+}

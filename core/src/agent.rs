@@ -276,8 +276,8 @@ impl Agent {
             Call::Forward { forward, wait } => {
                 return cx.forward(id, forward, wait, |it| membership.address_of(it));
             }
-            Call::Keyring(call) if server.is_some() => {
-                return membership.query_keyring(cx, id, call);
+            Call::Keyring(call) if let Some(server) = server => {
+                return membership.query_keyring(cx, server.store().view(), id, call);
             }
             Call::Keyring(_) => Err(Error::ServersOnly),
             Call::NeedsRejoin { pool } => {
@@ -413,7 +413,9 @@ impl Agent {
             PoolEvent::Joined(id, result) => cx.finish(id, result),
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
             PoolEvent::RemoteKeyring(query, operation) => {
-                membership.on_remote_keyring(cx, query, operation);
+                if let Some(server) = &self.server {
+                    membership.on_remote_keyring(cx, server.store().view(), query, operation);
+                }
             }
             PoolEvent::Exchange { id, to, call, timeout } => {
                 let (target, origin) = (Target::Address(to), Origin::Exchange(pool, id));

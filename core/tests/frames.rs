@@ -2,14 +2,17 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::{env, fs};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use tribune_acl::ClusterKey;
 use tribune_api::diagnosis::{Finding, Report, Severity};
 use tribune_api::dns::{Config, ForwardedQuestion};
 use tribune_api::http::{Method, OwnedRequest, Response};
+use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::QuerySource;
 use tribune_base::cbor::{decode, encode};
 use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term};
@@ -42,6 +45,29 @@ fn frames_keep_their_bytes() {
         fs::write(path, &text).unwrap();
     }
     assert_eq!(fs::read_to_string(path).unwrap(), text);
+}
+
+/// `UPDATE_GOLDEN=1` writes the table again.
+#[test]
+fn the_documentation_lists_the_senders_and_recipients_of_all_frames() {
+    const HEAD: &str = "| Call or message | From | To |\n| --- | --- | --- |\n";
+    let frames = frames();
+    let routes = frames.iter().filter_map(|(_, it)| it.route());
+    let rows: BTreeSet<_> = routes
+        .map(|it| format!("| {} | {} | {} |\n", it.name, it.senders, it.recipients))
+        .collect();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tls.md");
+    let page = fs::read_to_string(path).unwrap();
+    let (before, rest) = page.split_once(HEAD).unwrap();
+    let want = format!(
+        "{before}{HEAD}{}\n{}",
+        String::from_iter(rows),
+        rest.split_once("\n\n").unwrap().1
+    );
+    if env::var_os("UPDATE_GOLDEN").is_some() {
+        fs::write(path, &want).unwrap();
+    }
+    assert_eq!(fs::read_to_string(path).unwrap(), want);
 }
 
 #[test]
@@ -147,6 +173,9 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
                 sync: Some(SyncCaller::new("c1".into(), true, &tokens()).into()),
             }]),
         ),
+        ("cluster key", Call::ClusterKey),
+        ("keyring of the LAN pool", Call::Keyring { pool: PoolKind::Lan, query: 7 }),
+        ("keyring of the WAN pool", Call::Keyring { pool: PoolKind::Wan, query: 7 }),
         ("sync", Call::Sync { node: "c1".into(), command, tokens: tokens() }),
         ("read node", Call::ReadNode("c1".into(), None)),
         ("exchange in the LAN pool", exchange(PoolKind::Lan)),
@@ -165,6 +194,8 @@ fn results() -> impl Iterator<Item = (&'static str, Result<Reply, RpcError>)> {
         ("response", Ok(Reply::Response(Box::new(Response::json(200, "[]"))))),
         ("committed", Ok(Reply::Committed(committed))),
         ("node", Ok(Reply::Node(Box::new(rows)))),
+        ("cluster keys", Ok(Reply::ClusterKeys(vec![ClusterKey([7; 32])]))),
+        ("keyring operation", Ok(Reply::Keyring(KeyringOperation::Use("key".into())))),
         ("exchanged", Ok(Reply::Exchange { pool: PoolKind::Lan, payload })),
         ("error", Err(RpcError::NoLeader)),
     ]

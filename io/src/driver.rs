@@ -202,6 +202,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let (ended, results) = mpsc::unbounded_channel();
         let (packets_to, packets) = mpsc::channel(PACKETS_MAX);
         handle.meter().set_rpc(parts.rpc.clone());
+        parts.rpc.attach(&parts.guard, parts.wan.as_ref().map(|it| &it.1), edge.clone());
         let messages = handle.shared().messages.clone();
         let snapshots = Snapshots::start(storage.clone(), &edge, messages);
         let wan = |(socket, guard): (N::Udp, Guard)| {
@@ -520,7 +521,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let version = self.agent.version();
         if self.version != Some(version) {
             self.version = Some(version);
-            self.handle.shared().view.store(Arc::new(self.agent.view()));
+            self.handle.publish(self.agent.view());
             self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());
             self.raft_times.applied(now, version.applied, version.leads, meter);

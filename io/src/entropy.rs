@@ -54,6 +54,13 @@ pub fn draw() -> io::Result<u128> {
     read(&File::open(SOURCE)?)
 }
 
+/// Returns random bytes for a key or another secret.
+pub fn secret<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).expect("the library aborts if it has no entropy");
+    bytes
+}
+
 fn read(mut file: &File) -> io::Result<u128> {
     let mut bits = [0; 16];
     file.read_exact(&mut bits)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tribune_api::acl;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
@@ -13,7 +13,9 @@ use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::Recipient;
+use tribune_core::security::Security;
 use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, View};
+use tribune_state::trust;
 
 use crate::backup::download::Downloads;
 use crate::cache::AnswerCache;
@@ -44,6 +46,7 @@ pub(crate) struct Shared {
     protection: Arc<Protection>,
     observer: Observer,
     next_id: AtomicU64,
+    trust_changed: Notify,
     pub(crate) messages: mpsc::UnboundedSender<ToAgent>,
 }
 
@@ -87,6 +90,7 @@ impl AgentHandle {
             ids,
             downloads,
             meter,
+            trust_changed: Notify::new(),
             observer: Observer::default(),
             protection,
             next_id,
@@ -98,6 +102,29 @@ impl AgentHandle {
     /// Returns the newest view. This neither blocks nor sends a message to another thread.
     pub fn view(&self) -> Guard<Arc<View>> {
         self.shared.view.load()
+    }
+
+    /// Replaces the view.
+    pub(crate) fn publish(&self, view: View) {
+        let version = |it: &View| {
+            let index = it.snapshot.index_of(&trust::Topic.into());
+            (index, it.freshness.leads, it.freshness.current_as_of.is_some())
+        };
+        if version(&view) != version(&self.shared.view.swap(Arc::new(view))) {
+            self.shared.trust_changed.notify_one();
+        }
+    }
+
+    /// Waits until the table [`trust`] or the role of this server has changed since the last call. Only one task
+    /// may use this.
+    pub async fn trust_changed(&self) {
+        self.shared.trust_changed.notified().await;
+    }
+
+    /// Reports the keys and certificates of this agent. Later calls see them.
+    pub fn set_security(&self, security: Security) {
+        // This fails only if the agent has stopped.
+        let _ = self.shared.messages.send(ToAgent::Report(Input::Security(Box::new(security))));
     }
 
     /// Returns the cache of rendered answers.

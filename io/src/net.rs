@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UdpSocket, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener, UnixStream};
 
 use crate::tls;
 
@@ -92,7 +92,7 @@ pub struct TokioNet;
 impl Net for TokioNet {
     type Udp = UdpSocket;
     type Listener = TcpListener;
-    type Stream = tls::Stream;
+    type Stream = TcpStream;
 
     /// Several sockets may be bound to one address. The kernel distributes the packets among them.
     async fn bind(&self, addr: SocketAddr) -> io::Result<UdpSocket> {
@@ -118,8 +118,8 @@ impl Net for TokioNet {
         tokio::net::lookup_host(address).await.map(Iterator::collect)
     }
 
-    async fn connect(&self, addr: SocketAddr) -> io::Result<(tls::Stream, Peer)> {
-        Ok((tls::Stream::Plain(tls::open(addr).await?), Peer { address: addr }))
+    async fn connect(&self, addr: SocketAddr) -> io::Result<(TcpStream, Peer)> {
+        Ok((tls::open(addr).await?, Peer { address: addr }))
     }
 }
 
@@ -146,12 +146,12 @@ impl Udp for UdpSocket {
 }
 
 impl Listener for TcpListener {
-    type Stream = tls::Stream;
+    type Stream = TcpStream;
 
-    async fn accept(&self) -> io::Result<(tls::Stream, Peer)> {
+    async fn accept(&self) -> io::Result<(TcpStream, Peer)> {
         let (stream, address) = self.accept().await?;
         stream.set_nodelay(true)?;
-        Ok((tls::Stream::Plain(stream), Peer { address }))
+        Ok((stream, Peer { address }))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

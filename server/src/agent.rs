@@ -19,6 +19,7 @@ mod rejoin;
 mod reload;
 mod remote_exec;
 mod restore;
+mod security;
 mod settings;
 mod shown;
 mod socket;
@@ -43,7 +44,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 use tribune_api::agent::AgentCall;
 use tribune_base::time::Instant;
-use tribune_core::{Agent, Call, PoolKind};
+use tribune_core::{Agent, Call, Input, PoolKind};
 use tribune_io::clock::{self, Clock};
 use tribune_io::driver::{Driver, Parts, Stopped, Storage};
 use tribune_io::entropy::{self, Ids};
@@ -66,6 +67,7 @@ use readiness::Readiness;
 pub(crate) use reload::ConfigLoader;
 use reload::{LiveSettings, Reloader};
 use restore::Restored;
+use security::Credentials;
 
 /// Runs an agent until a signal or a client stops it. `loader` reads the configuration for a reload.
 pub(crate) fn run(config: Config, loader: ConfigLoader) -> ExitCode {
@@ -146,6 +148,7 @@ fn run_agent<W: Wal + 'static, S: Storage>(
     storage: S,
     edge: &Runtime,
 ) -> Result<(), Failed> {
+    let config = edge.block_on(security::prepare(config, &loader, found.node_id))?;
     let files = OpenFiles::raise();
     let no_entropy = |it| Failed::new("no entropy", it);
     let seed = entropy::draw().map_err(no_entropy)? as u64;
@@ -166,7 +169,9 @@ fn run_agent<W: Wal + 'static, S: Storage>(
     let (wal, wal_events) = (found.wal, found.wal_events);
     let rpc = Rpc::new(ours, settings::rpc(&config, files));
     let on_edge = edge.handle().clone();
-    let live = LiveSettings::new(&config, files);
+    let credentials = Credentials::new(&config, found.node_id, &rpc, (lan.clone(), wan.clone()))?;
+    let security = Input::Security(Box::new(credentials.security()));
+    let live = LiveSettings::new(&config, credentials, files);
     let checks = live.checks.clone();
     let dns = live.dns.clone();
     let protection = edge::protection(&config, seed)?;
@@ -189,7 +194,11 @@ fn run_agent<W: Wal + 'static, S: Storage>(
         dns,
     };
     let core = found.core;
-    let agent = move || Agent::new(settings, core, seed, Instant::START);
+    let agent = move || {
+        let mut agent = Agent::new(settings, core, seed, Instant::START);
+        agent.handle(Instant::START, security);
+        agent
+    };
     let (node_thread, handle, stopped) = spawn(&config, agent, parts)?;
     // The ports are taken now. A second agent that fails to start must not replace and then remove the file
     // of the running one.
@@ -312,6 +321,7 @@ async fn serve(
     agent: AgentHandle,
     mut stopped: oneshot::Receiver<Stopped>,
 ) -> Result<Stopped, Failed> {
+    let _certificates = live.credentials.start(&agent);
     agent.observer().configure(shown::observed(config, config));
     tribune_io::observer::sample(&agent).await;
     let (stop, stopping) = watch::channel(false);

@@ -3,6 +3,7 @@
 //! The commands and the watches of an agent use it.
 
 pub(crate) mod kv;
+pub(crate) mod own;
 pub(crate) mod session;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,8 @@ pub(crate) enum Endpoint {
     Tls(String),
     /// The path of a Unix socket.
     Unix(String),
+    /// The agent in this process.
+    Own,
 }
 
 /// The scheme of an address is not supported. The user has to choose another address.
@@ -191,6 +194,7 @@ impl ApiClient {
                 let (stream, _) = connected.map_err(|error| error.to_string())?;
                 send(stream, request).await
             }
+            Endpoint::Own => send(own::connect().await.map_err(|it| describe(&it))?, request).await,
             Endpoint::Unix(path) => {
                 let failed = |error| format!("dial unix {path}: connect: {}", describe(&error));
                 send(UnixStream::connect(path).await.map_err(failed)?, request).await
@@ -248,14 +252,14 @@ impl Endpoint {
     pub(crate) fn over_tls(self) -> Self {
         match self {
             Self::Tcp(address) => Self::Tls(address),
-            Self::Tls(_) | Self::Unix(_) => self,
+            Self::Tls(_) | Self::Unix(_) | Self::Own => self,
         }
     }
 
     fn host(&self) -> &str {
         match self {
             Self::Tcp(address) | Self::Tls(address) => address,
-            Self::Unix(_) => "localhost",
+            Self::Unix(_) | Self::Own => "localhost",
         }
     }
 }

@@ -20,7 +20,8 @@ pub struct Agent {
     tracer: Option<Child>,
     place: Place,
     dir: PathBuf,
-    arguments: Vec<String>,
+    /// The arguments for the next start.
+    pub arguments: Vec<String>,
     /// The hard limit of open files, if it differs from that of the test.
     open_files_max: Option<u32>,
     /// Reserves the ports until the agent has stopped.

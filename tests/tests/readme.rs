@@ -36,6 +36,11 @@ fn the_commands_for_limits_succeed() {
 }
 
 #[test]
+fn the_commands_for_tls_succeed() {
+    run("docs/tls.md");
+}
+
+#[test]
 fn the_commands_for_configuration_succeed() {
     run("docs/configuration.md");
 }

@@ -21,6 +21,7 @@ use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKey
 use tribune_base::time::{Duration, Instant};
 use tribune_base::{cbor, json};
 use tribune_gossip::{Pool, Query, QueryId, QueryOptions, Status};
+use tribune_state::Snapshot;
 
 use super::Membership;
 use crate::config::Encryption;
@@ -89,12 +90,16 @@ impl KeyringQueries {
         mut keys: PoolKeys,
         (request, call): (RequestId, &KeyringCall),
         encryption: Encryption,
+        state: &Snapshot,
     ) -> Option<Outcome> {
         let own = pool.local().name.clone();
         if let Some(reason) = refusal(&call.operation, encryption) {
             return Some((request, keys.unsent(&own, reason)));
         }
-        keys.members = pool.members().filter(|it| it.status == Status::Alive).count();
+        // An evicted member cannot get the operation.
+        let is_evicted = |id| state.all().holder(id).is_some_and(|it| it.is_evicted);
+        keys.members =
+            pool.members().filter(|it| it.status == Status::Alive && !is_evicted(it.id)).count();
         let options = QueryOptions { relays: call.relays, timeout: Duration::ZERO, to: Vec::new() };
         match pool.query(now, KEYS, self.payload(call), options) {
             Ok(query) => {
@@ -315,7 +320,13 @@ impl KeyringRequests {
 
 impl Membership {
     /// Executes a request about the keys of all members, in this datacenter and all others.
-    pub(crate) fn query_keyring(&mut self, cx: &mut Cx, id: RequestId, call: KeyringCall) {
+    pub(crate) fn query_keyring(
+        &mut self,
+        cx: &mut Cx,
+        state: &Snapshot,
+        id: RequestId,
+        call: KeyringCall,
+    ) {
         let own = cx.config().datacenter.clone();
         let others = if call.local_only { Vec::new() } else { self.other_datacenters(&own) };
         let wan = self.wan.as_mut().filter(|_| !call.local_only);
@@ -330,7 +341,7 @@ impl Membership {
             return cx.reply(id, call.refuse(&pools, &reason));
         }
         for pool in &mut pools {
-            pool.query_keyring(cx.now(), id, &call, &own);
+            pool.query_keyring(cx.now(), state, id, &call, &own);
         }
         let pools = pools.len() + others.len();
         let request = KeyringRequest::Client { call: call.clone(), pools, done: Vec::new() };
@@ -351,13 +362,19 @@ impl Membership {
     }
 
     /// Executes the request of another datacenter on all members of this one.
-    pub(crate) fn on_remote_keyring(&mut self, cx: &Cx, query: Query, operation: KeyringOperation) {
+    pub(crate) fn on_remote_keyring(
+        &mut self,
+        cx: &Cx,
+        state: &Snapshot,
+        query: Query,
+        operation: KeyringOperation,
+    ) {
         if QUERIES_MAX <= self.keyring_requests.len() {
             return;
         }
         let id = self.keyring_requests.next_id();
         let call = KeyringCall { operation, relays: 0, local_only: true, pretty: false };
-        self.lan.query_keyring(cx.now(), id, &call, &cx.config().datacenter);
+        self.lan.query_keyring(cx.now(), state, id, &call, &cx.config().datacenter);
         self.keyring_requests.requests.insert(id, KeyringRequest::Remote(query));
     }
 

@@ -19,6 +19,7 @@ use tribune_gossip::{
     EventError, ExchangeId, Identity, Member, MemberEvent, Output as PoolOutput, Pool, Query,
     Status, UserEvent,
 };
+use tribune_state::Snapshot;
 
 use super::keyring::{IncomingQuery, KeyringQueries, Outcome};
 use crate::config::{Config, Encryption};
@@ -246,12 +247,14 @@ impl Gossip {
     pub(super) fn query_keyring(
         &mut self,
         now: Instant,
+        state: &Snapshot,
         id: RequestId,
         call: &KeyringCall,
         datacenter: &str,
     ) {
         let (keys, request) = (self.no_keys(datacenter), (id, call));
-        let refused = self.queries.start(now, &mut self.pool, keys, request, self.encryption);
+        let refused =
+            self.queries.start(now, &mut self.pool, keys, request, self.encryption, state);
         self.events.extend(refused.map(PoolEvent::Keyring));
     }
 

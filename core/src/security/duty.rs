@@ -17,6 +17,9 @@ pub struct ServerKeys<'a> {
     pub is_secure: bool,
     /// The keys on its disk, in their order.
     pub stored: &'a [KeyId],
+    /// When the server has last confirmed its keys, if it has since its start. The time in the state is that of
+    /// the leader's clock, which may differ.
+    pub confirmed_at: Option<WallTime>,
 }
 
 /// The next step of a server.
@@ -61,8 +64,11 @@ impl ServerKeys<'_> {
         if self.stored != keys.ids {
             return Some(KeyStep::Adopt(keys.ids.clone()));
         }
-        let row = state.all().holder(self.id);
-        if row.is_none_or(|it| is_renewal_due(it.expires, it.holder.version, keys.version, now)) {
+        let confirmed =
+            state.all().holder(self.id).map(|it| it.holder.version).zip(self.confirmed_at);
+        if confirmed
+            .is_none_or(|(version, at)| is_renewal_due(at + LIFETIME, version, keys.version, now))
+        {
             return Some(KeyStep::Confirm(keys.version));
         }
         let is_ready = || state.all().lagging_holders(now).next().is_none();

@@ -2,7 +2,7 @@
 //!
 //! Gossip finds the servers. Raft does not depend on it: a message goes to the address that the pool
 //! knows, or else to the one in the Raft configuration. So a cluster keeps its quorum when packets are
-//! blocked or the pool has another key.
+//! blocked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

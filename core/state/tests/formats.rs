@@ -343,6 +343,33 @@ fn history_of_keys(line: &mut impl FnMut(&str, &[u8])) {
     line("forgotten", &cbor::encode(&Reason::Forgotten));
 }
 
+/// The commands and records of the cluster's authority.
+fn trust(line: &mut impl FnMut(&str, &[u8])) {
+    use tribune_state::trust::{Command, Holder, Invitation, Join, Keys, Stage};
+    let digest = tribune_base::secret::Digest([b'd'; 32]);
+    let keys = Keys { version: 1, ids: vec![digest], stage: Stage::Stable, is_secure: true };
+    let invitation = Invitation { digest, is_server: false, node: "*".into(), uses: Some(2) };
+    let holder = Holder { id: NodeId(Uuid(1)), name: "c1".into(), is_server: false, version: 1 };
+    let join = Join { holder: holder.clone(), invitation: Some(digest), attempt: digest };
+    let commands = [
+        ("set cluster keys", Command::SetKeys(keys)),
+        ("rotate cluster key", Command::Rotate),
+        ("revoke join token", Command::Revoke(digest)),
+        ("invite", Command::Invite(invitation.into(), Duration::from_secs(60))),
+        ("confirm cluster keys", Command::Confirm(holder)),
+        ("join", Command::Join(join.into())),
+        ("evict", Command::Evict("c1".into())),
+    ];
+    let mut store = Store::default();
+    for (name, entry) in commands.map(|(name, it)| (name, Entry::from(it))) {
+        line(name, &entry.encode());
+        store.apply(store.index().next(), &entry);
+    }
+    let chunks = store.view().to_chunks();
+    line("snapshot with join tokens", &chunks.concat());
+    assert_eq!(Store::restore(chunks).unwrap().view(), store.view());
+}
+
 /// The commands and records of restores.
 fn restores(line: &mut impl FnMut(&str, &[u8])) {
     use restore::Command::{Abort, Chunk, Commit};
@@ -380,6 +407,7 @@ fn formats_keep_their_bytes() {
     }
     mesh_and_mass_failures(&mut line);
     history_of_keys(&mut line);
+    trust(&mut line);
     restores(&mut line);
     line("atomic", &Entry { atomic: true, ..Vec::new().into() }.encode());
     let refusal = |reason| Err(Refusal { reason, text: "no".into() });

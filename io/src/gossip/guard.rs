@@ -132,6 +132,20 @@ impl Guard {
         Ok(Vec::new())
     }
 
+    /// Returns a proof that a holder of the primary key makes a statement, if this pool has keys. Each proof is
+    /// different.
+    pub(crate) fn prove(&self, statement: &[u8]) -> Option<Bytes> {
+        let keys = self.0.as_ref()?;
+        Some(seal::seal(&keys.keyring.load(), keys.nonce(), &[PROOF, statement].concat(), &[]))
+    }
+
+    /// Whether a holder of a key has made a statement, or this pool requires no key.
+    pub(crate) fn accepts(&self, statement: &[u8], proof: &Bytes) -> bool {
+        self.0.as_ref().filter(|it| it.strictness.incoming).is_none_or(|keys| {
+            seal::open(&keys.keyring.load(), &[PROOF, statement].concat(), proof).is_ok()
+        })
+    }
+
     /// Encrypts an outgoing message, if this pool requires it.
     pub fn seal(&self, kind: Kind, plain: Bytes) -> Bytes {
         match &self.0 {
@@ -203,6 +217,9 @@ impl Keys {
         [&[kind], self.pool.as_bytes()].concat()
     }
 }
+
+/// Distinguishes the associated data of proofs from that of messages.
+const PROOF: &[u8] = b"handshake";
 
 /// Returns the number of messages that this process could not read, because it lacks their key or requires one.
 pub(crate) fn unreadable_count() -> u64 {

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -14,14 +14,16 @@ use tracing::{debug, info, warn};
 use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Peer, Role, RpcError};
 
 use super::duplex::{Duplex, Progress};
 use super::frame;
+use super::handshake::{Policy, Remote, Session};
 use super::pool::{CallResult, Kind, Queued};
-use super::preamble::{HandshakeError, HandshakeRefusal, Preamble};
+use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::{Limits, Rpc};
 use crate::net::Net;
+use crate::tls::Stream;
 
 /// The state of a connection's task.
 #[derive(Debug)]
@@ -36,6 +38,8 @@ pub(super) struct Conn<N> {
     waiting: VecDeque<Queued>,
     /// Requests that were sent and have no response yet.
     pending: BTreeSet<CallId>,
+    /// Whether this connection only waits for the responses to `pending`.
+    is_retired: bool,
     rng: Rng,
 }
 
@@ -46,6 +50,8 @@ enum Ended {
     Done,
     /// There was no frame to send for [`Limits::idle_max`].
     Idle,
+    /// The next frames need a connection with a new handshake.
+    Outdated,
     /// The connection is lost.
     Broken(io::Error),
 }
@@ -61,7 +67,18 @@ impl<N: Net> Conn<N> {
         rng: Rng,
     ) -> Self {
         let (waiting, pending) = (VecDeque::new(), BTreeSet::new());
-        Self { net, rpc, address, channel, queue, results, waiting, pending, rng }
+        Self {
+            net,
+            rpc,
+            address,
+            channel,
+            queue,
+            results,
+            waiting,
+            pending,
+            is_retired: false,
+            rng,
+        }
     }
 
     /// Connects when there is a frame to send, and reconnects after errors. Ends when the connection is
@@ -74,15 +91,20 @@ impl<N: Net> Conn<N> {
                 self.waiting.push_back(first);
             }
             match self.connect().await {
-                Ok((stream, incoming)) => {
+                Ok(Session { stream, incoming, remote }) => {
                     failures = 0;
-                    match self.carry(Duplex::new(stream, incoming)).await {
-                        Ended::Done | Ended::Idle => return,
+                    let (mut duplex, rpc) = (Duplex::new(stream, incoming), self.rpc.clone());
+                    match self.carry(&mut duplex, &remote, rpc.outdated(&remote)).await {
+                        Ended::Done => {
+                            // The agent stops and no longer needs responses.
+                            let _ = duplex.close().await;
+                            return;
+                        }
+                        Ended::Idle => return,
+                        Ended::Outdated => self.retire(duplex, remote),
                         Ended::Broken(error) => {
                             debug!(target: "rpc", peer = %self.address, %error, "connection lost");
-                            for id in std::mem::take(&mut self.pending) {
-                                self.report(id, RpcError::ConnectionLost);
-                            }
+                            self.fail_pending();
                         }
                     }
                 }
@@ -106,21 +128,63 @@ impl<N: Net> Conn<N> {
         let _ = self.results.send((id, Err(error)));
     }
 
-    /// Connects to the peer and exchanges preambles. Returns the stream, and the bytes that arrived after the
-    /// peer's preamble.
-    async fn connect(&self) -> Result<(N::Stream, BytesMut), HandshakeError> {
-        let mut stream = self.dial().await?;
-        let ours = self.rpc.0.own_preamble.for_connection(self.channel == Channel::Wan);
-        let mut incoming = BytesMut::new();
-        let exchange = async {
-            stream.write_all(&ours.encode()).await?;
-            Preamble::read(&mut stream, &mut incoming).await
-        };
-        let theirs =
-            timeout(self.rpc.0.limits.silence_max, exchange).await.map_err(timed_out)??;
-        let version = ours.negotiate(&theirs)?;
-        debug!(target: "rpc", peer = %self.address, server = %theirs.server.0, version, "connected");
-        Ok((stream, incoming))
+    fn fail_pending(&mut self) {
+        for id in std::mem::take(&mut self.pending) {
+            self.report(id, RpcError::ConnectionLost);
+        }
+    }
+
+    /// Leaves a connection to another task, which receives the responses of its pending calls.
+    fn retire(&mut self, mut duplex: Duplex<Stream<N::Stream>>, remote: Remote) {
+        let (no_frames, queue) = mpsc::channel(1);
+        let (to, rng) = ((Arc::clone(&self.address), self.channel), self.rng.clone());
+        let mut retired =
+            Self::new(self.net.clone(), self.rpc.clone(), to, (queue, self.results.clone()), rng);
+        (retired.pending, retired.is_retired) = (std::mem::take(&mut self.pending), true);
+        tokio::spawn(async move {
+            retired.carry(&mut duplex, &remote, sleep(RETIRED_MAX)).await;
+            retired.fail_pending();
+            drop(no_frames);
+        });
+    }
+
+    /// Connects to the peer, with TLS if both sides have it.
+    async fn connect(&self) -> Result<Session<N::Stream>, HandshakeError> {
+        let policy = self.rpc.policy();
+        let settings = &policy.tls.settings;
+        if policy.tls.can_connect() {
+            match self.open(&policy, true).await {
+                // Without `verify_incoming`, client agents need no certificates, but they gossip.
+                Err(HandshakeError::NoCertificate)
+                    if !settings.verify_outgoing
+                        || !settings.verify_incoming && self.channel == Channel::Bulk => {}
+                Err(error @ HandshakeError::Tls(_)) if !settings.verify_outgoing => {
+                    if self.rpc.0.log_throttle.is_due(&format!("TLS of {}", self.address)) {
+                        warn!(target: "rpc", peer = %self.address, "connecting without TLS: {error}");
+                    }
+                }
+                result => return result,
+            }
+        }
+        let mut session = self.open(&policy, false).await?;
+        if settings.verify_outgoing {
+            session.remote.peer.role = Role::Member;
+        }
+        Ok(session)
+    }
+
+    async fn open(
+        &self,
+        policy: &Policy,
+        uses_tls: bool,
+    ) -> Result<Session<N::Stream>, HandshakeError> {
+        let handshake =
+            self.rpc.open(policy, self.dial().await?, uses_tls, self.channel == Channel::Wan);
+        let session =
+            timeout(self.rpc.0.limits.silence_max, handshake).await.map_err(timed_out)??;
+        let server = session.remote.preamble.server.0;
+        debug!(target: "rpc", peer = %self.address, %server, tls = uses_tls, "connected");
+        Ok(session)
     }
 
     /// Resolves the address of the peer, and tries each result.
@@ -137,16 +201,25 @@ impl<N: Net> Conn<N> {
         Err(last)
     }
 
-    /// Carries frames in both directions until the connection ends.
-    async fn carry(&mut self, mut duplex: Duplex<N::Stream>) -> Ended {
+    /// Carries frames in both directions until the connection ends or is `outdated`.
+    async fn carry(
+        &mut self,
+        duplex: &mut Duplex<Stream<N::Stream>>,
+        remote: &Remote,
+        outdated: impl Future<Output = ()>,
+    ) -> Ended {
+        let mut outdated = pin!(outdated);
         let limits = self.rpc.0.limits;
         // The time when the last frame was sent, and the time of the first frame since the peer's last bytes.
         let (mut sent_at, mut silent_since) = (Instant::now(), None);
         loop {
-            if let Err(error) = self.receive(&mut duplex.incoming) {
+            if let Err(error) = self.receive(&mut duplex.incoming, remote) {
                 return Ended::Broken(error);
             }
-            if self.fill(&mut duplex.outgoing) {
+            if self.is_retired && self.pending.is_empty() && duplex.outgoing.is_empty() {
+                return Ended::Idle;
+            }
+            if self.fill(&mut duplex.outgoing, &remote.peer) {
                 sent_at = Instant::now();
             } else if !self.pending.is_empty() && sent_at + limits.keepalive_max <= Instant::now() {
                 frame::put(&cbor::encode(&Frame::Keepalive), &mut duplex.outgoing);
@@ -162,6 +235,7 @@ impl<N: Net> Conn<N> {
             };
             tokio::select! {
                 biased;
+                () = &mut outdated => return Ended::Outdated,
                 progress = duplex.progress() => match progress {
                     Ok(Progress::Written) => {}
                     Ok(Progress::Read) => silent_since = None,
@@ -171,11 +245,7 @@ impl<N: Net> Conn<N> {
                     Err(error) => return Ended::Broken(error),
                 },
                 frame = self.queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
-                    let Some(frame) = frame else {
-                        // The agent stops and no longer needs responses.
-                        let _ = duplex.close().await;
-                        return Ended::Done;
-                    };
+                    let Some(frame) = frame else { return Ended::Done };
                     self.waiting.push_back(frame);
                 }
                 () = sleep_until(deadline) => match silent_since {
@@ -188,9 +258,9 @@ impl<N: Net> Conn<N> {
     }
 
     /// Removes all complete frames from `incoming`, and reports the responses.
-    fn receive(&mut self, incoming: &mut BytesMut) -> io::Result<()> {
+    fn receive(&mut self, incoming: &mut BytesMut, remote: &Remote) -> io::Result<()> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        let len_max = self.rpc.0.limits.frame_len_max;
+        let len_max = remote.frame_len_max(&self.rpc.0.limits);
         while let Some(payload) = frame::take(incoming, len_max).map_err(invalid)? {
             match cbor::decode(&payload) {
                 Ok(Frame::Response { id, result }) => {
@@ -210,12 +280,15 @@ impl<N: Net> Conn<N> {
     }
 
     /// Moves waiting frames to `outgoing`, up to a limit. Returns whether there were any.
-    fn fill(&mut self, outgoing: &mut BytesMut) -> bool {
+    fn fill(&mut self, outgoing: &mut BytesMut, peer: &Peer) -> bool {
         let (limits, now) = (self.rpc.0.limits, Instant::now());
         let mut filled = false;
         while outgoing.is_empty() || outgoing.len() < limits.write_len_max {
             let next = self.waiting.pop_front().or_else(|| self.queue.try_recv().ok());
             let Some(queued) = next else { break };
+            if !self.may_receive(peer, &queued) {
+                continue;
+            }
             match queued.kind {
                 Kind::Request(id) => _ = self.pending.insert(id),
                 Kind::Cancel(id) => _ = self.pending.remove(&id),
@@ -229,6 +302,24 @@ impl<N: Net> Conn<N> {
             filled = true;
         }
         filled
+    }
+
+    /// Whether the role of the peer permits a frame. If not, its call fails as unsent.
+    fn may_receive(&self, peer: &Peer, queued: &Queued) -> bool {
+        let Some(group) = queued.recipients.as_ref().filter(|it| !peer.is_in(it)) else {
+            return true;
+        };
+        if let Kind::Request(id) = queued.kind {
+            self.report(id, RpcError::Unsent);
+        }
+        self.rpc.counts().misplaced.add(1);
+        if self.rpc.0.log_throttle.is_due(&format!("role of {}", self.address)) {
+            warn!(
+                target: "rpc", peer = %self.address,
+                "a message for {group} was not sent, because the peer is {peer}"
+            );
+        }
+        false
     }
 
     /// Reports all waiting requests as unsent, so that their callers can try another agent.
@@ -261,6 +352,8 @@ impl<N: Net> Conn<N> {
         let base = match error {
             HandshakeError::Io(_) => backoff_min.saturating_mul(1 << failures.min(16)),
             HandshakeError::Magic
+            | HandshakeError::Tls(_)
+            | HandshakeError::NoCertificate
             | HandshakeError::Frame(_)
             | HandshakeError::Malformed(_)
             | HandshakeError::Refused(_) => backoff_max,
@@ -281,6 +374,8 @@ impl<N: Net> Conn<N> {
             }
             HandshakeError::Io(_)
             | HandshakeError::Magic
+            | HandshakeError::Tls(_)
+            | HandshakeError::NoCertificate
             | HandshakeError::Frame(_)
             | HandshakeError::Malformed(_)
             | HandshakeError::Refused(_) => {
@@ -293,3 +388,6 @@ impl<N: Net> Conn<N> {
 fn timed_out(_: Elapsed) -> io::Error {
     io::ErrorKind::TimedOut.into()
 }
+
+/// How long a retired connection waits for responses. Only blocking queries take longer, and they are repeated.
+const RETIRED_MAX: Duration = Duration::from_secs(35);

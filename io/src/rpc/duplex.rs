@@ -5,7 +5,7 @@
 
 use std::future::{Future as _, poll_fn};
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 
 use bytes::BytesMut;
@@ -57,6 +57,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
                     Ok(_) => Ok(Progress::Written),
                     Err(error) => Err(error),
                 });
+            }
+            // TLS keeps bytes that the socket has not taken.
+            if let Poll::Ready(Err(error)) = Pin::new(&mut *stream).poll_flush(cx) {
+                return Poll::Ready(Err(error));
             }
             incoming.reserve(READ_LEN);
             pin!(stream.read_buf(incoming)).poll(cx).map_ok(|len| match len {

@@ -1,6 +1,9 @@
 //! The frames of a connection. A frame has the length of its payload and a checksum.
 
+use std::io;
+
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Why bytes are not a valid frame. The start of the next frame is then unknown, so the caller must close the
 /// connection.
@@ -51,6 +54,33 @@ pub fn take(buffer: &mut BytesMut, len_max: usize) -> Result<Option<Bytes>, Fram
     }
     let payload = buffer.split_to(end).freeze().slice(HEADER_LEN..);
     if crc == checksum(len, &payload) { Ok(Some(payload)) } else { Err(FrameError::Checksum) }
+}
+
+/// Reads one frame. `buffer` has the bytes that were read before, and keeps those after the frame.
+pub(crate) async fn read(
+    stream: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    len_max: usize,
+) -> io::Result<Bytes> {
+    loop {
+        if let Some(payload) = take(buffer, len_max).map_err(io::Error::other)? {
+            return Ok(payload);
+        }
+        if stream.read_buf(buffer).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
+
+/// Sends one frame.
+pub(crate) async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    payload: &[u8],
+) -> io::Result<()> {
+    let mut frame = BytesMut::new();
+    put(payload, &mut frame);
+    stream.write_all(&frame).await?;
+    stream.flush().await
 }
 
 /// Returns the length of the payload of the first frame in `buffer`, if the length has arrived.

@@ -30,6 +30,10 @@
 //! datacenters may differ if both preambles mark the connection as one between datacenters. Such a
 //! connection carries only calls of the WAN channel, and all others are dropped.
 //!
+//! With TLS, all of this is inside it. A dialer that trusts an authority tries TLS first. A peer without a
+//! certificate has to prove that it has the gossip key, if there is one. When the settings change, dialers
+//! replace their connections without losing a call, and listeners close those that they no longer accept.
+//!
 //! # Keepalives
 //!
 //! The listener confirms that bytes arrive: after it has read something, it sends a frame within
@@ -55,6 +59,7 @@ mod budget;
 mod conn;
 mod duplex;
 pub mod frame;
+mod handshake;
 mod log_throttle;
 mod pool;
 pub mod preamble;
@@ -62,12 +67,19 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use tribune_base::id::ClusterId;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
+pub(crate) use crate::gossip::Guard;
+use crate::tls::AgentTls;
+use crate::tls::enroll::Enrollments;
+use handshake::Policy;
 pub(crate) use log_throttle::LogThrottle;
 use preamble::OwnPreamble;
 
@@ -85,6 +97,8 @@ struct Shared {
     limits: Limits,
     counts: Counts,
     log_throttle: LogThrottle,
+    policy: watch::Sender<Policy>,
+    enrollments: OnceLock<Enrollments>,
 }
 
 impl Rpc {
@@ -92,7 +106,32 @@ impl Rpc {
     pub fn new(preamble: Preamble, limits: Limits) -> Self {
         let own_preamble = OwnPreamble::new(preamble);
         let (counts, log_throttle) = (Counts::default(), LogThrottle::default());
-        Self(Arc::new(Shared { own_preamble, limits, counts, log_throttle }))
+        let (policy, enrollments) = Default::default();
+        Self(Arc::new(Shared { own_preamble, limits, counts, log_throttle, policy, enrollments }))
+    }
+
+    /// Changes the settings of TLS, also for existing connections.
+    pub fn set_tls(&self, tls: AgentTls) {
+        self.0.policy.send_modify(|it| it.tls = Arc::new(tls));
+    }
+
+    /// Refuses these agents, and ends their connections.
+    pub fn set_evicted(&self, evicted: BTreeSet<ServerId>) {
+        self.0.policy.send_if_modified(|it| {
+            std::mem::replace(&mut it.evicted, Arc::new(evicted)) != it.evicted
+        });
+    }
+
+    /// Passes requests for certificates to a task. Only the first call has an effect.
+    pub fn set_enrollments(&self, enrollments: Enrollments) {
+        _ = self.0.enrollments.set(enrollments);
+    }
+
+    /// Sets the keys that peers have to prove, and the runtime for TLS handshakes.
+    pub(crate) fn attach(&self, lan: &Guard, wan: Option<&Guard>, edge: Handle) {
+        // A peer must not avoid the proof by claiming to be in another datacenter.
+        let guards = (lan.clone(), wan.unwrap_or(lan).clone());
+        self.0.policy.send_modify(|it| (it.guards, it.edge) = (guards, Some(edge)));
     }
 
     /// Sets the ids that the cluster of this agent has had, the current one last. Handshakes of new
@@ -119,6 +158,8 @@ pub struct Limits {
     pub write_len_max: usize,
     /// The maximum length of a payload.
     pub frame_len_max: usize,
+    /// The maximum length of a payload from a peer that is proven to be a client agent.
+    pub agent_frame_len_max: usize,
     /// The maximum number of bytes in the long frames that are arriving over all connections. One address may
     /// use half of them. A connection that announces more is closed.
     pub arriving_len_max: usize,
@@ -162,6 +203,7 @@ impl Default for Limits {
             queue_bytes_max: 32 << 20,
             write_len_max: 256 << 10,
             frame_len_max: 128 << 20,
+            agent_frame_len_max: 8 << 20,
             arriving_len_max: 256 << 20,
             arrival_max: Duration::from_mins(1),
             age_max: Duration::from_secs(2),

@@ -12,7 +12,7 @@ use tracing::error;
 use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Reply, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Group, Reply, RpcError};
 
 use super::conn::Conn;
 use super::{Limits, Rpc};
@@ -46,6 +46,8 @@ pub(super) struct Queued {
     pub(super) since: Instant,
     pub(super) payload: Bytes,
     pub(super) kind: Kind,
+    /// The agents that may receive the frame. `None`: all.
+    pub(super) recipients: Option<Group<String>>,
     bytes: Arc<AtomicUsize>,
 }
 
@@ -71,7 +73,7 @@ impl<N: Net> Pool<N> {
     /// that cannot be sent is an error. Call this inside a runtime.
     pub fn send(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) {
         let kind = Kind::of(frame);
-        if let Err(error) = self.enqueue(to, channel, frame, kind)
+        if let Err(error) = self.enqueue(to, channel, frame)
             && let Kind::Request(id) = kind
         {
             // This fails only while the agent stops.
@@ -79,13 +81,7 @@ impl<N: Net> Pool<N> {
         }
     }
 
-    fn enqueue(
-        &mut self,
-        to: &Arc<str>,
-        channel: Channel,
-        frame: &Frame,
-        kind: Kind,
-    ) -> Result<(), RpcError> {
+    fn enqueue(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) -> Result<(), RpcError> {
         let rpc = self.rpc.clone();
         let (counts, limits) = (rpc.counts(), &rpc.0.limits);
         let payload = cbor::encode(frame);
@@ -106,7 +102,7 @@ impl<N: Net> Pool<N> {
             counts.dropped_full.add(1);
             return Err(RpcError::Unsent);
         }
-        match queue.frames.try_send(Queued::new(payload, kind, &queue.bytes)) {
+        match queue.frames.try_send(Queued::new(frame, payload, &queue.bytes)) {
             Ok(()) => Ok(()),
             Err(TrySendError::Full(_) | TrySendError::Closed(_)) => {
                 counts.dropped_full.add(1);
@@ -148,9 +144,10 @@ impl Kind {
 }
 
 impl Queued {
-    fn new(payload: Bytes, kind: Kind, bytes: &Arc<AtomicUsize>) -> Self {
+    fn new(frame: &Frame, payload: Bytes, bytes: &Arc<AtomicUsize>) -> Self {
         bytes.fetch_add(payload.len(), Ordering::Relaxed);
-        Self { since: Instant::now(), payload, kind, bytes: Arc::clone(bytes) }
+        let (kind, recipients) = (Kind::of(frame), frame.route().map(|it| it.recipients.owned()));
+        Self { since: Instant::now(), payload, kind, recipients, bytes: Arc::clone(bytes) }
     }
 
     /// Whether this frame has waited for so long that it is useless.

@@ -3,13 +3,15 @@
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use minicbor::{Decode, Encode};
+use rustls::InvalidMessage;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::{ClusterId, ServerId};
 
 use super::frame::{self, FrameError};
+use crate::tls::IdentityError;
 
 /// The first data that an agent sends on a connection.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
@@ -33,6 +35,10 @@ pub struct Preamble {
     #[n(5)]
     #[cbor(default)]
     pub clusters: Vec<ClusterId>,
+    /// Unpredictable bytes, if the agent has a gossip key. If both preambles have them, each is followed by a
+    /// frame that proves the key.
+    #[cbor(n(6), with = "cbor::bytes", has_nil)]
+    pub challenge: Option<Bytes>,
 }
 
 /// The preamble of this agent. Its cluster ids change when the agent creates or joins a cluster.
@@ -92,6 +98,20 @@ pub enum HandshakeRefusal {
         /// The cluster of the peer.
         theirs: ClusterId,
     },
+    /// The certificate of the peer does not fit its preamble.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The peer has neither a certificate nor the gossip key.
+    #[error(
+        "the peer does not have the gossip key: all agents of a pool need the same `encrypt` key"
+    )]
+    GossipKey,
+    /// An operator has evicted the peer.
+    #[error("the peer was evicted")]
+    Evicted,
+    /// One side does not use TLS, and the other requires it.
+    #[error("the connection does not use TLS, which `verify_incoming` of its listener requires")]
+    Plain,
     /// The two releases have no version of the protocol in common.
     #[error(
         "the peer supports versions {} to {} of the protocol, and this agent {} to {}: upgrade the \
@@ -110,7 +130,13 @@ pub enum HandshakeRefusal {
 pub enum HandshakeError {
     /// The connection failed.
     #[error(transparent)]
-    Io(#[from] io::Error),
+    Io(io::Error),
+    /// One side has refused the certificate or the algorithms of the other.
+    #[error("the TLS handshake failed: {0}")]
+    Tls(rustls::Error),
+    /// The listener cannot use TLS.
+    #[error("the peer does not accept TLS: it needs `cert_file` and `key_file`")]
+    NoCertificate,
     /// The peer uses another protocol.
     #[error(
         "the peer does not use the protocol of this agent. Only agents of this cluster may connect \
@@ -129,6 +155,22 @@ pub enum HandshakeError {
     Refused(#[from] HandshakeRefusal),
 }
 
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
+            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+                Self::NoCertificate
+            }
+            Some(error) => Self::Tls(error.clone()),
+            None if error.kind() == io::ErrorKind::UnexpectedEof => Self::Io(io::Error::new(
+                error.kind(),
+                "the peer closed the connection during the handshake",
+            )),
+            None => Self::Io(error),
+        }
+    }
+}
+
 impl Preamble {
     /// Returns the preamble of an agent with the protocol versions of this release.
     pub fn new(server: ServerId, datacenter: &str) -> Self {
@@ -139,6 +181,7 @@ impl Preamble {
             datacenter: datacenter.to_owned(),
             cross_datacenter: false,
             clusters: Vec::new(),
+            challenge: None,
         }
     }
 

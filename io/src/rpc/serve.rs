@@ -2,11 +2,11 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -19,10 +19,12 @@ use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 use super::budget::{Budget, Reserved};
 use super::duplex::{Duplex, Progress, READ_LEN};
 use super::frame::{self, FrameError};
-use super::preamble::{self, HandshakeError, HandshakeRefusal, Preamble};
+use super::handshake::{Accepted, Remote, Session};
+use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::{Limits, Rpc};
 use crate::limit::Connections;
 use crate::net::{self, Listener, Stream};
+use crate::tls::enroll;
 
 /// An event on an accepted connection.
 #[derive(Debug)]
@@ -84,6 +86,8 @@ enum Ended {
     Idle,
     #[error("this agent is stopping")]
     Stopped,
+    #[error("the peer is no longer accepted")]
+    Revoked,
     #[error("the peer does not read")]
     Stuck,
     #[error("too many long messages are arriving")]
@@ -173,7 +177,8 @@ impl Server {
         }
     }
 
-    async fn serve<S: Stream>(&self, stream: S, ip: IpAddr) {
+    /// Serves one connection until it ends.
+    pub async fn serve<S: Stream>(&self, stream: S, ip: IpAddr) {
         let Err(ended) = self.serve_until_end(stream, ip).await else { return };
         match &ended {
             // The dialing agent reports these errors, because it knows the address that it dialed.
@@ -181,9 +186,12 @@ impl Server {
             | Ended::Idle
             | Ended::Stopped
             | Ended::Stuck
+            | Ended::Revoked
             | Ended::Io(_)
             | Ended::Handshake(
-                HandshakeError::Io(_) | HandshakeError::Refused(HandshakeRefusal::SameAgent),
+                HandshakeError::Io(_)
+                | HandshakeError::NoCertificate
+                | HandshakeError::Refused(HandshakeRefusal::SameAgent),
             ) => {
                 debug!(target: "rpc", %ip, "connection ended: {ended}");
             }
@@ -195,7 +203,8 @@ impl Server {
             }
             Ended::Handshake(_) | Ended::Frame(_) => {
                 self.rpc.counts().invalid.add(1);
-                if self.rpc.0.log_throttle.is_due(&format!("from {ip}")) {
+                if self.rpc.0.log_throttle.is_due(&format!("from {ip}: {:.64}", ended.to_string()))
+                {
                     warn!(target: "rpc", %ip, "a connection was closed: {ended}");
                 }
             }
@@ -203,13 +212,18 @@ impl Server {
     }
 
     /// Completes the handshake, and carries frames in both directions until the connection ends.
-    async fn serve_until_end<S: Stream>(&self, mut stream: S, ip: IpAddr) -> Result<(), Ended> {
-        let mut buffer = BytesMut::with_capacity(preamble::LEN_MAX);
-        let handshake = self.handshake(&mut stream, &mut buffer);
-        let peer = timeout(self.rpc.0.limits.handshake_max, handshake).await;
-        let peer = peer.map_err(|_| Ended::Idle)??;
+    async fn serve_until_end<S: Stream>(&self, stream: S, ip: IpAddr) -> Result<(), Ended> {
+        let handshake_max = self.rpc.0.limits.handshake_max;
+        let accepted = timeout(handshake_max, self.rpc.accept(stream)).await;
+        let Session { stream, incoming, remote } = match accepted.map_err(|_| Ended::Idle)?? {
+            Accepted::Calls(session) => session,
+            Accepted::Enrollment(stream) => {
+                let enrollments = self.rpc.0.enrollments.get();
+                return Ok(enroll::serve(stream, ip, enrollments, handshake_max).await?);
+            }
+        };
         let connection = self.last_connection.fetch_add(1, Ordering::Relaxed);
-        let ended = self.carry(Duplex::new(stream, buffer), (ip, &peer, connection)).await;
+        let ended = self.carry(Duplex::new(stream, incoming), (ip, &remote, connection)).await;
         // This fails only while the agent stops.
         let _ = self.received.send(Received::Closed { connection }).await;
         ended
@@ -218,7 +232,7 @@ impl Server {
     async fn carry<S: Stream>(
         &self,
         mut duplex: Duplex<S>,
-        (ip, peer, connection): (IpAddr, &Preamble, u64),
+        (ip, remote, connection): (IpAddr, &Remote, u64),
     ) -> Result<(), Ended> {
         let limits = self.rpc.0.limits;
         let (sender, mut queue) = mpsc::unbounded_channel();
@@ -238,14 +252,15 @@ impl Server {
         };
         let mut arriving = Arriving::default();
         let mut timers = Timers::new(limits);
+        let mut revoked = pin!(self.rpc.revoked(remote));
         loop {
             let before = duplex.incoming.len();
-            let frames = self.decode(&mut duplex.incoming, peer)?;
+            let frames = self.decode(&mut duplex.incoming, remote)?;
             arriving.update(&self.budget, ip, &duplex.incoming, before, limits)?;
             if !frames.is_empty() {
-                let (from, responses) = (peer.server, responses.clone());
-                let received =
-                    Received::Frames { connection, from, peer: Peer::UNPROVEN, frames, responses };
+                let (from, peer, responses) =
+                    (remote.preamble.server, remote.peer.clone(), responses.clone());
+                let received = Received::Frames { connection, from, peer, frames, responses };
                 self.received.send(received).await.map_err(|_| Ended::Stopped)?;
             }
             while duplex.outgoing.len() < limits.write_len_max
@@ -265,6 +280,7 @@ impl Server {
             timers.on_outgoing(duplex.outgoing.is_empty());
             tokio::select! {
                 biased;
+                () = &mut revoked => return Err(Ended::Revoked),
                 progress = duplex.progress() => match progress? {
                     Progress::Written => timers.on_written(),
                     Progress::Read => timers.on_read(),
@@ -278,24 +294,11 @@ impl Server {
         }
     }
 
-    /// Exchanges preambles. The peer gets this agent's preamble even if it is refused, so that it can log the
-    /// reason too.
-    async fn handshake<S: Stream>(
-        &self,
-        stream: &mut S,
-        buffer: &mut BytesMut,
-    ) -> Result<Preamble, HandshakeError> {
-        let theirs = Preamble::read(stream, buffer).await?;
-        let ours = self.rpc.0.own_preamble.for_connection(theirs.cross_datacenter);
-        stream.write_all(&ours.encode()).await?;
-        ours.negotiate(&theirs)?;
-        Ok(theirs)
-    }
-
     /// Removes all complete frames from `buffer`, and decodes them.
-    fn decode(&self, buffer: &mut BytesMut, peer: &Preamble) -> Result<Vec<Frame>, FrameError> {
+    fn decode(&self, buffer: &mut BytesMut, remote: &Remote) -> Result<Vec<Frame>, FrameError> {
+        let (peer, len_max) = (&remote.preamble, remote.frame_len_max(&self.rpc.0.limits));
         let mut frames = Vec::new();
-        while let Some(payload) = frame::take(buffer, self.rpc.0.limits.frame_len_max)? {
+        while let Some(payload) = frame::take(buffer, len_max)? {
             match cbor::decode::<Frame>(&payload) {
                 Ok(Frame::Keepalive) => {}
                 // Connections between datacenters carry only the WAN channel, and no others carry it.

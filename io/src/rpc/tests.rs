@@ -1,5 +1,7 @@
 //! Connections between two agents over the loopback interface.
 
+mod security;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 

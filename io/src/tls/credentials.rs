@@ -7,9 +7,11 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use tribune_base::time::WallTime;
 
+use super::certificate::Certificate;
 use super::verify::{AnyCertificate, TrustedCertificates};
 
 /// The PEM files of a TLS configuration. Without `ca_file` and `ca_path`, the system's authorities are
@@ -55,10 +57,70 @@ pub(super) struct Configs {
 }
 
 /// The agent's own certificate with its chain, and the private key.
-type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+type Identity = (Vec<CertificateDer<'static>>, Arc<PrivateKeyDer<'static>>);
+
+/// Certificates, a key and revocation lists in memory.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Material {
+    pub(super) trusted: Vec<CertificateDer<'static>>,
+    pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) identity: Option<Identity>,
+}
+
+impl Material {
+    /// Parses PEM texts: the trusted authorities, and the agent's chain of certificates with its key. Returns
+    /// `None` if one is malformed.
+    pub fn from_pem(trusted: &str, identity: Option<(&str, &str)>) -> Option<Self> {
+        let parse = |text: &str| {
+            let found =
+                CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+            found.ok().filter(|it| !it.is_empty())
+        };
+        let identity = match identity {
+            Some((chain, key)) => {
+                Some((parse(chain)?, Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?)))
+            }
+            None => None,
+        };
+        Some(Self { trusted: parse(trusted)?, revoked: Vec::new(), identity })
+    }
+
+    /// Adds the authorities of `other`, and its certificate if there is none yet.
+    #[must_use]
+    pub fn or(&self, other: &Self) -> Self {
+        Self {
+            trusted: [&self.trusted[..], &other.trusted].concat(),
+            revoked: [&self.revoked[..], &other.revoked].concat(),
+            identity: self.identity.as_ref().or(other.identity.as_ref()).cloned(),
+        }
+    }
+
+    /// Takes the authorities of `other` only if there are none yet, and likewise its certificate.
+    #[must_use]
+    pub fn or_missing(&self, other: &Self) -> Self {
+        let trusted = if self.trusted.is_empty() { &other.trusted } else { &self.trusted };
+        Self { trusted: trusted.clone(), ..self.or(other) }
+    }
+
+    /// The agent's own certificate.
+    pub fn certificate(&self) -> Option<Certificate> {
+        Certificate::parse(self.identity.as_ref()?.0.first()?)
+    }
+
+    /// When the last of the trusted authorities expires.
+    pub fn authority_expires(&self) -> Option<WallTime> {
+        self.trusted.iter().filter_map(|it| Certificate::parse(it)).map(|it| it.expires).max()
+    }
+}
 
 impl Files {
     pub(super) fn load(&self) -> Result<Configs, FilesError> {
+        let Material { trusted, identity, .. } = self.read()?;
+        let trusted = if trusted.is_empty() { system() } else { trusted };
+        Configs::new(trusted, identity).map_err(FilesError::Mismatch)
+    }
+
+    pub(super) fn read(&self) -> Result<Material, FilesError> {
         let mut paths: Vec<_> = self.ca_file.iter().cloned().collect();
         if let Some(dir) = &self.ca_path {
             let unreadable = |error| FilesError::new(dir, error);
@@ -66,8 +128,9 @@ impl Files {
                 paths.push(entry.map_err(unreadable)?.path());
             }
             paths.retain(|it| !it.is_dir());
+            paths.sort();
         }
-        let mut trusted = if paths.is_empty() { system() } else { Vec::new() };
+        let mut trusted = Vec::new();
         for path in &paths {
             let found = certificates(path)?;
             for it in &found {
@@ -78,18 +141,18 @@ impl Files {
         }
         let identity = match (&self.cert_file, &self.key_file) {
             (Some(cert), Some(key)) => {
-                let read = PrivateKeyDer::from_pem_file(key);
+                let read = PrivateKeyDer::from_pem_file(key).map(Arc::new);
                 Some((certificates(cert)?, read.map_err(|error| FilesError::new(key, error))?))
             }
             (None, None) => None,
             (Some(_), None) | (None, Some(_)) => return Err(FilesError::Unpaired),
         };
-        Configs::new(trusted, identity).map_err(FilesError::Mismatch)
+        Ok(Material { trusted, revoked: Vec::new(), identity })
     }
 }
 
 impl FilesError {
-    fn new(path: &Path, reason: impl std::fmt::Display) -> Self {
+    pub(super) fn new(path: &Path, reason: impl std::fmt::Display) -> Self {
         Self::Unreadable { path: path.to_owned(), reason: reason.to_string() }
     }
 }
@@ -117,7 +180,7 @@ impl Configs {
             None => (verified.with_no_client_auth(), unverified.with_no_client_auth()),
             Some((chain, key)) => (
                 verified.with_client_auth_cert(chain.clone(), key.clone_key())?,
-                unverified.with_client_auth_cert(chain, key)?,
+                unverified.with_client_auth_cert(chain, key.clone_key())?,
             ),
         };
         // A resumed handshake does not verify the certificate again (RFC 8446, section 2.2).

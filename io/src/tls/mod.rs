@@ -1,11 +1,18 @@
-//! Outgoing TCP connections, with or without TLS.
+//! TLS, and all outgoing TCP connections.
 //!
-//! [`Connector`] opens them for health checks, for the HTTP handlers of watches and for the command
-//! line. Connections between agents and to DNS recursors are not encrypted yet. They use the same
-//! [`Stream`], and so do accepted connections.
+//! [`Connector`] opens connections for health checks, for the HTTP handlers of watches and for the command
+//! line. [`AgentTls`] secures those between agents, and [`Https`] those of clients. [`issue`] creates
+//! certificates, and with [`enroll`] agents get them from the cluster's own authority.
 
+mod agents;
+pub mod certificate;
 mod credentials;
 mod dial;
+pub mod enroll;
+mod https;
+pub mod issue;
+mod settings;
+mod trust;
 mod verify;
 
 use std::io::{self, IoSlice};
@@ -16,15 +23,18 @@ use std::task::{Context, Poll};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsConnector, TlsStream};
 use tribune_local::definition::Tls;
 
 use crate::net::Peer;
+pub(crate) use agents::Presented;
+pub use agents::{AgentTls, IdentityError};
 use credentials::Configs;
-pub use credentials::{Files, FilesError};
+pub use credentials::{Files, FilesError, Material};
 pub use dial::ConnectError;
 pub(crate) use dial::{lookup, open, reason};
+pub use https::{Accepting, Https, HttpsListener};
+pub use settings::{Settings, SettingsError, cipher_suite};
 
 /// Opens connections. Trusts the certificate authorities in its [`Files`], or else those of the system.
 /// Cheap to clone.
@@ -37,9 +47,9 @@ pub struct Connector {
 /// A connection.
 #[derive(Debug)]
 #[allow(missing_docs)] // The names explain the variants.
-pub enum Stream {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+pub enum Stream<S = TcpStream> {
+    Plain(S),
+    Tls(Box<TlsStream<S>>),
 }
 
 impl Connector {
@@ -87,7 +97,7 @@ impl Connector {
         let connector = TlsConnector::from(Arc::clone(config));
         let handshake = connector.with_alpn(protocols).connect(name, stream).await;
         let stream = handshake.map_err(|error| ConnectError::Tls(dial::explain(&error, host)))?;
-        Ok((Stream::Tls(Box::new(stream)), peer))
+        Ok((Stream::Tls(Box::new(stream.into())), peer))
     }
 }
 
@@ -95,7 +105,7 @@ impl Connector {
 /// connection.
 static SYSTEM: LazyLock<Arc<Configs>> = LazyLock::new(|| Arc::new(Configs::system()));
 
-impl AsyncRead for Stream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -108,7 +118,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -153,5 +163,7 @@ impl AsyncWrite for Stream {
     }
 }
 
+#[cfg(test)]
+pub(crate) mod handshake_tests;
 #[cfg(test)]
 pub(crate) mod tests;

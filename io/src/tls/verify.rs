@@ -9,13 +9,15 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+use super::settings::PROVIDER;
+use super::trust::verify_signatures;
+
 /// Accepts certificates that a trusted authority has signed, and trusted self-signed certificates.
 #[derive(Debug)]
 pub(super) struct TrustedCertificates {
     trusted: Vec<CertificateDer<'static>>,
     /// `None` if there is no trusted certificate.
     authorities: Option<Arc<WebPkiServerVerifier>>,
-    provider: Arc<CryptoProvider>,
 }
 
 impl TrustedCertificates {
@@ -25,9 +27,8 @@ impl TrustedCertificates {
     ) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let authorities =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-        Self { trusted, authorities: authorities.build().ok(), provider }
+        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+        Self { trusted, authorities: authorities.build().ok() }
     }
 }
 
@@ -57,29 +58,7 @@ impl ServerCertVerifier for TrustedCertificates {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+    verify_signatures!();
 }
 
 /// Whether a certificate was refused only because it belongs to an authority.

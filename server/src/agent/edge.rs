@@ -17,9 +17,11 @@ use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api, Reloads};
 use tribune_io::net::{Net as _, TokioNet};
 use tribune_io::protection::{AuditLog, Protection, RateLimiter};
+use tribune_io::tls::HttpsListener;
 
 use super::reload::LiveSettings;
 use super::{Failed, settings, socket};
+use crate::client::own::OwnListener;
 use crate::config::{Config, Listen, UnixSocket};
 use crate::log;
 
@@ -59,6 +61,7 @@ impl Edge {
         for listen in &config.http_listen {
             listen_http(listen, &config.http.unix_socket, &api, &stop, &mut http).await?;
         }
+        listen_https(config, live, &api, &stop, &mut http).await?;
         let recursion = Some(Arc::new(Recursion::default()));
         let catalog = Arc::new(Catalog::new(agent.clone(), live.dns.clone(), recursion));
         let mut rng = Rng::stream(seed, "edge");
@@ -136,6 +139,27 @@ async fn listen_http(
             tasks.spawn(http::listen(listener, api, stop));
             info!(address = %path.display(), "Started HTTP server");
         }
+    }
+    Ok(())
+}
+
+async fn listen_https(
+    config: &Config,
+    live: &LiveSettings,
+    api: &Arc<Api>,
+    stop: &watch::Receiver<bool>,
+    tasks: &mut JoinSet<()>,
+) -> Result<(), Failed> {
+    for addr in &config.https_listen {
+        let listener = TokioNet.listen(*addr).await;
+        let listener = listener.map_err(|it| cannot_listen("HTTPS", addr, "ports.https", &it))?;
+        let listener =
+            HttpsListener::new(listener, live.credentials.https(), config.tls.https_handshake_max);
+        tasks.spawn(http::listen(listener, Arc::clone(api), stop.clone()));
+        info!(address = %addr, "Started HTTPS server");
+    }
+    if config.http_listen.is_empty() {
+        tasks.spawn(http::listen(OwnListener::new(), Arc::clone(api), stop.clone()));
     }
     Ok(())
 }

@@ -67,6 +67,23 @@ impl Pool {
         std::iter::once(lan).chain(wan).collect()
     }
 
+    /// Returns the addresses that the configuration currently stands for.
+    pub(super) async fn addresses(&self) -> Vec<SocketAddr> {
+        let mut all = Vec::new();
+        for source in self.start.iter().chain(&self.retry) {
+            match addresses(source, self.port).await {
+                Ok(found) => all.extend(found),
+                Err(error) => warn!("{error}"),
+            }
+        }
+        all
+    }
+
+    /// Returns the pause after failure number `tries` of `retry_join`. `None` means to give up.
+    pub(super) fn pause(&self, tries: u32, elapsed: Duration) -> Option<Duration> {
+        self.retry_policy.pause(tries, elapsed).filter(|_| !self.retry.is_empty())
+    }
+
     /// Joins a member that `start_join` names. An error means that the agent must not start.
     pub(super) async fn at_start(&self, agent: &AgentHandle) -> Result<(), Failed> {
         if self.start.is_empty() {

@@ -13,6 +13,7 @@ use tribune_local::Reload;
 
 use super::checks::Checks;
 use super::files::OpenFiles;
+use super::security::Credentials;
 use super::watches::Watches;
 use super::{restore, settings, shown};
 use crate::config::{BuildError, Config, Leave, WatchedFiles};
@@ -28,12 +29,14 @@ pub(super) struct LiveSettings {
     pub(super) dns: Settings,
     pub(super) connections: Connections,
     pub(super) checks: Checks,
+    pub(super) credentials: Credentials,
 }
 
 impl LiveSettings {
-    pub(super) fn new(config: &Config, files: OpenFiles) -> Self {
+    pub(super) fn new(config: &Config, credentials: Credentials, files: OpenFiles) -> Self {
         let per_address_max = config.limits.http_max_conns_per_client;
         Self {
+            credentials,
             dns: Settings::new(settings::dns(config)),
             connections: Connections::new(per_address_max, files.clients_max()),
             checks: Checks::new(config.check_connector.clone()),
@@ -124,6 +127,7 @@ impl Reloader {
             meta: settings::meta(&config),
             discard_check_output: config.check.discard_output,
         };
+        self.live.credentials.configure(&config).map_err(|it| it.to_string())?;
         // The whole configuration has been validated. From here on, only a stopped agent can cause an error.
         let acl = acl::Settings { primary: self.started.acl.primary.clone(), ..config.acl.clone() };
         self.agent.submit(Call::ReloadAcl(acl.into())).await.map_err(|it| it.to_string())?;

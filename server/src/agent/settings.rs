@@ -121,6 +121,10 @@ fn with_overrides(
 /// Returns the limits for RPC connections from other agents.
 pub(super) fn rpc(config: &Config, files: OpenFiles) -> Limits {
     Limits {
+        // A client agent forwards the values and transactions of its clients.
+        agent_frame_len_max: (config.limits.kv_max_value_size.max(config.limits.txn_max_req_len)
+            * 2)
+        .max(Limits::default().agent_frame_len_max),
         connections_max: files.agents_max(),
         handshake_max: config.limits.rpc_handshake_timeout,
         connections_per_address_max: config.limits.rpc_max_conns_per_client,

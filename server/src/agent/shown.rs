@@ -49,6 +49,8 @@ fn addresses(config: &Config) -> Rows {
         ("GRPCPort", port(None)),
         ("HTTPAddrs", config.http_listen.iter().map(listen).collect()),
         ("HTTPPort", port(ports.http)),
+        ("HTTPSAddrs", config.https_listen.iter().map(|it| tcp(it.ip(), it.port())).collect()),
+        ("HTTPSPort", port(config.https_listen.first().map(SocketAddr::port))),
         ("RPCAdvertiseAddr", tcp(config.advertise_addr, ports.server)),
         ("RPCBindAddr", tcp(config.bind_addr, ports.server)),
         ("SerfAdvertiseAddrLAN", tcp(config.advertise_addr, ports.serf_lan)),
@@ -146,6 +148,10 @@ fn reloaded(started: &Config, config: &Config) -> Rows {
         "MetricsPrefix": telemetry.prefix,
     });
     vec![
+        ("VerifyIncomingHTTPS", json!(config.tls.https.verify_incoming)),
+        ("VerifyIncomingRPC", json!(config.tls.rpc.verify_incoming)),
+        ("VerifyOutgoing", json!(config.tls.rpc.verify_outgoing)),
+        ("VerifyServerHostname", json!(config.tls.rpc.verify_server_hostname)),
         ("DNSARecordLimit", json!(dns.a_record_limit)),
         ("DNSAllowStale", json!(dns.allow_stale)),
         ("DNSDisableCompression", json!(dns.disable_compression)),

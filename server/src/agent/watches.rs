@@ -68,7 +68,8 @@ async fn run(mut watcher: Watcher, handler: Handler) {
 
 /// Returns a client for this agent's HTTP API, if it has an HTTP listener.
 pub(super) fn api_client(config: &Config) -> Option<ApiClient> {
-    config.http_listen.first().map(|it| ApiClient::new(endpoint(it)))
+    let own = config.https_listen.first().map(|_| Endpoint::Own);
+    config.http_listen.first().map(endpoint).or(own).map(ApiClient::new)
 }
 
 /// Returns the endpoint at which this machine reaches the listener.

@@ -231,6 +231,11 @@ const FLAGS: &[(&str, &str, &str)] = &[
         "The maximum size of the output that is kept for each health check, in bytes.",
     ),
     ("client", "client_addr", "The address to listen on for HTTP and DNS."),
+    (
+        "cluster-key-file",
+        "cluster_key_file",
+        "A file with the output of `keygen`, for secure servers that start together.",
+    ),
     ("data-dir", "data_dir", "The directory for the agent's state."),
     ("datacenter", "datacenter", "The name of the agent's datacenter."),
     (
@@ -266,6 +271,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
         "start_join",
         "An agent to join at the start. This agent stops if it can join none. Can be repeated.",
     ),
+    ("join-token", "join_token", "The token for joining a secure cluster. Implies -secure."),
     (
         "join-wan",
         "start_join_wan",
@@ -322,6 +328,11 @@ const FLAGS: &[(&str, &str, &str)] = &[
         "retry-max-wan",
         "retry_max_wan",
         "Give up -retry-join-wan after this many intervals. 0 means never.",
+    ),
+    (
+        "secure",
+        "secure",
+        "Turn on TLS, encrypted gossip and access control, with certificates that the cluster issues itself.",
     ),
     ("segment", "segment", "The network segment to join."),
     (

@@ -4,7 +4,7 @@ use clap::Args;
 use tribune_base::json;
 use tribune_io::entropy;
 
-use super::terminal::{Failure, Terminal, describe};
+use super::terminal::{Failure, Terminal};
 
 /// Generate a key for encrypted gossip
 #[derive(Args, Debug)]
@@ -15,11 +15,7 @@ pub(crate) struct Keygen {
 
 impl Keygen {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let draw = || {
-            entropy::draw()
-                .map_err(|error| format!("Error reading random data: {}", describe(&error)))
-        };
-        let key = [draw()?.to_be_bytes(), draw()?.to_be_bytes()].concat();
+        let key = entropy::secret::<32>();
         terminal.line(json::base64(&key));
         Ok(())
     }

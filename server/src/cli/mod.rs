@@ -3,6 +3,7 @@
 mod acl;
 mod action;
 mod agent;
+mod authority;
 mod catalog;
 mod client;
 mod config;
@@ -33,6 +34,7 @@ mod snapshot;
 mod table;
 mod target;
 mod terminal;
+mod tls;
 mod unknown;
 mod validate;
 mod version;
@@ -65,12 +67,17 @@ enum Command {
     /// List datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Catalog),
+    /// Replace the key behind the certificates and secrets of the cluster
+    #[command(subcommand)]
+    ClusterKey(authority::ClusterKey),
     /// Write, read, list and delete configuration entries
     #[command(subcommand)]
     Config(config::Config),
     Debug(debug::Capture),
     Elect(elect::Elect),
     Event(event::Event),
+    /// End the connections of a node, and its right to a certificate
+    Evict(authority::Named),
     Exec(exec::Exec),
     ForceLeave(force_leave::ForceLeave),
     Info(info::Info),
@@ -78,6 +85,9 @@ enum Command {
     #[command(subcommand)]
     Intention(intention::Intention),
     Join(join::Join),
+    /// Create, list and delete the tokens for joining a secure cluster
+    #[command(subcommand)]
+    JoinToken(authority::JoinToken),
     Keygen(keygen::Keygen),
     Keyring(keyring::Keyring),
     /// Read, write, export and import keys
@@ -101,6 +111,9 @@ enum Command {
     /// Save, restore and inspect backups of the servers' state
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
+    /// Create a certificate authority and certificates
+    #[command(subcommand)]
+    Tls(tls::Tls),
     Validate(validate::Validate),
     Version(version::Version),
     Watch(watch::Watch),
@@ -166,15 +179,18 @@ impl Command {
             Self::Acl(command) => command.run(terminal),
             Self::Agent(command) => return command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
+            Self::ClusterKey(command) => command.run(terminal),
             Self::Config(command) => command.run(terminal),
             Self::Debug(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
             Self::Event(command) => command.run(terminal),
+            Self::Evict(command) => command.evict(terminal),
             Self::Exec(command) => command.run(terminal),
             Self::ForceLeave(command) => command.run(terminal),
             Self::Info(command) => command.run(terminal),
             Self::Intention(command) => command.run(terminal),
             Self::Join(command) => command.run(terminal),
+            Self::JoinToken(command) => command.run(terminal),
             Self::Keygen(command) => command.run(terminal),
             Self::Keyring(command) => command.run(terminal),
             Self::Kv(command) => command.run(terminal),
@@ -190,6 +206,7 @@ impl Command {
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
             Self::Snapshot(command) => command.run(terminal),
+            Self::Tls(command) => command.run(terminal),
             Self::Validate(command) => command.run(terminal),
             Self::Version(command) => command.run(terminal),
             Self::Watch(command) => command.run(terminal),

@@ -17,6 +17,11 @@ pub(crate) fn columns(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     lines.join("\n")
 }
 
+/// Formats `rows` in columns below their titles.
+pub(crate) fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    columns([titles.iter().map(|it| (*it).to_owned()).collect()].into_iter().chain(rows))
+}
+
 /// Formats names and values in two columns, `gap` spaces apart.
 pub(crate) fn pairs(rows: &[(&str, String)], gap: usize) -> String {
     let width = rows.iter().map(|it| it.0.chars().count()).max().unwrap_or(0) + gap;

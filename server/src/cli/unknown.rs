@@ -34,7 +34,6 @@ const UNAVAILABLE: &[&str] = &[
     "tribune resource",
     "tribune services exported-services",
     "tribune services imported-services",
-    "tribune tls",
     "tribune troubleshoot",
 ];
 

@@ -20,6 +20,7 @@ pub(crate) struct Addresses {
     pub(crate) ports: Ports,
     pub(crate) dns: Vec<SocketAddr>,
     pub(crate) http: Vec<Listen>,
+    pub(crate) https: Vec<SocketAddr>,
 }
 
 impl Addresses {
@@ -46,10 +47,12 @@ impl Addresses {
             clients if clients.is_empty() => vec![Ipv4Addr::LOCALHOST.into()],
             clients => clients,
         };
-        let dns = dns(checker, &clients, ports.dns);
+        let dns = sockets(checker, ("DNS", "addresses.dns"), &clients, ports.dns);
+        let https_port = port(checker, "ports.https", 0);
+        let https = sockets(checker, ("HTTPS", "addresses.https"), &clients, https_port);
         let http = http(checker, &clients, ports.http);
         let addresses =
-            Self { bind, advertise, advertise_wan, serf_lan, serf_wan, ports, dns, http };
+            Self { bind, advertise, advertise_wan, serf_lan, serf_wan, ports, dns, http, https };
         addresses.check_distinct(checker);
         addresses
     }
@@ -60,11 +63,12 @@ impl Addresses {
         let tcp = |ip, port| Listen::Tcp(SocketAddr::new(ip, port));
         let dns = self.dns.iter().map(|it| ("DNS", "ports.dns", Listen::Tcp(*it)));
         let http = self.http.iter().map(|it| ("HTTP", "ports.http", it.clone()));
+        let https = self.https.iter().map(|it| ("HTTPS", "ports.https", Listen::Tcp(*it)));
         let rpc = [("Server RPC", "ports.server", tcp(self.bind, self.ports.server))];
         let lan = [("Serf LAN", "ports.serf_lan", tcp(self.serf_lan, self.ports.serf_lan))];
         let wan =
             self.ports.serf_wan.map(|it| ("Serf WAN", "ports.serf_wan", tcp(self.serf_wan, it)));
-        for (name, path, listen) in dns.chain(http).chain(rpc).chain(lan).chain(wan) {
+        for (name, path, listen) in dns.chain(http).chain(https).chain(rpc).chain(lan).chain(wan) {
             if let Some((other, ..)) = taken.iter().find(|it| it.2 == listen) {
                 let address = match &listen {
                     Listen::Tcp(address) => address.to_string(),
@@ -111,14 +115,20 @@ fn port(checker: &mut Checker<'_>, path: &str, default: u16) -> Option<u16> {
     }
 }
 
-fn dns(checker: &mut Checker<'_>, clients: &[IpAddr], port: Option<u16>) -> Vec<SocketAddr> {
+/// Returns the addresses of the listener `name`: those at `path`, or else those for all `clients`.
+fn sockets(
+    checker: &mut Checker<'_>,
+    (name, path): (&str, &str),
+    clients: &[IpAddr],
+    port: Option<u16>,
+) -> Vec<SocketAddr> {
     let mut addresses = clients.to_vec();
-    if let Some(words) = words(checker, "addresses.dns") {
+    if let Some(words) = words(checker, path) {
         if words.iter().any(|it| it.starts_with(UNIX)) {
-            checker.report("addresses.dns", "DNS address cannot be a unix socket");
+            checker.report(path, format!("{name} address cannot be a unix socket"));
         }
         let ips = words.into_iter().filter(|it| !it.starts_with(UNIX)).collect();
-        addresses = parse(checker, "addresses.dns", ips);
+        addresses = parse(checker, path, ips);
     }
     let Some(port) = port else { return Vec::new() };
     addresses.into_iter().map(|it| SocketAddr::new(it, port)).collect()
@@ -126,6 +136,10 @@ fn dns(checker: &mut Checker<'_>, clients: &[IpAddr], port: Option<u16>) -> Vec<
 
 fn http(checker: &mut Checker<'_>, clients: &[IpAddr], port: Option<u16>) -> Vec<Listen> {
     let mut addresses = clients.to_vec();
+    // Tokens must not cross the network in plain text.
+    if checker.flag("secure", false) && !clients.iter().all(IpAddr::is_loopback) {
+        addresses = vec![Ipv4Addr::LOCALHOST.into()];
+    }
     let mut sockets = Vec::new();
     if let Some(words) = words(checker, "addresses.http") {
         let (unix, ips): (Vec<_>, _) = words.into_iter().partition(|it| it.starts_with(UNIX));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tribune_api::agent::LogLevel;
 use tribune_base::id::NodeId;
 use tribune_io::gossip::Key;
-use tribune_io::tls::{Connector, Files};
+use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
 
 use super::address::Addresses;
@@ -15,6 +15,7 @@ use super::host::Host;
 use super::merge::Settings;
 use super::runtime::{Check, Config, Encrypt, Leave, Log, Unsupported};
 use super::source::Problem;
+use super::tls;
 
 /// Validates settings and collects the problems.
 #[derive(Debug)]
@@ -27,9 +28,11 @@ pub(crate) struct Checker<'a> {
 
 /// Returns the configuration, or all problems in it.
 pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Config, Vec<Problem>> {
+    let settings = &tls::with_secure_defaults(settings);
     let mut checker = Checker { settings, host, problems: Vec::new(), warnings: Vec::new() };
     let mut config = checker.config(dev);
     checker.try_definitions(&config);
+    checker.check_tls(&config);
     config.warnings = checker.warnings;
     if checker.problems.is_empty() { Ok(config) } else { Err(checker.problems) }
 }
@@ -85,7 +88,7 @@ impl Checker<'_> {
         let primary = self.datacenter("primary_datacenter");
         let primary = primary.or_else(|| self.datacenter("acl_datacenter"));
         let addresses = Addresses::read(self);
-        let watches = self.watches(!addresses.http.is_empty());
+        let watches = self.watches(!addresses.http.is_empty() || !addresses.https.is_empty());
         self.check_unguarded();
         Config {
             dev,
@@ -112,6 +115,8 @@ impl Checker<'_> {
             ports: addresses.ports,
             dns_listen: addresses.dns,
             http_listen: addresses.http,
+            https_listen: addresses.https,
+            tls: self.tls(server),
             join: self.join(),
             leave: Leave {
                 on_terminate: self.flag("leave_on_terminate", !server),
@@ -273,7 +278,11 @@ impl Checker<'_> {
         } else if 0 < expect {
             self.warn(format!("bootstrap_expect > 0: expecting {expect} servers"));
         }
-        if dev || bootstrap { 1 } else { u32::try_from(expect).unwrap_or(u32::MAX) }
+        if dev || bootstrap || self.founds_secure_cluster() {
+            1
+        } else {
+            u32::try_from(expect).unwrap_or(u32::MAX)
+        }
     }
 
     fn log(&mut self) -> Log {
@@ -317,18 +326,7 @@ impl Checker<'_> {
         if !self.flag("enable_agent_tls_for_checks", false) {
             return Connector::default();
         }
-        let file = |key: &str| {
-            let groups = ["tls.internal_rpc.", "tls.defaults.", ""];
-            let paths = groups.map(|group| format!("{group}{key}"));
-            paths.iter().find_map(|it| self.settings.some_text(it)).map(PathBuf::from)
-        };
-        let files = Files {
-            ca_file: file("ca_file"),
-            ca_path: file("ca_path"),
-            cert_file: file("cert_file"),
-            key_file: file("key_file"),
-        };
-        Connector::new(&files).unwrap_or_else(|error| {
+        Connector::new(&self.tls_files("internal_rpc")).unwrap_or_else(|error| {
             self.report("enable_agent_tls_for_checks", error.to_string());
             Connector::default()
         })

@@ -68,6 +68,17 @@ impl Settings {
         }
     }
 
+    /// Sets a key unless a source has set it.
+    pub(crate) fn imply(&mut self, origin: &str, path: &'static str, setting: Setting) {
+        let origin = origin.to_owned();
+        self.by_path.entry(path).or_insert(Merged { origin, replaced: Vec::new(), setting });
+    }
+
+    /// Whether a source has set `path`.
+    pub(crate) fn is_set(&self, path: &str) -> bool {
+        self.setting(path).is_some()
+    }
+
     /// Returns the last source that has set `path`.
     pub(crate) fn origin(&self, path: &str) -> &str {
         self.by_path.get(path).map_or(DEFAULTS, |it| it.origin.as_str())
@@ -134,11 +145,8 @@ impl Settings {
 
     /// Returns the unsupported keys whose values request something.
     pub(crate) fn unsupported(&self) -> Vec<Unsupported> {
-        // Of all features, only health checks use the agent's certificates so far.
-        let checks = self.flag("enable_agent_tls_for_checks") == Some(true);
-        let used = |path: &str| checks && CERTIFICATES.iter().any(|it| path.ends_with(it));
         let single = self.by_path.iter();
-        let single = single.filter(|(path, it)| !is_off(&it.setting) && !used(path));
+        let single = single.filter(|(_, it)| !is_off(&it.setting));
         let single = single.map(|(path, it)| (*path, &it.origin));
         let blocks = self.definitions.iter();
         let blocks = blocks.flat_map(|(path, all)| all.iter().map(|it| (*path, &it.origin)));
@@ -194,9 +202,6 @@ impl Settings {
         self.by_path.get(path).map(|it| &it.setting)
     }
 }
-
-/// The endings of keys that name certificates.
-const CERTIFICATES: [&str; 4] = ["ca_file", "ca_path", "cert_file", "key_file"];
 
 /// Returns the setting that results if a source sets `after` and an earlier one `before`.
 fn merge_settings(before: Setting, after: Setting) -> Setting {

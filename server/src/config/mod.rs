@@ -29,6 +29,7 @@ mod schema;
 mod section;
 mod source;
 mod telemetry;
+mod tls;
 
 pub use catalog::Catalog;
 pub(crate) use effect::KeyUse;
@@ -41,3 +42,5 @@ pub use runtime::{
 pub(crate) use source::WatchedFiles;
 pub use source::{BuildError, Problem, Sources};
 pub use telemetry::MetricsSink;
+pub use tls::{Issuance, Tls};
+pub(crate) use tls::{MANAGEMENT_TOKEN, SECURE_MARK};

@@ -20,6 +20,7 @@ use tribune_local::ScriptChecks;
 use tribune_state::kv_history::Rule;
 
 use super::schema::Setting;
+use super::tls::Tls;
 use super::{KeyUse, MetricsSink, WatchedFiles};
 
 /// A valid configuration. [`Sources::build`](super::Sources::build) is the only way to create one.
@@ -71,6 +72,10 @@ pub struct Config {
     pub dns_listen: Vec<SocketAddr>,
     /// The listen addresses for HTTP. Empty if it is off.
     pub http_listen: Vec<Listen>,
+    /// The listen addresses for HTTPS. Empty if it is off.
+    pub https_listen: Vec<SocketAddr>,
+    /// Certificates, and which connections need them.
+    pub tls: Tls,
 
     /// The members to join, and the pauses between attempts.
     pub join: Join,

@@ -17,6 +17,8 @@ mod pool;
 mod query;
 mod reload;
 mod replication;
+mod secure;
+mod tls;
 mod unguarded;
 mod wan;
 mod watch;

@@ -14,6 +14,7 @@ struct Node {
     keys: Vec<KeyId>,
     version: u64,
     confirmed: u64,
+    confirmed_at: Option<WallTime>,
     expires: WallTime,
     off_until: WallTime,
 }
@@ -41,7 +42,8 @@ impl Cluster {
     }
 
     fn step_server(&mut self, n: usize, leads: bool) {
-        let server = ServerKeys { id: id(n), leads, is_secure: true, stored: &self.nodes[n].keys };
+        let (stored, confirmed_at) = (&self.nodes[n].keys, self.nodes[n].confirmed_at);
+        let server = ServerKeys { id: id(n), leads, is_secure: true, stored, confirmed_at };
         match server.next_step(&self.store.snapshot(), self.now) {
             Some(KeyStep::Adopt(keys)) => {
                 let exists = |key| self.nodes[..SERVERS].iter().any(|it| it.keys.contains(key));
@@ -63,6 +65,7 @@ impl Cluster {
             Some(KeyStep::Commit(keys)) => _ = self.commit(Command::SetKeys(keys)),
             Some(KeyStep::Confirm(version)) => {
                 self.nodes[n].version = version;
+                self.nodes[n].confirmed_at = Some(self.now);
                 self.confirm(n, version);
             }
             None => {}
@@ -127,6 +130,25 @@ fn all_agents_accept_each_other_during_a_year_of_renewals_rotations_and_outages(
     }
     // The first key, and twelve rotations of three stages.
     assert!(cluster.nodes.iter().all(|it| it.version == 37 && it.keys.len() == 1));
+}
+
+#[test]
+fn a_server_whose_clock_is_ahead_of_the_leader_confirms_its_keys_once() {
+    let (now, key) = (WallTime::default(), KeyId::default());
+    let nodes = vec![Node { keys: vec![key], ..Node::default() }];
+    let mut cluster =
+        Cluster { store: Store::default(), now, nodes, sealed_with: key, rng: Rng::stream(1, "") };
+    cluster.step_server(0, true);
+    cluster.step_server(0, true);
+    let later = now + LIFETIME;
+    let server = ServerKeys {
+        id: id(0),
+        leads: false,
+        is_secure: true,
+        stored: &[key],
+        confirmed_at: Some(later),
+    };
+    assert_eq!(server.next_step(cluster.store.view(), later), None);
 }
 
 const SERVERS: usize = 3;

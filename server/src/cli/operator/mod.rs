@@ -4,6 +4,7 @@ mod autopilot;
 mod diagnose;
 mod raft;
 mod settings;
+mod tls;
 
 use clap::Subcommand;
 
@@ -21,19 +22,21 @@ pub(crate) enum Operator {
     /// Show and change the servers of the Raft configuration
     #[command(subcommand)]
     Raft(raft::Raft),
+    Tls(tls::Tls),
 }
 
 impl Operator {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         match self {
             Self::Autopilot(command) => command.run(terminal),
+            Self::Tls(command) => command.run(terminal),
             Self::Diagnose(command) => command.run(terminal),
             Self::Raft(command) => command.run(terminal),
         }
     }
 }
 
-fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<Client, Failure> {
+pub(super) fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<Client, Failure> {
     let client = Client::new(target, terminal);
     Ok(client.map_err(|error| format!("Error initializing client: {error}"))?)
 }

@@ -155,10 +155,6 @@ fn problems_with_addresses_limits_and_definitions_are_reported() {
 fn an_unsupported_protection_is_an_error_unless_allow_unguarded_is_set() {
     let guards = [
         ("auto_config { enabled = true }", "auto_config"),
-        ("verify_incoming = true", "verify_incoming"),
-        ("verify_server_hostname = true", "verify_server_hostname"),
-        ("tls { defaults { verify_outgoing = true } }", "tls.defaults.verify_outgoing"),
-        ("auto_encrypt { tls = true }", "auto_encrypt.tls"),
         ("serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]", "serf_lan_allowed_cidrs"),
     ];
     for (text, key) in guards {

@@ -1,0 +1,241 @@
+//! The protocol with which an agent gets a certificate of the cluster's own authority.
+//!
+//! The agent opens a TLS connection to any TCP port for agents of a server. It checks that the other side is a
+//! server of the expected authority before it sends a secret. Then each side sends one
+//! [frame](crate::rpc::frame): a [`Request`], and a [`Grant`] or the text of a refusal.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use bytes::BytesMut;
+use minicbor::{Decode, Encode};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tribune_acl::ClusterKey;
+use tribune_base::cbor;
+use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::Duration;
+use tribune_state::trust::KeyId;
+
+use super::certificate::Node;
+use super::trust::Trust;
+use super::{Material, Stream, agents, dial};
+use crate::rpc::frame;
+use crate::{entropy, net};
+
+/// A join token, written as `tj1.<authority>.<secret>`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct JoinToken {
+    /// The authority that has signed the certificates of the servers.
+    pub authority: KeyId,
+    /// Proves to the servers that the agent may join.
+    pub secret: Secret,
+}
+
+/// A request for a certificate.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+pub struct Request {
+    /// The node that the certificate should name.
+    #[n(0)]
+    pub node: Node,
+    /// Why the agent may have it.
+    #[n(1)]
+    pub proof: Proof,
+    /// The key of the certificate, in DER format.
+    #[cbor(n(2), with = "minicbor::bytes")]
+    pub public_key: Vec<u8>,
+    /// The version of the cluster keys whose authorities the agent has stored.
+    #[n(3)]
+    pub version: u64,
+    /// The same in all repetitions of the request.
+    #[n(4)]
+    pub attempt: Secret,
+    /// Further DNS names and IP addresses for the certificate, under `auto_encrypt`.
+    #[n(5)]
+    pub names: Vec<String>,
+}
+
+/// Why an agent may have a certificate.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+pub enum Proof {
+    /// It has presented its previous certificate in the handshake.
+    #[n(0)]
+    Certificate,
+    /// The secret of a join token.
+    #[n(1)]
+    JoinToken(#[n(0)] Secret),
+    /// Its ACL token, under `auto_encrypt`.
+    #[n(2)]
+    AclToken(#[n(0)] Option<Secret>),
+}
+
+/// What a server grants to an agent.
+#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
+pub struct Grant {
+    /// The certificate, in PEM format.
+    #[n(0)]
+    pub certificate: String,
+    /// The authorities to trust, in PEM format.
+    #[n(1)]
+    pub authorities: String,
+    /// The version of their keys.
+    #[n(2)]
+    pub version: u64,
+    /// The keys of the LAN pool, the primary one first.
+    #[n(3)]
+    pub lan_keys: Vec<Secret>,
+    /// The keys of the WAN pool, for a server.
+    #[n(4)]
+    pub wan_keys: Vec<Secret>,
+    /// The cluster keys, for a server.
+    #[n(5)]
+    pub cluster_keys: Vec<ClusterKey>,
+}
+
+/// Why an agent has got no certificate.
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq, thiserror::Error)]
+pub enum EnrollError {
+    /// Another attempt or another server may succeed.
+    #[n(0)]
+    #[error("{0}")]
+    Unavailable(#[n(0)] String),
+    /// The cluster has refused the request. The operator has to act.
+    #[n(1)]
+    #[error("{0}")]
+    Refused(#[n(0)] String),
+}
+
+/// A request that a server has received.
+#[derive(Debug)]
+pub struct Enrollment {
+    /// The request.
+    pub request: Request,
+    /// The node in the verified certificate of the agent, which may have expired recently.
+    pub certified: Option<Node>,
+    /// The address of the agent.
+    pub address: IpAddr,
+}
+
+/// The channel to the task that answers requests.
+pub type Enrollments = mpsc::Sender<(Enrollment, oneshot::Sender<Result<Grant, EnrollError>>)>;
+
+impl JoinToken {
+    /// Draws a token for the servers of an authority.
+    pub fn generate(authority: KeyId) -> Self {
+        Self { authority, secret: draw_secret() }
+    }
+
+    /// Parses a token.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (authority, secret) = text.trim().strip_prefix("tj1.")?.split_once('.')?;
+        let is_valid = secret.len() == 32 && secret.bytes().all(|it| it.is_ascii_hexdigit());
+        let authority = Digest::parse(authority).filter(|_| is_valid)?;
+        Some(Self { authority, secret: Secret(secret.to_owned()) })
+    }
+
+    /// The text of the token.
+    pub fn text(&self) -> Secret {
+        Secret(format!("tj1.{}.{}", self.authority, self.secret.0))
+    }
+}
+
+/// Draws 32 hexadecimal digits.
+pub fn draw_secret() -> Secret {
+    Secret(format!("{:032x}", u128::from_be_bytes(entropy::secret())))
+}
+
+impl Request {
+    /// Sends the request to a server whose authority is in `material`, or is `pinned`. The handshake presents the
+    /// certificate in `material`, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// The server cannot be reached, is not trusted, or has refused.
+    pub async fn send(
+        &self,
+        server: SocketAddr,
+        (material, pinned): (&Material, Option<KeyId>),
+        domain: &str,
+    ) -> Result<Grant, EnrollError> {
+        let exchange = async {
+            let mut trust = Trust::new(material, false).map_err(io::Error::other)?;
+            trust.pinned = pinned;
+            let config = trust.client_config(material, PROTOCOL).map_err(io::Error::other)?;
+            let connect = async { agents::connect(config, dial::open(server).await?).await };
+            let mut stream = timeout(CONNECT_MAX, connect).await??;
+            let datacenter = &*self.node.datacenter;
+            let presented = stream.presented()?;
+            if !presented
+                .is_some_and(|it| it.certificate.server_datacenters(domain).contains(&datacenter))
+            {
+                return Err(io::Error::other(format!("it is not a server of {datacenter}")));
+            }
+            frame::write(&mut stream, &cbor::encode(self)).await?;
+            timeout(ANSWER_MAX, read(&mut stream, GRANT_LEN_MAX)).await?
+        };
+        exchange
+            .await
+            .map_err(|it| EnrollError::Unavailable(format!("{server}: {}", dial::reason(&it))))?
+    }
+}
+
+/// Reads the request of an agent within `request_max`, and sends it the answer of `enrollments`.
+pub(crate) async fn serve<S: net::Stream>(
+    mut stream: Stream<S>,
+    address: IpAddr,
+    enrollments: Option<&Enrollments>,
+    request_max: Duration,
+) -> io::Result<()> {
+    let certified = stream.presented()?.and_then(|it| it.certificate.node);
+    let request = timeout(request_max, read(&mut stream, REQUEST_LEN_MAX)).await??;
+    let (reply, result) = oneshot::channel();
+    let answer = async {
+        enrollments?.send((Enrollment { request, certified, address }, reply)).await.ok()?;
+        result.await.ok()
+    };
+    let result = timeout(ANSWER_MAX, answer).await?.unwrap_or_else(|| {
+        Err(EnrollError::Unavailable("the server issues no certificates".to_owned()))
+    });
+    timeout(request_max, frame::write(&mut stream, &cbor::encode(&result))).await?
+}
+
+async fn read<T: for<'a> Decode<'a, ()>>(
+    stream: &mut impl net::Stream,
+    len_max: usize,
+) -> io::Result<T> {
+    let payload = frame::read(stream, &mut BytesMut::new(), len_max).await?;
+    cbor::decode(&payload).map_err(io::Error::other)
+}
+
+/// The name of the protocol inside TLS (RFC 7301).
+pub(super) const PROTOCOL: &[u8] = b"tribune/enroll";
+
+const REQUEST_LEN_MAX: usize = 4 << 10;
+const GRANT_LEN_MAX: usize = 64 << 10;
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// A server may have to wait for a leader.
+const ANSWER_MAX: Duration = Duration::from_secs(15);
+
+/// Agents of different releases use this protocol with each other.
+#[test]
+fn the_bytes_of_requests_and_grants_do_not_change() {
+    let node = Node {
+        datacenter: "dc1".into(),
+        is_server: false,
+        name: "c1".into(),
+        id: Default::default(),
+    };
+    let (proof, attempt) = (Proof::JoinToken(Secret("s".into())), Secret("a".into()));
+    let request =
+        Request { node, proof, public_key: b"k".into(), version: 2, attempt, names: vec![] };
+    let want = [&b"\x86\x84cdc1\xf4bc1P"[..], &[0; 16], b"\x82\x01\x81asAk\x02aa\x80"].concat();
+    assert_eq!(cbor::encode(&request), want);
+    let lan_keys = vec![Secret("l".into())];
+    let grant = Grant { certificate: "c".into(), version: 2, lan_keys, ..Grant::default() };
+    let answers = [Ok(grant), Err(EnrollError::Refused("r".into()))];
+    assert_eq!(
+        cbor::encode(&answers),
+        b"\x82\x82\0\x86ac`\x02\x81al\x80\x80\x82\x01\x82\x01\x81ar"[..]
+    );
+}

@@ -1,0 +1,203 @@
+//! The first start of an agent with the cluster's own authority: it founds a cluster, or joins one.
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+
+use tokio::time::{Instant, sleep};
+use tracing::{error, info, warn};
+use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_base::id::{NodeId, Uuid};
+use tribune_base::secret::Secret;
+use tribune_base::time::Duration;
+use tribune_io::gossip::{Key, Keyring, file};
+use tribune_io::handle::AgentHandle;
+use tribune_io::tls::certificate::Node;
+use tribune_io::tls::enroll::{EnrollError, JoinToken};
+use tribune_io::tls::issue::derive_secret;
+use tribune_io::{clock, entropy};
+use tribune_state::trust::{Command, Invitation};
+
+use super::keys::commit;
+use super::renewal::Applicant;
+use super::store::{self, IDENTITY, JOIN_TOKEN, KEYS, Store};
+use super::{Credentials, DAY, own_node};
+use crate::agent::join::Pool;
+use crate::agent::{ConfigLoader, Failed};
+use crate::config::{Config, Issuance, MANAGEMENT_TOKEN, SECURE_MARK};
+
+/// Puts the keys and certificates into the data directory that the agent needs before it can talk to others.
+/// Returns the configuration, which depends on those files.
+pub(crate) async fn prepare(
+    config: Config,
+    loader: &ConfigLoader,
+    id: NodeId,
+) -> Result<Config, Failed> {
+    let (store, node) = (Store::new(&config), own_node(&config, id));
+    let is_secure = config.tls.issuance == Issuance::Secure;
+    if config.tls.issuance == Issuance::Off || config.server && !is_secure {
+        return Ok(config);
+    }
+    let is_prepared = store.has(if config.server { KEYS } else { IDENTITY });
+    if is_prepared && (store.has(SECURE_MARK) || !is_secure) {
+        if !config.server {
+            resume(&config, &store, node).await?;
+        }
+        return Ok(config);
+    }
+    if config.server && config.tls.join_token.is_none() {
+        found(&config, &store)?;
+    } else {
+        join(&config, &store, node).await?;
+    }
+    if is_secure {
+        store.write(SECURE_MARK, "While this file exists, the agent starts with -secure.\n")?;
+    }
+    loader().map_err(|it| Failed::new("configuration", it))
+}
+
+/// The keys of a server that has none yet. Those of the first leader become the cluster's.
+pub(super) fn first_keys(config: &Config) -> Result<ClusterKeys, Failed> {
+    match &config.tls.cluster_key_file {
+        Some(path) => store::read_keys(path),
+        None => Ok(ClusterKeys([ClusterKey(entropy::secret())].into())),
+    }
+}
+
+/// Derives the secrets of a new cluster from its key, so that servers with the same key agree on them.
+fn found(config: &Config, store: &Store) -> Result<(), Failed> {
+    if !store.has(KEYS) {
+        let is_first = config.bootstrap_expect == 1 && !store.has(SECURE_MARK);
+        if !is_first && config.tls.cluster_key_file.is_none() {
+            let advice = "this server needs the key of its cluster. Start it with -join-token, from \
+                          `join-token create -server`, or give all servers the same -cluster-key-file";
+            return Err(Failed::new("secure", advice));
+        }
+        store.write_keys(&first_keys(config)?)?;
+    }
+    if config.bootstrap_expect == 1 && !store.has(SECURE_MARK) {
+        // The empty file tells the running server to create the token.
+        store.write(JOIN_TOKEN, "")?;
+    }
+    let keys = store.keys()?;
+    for (name, purpose) in
+        [(file::LAN, format!("LAN {}", config.datacenter)), (file::WAN, "WAN".to_owned())]
+    {
+        let derived =
+            Key::new(&derive_secret(&keys.0[0], &purpose)).expect("a key may have 32 bytes");
+        let key = config.encrypt.key.as_ref().unwrap_or(&derived);
+        file::begin(Some(&store.path(name)), Some(key)).map_err(|it| Failed::new("encrypt", it))?;
+    }
+    if config.primary_datacenter != config.datacenter || config.acl.initial_management.is_some() {
+        return Ok(());
+    }
+    let bits = derive_secret(&keys.0[0], &format!("management token {}", config.datacenter));
+    let bits = u128::from_be_bytes(*bits.first_chunk().expect("the secret has 32 bytes"));
+    info!(file = %store.path(MANAGEMENT_TOKEN).display(), "Saved the management token");
+    store.write(MANAGEMENT_TOKEN, &format!("{}\n", Uuid::from_entropy(bits)))
+}
+
+/// Asks the servers for a certificate and the keys until one answers.
+async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
+    let (pool, started) = (Pool::all(config).remove(0), Instant::now());
+    if config.join.retry_join.is_empty() && config.join.start_join.is_empty() {
+        return Err(Failed::new("cannot get a certificate", "name a server with -retry-join"));
+    }
+    let applicant =
+        Applicant::new(config, node, config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?);
+    let mut tries = 0;
+    let (identity, grant) = loop {
+        let error = match applicant.join(&pool.addresses().await).await {
+            Ok(joined) => break joined,
+            Err(error) => error,
+        };
+        tries += 1;
+        match (&error, pool.pause(tries, started.elapsed())) {
+            (EnrollError::Unavailable(_), Some(pause)) => {
+                warn!(retry_in = ?pause, "cannot get a certificate: {error}");
+                sleep(pause).await;
+            }
+            _ => return Err(Failed::new("cannot get a certificate", error)),
+        }
+    };
+    for (name, keys) in [(file::LAN, &grant.lan_keys), (file::WAN, &grant.wan_keys)] {
+        let mut keys = keys.iter().filter_map(|it| Key::parse(&it.0).ok());
+        let Some(mut keyring) = keys.next().map(Keyring::new) else { continue };
+        keys.for_each(|it| keyring.install(it));
+        file::save(&store.path(name), &keyring).map_err(|it| Failed::new("encrypt", it))?;
+    }
+    info!("the cluster has admitted this agent");
+    if config.server {
+        store.write_keys(&ClusterKeys(grant.cluster_keys.into()))
+    } else {
+        store.write_identity(&identity)
+    }
+}
+
+/// Checks the stored certificate of a client agent. Tries to renew an expired one, which `start_join` needs.
+async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
+    let identity = store.identity()?;
+    let certificate = identity.material()?.certificate();
+    let Some(certificate) = certificate.filter(|it| it.node.as_ref() == Some(&node)) else {
+        let advice = "the certificate is for another node name or datacenter. Restore them, or join \
+                      again with an empty data directory";
+        return Err(Failed::new(store.path(IDENTITY).display(), advice));
+    };
+    if certificate.expires <= clock::wall() {
+        let files = config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?;
+        // After a failure, the running agent tries again and logs the reason.
+        if let Ok((renewed, _)) =
+            Applicant::new(config, node, files).renew(&identity, Vec::new()).await
+        {
+            store.write_identity(&renewed)?;
+        }
+    }
+    Ok(())
+}
+
+impl Credentials {
+    /// Creates the first join token of a cluster that this server has founded alone, and prints how to use it.
+    pub(super) async fn invite_first_agents(self, agent: AgentHandle) {
+        let config = &self.config;
+        if !self.store.path(JOIN_TOKEN).metadata().is_ok_and(|it| it.len() == 0) {
+            return;
+        }
+        while !agent.view().snapshot.all().cluster_keys().is_some_and(|it| it.is_secure) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        let token = JoinToken::generate(self.state().authorities.ids[0]);
+        let invitation = Invitation {
+            digest: token.secret.digest(),
+            is_server: false,
+            node: "*".to_owned(),
+            uses: None,
+        };
+        let Secret(token) = token.text();
+        let invited = commit(&agent, Command::Invite(Box::new(invitation), DAY)).await;
+        if let Err(error) = invited
+            .map_err(Failed::from)
+            .and_then(|()| self.store.write(JOIN_TOKEN, &format!("{token}\n")))
+        {
+            return error!("there is no join token yet. Use `join-token create`: {error}");
+        }
+        let mut flags = format!(
+            "-retry-join={}",
+            SocketAddr::new(config.advertise_addr, config.ports.serf_lan)
+        );
+        for (flag, value, default) in
+            [("datacenter", &config.datacenter, "dc1"), ("domain", &config.dns.domain, "consul")]
+        {
+            flags.extend((value != default).then(|| format!(" -{flag}={value}")));
+        }
+        let mut text = format!(
+            "\n==> The cluster is closed. For 24 hours, this command joins another machine:\n\n    \
+             tribune agent -join-token={token} {flags} -data-dir={}\n",
+            self.store.path("").components().as_path().display()
+        );
+        if let Ok(file) = self.store.path(MANAGEMENT_TOKEN).canonicalize() {
+            text += "\n==> To manage the cluster from this machine:\n\n";
+            text += &format!("    export CONSUL_HTTP_TOKEN_FILE={}\n", file.display());
+        }
+        // The token must not be in the log, which clients and debug bundles read.
+        _ = writeln!(std::io::stdout(), "{text}");
+    }
+}

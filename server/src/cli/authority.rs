@@ -1,0 +1,250 @@
+//! `tribune join-token`, `evict` and `cluster-key`: the cluster's own certificate authority.
+
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+use tribune_base::secret::Digest;
+use tribune_io::clock;
+use tribune_io::tls::enroll;
+
+use super::client::{Client, Reply};
+use super::operator::connect;
+use super::table;
+use super::target::Target;
+use super::terminal::{Failure, Terminal, Usage};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum JoinToken {
+    Create(Create),
+    /// List the join tokens that are still valid
+    List(Plain),
+    /// Delete a join token, by the start of its ID or by its text. Nodes that have joined with it stay
+    Delete(Named),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterKey {
+    /// Replace the cluster key and all certificates that depend on it. This deletes all join tokens
+    Rotate(Plain),
+    /// Show how far a rotation is, and the nodes that it waits for
+    Status(Plain),
+}
+
+/// Create a join token, and print it
+#[derive(Args, Debug)]
+pub(crate) struct Create {
+    /// Admit servers instead of client agents. A server has full control of the cluster.
+    #[arg(long)]
+    server: bool,
+    /// How long the token is valid.
+    #[arg(long, default_value = "24h", value_name = "duration")]
+    ttl: String,
+    /// How many nodes may join. 0 means any number.
+    #[arg(long, default_value_t = 0, value_name = "int")]
+    uses: u64,
+    /// The name of the node, or a prefix and *.
+    #[arg(long, default_value = "*", value_name = "pattern")]
+    node: String,
+    #[command(flatten)]
+    plain: Plain,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Plain {
+    #[command(flatten)]
+    target: Target,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Named {
+    #[command(flatten)]
+    target: Target,
+    #[arg(value_name = "name")]
+    args: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Keys {
+    version: u64,
+    stage: String,
+    secure: bool,
+    authorities: Vec<String>,
+    nodes: Vec<Row>,
+}
+
+/// A join token or a node.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Row {
+    #[serde(rename = "ID")]
+    id: String,
+    node: String,
+    role: String,
+    expires: String,
+    uses_left: Option<u64>,
+    version: u64,
+    evicted: bool,
+}
+
+impl JoinToken {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Create(command) => command.run(terminal),
+            Self::List(command) => {
+                let tokens = join_tokens(&command.connect(terminal)?)?.into_iter();
+                let rows =
+                    tokens.filter(|it| !it.has_expired() && it.uses_left != Some(0)).map(|it| {
+                        let uses =
+                            it.uses_left.map_or_else(|| "any".to_owned(), |it| it.to_string());
+                        vec![format!("{:.12}", it.id), it.role, it.node, uses, it.expires]
+                    });
+                terminal.line(table::titled(&["ID", "Role", "Node", "Uses", "Expires"], rows));
+                Ok(())
+            }
+            Self::Delete(command) => command.delete_token(terminal),
+        }
+    }
+}
+
+impl Create {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let client = self.plain.connect(terminal)?;
+        let keys = keys(&client)?;
+        // The servers refuse the token if they have no authority.
+        let authority = keys.authorities.first().and_then(|it| Digest::parse(it));
+        let token = enroll::JoinToken::generate(authority.unwrap_or_default());
+        let (role, uses) = (if self.server { "server" } else { "client" }, self.uses.to_string());
+        let query = [("role", role), ("ttl", &self.ttl), ("uses", &uses), ("node", &self.node)];
+        let created =
+            client.put(&format!("/v1/operator/join-token/{}", token.secret.digest()), &query, "");
+        created
+            .and_then(Reply::ok)
+            .map_err(|error| format!("Error creating join token: {error}"))?;
+        if keys.stage != "stable" && keys.stage != "switching" {
+            terminal.note("The cluster key is being rotated, which will delete this token.");
+        }
+        terminal.line(token.text().0);
+        Ok(())
+    }
+}
+
+impl ClusterKey {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let (Self::Rotate(command) | Self::Status(command)) = self;
+        let client = command.connect(terminal)?;
+        let keys = keys(&client)?;
+        if matches!(self, Self::Status(_)) {
+            keys.print(terminal);
+            return Ok(());
+        }
+        let failed = |error| format!("Error rotating cluster key: {error}");
+        let datacenters =
+            client.get("/v1/catalog/datacenters", &[]).and_then(Reply::json::<Vec<String>>);
+        if keys.secure && 1 < datacenters.map_err(failed)?.len() {
+            return Err(Failure::new(
+                "The key cannot be rotated: other datacenters would not trust the new authority.",
+            ));
+        }
+        client
+            .put("/v1/operator/cluster-key/rotate", &[], "")
+            .and_then(Reply::ok)
+            .map_err(failed)?;
+        terminal.line("The rotation has begun. `tribune cluster-key status` shows its progress.");
+        Ok(())
+    }
+}
+
+impl Keys {
+    fn print(self, terminal: &mut Terminal<'_>) {
+        let pairs = [
+            ("Stage", self.stage),
+            ("Version", self.version.to_string()),
+            ("Authorities", self.authorities.join(" ")),
+        ];
+        let mut nodes = self.nodes;
+        nodes.sort_by(|a, b| a.node.cmp(&b.node));
+        let rows = nodes.into_iter().map(|it| {
+            let state = match it {
+                Row { evicted: true, .. } => "evicted",
+                _ if it.has_expired() => "expired",
+                _ if it.version == self.version => "current",
+                _ => "awaited",
+            };
+            vec![it.node, it.role, state.to_owned(), it.expires]
+        });
+        terminal.line(table::pairs(&pairs, 2) + "\n");
+        terminal.line(table::titled(&["Node", "Role", "State", "Expires"], rows));
+    }
+}
+
+impl Plain {
+    pub(super) fn connect(&self, terminal: &Terminal<'_>) -> Result<Client, Failure> {
+        if !self.args.is_empty() {
+            return Err(Failure::new("This command takes no arguments.").with_usage(Usage::Err));
+        }
+        connect(&self.target, terminal)
+    }
+}
+
+impl Named {
+    pub(crate) fn evict(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let name = self.name("node name")?;
+        let evicted =
+            connect(&self.target, terminal)?.put(&format!("/v1/operator/evict/{name}"), &[], "");
+        evicted.and_then(Reply::ok).map_err(|error| format!("Error evicting node: {error}"))?;
+        terminal.line(format!("Evicted {name}. {AFTER_EVICTION}"));
+        Ok(())
+    }
+
+    fn delete_token(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let (name, client) = (self.name("join token")?, connect(&self.target, terminal)?);
+        let id = enroll::JoinToken::parse(name)
+            .map_or_else(|| name.to_owned(), |it| it.secret.digest().to_string());
+        let mut tokens = join_tokens(&client)?;
+        tokens.retain(|it| it.id.starts_with(&id));
+        let [token] = &tokens[..] else {
+            return Err(format!("Error deleting join token: {} tokens match", tokens.len()).into());
+        };
+        let deleted = client.delete(&format!("/v1/operator/join-token/{}", token.id), &[]);
+        deleted
+            .and_then(Reply::ok)
+            .map_err(|error| format!("Error deleting join token: {error}"))?;
+        terminal.line(format!("Deleted join token {:.12}", token.id));
+        Ok(())
+    }
+
+    fn name(&self, what: &str) -> Result<&str, Failure> {
+        match &self.args[..] {
+            [name] if !name.is_empty() => Ok(name),
+            _ => {
+                Err(Failure::new(format!("A single {what} must be specified."))
+                    .with_usage(Usage::Err))
+            }
+        }
+    }
+}
+
+impl Row {
+    /// The texts of times sort like the times.
+    fn has_expired(&self) -> bool {
+        self.expires <= clock::wall().to_string()
+    }
+}
+
+fn keys(client: &Client) -> Result<Keys, String> {
+    let keys = client.get("/v1/operator/cluster-key", &[]).and_then(Reply::json);
+    keys.map_err(|error| format!("Error reading cluster key: {error}"))
+}
+
+fn join_tokens(client: &Client) -> Result<Vec<Row>, String> {
+    let tokens = client.get("/v1/operator/join-tokens", &[]).and_then(Reply::json);
+    tokens.map_err(|error| format!("Error listing join tokens: {error}"))
+}
+
+const AFTER_EVICTION: &str = "The machine still knows these secrets:
+  * its join token: see `tribune join-token list` and `delete`
+  * the gossip key: replace it with `tribune keyring -install`, `-use` and `-remove`
+  * the ACL tokens that were used on it
+  * if it was a server, the cluster key: replace it with `tribune cluster-key rotate`";

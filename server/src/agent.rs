@@ -405,7 +405,7 @@ fn spawn_tasks(
         tasks.spawn(reload::on_change(files.clone(), reloads));
     }
     if !config.disable_remote_exec {
-        tasks.spawn(remote_exec::serve(watches::api_client(config), config.node_name.clone()));
+        tasks.spawn(remote_exec::serve(watches::api_client(config), agent.clone()));
     }
     tasks
 }

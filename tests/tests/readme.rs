@@ -21,6 +21,11 @@ fn the_commands_for_the_history_of_keys_succeed() {
 }
 
 #[test]
+fn the_commands_for_access_control_succeed() {
+    run("docs/acl.md");
+}
+
+#[test]
 fn the_commands_for_backups_succeed() {
     run("docs/backups.md");
 }

@@ -23,7 +23,7 @@
 //! 3. Add requests to `tests/testdata`. `UPDATE_GOLDEN=1 cargo test -p tribune-api` writes their
 //!    responses. A new file there needs a test in `tests/http/golden.rs`.
 //!
-//! Add the request to the matrix in `core/tests/agent/acl/matrix.rs`, with the permissions that it needs. Rows
+//! Add the request to the matrix in `core/tests/agent/acl/matrix.txt`, with the permissions that it needs. Rows
 //! are filtered for each caller. A query that refuses callers instead says so in `Evaluate::needs`.
 //!
 //! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and

@@ -7,15 +7,17 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use tribune_acl::{Access, ClusterKey, ClusterKeys};
 use tribune_base::cbor;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{Index, NodeId, SessionId, Term, Uuid};
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, LeaderTime, WallTime};
 use tribune_state::kv_history::{self, Keys, Moment, Rule};
 use tribune_state::prepared_query::{self, Failover, PreparedQuery, ServiceQuery, Template};
 use tribune_state::{
     Author, Autopilot, Check, Command, Definition, Deregistration, Entry, Node, Outcome, Reason,
-    Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights,
+    Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights, acl,
     autopilot, catalog, coordinate, history, kv, restore, session, txn,
 };
 
@@ -409,6 +411,7 @@ fn formats_keep_their_bytes() {
     history_of_keys(&mut line);
     trust(&mut line);
     restores(&mut line);
+    access_control(&mut line);
     line("atomic", &Entry { atomic: true, ..Vec::new().into() }.encode());
     let refusal = |reason| Err(Refusal { reason, text: "no".into() });
     let reasons = [Reason::Conflict, Reason::Invalid, Reason::NameReserved].map(refusal);
@@ -431,4 +434,63 @@ fn formats_keep_their_bytes() {
         assert_eq!(got, want);
     }
     assert_eq!(text.len(), golden.len());
+}
+
+fn access_control(line: &mut impl FnMut(&str, &[u8])) {
+    use acl::Command::{
+        Bootstrap, Configure, Copied, Copy, Create, Delete, Expire, Refuse, Reseal, Update,
+    };
+    use acl::{Body, Row};
+    let sealed = ClusterKeys([ClusterKey([1; 32])].into()).seal(b"", Secret("s")).unwrap();
+    let identity =
+        |name: &str| acl::Identity { name: name.into(), datacenters: vec!["dc1".into()] };
+    let grants = acl::Grants {
+        services: vec![identity("s")],
+        nodes: vec![identity("n")],
+        templates: vec![("t".into(), identity("v"))],
+        ..acl::Grants::management()
+    };
+    let secret = acl::StoredSecret { digest: Secret("s").digest(), sealed: Some(sealed.clone()) };
+    let bodies = [
+        Body::Role(grants),
+        Body::Token(acl::Token {
+            secret,
+            is_local: true,
+            expires: Some(WallTime(9)),
+            ..Default::default()
+        }),
+        Body::AuthMethod(acl::AuthMethod {
+            kind: "jwt".into(),
+            config: "{}".into(),
+            ..Default::default()
+        }),
+        Body::BindingRule(acl::BindingRule {
+            selector: "s".into(),
+            bind_name: "n".into(),
+            ..Default::default()
+        }),
+    ];
+    let row = || Box::new(Row::new(Uuid(7), "text", Body::Policy(acl::Policy::default())));
+    let commands = [
+        Configure(acl::Settings {
+            datacenter: "dc1".into(),
+            default: Access::Write,
+            is_enforced: true,
+        }),
+        Bootstrap(row(), Index(0)),
+        Create(row()),
+        Update(row()),
+        Delete(row().key()),
+        Expire,
+        Copy(Vec::new(), bodies.map(|it| Row::new(Uuid(7), "", it)).to_vec()),
+        Copied(Ok(Index(5))),
+        Reseal(vec![(acl::SealedIn::Query(Uuid(7)), sealed.clone(), sealed)]),
+        Refuse("no".into()),
+    ];
+    let (entry, mut store, mut snapshot) =
+        (Entry::from(commands.map(Command::from).to_vec()), Store::default(), Vec::new());
+    line("access control", &entry.encode());
+    store.apply(Index(1), &entry);
+    store.view().save(|chunk| std::io::Write::write_all(&mut snapshot, &chunk)).unwrap();
+    line("snapshot with access control", &snapshot);
 }

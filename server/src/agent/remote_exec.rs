@@ -11,10 +11,12 @@ use serde_json::{Map, Value};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
+use tribune_api::acl::AgentToken;
 use tribune_api::event::REMOTE_EXEC;
 use tribune_base::json;
+use tribune_io::handle::AgentHandle;
 use tribune_io::{entropy, tail};
 
 use crate::client::{ApiClient, RequestError};
@@ -22,10 +24,31 @@ use crate::program::{ProcessGroup, Program};
 use crate::remote_exec::{Announcement, Job};
 use crate::watch::{Plan, Step, Watcher};
 
-/// Runs the jobs that the agent of `node` receives. Dropping the future kills their programs.
-pub(super) async fn serve(api: Option<ApiClient>, node: String) {
+/// Runs the jobs that the agent receives. Their programs are killed when the future is dropped, or when the
+/// agent gets another token.
+pub(super) async fn serve(api: Option<ApiClient>, agent: AgentHandle) {
     let Some(api) = api else { return error!("Remote execution needs an HTTP listener") };
-    warn!("Remote execution is on: each client of the HTTP API can run programs on this node");
+    warn!(
+        "Remote execution is on: each client that may fire the event _rexec can run programs on this node"
+    );
+    let node = agent.view().context.node.clone();
+    let token = || agent.view().context.acl.token(&[AgentToken::Agent]).cloned();
+    loop {
+        let (mut api, used) = (api.clone(), token());
+        api.headers.extend(used.clone().map(|it| ("X-Consul-Token", it.secret.0)));
+        let replaced = async {
+            while token() == used {
+                sleep(TOKEN_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = run_jobs(api, node.clone()) => {}
+            () = replaced => {}
+        }
+    }
+}
+
+async fn run_jobs(api: ApiClient, node: String) {
     let params =
         [("type", "event"), ("name", REMOTE_EXEC)].map(|(name, it)| (name.into(), it.into()));
     let plan = Plan::parse(Map::from_iter(params)).expect("the parameters are valid");
@@ -177,3 +200,4 @@ const PIECE_LEN_MAX: usize = 64 << 10;
 const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
 
 const JOBS_MAX: usize = 64;
+const TOKEN_INTERVAL: Duration = Duration::from_secs(1);

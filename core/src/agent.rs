@@ -4,7 +4,6 @@ mod access;
 
 use std::sync::Arc;
 
-use tribune_api::acl::Mode;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::id::{ClusterId, ServerId};
@@ -89,6 +88,9 @@ impl Agent {
             server: is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed))),
             cx,
         };
+        if this.cx.acl().is_explicit {
+            this.local.on_tokens_changed(&this.cx);
+        }
         this.announce();
         this
     }
@@ -432,6 +434,9 @@ impl Agent {
 
     /// A member of this datacenter has changed.
     fn on_member(&mut self, event: &MemberEvent) {
+        if matches!(event.change, Change::Join | Change::Update) {
+            self.on_member_alive(&event.member);
+        }
         let Self { cx, membership, local, server, .. } = self;
         local.set_member_count(cx.now(), membership.lan().live_count());
         match server {
@@ -590,10 +595,6 @@ fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) 
         }
         return;
     };
-    // A client agent follows its servers, so that an incomplete configuration does not leave it open.
-    if !cx.acl().is_on() && access::announces_acl(member) {
-        cx.acl_mut().mode = Mode::Enforcing;
-    }
     let datacenter = cx.config().datacenter.clone();
     let replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
     replaced.iter().for_each(|it| cx.on_server_failed(*it));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use tribune_api::acl::Mode;
 use tribune_api::agent::{NodeFacts, Stats};
 use tribune_api::plan::Context;
 use tribune_base::coordinate::Coordinate;
@@ -155,6 +156,15 @@ impl Config {
         tags.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
+    /// The value of the tag [`MODE_TAG`].
+    pub(crate) fn acl_tag(&self) -> Option<&'static str> {
+        match self.context.acl.mode {
+            Mode::Off => None,
+            Mode::Permissive => Some(PERMISSIVE),
+            Mode::Enforcing => Some(if self.context.acl.is_closed() { CLOSED } else { "allow" }),
+        }
+    }
+
     /// The member tags that only servers have.
     fn server_tags(&self) -> Vec<(&'static str, String)> {
         let mut tags = vec![
@@ -163,6 +173,7 @@ impl Config {
             ("port", self.server_port.to_string()),
             ("raft_vsn", "3".to_owned()),
         ];
+        tags.extend(self.acl_tag().map(|it| (MODE_TAG, it.to_owned())));
         if let Some(wan) = &self.wan {
             tags.push(("wan_join_port", wan.port.to_string()));
             if wan.address != self.ip() {
@@ -213,3 +224,8 @@ const REPORT_MAX: Duration = Duration::from_secs(3);
 
 /// The newest format of logs, snapshots and messages that this release reads.
 const FORMAT: u32 = 1;
+
+/// The member tag of a server with access control, and two of its values.
+pub(crate) const MODE_TAG: &str = "acl_mode";
+pub(crate) const PERMISSIVE: &str = "permissive";
+pub(crate) const CLOSED: &str = "deny";

@@ -111,6 +111,8 @@ pub enum Event {
         /// The number of such requests since the last event with this text.
         count: u64,
     },
+    /// This agent enforces access control without a setting, because a server does.
+    AclAdopted,
     /// The leader cannot copy the tokens and policies of the primary datacenter, for this reason.
     AclCopyFailed(String),
     /// The disk is full.

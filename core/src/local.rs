@@ -1,7 +1,8 @@
 //! The services and checks of this agent: their persistence, and their synchronisation with the catalog.
 
+use bytes::Bytes;
 use tribune_acl::Caller;
-use tribune_api::acl::{AgentToken, Settings};
+use tribune_api::acl::{AgentToken, Mode, Settings};
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::http::Response;
 use tribune_base::secret::Secret;
@@ -24,6 +25,8 @@ use crate::rpc::{Call, Reply, RpcError, SyncTokens};
 #[derive(Debug)]
 pub(crate) struct LocalSync {
     services: LocalServices,
+    /// Whether the servers are in the permissive mode, in which each comparison shows them all tokens.
+    is_permissive: bool,
 }
 
 /// The registrations in the data directory and in the configuration.
@@ -43,7 +46,7 @@ impl LocalSync {
         let (files, services, checks) = registered;
         let mut local = LocalServices::new(config.agent.clone(), seed, now);
         local.restore(now, files, services, checks);
-        Self { services: local }
+        Self { services: local, is_permissive: config.context.acl.mode == Mode::Permissive }
     }
 
     /// The services and checks, for reading.
@@ -98,6 +101,11 @@ impl LocalSync {
         if cx.pending.waits_for_local_change(now, id, &call, &self.services) {
             return;
         }
+        if let (Some(secret), Some(service)) =
+            (&caller.secret, call.changed_service(&self.services))
+        {
+            self.services.lend_token(service.to_owned(), secret);
+        }
         let facts = facts(cx, &self.services);
         let (response, change) = tribune_api::agent::perform(
             call,
@@ -112,10 +120,21 @@ impl LocalSync {
         }
     }
 
-    /// The agent has other tokens. Returns the change that saves them.
+    /// The agent has other tokens or settings. Returns the change that saves them.
     pub(crate) fn on_tokens_changed(&mut self, cx: &Cx) -> ChangeSeq {
-        let file = || (Settings::TOKENS_FILE.to_owned(), cx.acl().tokens_file().into());
-        self.services.on_tokens_changed(cx.now(), cx.acl().persists_tokens.then(file))
+        let settings = cx.acl();
+        let mut files = vec![(Settings::CLOSED_FILE, settings.is_closed().then(Bytes::new))];
+        files.extend(
+            settings
+                .persists_tokens
+                .then(|| (Settings::TOKENS_FILE, Some(settings.tokens_file().into()))),
+        );
+        self.services.on_tokens_changed(cx.now(), files)
+    }
+
+    /// The servers have begun or ended the permissive mode.
+    pub(crate) const fn set_permissive(&mut self, is_permissive: bool) {
+        self.is_permissive = is_permissive;
     }
 
     /// The tokens with which the agent may make these changes of the catalog.
@@ -196,6 +215,9 @@ impl LocalSync {
         });
         let rows = CatalogRows { node, services: rows.services, checks: rows.checks };
         self.services.catalog_read(cx.now(), id, &rows);
+        if self.is_permissive {
+            self.services.send_all(cx.now());
+        }
         self.settle(cx);
     }
 

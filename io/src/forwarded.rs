@@ -64,9 +64,10 @@ impl ForwardedRequests {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
         *count += 1;
-        // The agent executes changes on this thread. Planning them here too saves two thread switches.
-        // Answers are rendered on other threads, because that takes longer.
-        let changes = forward.request.changes();
+        // The agent executes changes on this thread. Planning writes of keys here saves two thread switches.
+        // Other requests can take long to parse or to render, and would delay heartbeats.
+        let is_cheap = matches!(&forward.request, Request::Http(it) if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000);
+        let changes = is_cheap && forward.request.changes();
         let runtime = if changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {

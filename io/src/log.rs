@@ -64,6 +64,7 @@ pub fn report(event: &Event) {
         Event::Tolerated { text, count } => {
             warn!(target: TARGET, count, "permitted only by acl.mode = \"permissive\": {text}");
         }
+        Event::AclAdopted => warn!(target: TARGET, "access control is on, as on the servers"),
         Event::AclCopyFailed(error) => {
             warn!(target: TARGET, error, "cannot copy tokens and policies from the primary datacenter");
         }

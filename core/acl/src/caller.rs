@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use tribune_base::id::Uuid;
-use tribune_base::secret::Digest;
+use tribune_base::secret::{Digest, Secret};
 
 use crate::permissions::Permissions;
 use crate::rules::{Access, Resource};
@@ -21,6 +21,8 @@ pub struct Caller {
     pub enforced: Option<Permissions>,
     /// The token from which the permissions come. The leader looks it up again before it proposes a write.
     pub token: Option<Digest>,
+    /// Its secret, only for changes that the agent then writes to the catalog.
+    pub secret: Option<Box<Secret>>,
     /// The address of the client, if it is known.
     pub address: Option<IpAddr>,
 }
@@ -32,6 +34,7 @@ impl Caller {
         permissions: Permissions::ALL,
         enforced: None,
         token: None,
+        secret: None,
         address: None,
     };
 
@@ -130,6 +133,24 @@ impl Needs<'_> {
     /// The request needs `access` to the object `name`.
     pub fn one(&mut self, resource: Resource, name: &[u8], access: Access) {
         self.compare(self.granted(resource, name), resource, name, access);
+    }
+
+    /// As [`one`](Self::one), for a name that is in a row and not in the request. A refusal shows it only to a
+    /// caller that may read it.
+    pub fn stored(&mut self, resource: Resource, name: &str, access: Access) {
+        let granted = self.granted(resource, name.as_bytes());
+        self.compare(
+            granted,
+            resource,
+            if granted == Access::Deny { b"<hidden>" } else { name.as_bytes() },
+            access,
+        );
+    }
+
+    /// The request changes a row that does not exist. It needs the permission for at least one name, because
+    /// otherwise any client could fill the log.
+    pub fn write_any(&mut self, resource: Resource) {
+        self.compare(self.permissions.most(resource, b""), resource, b"<hidden>", Access::Write);
     }
 
     /// The request needs `access` to all objects whose names start with `prefix`, whether or not they exist.

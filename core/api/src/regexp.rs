@@ -2,15 +2,66 @@
 
 use regex::{Regex, RegexBuilder};
 
-/// Compiles an expression. The error message is for the client that sent it.
+/// What the expressions of one request have cost, in units of about a millisecond at worst. They are compiled
+/// before the token is checked, so any client could otherwise occupy a thread for seconds.
+#[derive(Debug, Default)]
+pub(crate) struct Cost(usize);
+
+/// Compiles the only expression of a request.
 pub(crate) fn compile(text: &str) -> Result<Regex, String> {
-    RegexBuilder::new(text).size_limit(SIZE_MAX).build().map_err(|error| {
+    compile_within(text, &mut Cost::default())
+}
+
+/// Compiles an expression. The error message is for the client that sent it.
+pub(crate) fn compile_within(text: &str, Cost(spent): &mut Cost) -> Result<Regex, String> {
+    let pattern = with_ascii_classes(text);
+    *spent += cost(&pattern);
+    if COST_MAX < *spent {
+        return Err("expression too large".to_owned());
+    }
+    RegexBuilder::new(&pattern).size_limit(SIZE_MAX).build().map_err(|error| {
         // The library's message marks the position over several lines. The last line has the
         // reason.
         let message = error.to_string();
         let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
         original_message(reason, text).unwrap_or_else(|| reason.to_owned())
     })
+}
+
+/// Limits `\d`, `\s` and `\w` to ASCII, as the original does. With all of Unicode, each takes up to 50 KB.
+fn with_ascii_classes(text: &str) -> String {
+    let (mut pattern, mut chars) = (String::new(), text.chars());
+    while let Some(next) = chars.next() {
+        let escaped = if next == '\\' { chars.next() } else { None };
+        match escaped {
+            Some('d') => pattern.push_str("[0-9]"),
+            Some('D') => pattern.push_str("[^0-9]"),
+            Some('s') => pattern.push_str(r"[\t\n\f\r\ ]"),
+            Some('S') => pattern.push_str(r"[^\t\n\f\r\ ]"),
+            Some('w') => pattern.push_str("[0-9A-Za-z_]"),
+            Some('W') => pattern.push_str("[^0-9A-Za-z_]"),
+            _ => pattern.extend([next].into_iter().chain(escaped)),
+        }
+    }
+    pattern
+}
+
+/// An upper bound of the cost. To ignore case, the library visits each character of each class.
+fn cost(pattern: &str) -> usize {
+    let count = |parts: &[&str]| parts.iter().map(|it| pattern.matches(it).count()).sum::<usize>();
+    let mut flags = pattern.split("(?").skip(1).filter_map(|it| it.split([':', ')', '<']).next());
+    // The flag `x` permits spaces, which hide other flags and negations.
+    let (is_spaced, ignores_case) =
+        (flags.clone().any(|it| it.contains('x')), flags.any(|it| it.contains('i')));
+    let properties = count(&[r"\p", r"\P"]);
+    let is_wide =
+        !pattern.is_ascii() || 0 < properties + count(&["[^", "[:^", r"\x{", r"\u", r"\U"]);
+    let classes = if is_spaced || ignores_case && is_wide {
+        properties + count(&["[", "&&", "--", "~~"])
+    } else {
+        0
+    };
+    1 + pattern.len() / 256 + properties + 8 * classes
 }
 
 /// The original's message for the library's `reason`, as far as it is known.
@@ -69,6 +120,17 @@ fn between(text: &str, open: char, close: char) -> Option<&str> {
 
 /// The memory that a compiled expression may take, in bytes.
 const SIZE_MAX: usize = 256 << 10;
+
+const COST_MAX: usize = 64;
+
+#[test]
+fn expressions_that_take_long_to_compile_are_refused() {
+    assert!(compile(&format!("(?i){}", r"[\x{0}-\x{10ffff}]".repeat(50))).is_err());
+    let mut cost = Cost::default();
+    assert!((0..100).any(|_| compile_within("a", &mut cost).is_err()));
+    let usual = compile(r"(?i)^web\s[^-]+-[\w.]{18}\\d$").unwrap();
+    assert!(usual.is_match(r"WEB a-0123456789.1234567\d"));
+}
 
 #[test]
 fn an_invalid_expression_has_the_error_message_of_the_original() {

@@ -46,8 +46,8 @@ pub struct LocalServices {
 
     files: Files,
     sync: Sync,
-    /// The tokens of removed rows, until the catalog has removed them too.
-    former_tokens: BTreeMap<Key, (String, Origin)>,
+    /// The tokens of removed rows and those that clients have lent, until the catalog has all changes.
+    pending_tokens: BTreeMap<Key, (String, Origin)>,
     outputs: VecDeque<Output>,
 }
 
@@ -76,7 +76,7 @@ impl LocalServices {
             reap_due: now + config.reap_interval,
             files: Files::default(),
             sync: Sync::new(seed, now),
-            former_tokens: BTreeMap::new(),
+            pending_tokens: BTreeMap::new(),
             outputs: VecDeque::new(),
             config,
         };
@@ -289,8 +289,8 @@ impl LocalServices {
             self.refresh_aliases(now);
         }
         self.outputs.extend(self.files.next());
-        if !self.former_tokens.is_empty() && self.sync.has_synced(self.change) {
-            self.former_tokens.clear();
+        if !self.pending_tokens.is_empty() && self.sync.has_synced(self.change) {
+            self.pending_tokens.clear();
         }
         self.start_exchange(now);
         self.check_invariants();

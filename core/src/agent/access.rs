@@ -6,6 +6,8 @@ use tribune_base::time::Duration;
 use tribune_gossip::{Member, Status};
 
 use super::Agent;
+use crate::config::{CLOSED, MODE_TAG, PERMISSIVE};
+use crate::event::Event;
 use crate::pending::{PendingRead, RequestId, ServerRequest};
 
 impl Agent {
@@ -25,26 +27,50 @@ impl Agent {
 
     /// Applies the settings of a new configuration.
     pub(super) fn reload_acl(&mut self, id: RequestId, mut new: Settings) {
-        let old = self.cx.acl().clone();
+        let old = self.cx.acl();
         new.set_tokens.clone_from(&old.set_tokens);
         new.set_tokens.retain(|it, _| old.tokens.get(it) == new.tokens.get(it));
-        let servers_have_acl =
-            || self.members().any(|it| it.status != Status::Left && announces_acl(it));
-        if self.server.is_none() && !new.is_on() && servers_have_acl() {
-            new.mode = Mode::Enforcing;
-        }
-        if new != old {
-            *self.cx.acl_mut() = new;
-            self.local.on_tokens_changed(&self.cx);
-            if let Some(server) = &mut self.server {
-                server.on_acl_settings(&mut self.cx, &mut self.membership, old.mode);
-            }
-        }
+        self.members()
+            .filter(|it| it.status != Status::Left)
+            .for_each(|it| self.follow(it, &mut new));
+        self.set_acl(new);
         self.cx.reply(id, ());
     }
-}
 
-/// Whether a member is a server with access control.
-pub(super) fn announces_acl(member: &Member) -> bool {
-    member.tags.get("acls").is_some_and(|it| &**it == "1")
+    /// A member is alive. An incomplete configuration must not leave this agent open while its servers are not.
+    pub(super) fn on_member_alive(&mut self, member: &Member) {
+        let Some(mode) = member.tags.get(MODE_TAG) else { return };
+        let mut settings = self.cx.acl().clone();
+        self.follow(member, &mut settings);
+        self.set_acl(settings);
+        self.local.set_permissive(&**mode == PERMISSIVE);
+    }
+
+    /// Turns on access control as far as the tags of a server require.
+    fn follow(&self, member: &Member, settings: &mut Settings) {
+        let is_client = self.server.is_none();
+        match member.tags.get(MODE_TAG).map(|it| &**it) {
+            Some(CLOSED) if !settings.is_explicit && (is_client || !settings.is_on()) => {
+                settings.close();
+            }
+            Some(_) if is_client && !settings.is_on() => settings.mode = Mode::Enforcing,
+            _ => {}
+        }
+    }
+
+    fn set_acl(&mut self, new: Settings) {
+        let before = self.cx.acl().mode;
+        if new == *self.cx.acl() {
+            return;
+        }
+        if new.is_closed() && !new.is_explicit && !self.cx.acl().is_closed() {
+            self.cx.event(Event::AclAdopted);
+        }
+        *self.cx.acl_mut() = new;
+        self.local.on_tokens_changed(&self.cx);
+        if let Some(server) = &mut self.server {
+            self.local.set_permissive(self.cx.acl().mode == Mode::Permissive);
+            server.on_acl_settings(&mut self.cx, &mut self.membership, before);
+        }
+    }
 }

@@ -101,6 +101,11 @@ impl<A: Answers> Arrival<'_, A> {
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
         }
+        if plan.grants_access()
+            && let Some(strict) = caller.strict()
+        {
+            caller = strict;
+        }
         if let Some(refusal) = plan.refusal(&caller, state, context) {
             // The agent's own endpoints do not wait for a leader.
             let is_final =
@@ -111,6 +116,9 @@ impl<A: Answers> Arrival<'_, A> {
             return confirm();
         }
         attempt.tolerated = caller.strict().and_then(|it| self.violation(request, &it));
+        if matches!(plan, Plan::Agent(_)) && self.from.is_none() {
+            caller.secret = request.token.map(|it| it.owned().into());
+        }
         if attempt.has_waited {
             stop_waiting(&mut plan);
         }

@@ -33,7 +33,7 @@ pub(super) struct Discovery {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Announced {
     fresh: bool,
-    has_acl: bool,
+    acl: Option<&'static str>,
     leaving: bool,
     cluster: Option<ClusterId>,
 }
@@ -87,7 +87,7 @@ impl Discovery {
         leaving: bool,
     ) {
         let (fresh, cluster) = (consensus.is_fresh(), consensus.cluster());
-        let announced = Announced { fresh, has_acl: cx.acl().is_on(), leaving, cluster };
+        let announced = Announced { fresh, acl: cx.config().acl_tag(), leaving, cluster };
         if announced == self.announced {
             return;
         }

@@ -86,6 +86,9 @@ pub struct Settings {
     /// Whether the token of a prepared query limits what it finds.
     #[n(2)]
     pub is_enforced: bool,
+    /// Whether the global rows are copies from another datacenter.
+    #[n(3)]
+    pub is_secondary: bool,
 }
 
 /// The data of the table besides its rows.

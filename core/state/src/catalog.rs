@@ -34,13 +34,14 @@ pub use self::instance::OwnedInstance;
 pub use self::item::{Row, RowName};
 pub(crate) use self::item::{put, remove};
 pub use self::read::{HealthInstance, Instance, NodeServices};
-pub use self::register::SERF_HEALTH;
+pub use self::register::{SERF_HEALTH, SERVERS_SERVICE};
 pub(crate) use self::restore::Record;
 pub use self::row::{
     Check, Mesh, Name, Node, Service, ServiceAddress, Status, StatusError, Weights, fold,
 };
 use crate::outcome::{Outcome, Reply};
 use crate::table::{self, Snapshot, Tx};
+pub use needs::is_reserved_check;
 
 /// A change of the catalog.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]

@@ -181,6 +181,9 @@ impl table::Table for Table {
             Command::Delete(id) => (*id, None),
         };
         let old = state.prepared_query.rows.get(&id).map(|it| &**it);
+        if old.or(new).is_none() {
+            needs.write_any(Resource::Query);
+        }
         // Otherwise a client without any permission could fill the state.
         if let Some(query) = new.filter(|it| !it.is_named()) {
             needs.read(Resource::Service, &query.service.service);

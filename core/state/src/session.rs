@@ -20,7 +20,7 @@
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use tribune_acl::{Needs, Resource};
+use tribune_acl::{Access, Needs, Resource};
 use tribune_base::bug;
 use tribune_base::cbor;
 use tribune_base::duration;
@@ -170,7 +170,9 @@ impl table::Table for Table {
             Command::Create(session) => needs.write(Resource::Session, &session.node),
             Command::Destroy(id) | Command::Renew(id) => {
                 if let Some(session) = state.session.rows.get(id) {
-                    needs.write(Resource::Session, &session.node);
+                    needs.stored(Resource::Session, &session.node, Access::Write);
+                } else {
+                    needs.write_any(Resource::Session);
                 }
             }
             Command::CountDown(_) | Command::Expire => needs.management(),

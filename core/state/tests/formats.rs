@@ -476,6 +476,7 @@ fn access_control(line: &mut impl FnMut(&str, &[u8])) {
             datacenter: "dc1".into(),
             default: Access::Write,
             is_enforced: true,
+            is_secondary: false,
         }),
         Bootstrap(row(), Index(0)),
         Create(row()),
@@ -487,10 +488,8 @@ fn access_control(line: &mut impl FnMut(&str, &[u8])) {
         Reseal(vec![(acl::SealedIn::Query(Uuid(7)), sealed.clone(), sealed)]),
         Refuse("no".into()),
     ];
-    let (entry, mut store, mut snapshot) =
-        (Entry::from(commands.map(Command::from).to_vec()), Store::default(), Vec::new());
+    let (entry, mut store) = (Entry::from(commands.map(Command::from).to_vec()), Store::default());
     line("access control", &entry.encode());
     store.apply(Index(1), &entry);
-    store.view().save(|chunk| std::io::Write::write_all(&mut snapshot, &chunk)).unwrap();
-    line("snapshot with access control", &snapshot);
+    line("snapshot with access control", &store.view().to_chunks().concat());
 }

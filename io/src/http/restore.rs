@@ -27,6 +27,12 @@ use crate::backup::archive;
 pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) -> Response {
     let request = request.to_owned(&api.agent.view().context.node);
     let upload = Upload { id: api.agent.new_id(), request, api };
+    // This step changes nothing. It keeps a client without permission from occupying a thread and memory.
+    let probe = upload.send(UploadStep::Abort, Bytes::new()).await;
+    if probe.status != 200 {
+        discard(body).await;
+        return probe;
+    }
     let (sender, mut chunks) = mpsc::channel(2);
     let mut body = BodyReader { body, rest: Bytes::new(), runtime: Handle::current() };
     let reading = tokio::task::spawn_blocking(move || {
@@ -41,7 +47,7 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
         count += 1;
     }
     drop(chunks);
-    let Ok((verified, mut body)) = reading.await else { return Error::ShuttingDown.into() };
+    let Ok((verified, body)) = reading.await else { return Error::ShuttingDown.into() };
     if response.status == 200 {
         response = match &verified {
             Ok(_) => upload.send(UploadStep::Commit, Bytes::new()).await,
@@ -54,9 +60,13 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
         _ if count != 0 => _ = upload.send_once(UploadStep::Abort, Bytes::new()).await,
         _ => {}
     }
-    // Many clients do not read the response before they have sent the whole body.
-    _ = timeout(BODY_PAUSE_MAX, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+    discard(body).await;
     response
+}
+
+/// Many clients do not read the response before they have sent the whole body.
+async fn discard(mut body: Incoming) {
+    _ = timeout(BODY_PAUSE_MAX, async { while let Some(Ok(_)) = body.frame().await {} }).await;
 }
 
 struct Upload<'a> {

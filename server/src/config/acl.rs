@@ -34,7 +34,8 @@ impl Checker<'_> {
         let tokens = AgentToken::ALL
             .into_iter()
             .filter_map(|(purpose, names)| Some((purpose, self.token(names)?)));
-        Settings {
+        let mut acl = Settings {
+            is_explicit: is_on || settings.flag("acl.enabled").is_some(),
             mode: if is_on { mode } else { Mode::Off },
             default,
             tokens: tokens.collect(),
@@ -53,7 +54,12 @@ impl Checker<'_> {
             primary,
             initial_management: self.initial_management(),
             reset_file: data_dir.map(|it| it.join("acl-bootstrap-reset")),
+        };
+        if !acl.is_explicit && data_dir.is_some_and(|it| it.join(Settings::CLOSED_FILE).exists()) {
+            self.warn("access control stays on, although acl.enabled is not set. Set it to true or to false");
+            acl.close();
         }
+        acl
     }
 
     fn down_policy(&mut self) -> DownPolicy {

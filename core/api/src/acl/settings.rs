@@ -14,6 +14,8 @@ use tribune_state::acl::{ANONYMOUS, ANONYMOUS_SECRET, Row};
 pub struct Settings {
     /// Whether rules are enforced.
     pub mode: Mode,
+    /// Whether the configuration says if there is access control. Otherwise a server follows the others.
+    pub is_explicit: bool,
     /// The access where there is no rule. The leader's setting applies to the whole datacenter.
     pub default: Access,
     /// What applies while tokens cannot be confirmed.
@@ -113,6 +115,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             mode: Mode::Off,
+            is_explicit: false,
             default: Access::Write,
             down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
@@ -131,6 +134,20 @@ impl Default for Settings {
 impl Settings {
     /// The file in the data directory with [`set_tokens`](Self::set_tokens).
     pub const TOKENS_FILE: &str = "acl-tokens.json";
+
+    /// An empty file in the data directory of an agent that [is closed](Self::is_closed). It keeps the agent
+    /// closed if its configuration is lost.
+    pub const CLOSED_FILE: &str = "acl-closed";
+
+    /// Whether requests are refused unless a rule permits them.
+    pub fn is_closed(&self) -> bool {
+        self.mode == Mode::Enforcing && self.default == Access::Deny
+    }
+
+    /// Refuses requests unless a rule permits them.
+    pub const fn close(&mut self) {
+        (self.mode, self.default) = (Mode::Enforcing, Access::Deny);
+    }
 
     /// Whether there is access control.
     pub fn is_on(&self) -> bool {

@@ -3,21 +3,38 @@
 use tribune_acl::{Access, Needs, Resource};
 use tribune_local::LocalServices;
 use tribune_state::Check;
+use tribune_state::catalog::{SERVERS_SERVICE, is_reserved_check};
 
 use super::{AgentCall, ServiceRead};
 
 impl AgentCall {
+    /// The id of the service whose rows the call changes, or the empty one for checks of the node. Registrations
+    /// of services are not among these calls.
+    pub fn changed_service<'a>(&'a self, local: &'a LocalServices) -> Option<&'a str> {
+        if let Self::DeregisterService { id } | Self::ServiceMaintenance { id, .. } = self {
+            Some(&local.service(id)?.id)
+        } else if let Self::DeregisterCheck { id } | Self::UpdateTtl { id, .. } = self {
+            Some(&local.check(id)?.service_id)
+        } else {
+            matches!(self, Self::Maintenance { .. }).then_some("")
+        }
+    }
+
     /// Lists the permissions for the call at the agent of `node`. Those that depend on its services and checks
     /// are listed only with `local`, which the agent's thread has. Lists need none, because they are filtered.
     pub fn needs(&self, node: &str, local: Option<&LocalServices>, needs: &mut Needs<'_>) {
         let service = |id: &str, access, needs: &mut Needs<'_>| {
             if let Some(service) = local.and_then(|it| it.service(id)) {
-                needs.one(Resource::Service, service.name.as_bytes(), access);
+                needs.stored(Resource::Service, &service.name, access);
+            } else if id == SERVERS_SERVICE {
+                needs.stored(Resource::Service, SERVERS_SERVICE, access);
             }
         };
         let check = |id: &str, needs: &mut Needs<'_>| {
             if let Some((resource, name)) = local.and_then(|it| it.check(id)).map(owner) {
-                needs.write(resource, name);
+                needs.stored(resource, name, Access::Write);
+            } else if local.is_some() && is_reserved_check(id, "") {
+                needs.write(Resource::Node, node);
             }
         };
         match self {

@@ -1,6 +1,7 @@
 //! The records of the zone itself: the start of authority and the name servers.
 
 use tribune_base::rng::Rng;
+use tribune_state::catalog::SERVERS_SERVICE;
 use tribune_state::mesh::Route;
 
 use super::host::{self, Target};
@@ -28,7 +29,7 @@ pub(super) fn record(zone: &Zone<'_>) -> Record {
 /// Some healthy servers as name servers, in random order, and their addresses.
 pub(super) fn name_servers(zone: &Zone<'_>, rng: &mut Rng) -> (Vec<Record>, Vec<Record>) {
     let mut servers =
-        lookup::candidates(zone.snapshot, zone.config, SERVER_SERVICE, Route::Direct, None);
+        lookup::candidates(zone.snapshot, zone.config, SERVERS_SERVICE, Route::Direct, None);
     rng.shuffle(&mut servers);
     servers.truncate(NAME_SERVERS_MAX);
 
@@ -43,9 +44,6 @@ pub(super) fn name_servers(zone: &Zone<'_>, rng: &mut Rng) -> (Vec<Record>, Vec<
     }
     (rows, glue)
 }
-
-/// The service under which every server registers itself.
-const SERVER_SERVICE: &str = "consul";
 
 /// The highest number of name servers. Clients rarely try more than three, and each takes space in
 /// the packet.

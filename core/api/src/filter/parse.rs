@@ -1,14 +1,13 @@
 //! The parser of filters.
 
-use regex::RegexBuilder;
-
 use super::{DEPTH_MAX, Expression, FilterError, TEXT_LEN_MAX, Test};
+use crate::regexp::{Cost, compile_within};
 
 pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
     if TEXT_LEN_MAX < text.len() {
         return Err(FilterError::TooLarge);
     }
-    let mut parser = Parser { text, at: 0, depth: 0 };
+    let mut parser = Parser { text, at: 0, depth: 0, cost: Cost::default() };
     let expression = parser.expression()?;
     parser.skip_space();
     if parser.at < text.len() {
@@ -22,6 +21,7 @@ struct Parser<'a> {
     /// Invariant: at a boundary between characters.
     at: usize,
     depth: usize,
+    cost: Cost,
 }
 
 impl Parser<'_> {
@@ -93,8 +93,7 @@ impl Parser<'_> {
         }
         if self.keyword("matches") {
             let value = self.value()?;
-            let regex = RegexBuilder::new(&value).size_limit(REGEX_SIZE_MAX).build();
-            let regex = regex.map_err(|error| FilterError::Regex(error.to_string()))?;
+            let regex = compile_within(&value, &mut self.cost).map_err(FilterError::Regex)?;
             return Ok(if negated { Test::NotMatches(regex) } else { Test::Matches(regex) });
         }
         if negated {
@@ -269,6 +268,3 @@ fn one_or(mut operands: Vec<Expression>, join: fn(Vec<Expression>) -> Expression
         _ => join(operands),
     }
 }
-
-/// The memory that a compiled regular expression may take, in bytes.
-const REGEX_SIZE_MAX: usize = 1 << 20;

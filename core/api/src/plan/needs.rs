@@ -1,9 +1,10 @@
 //! The permissions that each plan needs. A new kind of plan does not compile without them.
 
 use tribune_acl::{Access, Caller, Needs, Resource};
-use tribune_state::{Refusal, Reply, Snapshot, session};
+use tribune_state::{Command, Refusal, Reply, Snapshot, session};
 
 use super::{Context, Plan, PoolCall, Query, WriteAnswer};
+use crate::agent::AgentCall;
 use crate::error::Error;
 use crate::http::Response;
 use crate::keyring::KeyringOperation;
@@ -49,6 +50,12 @@ impl Plan {
             | Self::Download(_)
             | Self::Operator { .. } => Authority::Server,
         }
+    }
+
+    /// Whether the plan can give its caller access that would outlast the permissive mode.
+    pub fn grants_access(&self) -> bool {
+        matches!(self, Self::Agent(AgentCall::SetToken(..)) | Self::Pool(PoolCall::Keyring(_)))
+            || matches!(self, Self::Write(it) if matches!(it.entry.commands[..], [Command::Trust(_)]))
     }
 
     /// Lists the permissions for the plan. Rows in answers need none, because they are filtered.

@@ -319,6 +319,7 @@ impl LocalServices {
     pub(super) fn put_service(&mut self, mut definition: ServiceDefinition, origin: Origin) {
         let row = service_row(&definition);
         let id = row.id.clone();
+        self.pending_tokens.remove(&Key::Service(id.clone()));
         definition.checks.clear();
         if origin == Origin::Config
             && let Some(old) = self.tables.services.get(&id)

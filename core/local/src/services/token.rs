@@ -26,32 +26,60 @@ impl LocalServices {
             catalog::Command::Deregister(it) => Key::Service(it.service_id.clone()),
         };
         let former =
-            || self.former_tokens.get(&key).map(|(token, origin)| (token.as_str(), *origin));
+            || self.pending_tokens.get(&key).map(|(token, origin)| (token.as_str(), *origin));
         self.token_of(&key).or_else(former).map(|(token, origin)| (Secret(token), origin))
     }
 
-    /// The agent has other tokens, so the catalog may accept rows that it has refused. `file` keeps the tokens
-    /// for the next start.
-    pub fn on_tokens_changed(&mut self, now: Instant, file: Option<(String, Bytes)>) -> ChangeSeq {
+    /// The agent has other tokens, so the catalog may accept rows that it has refused. `files` are written
+    /// or removed for the next start.
+    pub fn on_tokens_changed(
+        &mut self,
+        now: Instant,
+        files: Vec<(&str, Option<Bytes>)>,
+    ) -> ChangeSeq {
         self.change = ChangeSeq(self.change.0 + 1);
-        if let Some((path, bytes)) = file.filter(|_| self.config.persist) {
-            self.files.write(self.change, path, Some(bytes));
+        for (path, bytes) in files.into_iter().filter(|_| self.config.persist) {
+            self.files.write(self.change, path.to_owned(), bytes);
         }
         self.compare_with_server(now);
         self.change
     }
 
+    /// Uses a client's token for the rows of a service, or for the checks of the node, until the catalog has the
+    /// client's change. The token of the registration may have expired.
+    pub fn lend_token(&mut self, service: String, token: &Secret) {
+        self.pending_tokens.insert(Key::Service(service), (token.0.clone(), Origin::Api));
+    }
+
+    /// Sends all rows to the catalog again, so that the servers check their tokens.
+    pub fn send_all(&mut self, now: Instant) {
+        let services = self.tables.services.keys().cloned().map(Key::Service);
+        for key in
+            services.chain(self.tables.check_ids("").cloned().map(Key::Check)).chain([Key::Node])
+        {
+            self.sync.mark(key, self.change);
+        }
+        self.finish(now);
+    }
+
     /// Keeps the token of a row that is about to be removed.
     pub(super) fn keep_token(&mut self, key: Key) {
         if let Some((token, origin)) = self.token_of(&key) {
-            self.former_tokens.insert(key, (token.to_owned(), origin));
+            self.pending_tokens.insert(key, (token.to_owned(), origin));
         }
     }
 
     /// The checks of a service have the token of the service.
     fn token_of(&self, key: &Key) -> Option<(&str, Origin)> {
-        let of_service =
-            |id: &str| self.tables.services.get(id).map(|it| (&*it.definition.token, it.origin));
+        let of_service = |id: &str| {
+            let lent = self
+                .pending_tokens
+                .get(&Key::Service(id.to_owned()))
+                .map(|(token, origin)| (&**token, *origin));
+            lent.or_else(|| {
+                self.tables.services.get(id).map(|it| (&*it.definition.token, it.origin))
+            })
+        };
         match key {
             Key::Node => None,
             Key::Service(id) => of_service(id),

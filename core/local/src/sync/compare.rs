@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribune_base::bug;
-use tribune_state::catalog::SERF_HEALTH;
+use tribune_state::catalog::{SERF_HEALTH, SERVERS_SERVICE};
 use tribune_state::{Check, Node, Service};
 
 use super::Key;
@@ -121,8 +121,5 @@ fn same_map<V: PartialEq>(
     let filled = |it: &&BTreeMap<String, V>| !it.is_empty();
     ours.filter(filled) == theirs.filter(filled)
 }
-
-/// The service that each server registers for itself. The agent does not remove it.
-pub(crate) const SERVERS_SERVICE: &str = "consul";
 /// The check that the leader registers for each node. The agent does not remove it.
 pub(crate) const SERVERS_CHECK: &str = SERF_HEALTH;

@@ -2,7 +2,7 @@
 //! rows of the primary datacenter.
 //!
 //! The copy is one blocking query after the other. A new leader compares all rows, as each leader does once an
-//! hour and after a restore.
+//! hour.
 
 use std::collections::VecDeque;
 
@@ -31,8 +31,8 @@ pub(crate) struct AclDuties {
     after: Index,
     /// When that request is sent. `NEVER`: one is in progress.
     request_at: Instant,
-    /// When all rows were last requested, and the last restore before that.
-    compared: (Instant, Index),
+    /// When all rows were last requested.
+    compared: Instant,
 }
 
 impl AclDuties {
@@ -49,6 +49,7 @@ impl AclDuties {
             datacenter: context.datacenter.clone(),
             default,
             is_enforced: own.mode == Mode::Enforcing,
+            is_secondary: own.primary.is_some(),
         };
         let mut commands = vec![Command::Configure(settings).into()];
         if let Some(initial) = &own.initial_management
@@ -107,11 +108,11 @@ impl AclDuties {
 
     /// Asks the primary datacenter for changes, if that is due. Returns when it is due next.
     fn request(&mut self, leader: &mut LeaderContext<'_>) -> Instant {
-        let (cx, restored_at) = (&mut *leader.cx, leader.replica.view().restored_at());
+        let cx = &mut *leader.cx;
         let Some(primary) = &cx.acl().primary else { return Instant::NEVER };
         if self.request_at <= cx.now() {
-            if self.compared.0 + COMPARE_INTERVAL <= cx.now() || self.compared.1 != restored_at {
-                (self.after, self.compared) = (Index(0), (cx.now(), restored_at));
+            if self.compared + COMPARE_INTERVAL <= cx.now() {
+                (self.after, self.compared) = (Index(0), cx.now());
             }
             let token = cx.acl().token(&[AgentToken::Replication]).map(|it| it.secret.clone());
             let wait = (cx.acl().token_ttl / 3).clamp(RETRY, WAIT_MAX);

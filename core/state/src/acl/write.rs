@@ -66,14 +66,21 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
 }
 
 /// Replaces the rows by those of a backup. One without access control changes nothing, because no token
-/// would be left.
+/// would be left. Copies from the primary datacenter stay.
 pub(crate) fn restore(tx: &mut Tx<'_>, backup: &Snapshot) {
     if !backup.has_acl() {
         return;
     }
-    let removed =
-        tx.state.all().acl_rows().map(Row::key).filter(|it| backup.all().acl_row(*it).is_none());
-    let command = Command::Copy(removed.collect(), backup.all().acl_rows().cloned().collect());
+    let is_own = |it: &&Row| !it.is_global() || !tx.state.acl_status().settings.is_secondary;
+    let removed = tx
+        .state
+        .all()
+        .acl_rows()
+        .filter(is_own)
+        .map(Row::key)
+        .filter(|it| backup.all().acl_row(*it).is_none());
+    let command =
+        Command::Copy(removed.collect(), backup.all().acl_rows().filter(is_own).cloned().collect());
     apply(tx, &command).expect("a copy is never refused");
     if backup.acl_status().bootstrapped != Index(0) {
         Arc::make_mut(&mut tx.state.acl.0).status.bootstrapped = tx.effects.at;
@@ -202,7 +209,7 @@ impl Writer<'_> {
                     .values()
                     .filter(|it| it.auth_method().eq_ignore_ascii_case(&row.name));
                 // In a secondary datacenter, global tokens are those of the primary's auth method.
-                let is_secondary = self.rows.status.copied.0 != Index(0);
+                let is_secondary = self.rows.status.settings.is_secondary;
                 let own: Vec<_> = issued
                     .filter(|it| !is_secondary || !it.is_global())
                     .map(|it| it.key())

@@ -5,14 +5,19 @@
 
 use tribune_acl::{Access, Needs, Resource};
 
-use super::{Check, Deregistration, Node, Registration, Row, RowName, Service, register};
+use super::{
+    Check, Deregistration, NODE_MAINTENANCE, Node, Registration, Row, RowName, SERF_HEALTH,
+    SERVICE_MAINTENANCE_PREFIX, Service, register,
+};
 use crate::table::Snapshot;
 
 pub(super) fn register(state: &Snapshot, registration: &Registration, needs: &mut Needs<'_>) {
     let Registration { id, node, services, checks, skip_node_update, .. } = registration;
     let old = state.all().node(node).1;
     let new = register::node(registration, id.or_else(|| old?.id));
-    if old.is_none_or(|it| it.id != new.id || !skip_node_update && !it.same(&new)) {
+    let is_about_node = services.is_empty() && checks.is_empty();
+    if is_about_node || old.is_none_or(|it| it.id != new.id || !skip_node_update && !it.same(&new))
+    {
         put_node(state, &new, needs);
     }
     services.iter().for_each(|it| put_service(state, node, it, needs));
@@ -52,7 +57,7 @@ pub(crate) fn stored(state: &Snapshot, name: &RowName, access: Access, needs: &m
     | RowName::Service { node, .. }
     | RowName::Check { node, .. }) = name;
     let (resource, name) = row.as_ref().map_or((Resource::Node, node.as_str()), owner);
-    needs.one(resource, name.as_bytes(), access);
+    needs.stored(resource, name, access);
 }
 
 fn put_node(state: &Snapshot, node: &Node, needs: &mut Needs<'_>) {
@@ -77,6 +82,9 @@ fn put_check(
     services: &[Service],
     needs: &mut Needs<'_>,
 ) {
+    if is_reserved_check(&check.id, &check.service_id) {
+        needs.write(Resource::Node, node);
+    }
     if check.is_of_node() {
         needs.write(Resource::Node, node);
     } else if !services.iter().any(|it| it.id == check.service_id) {
@@ -88,7 +96,7 @@ fn put_check(
 
 fn replace(state: &Snapshot, name: &RowName, needs: &mut Needs<'_>) {
     if let Some((resource, name)) = state.all().catalog_row(name).as_ref().map(owner) {
-        needs.write(resource, name);
+        needs.stored(resource, name, Access::Write);
     }
 }
 
@@ -100,4 +108,10 @@ fn owner(row: &Row) -> (Resource, &str) {
         Row::Check(check) if check.is_of_node() => (Resource::Node, &check.node),
         Row::Check(check) => (Resource::Service, &check.service_name),
     }
+}
+
+/// Whether a check with this id affects more than the service `service_id`, so that it belongs to the node.
+pub fn is_reserved_check(id: &str, service_id: &str) -> bool {
+    [SERF_HEALTH, NODE_MAINTENANCE].contains(&id)
+        || id.strip_prefix(SERVICE_MAINTENANCE_PREFIX).is_some_and(|it| it != service_id)
 }

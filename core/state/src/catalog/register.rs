@@ -13,6 +13,9 @@ use crate::table::Effects;
 /// The check with the health of an agent. Only the leader writes it.
 pub const SERF_HEALTH: &str = "serfHealth";
 
+/// The id and the name of the service that the leader registers for each server.
+pub const SERVERS_SERVICE: &str = "consul";
+
 impl Table {
     /// Writes a whole registration, or refuses it.
     pub(super) fn register(

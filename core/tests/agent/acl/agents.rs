@@ -1,8 +1,9 @@
 //! The tokens of agents and of their services.
 
 use serde_json::json;
-use tribune_api::acl::{AgentToken, DownPolicy, Settings};
-use tribune_api::http::Method::Put;
+use tribune_api::acl::{AgentToken, DownPolicy, Mode, Settings};
+use tribune_api::agent::AgentCall;
+use tribune_api::http::Method::{Delete, Put};
 
 use super::{ROOT, closed, cluster, text};
 use crate::world::secs;
@@ -38,7 +39,8 @@ fn a_service_enters_and_leaves_the_catalog_with_its_own_token() {
 fn an_agent_writes_refused_rows_when_it_gets_a_token() {
     let mut world = cluster();
     let token = world.token(r#"node "c9" { policy = "write" }"#).secret;
-    world.send("c9", ROOT, Put, "agent/maintenance?enable=true", "");
+    world.call_agent("c9", AgentCall::Maintenance { enable: true, reason: String::new() });
+    world.run(secs(1));
     assert!(!text(&world.get("n1", ROOT, "health/node/c9")).contains("maintenance"));
     world.send("c9", ROOT, Put, "agent/token/agent", &json!({ "Token": token }).to_string());
     world.run(secs(4));
@@ -88,4 +90,82 @@ fn without_servers_the_down_policy_decides_and_the_recovery_token_works() {
             "{down_policy:?}"
         );
     }
+}
+
+#[test]
+fn a_service_cannot_take_the_ids_of_its_node() {
+    let mut world = cluster();
+    let token = world.token(r#"service "web" { policy = "write" }"#).secret;
+    for (id, check) in [
+        ("web", "serfHealth"),
+        ("web", "_node_maintenance"),
+        ("web", "_service_maintenance:db"),
+        ("consul", "up"),
+    ] {
+        let service =
+            json!({ "ID": id, "Name": "web", "Check": { "CheckID": check, "TTL": "1m" } });
+        assert_eq!(
+            world.send("n1", &token, Put, "agent/service/register", &service.to_string()).status,
+            403,
+            "{service}"
+        );
+    }
+}
+
+#[test]
+fn a_client_without_permissions_neither_writes_to_the_log_nor_learns_names() {
+    let mut world = cluster();
+    world.send("n1", ROOT, Put, "agent/service/register", r#"{"ID":"s","Name":"vault"}"#);
+    for (method, target, body) in [
+        (Put, "catalog/register", r#"{"Node":"n1","Address":"::1","SkipNodeUpdate":true}"#),
+        (Put, "session/destroy/00000000-0000-0000-0000-000000000009", ""),
+        (Delete, "query/00000000-0000-0000-0000-000000000009", ""),
+        (Put, "catalog/deregister", r#"{"Node":"n1","ServiceID":"s"}"#),
+        (Put, "agent/service/deregister/s", ""),
+    ] {
+        let response = world.send("n1", "", method, target, body);
+        assert!(
+            response.status == 403 && !text(&response).contains("vault"),
+            "{target}: {response:?}"
+        );
+    }
+}
+
+#[test]
+fn a_server_that_loses_its_settings_stays_closed() {
+    let mut world = cluster();
+    let follower = world.follower();
+    world.configure(&follower, Settings::default());
+    assert_eq!(world.send(&follower, "", Put, "kv/a", "").status, 403);
+    world.stop(&follower);
+    world.start(&follower);
+    world.run(secs(2));
+    assert_eq!(world.send(&follower, "", Put, "kv/a", "").status, 403);
+}
+
+#[test]
+fn a_service_without_a_token_is_reported_by_the_permissive_mode_and_can_be_removed_later() {
+    let mut world = cluster();
+    let servers = ["n1", "n2", "n3"];
+    servers
+        .iter()
+        .for_each(|it| world.configure(it, Settings { is_explicit: true, ..Settings::default() }));
+    world.register("c9", "old");
+    world.run(secs(1));
+    servers
+        .iter()
+        .for_each(|it| world.configure(it, Settings { mode: Mode::Permissive, ..closed() }));
+    world.run(secs(125));
+    assert!(
+        world.tolerated.iter().any(|it| it.contains(r#"'service:write' on "old""#)),
+        "{:?}",
+        world.tolerated
+    );
+    assert_eq!(
+        world.send("c9", "", Put, "agent/token/agent_recovery", r#"{"Token":"x"}"#).status,
+        403
+    );
+    servers.iter().for_each(|it| world.configure(it, closed()));
+    world.send("c9", ROOT, Put, "agent/service/deregister/old", "");
+    assert!(!text(&world.get("c9", ROOT, "catalog/services")).contains("old"));
 }

@@ -29,6 +29,7 @@ struct Token {
 fn closed() -> Settings {
     Settings {
         mode: Mode::Enforcing,
+        is_explicit: true,
         default: Access::Deny,
         initial_management: Some(ROOT.into()),
         ..Settings::default()

@@ -43,7 +43,7 @@ pub(super) struct Remote {
     pub(super) preamble: Preamble,
     pub(super) peer: Peer,
     presented: Option<Presented>,
-    /// The settings of this agent at the handshake.
+    /// The settings with which this agent has checked the peer.
     tls: Arc<AgentTls>,
 }
 
@@ -119,33 +119,26 @@ impl Rpc {
         policy.authenticate((stream, incoming), &ours, theirs, false).await.map(Accepted::Calls)
     }
 
-    /// Waits until this agent would no longer accept an incoming connection in the same role.
-    pub(super) async fn revoked(&self, remote: &Remote) {
-        let Remote { preamble, peer, presented, .. } = remote;
-        let own = self.0.own_preamble.for_connection(false).datacenter;
-        let claim = (preamble.server, &*preamble.datacenter);
-        let mut checked = Arc::clone(&remote.tls);
-        let is_valid = |tls: &AgentTls| {
-            tls.still_accepts(presented.as_ref())
-                && tls.peer(presented.as_ref(), claim, &own).as_ref() == Ok(peer)
-        };
-        self.wait_for(remote, |tls| {
-            let before = std::mem::replace(&mut checked, Arc::clone(tls));
-            !Arc::ptr_eq(&before, tls) && !is_valid(tls)
-        })
-        .await;
-    }
-
-    /// Waits until an outgoing connection needs a new handshake.
+    /// Waits until the peer is evicted, or the settings are no longer those that it was checked with.
     pub(super) async fn outdated(&self, remote: &Remote) {
-        self.wait_for(remote, |tls| !Arc::ptr_eq(tls, &remote.tls)).await;
+        let is_outdated = |it: &Policy| {
+            it.evicted.contains(&remote.preamble.server) || !Arc::ptr_eq(&it.tls, &remote.tls)
+        };
+        // This agent holds the sender, so the wait cannot fail.
+        _ = self.0.policy.subscribe().wait_for(is_outdated).await;
     }
 
-    /// Waits until the peer is evicted, or the settings meet a condition.
-    async fn wait_for(&self, remote: &Remote, mut condition: impl FnMut(&Arc<AgentTls>) -> bool) {
-        let ends = |it: &Policy| it.evicted.contains(&remote.preamble.server) || condition(&it.tls);
-        // This agent holds the sender, so the wait cannot fail.
-        _ = self.0.policy.subscribe().wait_for(ends).await;
+    /// Checks the dialer of an incoming connection again when it is [outdated](Self::outdated). Its role may
+    /// change. `None`: it is no longer accepted.
+    pub(super) async fn rechecked(&self, remote: Remote) -> Option<Remote> {
+        self.outdated(&remote).await;
+        let (Policy { tls, evicted, .. }, presented) = (self.policy(), remote.presented.as_ref());
+        let (id, own) = (remote.preamble.server, self.0.own_preamble.for_connection(false));
+        if evicted.contains(&id) || !tls.still_accepts(presented) {
+            return None;
+        }
+        let peer = tls.peer(presented, (id, &remote.preamble.datacenter), &own.datacenter).ok()?;
+        Some(Remote { peer, tls, ..remote })
     }
 
     async fn send_preamble(

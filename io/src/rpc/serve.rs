@@ -223,7 +223,7 @@ impl Server {
             }
         };
         let connection = self.last_connection.fetch_add(1, Ordering::Relaxed);
-        let ended = self.carry(Duplex::new(stream, incoming), (ip, &remote, connection)).await;
+        let ended = self.carry(Duplex::new(stream, incoming), (ip, remote, connection)).await;
         // This fails only while the agent stops.
         let _ = self.received.send(Received::Closed { connection }).await;
         ended
@@ -232,7 +232,7 @@ impl Server {
     async fn carry<S: Stream>(
         &self,
         mut duplex: Duplex<S>,
-        (ip, remote, connection): (IpAddr, &Remote, u64),
+        (ip, mut remote, connection): (IpAddr, Remote, u64),
     ) -> Result<(), Ended> {
         let limits = self.rpc.0.limits;
         let (sender, mut queue) = mpsc::unbounded_channel();
@@ -252,10 +252,10 @@ impl Server {
         };
         let mut arriving = Arriving::default();
         let mut timers = Timers::new(limits);
-        let mut revoked = pin!(self.rpc.revoked(remote));
+        let mut rechecked = pin!(self.rpc.rechecked(remote.clone()));
         loop {
             let before = duplex.incoming.len();
-            let frames = self.decode(&mut duplex.incoming, remote)?;
+            let frames = self.decode(&mut duplex.incoming, &remote)?;
             arriving.update(&self.budget, ip, &duplex.incoming, before, limits)?;
             if !frames.is_empty() {
                 let (from, peer, responses) =
@@ -280,7 +280,10 @@ impl Server {
             timers.on_outgoing(duplex.outgoing.is_empty());
             tokio::select! {
                 biased;
-                () = &mut revoked => return Err(Ended::Revoked),
+                checked = &mut rechecked => {
+                    remote = checked.ok_or(Ended::Revoked)?;
+                    rechecked.set(self.rpc.rechecked(remote.clone()));
+                }
                 progress = duplex.progress() => match progress? {
                     Progress::Written => timers.on_written(),
                     Progress::Read => timers.on_read(),

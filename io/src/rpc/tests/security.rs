@@ -124,6 +124,16 @@ async fn a_pending_call_survives_the_change_of_its_connection_to_tls() {
 }
 
 #[tokio::test]
+async fn a_client_agent_keeps_its_connection_when_the_listener_begins_to_verify_roles() {
+    let mut pair = Pair::start(step(1, &valid("client")), step(1, &valid("server"))).await;
+    assert_eq!(pair.call(&exchange(1, 1)).await, Ok(Role::Unproven));
+    pair.listener.rpc.set_tls(step(2, &valid("server")));
+    assert_eq!(pair.call(&exchange(2, 1)).await, Ok(Role::Agent));
+    pair.listener.respond(1, reply(1));
+    assert_eq!(result(&mut pair.results).await, (CallId(1), reply(1)));
+}
+
+#[tokio::test]
 async fn a_connection_ends_when_its_dialer_is_no_longer_accepted() {
     let own = valid("server");
     for (cause, from) in [("verify_incoming", 0), ("revocation", 3), ("eviction", 3)] {

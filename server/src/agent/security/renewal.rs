@@ -69,7 +69,14 @@ impl<'a> Applicant<'a> {
             .ask(&servers, (Proof::Certificate, Some(previous.version)), (&material, None))
             .await
         {
-            Err(error @ EnrollError::Unavailable(_)) => self.join(&servers).await.or(Err(error)),
+            Err(error @ EnrollError::Unavailable(_)) => {
+                self.join(&servers).await.map_err(|it| match it {
+                    EnrollError::Refused(reason) => EnrollError::Unavailable(format!(
+                        "{error}. It cannot join again either: {reason}"
+                    )),
+                    EnrollError::Unavailable(_) => error,
+                })
+            }
             result => result,
         }
     }

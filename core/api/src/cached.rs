@@ -52,7 +52,7 @@ impl Policy {
         }
         let (mut fresh, mut fallback) = limits(cache_control)?;
         // Only the servers know whether a token is still valid, and what it may see.
-        if request.token.is_some() || has("token") {
+        if request.token.is_some() || context.acl.is_on() {
             (fresh, fallback) =
                 (fresh.min(if is_server { Duration::ZERO } else { FRESH }), Duration::ZERO);
         }
@@ -111,4 +111,13 @@ fn a_client_with_a_token_gets_only_its_own_answers_of_the_last_second() {
     assert_eq!(seconds(policy(Some("a"), "cached", long, true)), (0, 0));
     let keys = [None, Some("a"), Some("b")].map(|it| policy(it, "cached", "", false).key);
     assert_eq!(std::collections::BTreeSet::from(keys).len(), 3);
+}
+
+#[test]
+fn with_access_control_a_request_without_a_token_has_the_same_limits() {
+    let mut context = Context::new("dc1", "n1");
+    context.acl.mode = crate::acl::Mode::Enforcing;
+    let request = Request::new(Method::Get, "/v1/catalog/nodes", "cached", Default::default());
+    let policy = Policy::of(&request, "max-age=60", &context, false).unwrap().unwrap();
+    assert_eq!((policy.fresh, policy.fallback), (FRESH, Duration::ZERO));
 }

@@ -3,6 +3,7 @@
 mod kind;
 
 use serde_json::Value;
+use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_local::definition::{DecodeError, Shape, UnknownFields};
 use tribune_state::Topic;
@@ -16,7 +17,7 @@ use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Document, Filter, Rows};
 use crate::http::Method::{Delete, Get, Put};
 use crate::json::Json;
-use crate::plan::{Plan, WriteAnswer};
+use crate::plan::{Context, Plan, WriteAnswer};
 
 pub(crate) const ENDPOINTS: &[Endpoint] =
     &[(Put, "/v1/config", write), (Get, "/v1/config/", read), (Delete, "/v1/config/", delete)];
@@ -34,6 +35,14 @@ pub enum Query {
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
         mesh::Topic.into()
+    }
+
+    fn needs(&self, _: &Context, needs: &mut Needs<'_>) {
+        if let Self::One { kind, name } = self
+            && kind != PROXY_DEFAULTS
+        {
+            needs.read(Resource::Service, name);
+        }
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {

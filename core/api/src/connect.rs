@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tribune_acl::{Access, Needs, Resource};
 use tribune_base::id::Uuid;
 use tribune_base::secret::Digest;
 use tribune_state::Topic;
@@ -17,7 +18,7 @@ use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Filter, Rows};
 use crate::http::Method::{Delete, Get, Post, Put};
 use crate::json::{Base64, Json, object};
-use crate::plan::{Plan, WriteAnswer};
+use crate::plan::{Context, Plan, WriteAnswer};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/connect/intentions", |ask| ask.read(Query::List(ask.filter(Rows::Intentions)?))),
@@ -74,6 +75,16 @@ impl Evaluate for Query {
         mesh::Topic.into()
     }
 
+    fn needs(&self, _: &Context, needs: &mut Needs<'_>) {
+        match self {
+            Self::List(_) | Self::ById(_) | Self::Exact(_) => {}
+            Self::Check([_, destination]) => needs.read(Resource::Service, destination),
+            Self::Match { names, .. } => {
+                names.iter().for_each(|it| needs.read(Resource::Intention, service(it)));
+            }
+        }
+    }
+
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let rows = cx.snapshot;
         let one = |it: Option<&Intention>| {
@@ -89,8 +100,10 @@ impl Evaluate for Query {
             Self::ById(id) => one(rows.intention(*id))?,
             Self::Exact([source, destination]) => one(rows.intention_between(source, destination))?,
             Self::Check([source, destination]) => {
+                let default = !cx.context.acl.is_on()
+                    || rows.snapshot().acl_status().settings.default == Access::Write;
                 let allowed = rows
-                    .allows_connection(source, destination, true)
+                    .allows_connection(source, destination, default)
                     .ok_or(Error::PermissionDenied)?;
                 Json::of(&object! { "Allowed": allowed })
             }

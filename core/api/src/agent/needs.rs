@@ -54,9 +54,15 @@ impl AgentCall {
             }
             Self::DeregisterCheck { id } | Self::UpdateTtl { id, .. } => check(id, needs),
             Self::RegisterService { definition, .. } => {
-                needs.write(Resource::Service, &definition.name);
-                service(definition.id(), Access::Write, needs);
-                definition.named_checks().iter().for_each(|it| check(&it.id, needs));
+                let sidecar = definition.sidecar(|| 0);
+                for definition in [&**definition].into_iter().chain(&sidecar) {
+                    needs.write(Resource::Service, &definition.name);
+                    service(definition.id(), Access::Write, needs);
+                    definition.named_checks().iter().for_each(|it| check(&it.id, needs));
+                    if let Some(destination) = definition.mesh.destination(&definition.kind) {
+                        needs.write(Resource::Service, destination);
+                    }
+                }
             }
             Self::RegisterCheck { definition } => {
                 if definition.service_id.is_empty() {

@@ -162,7 +162,7 @@ fn all_but([resource, access, name]: &[&str; 3]) -> String {
 }
 
 /// A server with a row of each kind, and the ids that replace the placeholders in paths.
-fn example_cluster() -> (World, [(&'static str, String); 4]) {
+fn example_cluster() -> (World, [(&'static str, String); 5]) {
     let mut world = World::of(1);
     world.configure("n1", closed());
     while world.leader().is_none() {
@@ -174,7 +174,14 @@ fn example_cluster() -> (World, [(&'static str, String); 4]) {
             .into(),
     );
     let coordinate = json!({ "Vec": [0, 0, 0, 0, 0, 0, 0, 0], "Error": 1, "Height": 0.001 });
+    let listeners = json!([{ "Port": 80, "Services": [{ "Name": "mail" }] }]);
     for (target, body) in [
+        (
+            "config",
+            json!({ "Kind": "ingress-gateway", "Name": "entrance", "Listeners": listeners }),
+        ),
+        ("agent/service/register", json!({ "Name": "entrance", "Kind": "ingress-gateway" })),
+        ("agent/service/register", json!({ "Name": "mail", "Connect": { "Native": true } })),
         ("kv/app/size", json!(1)),
         ("event/fire/deploy", Value::Null),
         ("coordinate/update", json!({ "Node": "n1", "Coord": coordinate })),
@@ -186,6 +193,8 @@ fn example_cluster() -> (World, [(&'static str, String); 4]) {
         world.manage(Put, target, &body);
     }
     let id = |it: Value| it["ID"].as_str().unwrap().to_owned();
+    let intention = json!({ "SourceName": "mail", "DestinationName": "mail", "Action": "allow" });
+    let intention = id(world.manage(Post, "connect/intentions", &intention));
     let session = id(world.manage(Put, "session/create", &json!({ "Name": "worker" })));
     world.manage(Put, &format!("kv/app/lock?acquire={session}"), &Value::Null);
     let query = id(world.manage(
@@ -198,8 +207,18 @@ fn example_cluster() -> (World, [(&'static str, String); 4]) {
         [
             ("SESSION", session),
             ("QUERY", query),
+            ("INTENTION", intention),
             ("HASH", "a".repeat(64)),
             ("ID", "00000000-0000-0000-0000-000000000002".into()),
         ],
     )
+}
+
+#[test]
+fn the_default_policy_decides_about_a_connection_without_an_intention() {
+    let (mut world, _) = example_cluster();
+    for (source, is_allowed) in [("mail", true), ("shop", false)] {
+        let target = format!("connect/intentions/check?source={source}&destination=mail");
+        assert_eq!(world.manage(Method::Get, &target, &Value::Null)["Allowed"], is_allowed);
+    }
 }

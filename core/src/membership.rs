@@ -216,11 +216,13 @@ impl Membership {
         {
             wan.force_leave(cx.now(), &cx.config().wan_name(node), prune);
         }
+        // This agent is alive, so it stays, like any other member that is.
+        let is_own = pool == PoolKind::Lan && node == cx.config().name;
         let pool = self.pool_mut(pool).ok_or(Error::NoWanPool)?;
-        if pool.force_leave(cx.now(), node, prune) {
+        if is_own || pool.force_leave(cx.now(), node, prune) {
             Ok(Reply::Done)
         } else {
-            Err(Error::not_found(format!("No node found with name '{node}'")))
+            Err(Error::UnknownMember(node.to_owned()))
         }
     }
 

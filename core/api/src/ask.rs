@@ -160,6 +160,9 @@ impl Ask<'_> {
 
     /// Which rows the client wants; `rows` is their type.
     pub(crate) fn selection(&self, rows: Rows) -> Result<Selection, Error> {
+        if self.filled("peer").is_some() {
+            return Err(Error::Unsupported("peering is"));
+        }
         let pair = |text: &str| {
             let (key, value) = text.split_once(':').unwrap_or((text, ""));
             (key.to_owned(), value.to_owned())

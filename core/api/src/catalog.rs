@@ -173,6 +173,7 @@ object! { Service, it =>
     "Port": it.port,
     "Weights": it.weights,
     "EnableTagOverride": it.enable_tag_override,
+    "Locality"?: locality(it),
     "Proxy": proxy(it),
     "Connect": Or(connect(it), "{}"),
     "CreateIndex": it.create,
@@ -196,6 +197,7 @@ object! { Instance<'_>, it =>
     "ServiceMeta": Or(it.service.meta.as_ref(), "{}"),
     "ServicePort": it.service.port,
     "ServiceEnableTagOverride": it.service.enable_tag_override,
+    "ServiceLocality"?: locality(it.service),
     "ServiceProxy": proxy(it.service),
     "ServiceConnect": Or(connect(it.service), "{}"),
     "CreateIndex": it.service.create,
@@ -223,6 +225,11 @@ impl Translate for ById<'_> {
 /// The field `Proxy` of a service.
 pub(crate) fn proxy(service: &Service) -> Raw<&str> {
     Raw(service.mesh.as_ref().and_then(|it| it.proxy.as_deref()).unwrap_or(NO_PROXY))
+}
+
+/// The field `Locality` of a service, unless it is empty.
+pub(crate) fn locality(service: &Service) -> Option<Raw<&str>> {
+    service.mesh.as_ref()?.locality.as_deref().map(Raw)
 }
 
 /// The field `Connect` of a service, unless it is empty.

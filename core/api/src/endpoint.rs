@@ -249,6 +249,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/v1/connect", "the data plane of the service mesh is"),
     ("/v1/agent/connect", "the data plane of the service mesh is"),
     ("/v1/discovery-chain", "the data plane of the service mesh is"),
+    ("/v1/operator/usage", "usage reports are"),
     ("/v1/peering", "peering is"),
     ("/v1/peerings", "peering is"),
     ("/debug/pprof", "profiles in the format of Go are"),

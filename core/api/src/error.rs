@@ -164,6 +164,9 @@ pub enum Error {
     #[error("{0}")]
     TooMany(String),
 
+    /// The gossip pool has no member with this name. Nothing changed.
+    #[error("{UNKNOWN_MEMBER} '{0}'")]
+    UnknownMember(String),
     /// The Raft configuration does not contain this server. Nothing changed.
     #[error("{kind} {name:?} was not found in the Raft configuration")]
     UnknownPeer {
@@ -264,6 +267,9 @@ pub enum Error {
     NotReady,
 }
 
+/// The text by which clients recognise [`Error::UnknownMember`], because its status says nothing.
+pub(crate) const UNKNOWN_MEMBER: &str = "agent: No node found with name";
+
 impl Error {
     /// An invalid request, and the reason.
     pub fn bad(text: impl Into<Cow<'static, str>>) -> Self {
@@ -302,6 +308,7 @@ impl Error {
             }
             Self::Refused(_)
             | Self::UnknownPeer { .. }
+            | Self::UnknownMember(_)
             | Self::Membership(_)
             | Self::NoClusterLeader
             | Self::NoServers

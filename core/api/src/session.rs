@@ -5,7 +5,7 @@
 
 use tribune_acl::Resource;
 use tribune_base::duration;
-use tribune_base::id::{Index, SessionId};
+use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::time::Duration;
 use tribune_state::session::{self, Command};
 use tribune_state::{Session, Topic, catalog};
@@ -141,7 +141,10 @@ fn info(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 fn id(ask: &Ask<'_>) -> Result<SessionId, Error> {
-    parse_id(&ask.name("Missing session")?)
+    let text = ask.name("Missing session")?;
+    // The original takes 36 digits without hyphens for an id, which no session has.
+    let lacks_hyphens = text.len() == 36 && text.bytes().all(|it| it.is_ascii_hexdigit());
+    if lacks_hyphens { Ok(SessionId(Uuid(0))) } else { parse_id(&text) }
 }
 
 /// Parses the id of a session, with the error messages of the original.
@@ -192,7 +195,7 @@ fn create(ask: &Ask<'_>) -> Result<Plan, Error> {
     }
     // The server that takes the request sets the id.
     let command = Command::Create(Box::new(session));
-    Ok(ask.commit_in("", command, WriteAnswer::Id(tribune_base::id::Uuid(0))))
+    Ok(ask.commit_in("", command, WriteAnswer::Id(Uuid(0))))
 }
 
 /// Numbers below 1,000 are seconds, others nanoseconds.

@@ -182,8 +182,7 @@ impl ServiceDefinition {
             "issidecar" if policy == UnknownFields::Skipped => {
                 self.mesh.is_sidecar = field.bool()?;
             }
-            // Some clients send empty values for features that they do not use.
-            "locality" if is_vacant(field.value) => {}
+            "locality" => self.mesh.read_locality(field.value, policy)?,
             _ => decode::unknown(name, policy)?,
         }
         Ok(())
@@ -380,18 +379,6 @@ fn decode_weights(
 
 fn is_default_name(value: &Value) -> bool {
     value.is_null() || value.as_str().is_some_and(|it| it.is_empty() || it == "default")
-}
-
-/// Whether a value is `null`, `false`, zero or empty, or contains only such values.
-fn is_vacant(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Bool(it) => !it,
-        Value::Number(it) => it.as_f64() == Some(0.0),
-        Value::String(it) => it.is_empty(),
-        Value::Array(it) => it.iter().all(is_vacant),
-        Value::Object(it) => it.values().all(is_vacant),
-    }
 }
 
 /// The maximum number of metadata pairs of a node or service.

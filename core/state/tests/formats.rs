@@ -286,8 +286,15 @@ fn mesh_and_mass_failures(line: &mut impl FnMut(&str, &[u8])) {
     let [window, duration] = [30, 300].map(Duration::from_secs);
     let settings = Settings { keeps: true, percent: 50, instances_min: 1, window, duration };
     let mut proxy = registration();
-    proxy.services[0].mesh =
-        Some(catalog::Mesh { destination: a(), native: false, proxy: Some("{}".into()) }.into());
+    proxy.services[0].mesh = Some(
+        catalog::Mesh {
+            destination: a(),
+            native: false,
+            proxy: Some("{}".into()),
+            locality: Some("{}".into()),
+        }
+        .into(),
+    );
     let definition = Definition {
         tls_server_name: Some(a()),
         tcp_use_tls: Some(true),

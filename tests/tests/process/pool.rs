@@ -168,3 +168,10 @@ fn an_agent_without_other_members_joins_again() {
     second.wait_until_ready();
     eventually("the second server has the service", || found(&second) == 1);
 }
+
+#[test]
+fn force_leave_fails_only_for_an_unknown_name() {
+    let agent = Agent::start_as("own", &["-dev"]);
+    let status = |name| agent.put(&format!("/v1/agent/force-leave/{name}"), "").status;
+    assert_eq!(["own", "unknown"].map(status), [200, 500]);
+}

@@ -5,7 +5,7 @@ use tribune_base::hash::fnv1a;
 use tribune_state::{Check, Service};
 
 use super::Member;
-use crate::catalog::{connect, proxy};
+use crate::catalog::{connect, locality, proxy};
 use crate::filter::{Filter, Row};
 use crate::json::{Json, Map, Or, object};
 
@@ -68,6 +68,7 @@ object! { AgentService<'_>, it =>
     "ContentHash"?: it.hash,
     "Proxy"?: (!it.service.kind.is_empty()).then(|| proxy(it.service)),
     "Connect"?: connect(it.service),
+    "Locality"?: locality(it.service),
 }
 
 // The protocol versions are those of the original that this release behaves like.

@@ -106,7 +106,8 @@ pub(crate) fn service(field: &Field<'_>) -> Result<Service, Error> {
             "createindex" | "contenthash" | "datacenter" => {}
             // Only transactions use it.
             "modifyindex" => service.modify = Index(field.uint("uint64")?),
-            "socketpath" | "locality" => return Ok(field.is_unset()),
+            "locality" => mesh.read_locality(field.raw(), UnknownFields::Refused)?,
+            "socketpath" => return Ok(field.is_unset()),
             _ => return Ok(is_ignorable(name, field)),
         }
         Ok(true)

@@ -9,7 +9,7 @@ use tribune_ui::{Action, Done, Links, form_encoded, key_path, segment};
 
 use super::form::{Fields, no_such_form};
 use super::{Path, service};
-use crate::error::Error;
+use crate::error::{Error, UNKNOWN_MEMBER};
 use crate::http::{Method, OwnedRequest, Request, Response};
 use crate::plan::Context;
 
@@ -105,6 +105,7 @@ impl Task {
             200 => None,
             // A node without an agent is only in the catalog, which the last request changes.
             404 if !self.requests.is_empty() => None,
+            500 if response.body.starts_with(UNKNOWN_MEMBER.as_bytes()) => None,
             status => Some((status.max(400), String::from_utf8_lossy(&response.body).into_owned())),
         };
     }

@@ -1,4 +1,4 @@
-//! The fields of a service definition that concern the service mesh: `Proxy` and `Connect`.
+//! The fields of a service definition that concern the service mesh: `Proxy`, `Connect` and `Locality`.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,6 +16,8 @@ pub struct MeshDefinition {
     /// Has the shape [`PROXY`].
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy: Option<Box<Value>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<Box<Value>>,
     #[serde(skip_serializing_if = "write::is_default")]
     connect: Connect,
     /// Whether the agent has registered the service for another one, and removes it with that one.
@@ -50,6 +52,21 @@ impl MeshDefinition {
         for upstream in upstreams.into_iter().flatten().filter(|it| it["DestinationType"] == "") {
             upstream["DestinationType"] = "service".into();
         }
+    }
+
+    /// Reads the field `Locality`.
+    ///
+    /// # Errors
+    ///
+    /// A field is unknown, or has another type.
+    pub fn read_locality(
+        &mut self,
+        value: &Value,
+        policy: UnknownFields,
+    ) -> Result<(), DecodeError> {
+        let locality = LOCALITY.read(value, ".Locality", policy)?;
+        self.locality = (!LOCALITY.omits(&locality)).then(|| locality.into());
+        Ok(())
     }
 
     /// Reads the field `Connect`.
@@ -119,6 +136,7 @@ impl MeshDefinition {
         let row = Mesh {
             destination: self.destination(kind).unwrap_or_default().to_owned(),
             native: self.connect.native,
+            locality: self.locality.as_ref().map(ToString::to_string),
             proxy: self.proxy.as_ref().map(ToString::to_string),
         };
         (row != Mesh::default()).then(|| row.into())
@@ -137,6 +155,7 @@ impl ServiceDefinition {
         fill(&mut it.tags, || self.tags.clone());
         fill(&mut it.meta, || self.meta.clone());
         fill(&mut it.token, || self.token.clone());
+        fill(&mut it.mesh.locality, || self.mesh.locality.clone());
         fill(&mut it.port, free_port);
         let mut proxy = it.mesh.proxy.take().map_or_else(|| json!({}), |it| *it);
         fill(&mut proxy["DestinationServiceName"], || self.name.as_str().into());
@@ -205,6 +224,8 @@ pub const PROXY: Shape = Object(&[
     ("AccessLogs", ACCESS_LOGS),
     ("EnvoyExtensions", List(&EXTENSION)),
 ]);
+
+const LOCALITY: Shape = Object(&[("Region", Always(&Text)), ("Zone", Always(&Text))]);
 
 const UPSTREAM: Shape = Object(&[
     ("DestinationType", Always(&Text)),

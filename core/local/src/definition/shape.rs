@@ -54,6 +54,9 @@ impl Shape {
             _ if value.is_null() => Value::Null,
             Self::Float if value.is_number() => value.clone(),
             Self::Float => return Err(field.mismatch("float32")),
+            Self::Duration if i64::try_from(field.duration()?.as_nanos()).is_err() => {
+                return Err(field.mismatch("time.Duration"));
+            }
             Self::Duration => {
                 Some(field.duration()?).filter(|it| !it.is_zero()).map(duration::format).into()
             }

@@ -95,6 +95,9 @@ pub struct Mesh {
     /// The field `Proxy` of the API, as JSON.
     #[n(2)]
     pub proxy: Option<String>,
+    /// The field `Locality` of the API, as JSON.
+    #[n(3)]
+    pub locality: Option<String>,
 }
 
 /// Another address of a service.

@@ -15,6 +15,7 @@ use tribune_api::acl::AgentToken;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
+use tribune_api::login::Login;
 use tribune_api::plan::{self, Context, Plan, PoolCall, Read};
 use tribune_api::query::RemoteQuery;
 use tribune_api::snapshot::Download;
@@ -40,6 +41,8 @@ pub enum Step {
     Submit(Call),
     /// Begin or continue the download of a backup. The edge writes the archive.
     Download(Download),
+    /// Verify the credential of a login, and submit the write of its token.
+    Login(Box<Login>),
     /// Resolve a host name, and submit [`Call::Join`] with its addresses.
     Join {
         /// The host, with or without a port.

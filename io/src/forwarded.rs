@@ -20,6 +20,7 @@ use tribune_core::{Answer, Call, Step};
 use crate::backup::download;
 use crate::dns::{self, Settings};
 use crate::handle::AgentHandle;
+use crate::login;
 use crate::observer;
 use crate::protection::{Origin, guard};
 use crate::rpc::Responses;
@@ -166,6 +167,7 @@ async fn execute(
     match step {
         Step::Done(answer) => Ok(answer.into()),
         Step::Submit(call) => observer::execute(agent, call, Some(wait)).await,
+        Step::Login(step) => Box::pin(login::answer(agent, &step)).await,
         Step::Download(step) => Box::pin(download::answer(agent, step)).await.map(Into::into),
         Step::Join { .. } => unreachable!("agents do not forward join requests"),
     }

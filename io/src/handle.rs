@@ -22,6 +22,7 @@ use crate::cache::AnswerCache;
 use crate::clock::Clock;
 use crate::entropy::Ids;
 use crate::http::cached::ResponseCache;
+use crate::login::Verifier;
 use crate::meter::Meter;
 use crate::observer::Observer;
 use crate::protection::Protection;
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     ids: Ids,
     pub(crate) downloads: Downloads,
+    pub(crate) logins: Verifier,
     pub(crate) meter: Meter,
     protection: Arc<Protection>,
     observer: Observer,
@@ -89,6 +91,7 @@ impl AgentHandle {
             clock,
             ids,
             downloads,
+            logins: Verifier::default(),
             meter,
             trust_changed: Notify::new(),
             observer: Observer::default(),
@@ -168,9 +171,10 @@ impl AgentHandle {
                     self.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
                     break answer;
                 }
-                step @ (Step::Submit(_) | Step::Download(_) | Step::Join { .. }) => {
-                    execute(step).await
-                }
+                step @ (Step::Submit(_)
+                | Step::Download(_)
+                | Step::Login(_)
+                | Step::Join { .. }) => execute(step).await,
             };
             match result {
                 Ok(Reply::Restart(reason)) => attempt.restart(reason),

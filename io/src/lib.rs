@@ -35,6 +35,7 @@ pub mod join;
 pub mod limit;
 pub mod lock;
 pub mod log;
+pub mod login;
 pub mod meter;
 pub mod monitor;
 pub mod net;

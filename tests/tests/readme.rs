@@ -71,6 +71,11 @@ fn the_commands_for_the_service_mesh_succeed() {
 }
 
 #[test]
+fn the_commands_for_logins_succeed() {
+    run("docs/login.md");
+}
+
+#[test]
 fn the_commands_for_locks_succeed() {
     run("docs/locks.md");
 }

@@ -5,7 +5,7 @@
 //! requests that agents make to each other.
 
 mod change;
-mod draft;
+pub(crate) mod draft;
 pub mod internal;
 mod query;
 mod render;
@@ -23,16 +23,19 @@ pub use self::render::Written;
 pub use self::secret::{HIDDEN, split_token};
 pub use self::settings::{AgentToken, Credential, DownPolicy, Mode, Settings};
 use crate::ask::Ask;
-use crate::body;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::http::Method::{Delete, Get, Post, Put};
 use crate::plan::Plan;
 use crate::query::uuid_error_text;
+use crate::{body, login};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Put, BOOTSTRAP, |ask| {
         change(ask, Change::Bootstrap(draft::bootstrap_secret(&ask.request.body)?))
+    }),
+    (Post, login::PATH, |ask| {
+        change(ask, Change::Login(login::Request::parse(&ask.request.body)?))
     }),
     (Post, "/v1/acl/logout", |ask| change(ask, Change::Logout)),
     (Get, "/v1/acl/replication", |ask| ask.read(Query::Replication)),

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::http::{Method, Request, Response};
 use crate::ui;
 pub use browser::Sender;
+pub(crate) use browser::without_port;
 
 /// Restrictions for the clients of this agent. By default, there are none.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

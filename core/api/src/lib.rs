@@ -84,6 +84,7 @@ pub mod http;
 mod json;
 pub mod keyring;
 pub mod kv;
+pub mod login;
 pub mod operator;
 pub mod plan;
 mod pretty;

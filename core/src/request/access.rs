@@ -181,6 +181,7 @@ impl<A: Answers> Arrival<'_, A> {
             };
             return match server.prepare(*change, caller, pretty) {
                 Ok(Prepared::Write(write)) => Step::Submit(Call::Write(*write)),
+                Ok(Prepared::Verify(login)) => Step::Login(login),
                 Ok(Prepared::Primary) => self.to_primary(request, Duration::ZERO),
                 Err(error) => Step::Done(error.into()),
             };

@@ -47,7 +47,7 @@ fn take(method: Method, target: &str, from: Option<Recipient>, is_server: bool) 
             let text = format!("{call:?}");
             text.split(|it: char| !it.is_alphanumeric()).next().unwrap_or_default().to_owned()
         }
-        step @ (Step::Join { .. } | Step::Download(_)) => format!("{step:?}"),
+        step @ (Step::Join { .. } | Step::Download(_) | Step::Login(_)) => format!("{step:?}"),
     }
 }
 
@@ -168,7 +168,11 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
         };
         match super::read(read, view, Instant::START, &Uncached) {
             Step::Submit(Call::Read { seen, .. }) => seen,
-            step @ (Step::Done(_) | Step::Download(_) | Step::Join { .. } | Step::Submit(_)) => {
+            step @ (Step::Done(_)
+            | Step::Download(_)
+            | Step::Login(_)
+            | Step::Join { .. }
+            | Step::Submit(_)) => {
                 panic!("{step:?}")
             }
         }

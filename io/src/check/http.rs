@@ -40,10 +40,10 @@ pub(super) async fn run(
 }
 
 /// A response that is not a followed redirection.
-struct FinalResponse {
-    status: StatusCode,
+pub(crate) struct FinalResponse {
+    pub(crate) status: StatusCode,
     reason: String,
-    body: String,
+    pub(crate) body: String,
 }
 
 /// The result of a single request.
@@ -63,7 +63,7 @@ struct RequestParts {
 
 /// Sends the request of a check, and follows redirections. Replaces `location` by that of each redirection,
 /// for error messages.
-async fn send(
+pub(crate) async fn send(
     connector: &Connector,
     spec: &CheckSpec,
     location: &mut String,

@@ -4,7 +4,7 @@
 //! service.
 
 pub(crate) mod alias;
-mod http;
+pub(crate) mod http;
 mod http2;
 mod script;
 mod tcp;

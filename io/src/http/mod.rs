@@ -42,6 +42,7 @@ use crate::backup::download;
 use crate::handle::AgentHandle;
 use crate::join;
 use crate::limit::Connections;
+use crate::login;
 use crate::monitor::Monitor;
 use crate::net::{Listener, Peer, Stream};
 use crate::observer;
@@ -269,6 +270,7 @@ async fn execute(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, 
             return Ok(call.response(lines, last).into());
         }
         Step::Submit(call) => call,
+        Step::Login(step) => return Box::pin(login::answer(agent, &step)).await,
         Step::Download(step) => {
             return Box::pin(download::answer(agent, step)).await.map(Reply::Answer);
         }

@@ -199,6 +199,17 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     Ok(found)
 }
 
+impl super::Connector {
+    /// Returns a connector that trusts these certificates in DER, or the system's if there are none.
+    pub(crate) fn trusting(certificates: &[Vec<u8>]) -> Self {
+        let configs = (!certificates.is_empty()).then(|| {
+            let trusted = certificates.iter().map(|it| it.clone().into()).collect();
+            Configs::new(trusted, None).expect("the agent presents no certificate").into()
+        });
+        Self { configs }
+    }
+}
+
 /// Returns the authorities that this machine trusts. Unreadable files are skipped, so certificates of their
 /// authorities are refused as unknown.
 fn system() -> Vec<CertificateDer<'static>> {

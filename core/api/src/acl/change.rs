@@ -11,6 +11,7 @@ use tribune_state::acl::{Body, Command, Grants, Kind, Row, Token};
 use super::draft::{Draft, require};
 use super::{Target, Written};
 use crate::error::Error;
+use crate::login::{self, Login};
 use crate::plan::{Context, Write, WriteAnswer};
 
 /// A change of access control that a client requests.
@@ -26,6 +27,8 @@ pub enum Change {
     Clone(Uuid, String),
     /// Remove a row.
     Delete(Target),
+    /// Add a token for the credential of an auth method.
+    Login(login::Request),
     /// Remove the caller's token, which a login has created.
     Logout,
 }
@@ -49,6 +52,8 @@ pub struct Server<'a> {
 pub enum Prepared {
     /// Commit a command.
     Write(Box<Write>),
+    /// Verify a credential, then call [`Server::finish_login`].
+    Verify(Box<Login>),
     /// Forward the request to the primary datacenter.
     Primary,
 }
@@ -75,6 +80,11 @@ impl Server<'_> {
         }
         let (command, answer) = match change {
             Change::Bootstrap(secret) => self.bootstrap(secret)?,
+            Change::Login(request) => {
+                return Ok(Prepared::Verify(
+                    self.begin_login(request, caller.address, pretty)?.into(),
+                ));
+            }
             Change::Create(draft) => self.create(draft)?,
             Change::Update(target, draft) => self.update(&target, draft)?,
             Change::Clone(id, description) => self.clone_token(id, description)?,
@@ -94,6 +104,9 @@ impl Server<'_> {
                 (Command::Delete(row.key()), WriteAnswer::Bool)
             }
         };
+        if let Command::Create(row) | Command::Update(row) = &command {
+            self.check_for_logins(row)?;
+        }
         Ok(Prepared::Write(Write { entry: command.into(), caller, answer, pretty }.into()))
     }
 
@@ -104,6 +117,7 @@ impl Server<'_> {
             Change::Create(draft) => return draft.row.is_global(),
             Change::Update(target, _) | Change::Delete(target) => target,
             Change::Clone(id, _) => &Target::Id(Kind::Token, *id),
+            Change::Login(_) => return false,
             Change::Logout => own,
         };
         !matches!(target.kind(), Kind::AuthMethod | Kind::BindingRule)
@@ -168,7 +182,7 @@ impl Server<'_> {
     }
 
     /// The command that adds a valid row.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         row: Row,
         secret: Option<Secret>,

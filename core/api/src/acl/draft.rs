@@ -222,10 +222,6 @@ fn validate(row: &Row) -> Result<(), Error> {
         }
         Body::Role(grants) | Body::Token(Token { grants, .. }) => validate_grants(grants),
         Body::AuthMethod(it) => {
-            require(
-                ["jwt", "kubernetes"].contains(&&*it.kind),
-                "Invalid Auth Method: Type should be one of: [jwt kubernetes]",
-            )?;
             let is_known = ["", "local", "global"].contains(&&*it.token_locality);
             require(
                 is_known,
@@ -239,7 +235,7 @@ fn validate(row: &Row) -> Result<(), Error> {
 }
 
 /// Checks the identities and templated policies.
-pub(super) fn validate_grants(grants: &Grants) -> Result<(), Error> {
+pub(crate) fn validate_grants(grants: &Grants) -> Result<(), Error> {
     for Identity { name, .. } in &grants.services {
         let is_valid = is_name(name) && *name == name.trim_matches(['-', '_']).to_ascii_lowercase();
         require(is_valid, format!("Service identity {name:?} has an invalid name. {NAME_RULE}"))?;
@@ -263,18 +259,18 @@ pub(super) fn validate_grants(grants: &Grants) -> Result<(), Error> {
     Ok(())
 }
 
-fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     (1..=256).contains(&text.len())
         && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
 }
 
 /// Refuses the request with this text unless the condition holds.
-pub(super) fn require(holds: bool, text: impl Into<String>) -> Result<(), Error> {
+pub(crate) fn require(holds: bool, text: impl Into<String>) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(Error::Refused(text.into())) }
 }
 
 /// The setting of an auth method that is secret.
-pub(super) const CREDENTIAL: &str = "ServiceAccountJWT";
+pub(crate) const CREDENTIAL: &str = "ServiceAccountJWT";
 
 const NAME_RULE: &str = "Only alphanumeric characters, '-' and '_' are allowed";
 

@@ -75,7 +75,7 @@ impl Sender<'_> {
     }
 }
 
-fn without_port(host: &str) -> &str {
+pub(crate) fn without_port(host: &str) -> &str {
     let end = if host.starts_with('[') { ']' } else { ':' };
     host.trim_start_matches('[').split(end).next().unwrap_or_default()
 }

@@ -114,6 +114,11 @@ impl Filter {
         row::with_sample(rows, |sample| self.expression.check(sample))
     }
 
+    /// The same for rows with the fields of `sample`.
+    pub(crate) fn check_with(&self, sample: &dyn Row) -> Result<(), FilterError> {
+        self.expression.check(sample)
+    }
+
     /// Whether a row fulfils the condition.
     pub(crate) fn accepts(&self, row: &dyn Row) -> bool {
         self.expression.holds(row)

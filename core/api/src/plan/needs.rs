@@ -29,7 +29,9 @@ impl Plan {
     pub fn authority(&self) -> Authority {
         match self {
             Self::Answer(_) | Self::Status(_) => Authority::None,
-            Self::Acl { change, .. } if matches!(**change, acl::Change::Bootstrap(_)) => {
+            Self::Acl { change, .. }
+                if matches!(**change, acl::Change::Bootstrap(_) | acl::Change::Login(_)) =>
+            {
                 Authority::None
             }
             Self::Read(read)
@@ -71,7 +73,10 @@ impl Plan {
             Self::Lock(lock) => needs.write(Resource::Key, &lock.request.key),
             Self::Read(read) => read.query.module().needs(context, needs),
             Self::Acl { change, .. }
-                if matches!(**change, acl::Change::Bootstrap(_) | acl::Change::Logout) => {}
+                if matches!(
+                    **change,
+                    acl::Change::Bootstrap(_) | acl::Change::Login(_) | acl::Change::Logout
+                ) => {}
             Self::Acl { .. } | Self::Download(_) => needs.management(),
             Self::Agent(call) => call.needs(&context.node, None, needs),
             Self::Pool(call) => call.needs(&context.node, needs),

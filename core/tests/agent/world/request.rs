@@ -130,7 +130,7 @@ impl World {
         match step {
             Step::Done(answer) => self.finish(name, id, Ok(answer.into())),
             Step::Submit(call) => self.input(name, Input::Request { id, call, wait_max }),
-            Step::Download(_) | Step::Join { .. } => {
+            Step::Download(_) | Step::Login(_) | Step::Join { .. } => {
                 self.finish(name, id, Ok(Response::text(599, "a step of the shell").into()));
             }
         }

@@ -112,7 +112,7 @@ impl World {
                 self.respond_from_view(n, sender, (&view, now), response);
             }
             Step::Submit(call) => self.submit(n, sender, call),
-            step @ (Step::Join { .. } | Step::Download(_)) => {
+            step @ (Step::Join { .. } | Step::Download(_) | Step::Login(_)) => {
                 unreachable!("no request causes {step:?}")
             }
         }

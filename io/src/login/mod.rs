@@ -1,0 +1,158 @@
+//! Verifies the credential of a login. [`tribune_api::login`] decides everything else.
+
+mod key_set;
+mod kubernetes;
+mod signature;
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+use tribune_api::acl::Server;
+use tribune_api::error::Error;
+use tribune_api::login::{Claims, Config, Login, Site};
+use tribune_base::id::Index;
+use tribune_base::secret::Secret;
+use tribune_core::{Call, Reply};
+use tribune_local::CheckSpec;
+use tribune_local::definition::Tls;
+
+use crate::handle::AgentHandle;
+use crate::rpc::LogThrottle;
+use crate::tls::Connector;
+use crate::{check, clock};
+use key_set::KeySets;
+pub use signature::{Jwt, PublicKey};
+
+/// The state that the logins of a server share.
+#[derive(Debug)]
+pub(crate) struct Verifier {
+    key_sets: KeySets,
+    reviews: Semaphore,
+    throttle: LogThrottle,
+}
+
+#[derive(Debug, Eq, PartialEq)]
+enum VerifyError {
+    /// The credential is invalid. The client may learn why.
+    Invalid(String),
+    /// The issuer has not answered. The reason is for the operator.
+    Issuer(String),
+}
+
+/// Verifies a login and commits its token. Records the outcome in the audit log.
+pub(crate) async fn answer(agent: &AgentHandle, login: &Login) -> Result<Reply, Error> {
+    let (verifier, method) = (&agent.shared().logins, login.request.method.as_str());
+    let claims = verifier.verify(&login.config, &login.request.bearer.0).await;
+    let fields = claims.as_ref().map(Claims::to_string).unwrap_or_default();
+    let prepared = match claims {
+        Ok(claims) => {
+            let view = agent.view();
+            let (state, context, now) = (&view.snapshot, &*view.context, view.wall(agent.now()));
+            Server { state, context, now, reset: Index(0), new_id: &mut || agent.new_id() }
+                .finish_login(login, &claims)
+        }
+        Err(VerifyError::Invalid(reason)) => Err(Error::Denied(reason)),
+        Err(VerifyError::Issuer(reason)) => {
+            if verifier.throttle.is_due(&method.to_ascii_lowercase()) {
+                warn!(method, reason, "logins fail, because the issuer has no usable answer");
+            }
+            Err(Error::Refused(
+                "The issuer has no usable answer; the server's log says why".to_owned(),
+            ))
+        }
+    };
+    let (decision, accessor) = match &prepared {
+        Ok((_, accessor)) => ("allowed".to_owned(), accessor.to_string()),
+        Err(error) => (error.to_string(), String::new()),
+    };
+    let details = [
+        ("auth_method", method),
+        ("remote_addr", &login.address.map(|it| it.to_string()).unwrap_or_default()),
+        ("claims", &fields),
+        ("accessor_id", &accessor),
+        ("decision", &decision),
+    ];
+    agent.protection().audit.event("LoginEvent", &details);
+    agent.submit(Call::Write(prepared?.0)).await
+}
+
+impl Default for Verifier {
+    fn default() -> Self {
+        Self {
+            key_sets: KeySets::default(),
+            reviews: Semaphore::new(REVIEWS_MAX),
+            throttle: LogThrottle::default(),
+        }
+    }
+}
+
+impl Verifier {
+    async fn verify(&self, config: &Config, bearer: &str) -> Result<Claims, VerifyError> {
+        match config {
+            Config::Jwt(source, rules) => {
+                let jwt = Jwt::parse(bearer, rules)?;
+                let keys = self.key_sets.keys(source, &jwt).await.map_err(VerifyError::Issuer)?;
+                let payload = jwt
+                    .verify(&keys)
+                    .ok_or("no known key successfully validated the token signature")?;
+                rules.check(&payload, clock::wall()).map_err(VerifyError::Invalid)
+            }
+            Config::Kubernetes(api, reviewer) => {
+                let permit = timeout(FETCH_MAX, self.reviews.acquire()).await;
+                let _permit = permit
+                    .map_err(|_| VerifyError::Issuer("too many reviews at once".to_owned()))?;
+                kubernetes::review(api, reviewer, bearer).await
+            }
+        }
+    }
+}
+
+impl From<&str> for VerifyError {
+    fn from(reason: &str) -> Self {
+        Self::Invalid(reason.to_owned())
+    }
+}
+
+/// Requests a JSON document, with POST if there is a body.
+async fn fetch(site: &Site, token: Option<&Secret>, body: Option<Value>) -> Result<Value, String> {
+    let headers = [
+        ("User-Agent", "Tribune"),
+        ("Accept", "application/json, */*"),
+        ("Content-Type", "application/json"),
+    ];
+    let mut headers = headers.map(|(name, it)| (name.to_owned(), it.to_owned())).to_vec();
+    headers.extend(token.map(|it| ("Authorization".to_owned(), format!("Bearer {}", it.0))));
+    let request = CheckSpec::Http {
+        url: site.url.clone(),
+        method: if body.is_some() { "POST" } else { "GET" }.to_owned(),
+        headers,
+        body: body.map(|it| it.to_string()).unwrap_or_default(),
+        follow_redirects: false,
+        tls: Tls::default(),
+        output_max: DOCUMENT_LEN_MAX,
+    };
+    let (connector, mut url) = (Connector::trusting(&site.authorities), site.url.clone());
+    let response =
+        check::http::send(&connector, &request, &mut url, Instant::now() + FETCH_MAX).await;
+    let response = response.map_err(|error| format!("{url}: {error}"))?;
+    if !response.status.is_success() {
+        return Err(format!("{url}: status {}", response.status));
+    }
+    response
+        .body
+        .parse()
+        .map_err(|_| format!("{url}: expected JSON of at most {DOCUMENT_LEN_MAX} bytes"))
+}
+
+const DOCUMENT_LEN_MAX: usize = 64 << 10;
+
+const FETCH_MAX: Duration = Duration::from_secs(4);
+
+/// The maximum number of connections to Kubernetes.
+const REVIEWS_MAX: usize = 32;
+
+#[cfg(test)]
+mod tests;

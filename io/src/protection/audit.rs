@@ -117,11 +117,16 @@ impl<'a> Operation<'a> {
 
     pub(super) fn complete(mut self, response: &Response) {
         self.status = response.status;
+        self.accessor = response.accessor.or(self.accessor);
         let is_text = response.content == Content::Text;
         self.decision = match response.status {
             // The texts of other errors can quote the request's body.
             403 | 429 | 503 if is_text => response.body.clone(),
             403 => "Permission denied".into(),
+            // Transactions and the keyring refuse with these statuses.
+            409 | 500 if String::from_utf8_lossy(&response.body).contains(" denied") => {
+                "Permission denied".into()
+            }
             ..400 | 404 => "allowed".into(),
             _ => "failed".into(),
         };

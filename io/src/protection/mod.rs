@@ -8,11 +8,12 @@ mod sink;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tribune_api::acl::AgentToken;
 use tribune_api::admission::{HttpAdmission, Sender};
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
-use tribune_base::id::{Index, ServerId};
+use tribune_base::id::{Index, ServerId, Uuid};
 use tribune_core::{Answer, Call};
 
 use crate::handle::AgentHandle;
@@ -140,13 +141,16 @@ pub(crate) async fn guard(
     execute: impl Future<Output = Result<Answer, Error>> + Unpin,
 ) -> Result<Answer, Error> {
     let Protection { rates, audit, .. } = agent.protection();
-    let admitted = rates.admit(agent, request, origin);
+    let admitted = rates
+        .admit_credential(agent, request, origin)
+        .and_then(|()| rates.admit(agent, request, origin));
     let mut operation = None;
     if audit.is_enabled() {
-        operation = Some(Box::pin(Operation::start(audit, request, origin, None)).await?);
+        let accessor = accessor(agent, request);
+        operation = Some(Box::pin(Operation::start(audit, request, origin, accessor)).await?);
     }
     let result = match admitted {
-        Ok(()) => execute.await,
+        Ok(()) => rates.count_refusal(agent, request, origin, execute.await),
         Err(error) => Err(error),
     };
     if let Some(operation) = operation {
@@ -157,6 +161,15 @@ pub(crate) async fn guard(
         agent.meter().count(Counter::AuditDropped, audit.take_dropped());
     }
     result
+}
+
+/// Returns the accessor of the request's token, if the view has it. That of a client agent has no tokens.
+fn accessor(agent: &AgentHandle, request: &Request<'_>) -> Option<Uuid> {
+    let view = agent.view();
+    let default =
+        view.context.acl.token(&[AgentToken::Default]).filter(|_| request.agent.is_none());
+    let token = request.token.map(|it| it.digest()).or_else(|| Some(default?.digest));
+    view.caller(token, agent.now())?.accessor
 }
 
 const BODIES_LEN_MAX: usize = 256 << 20;

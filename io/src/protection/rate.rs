@@ -10,9 +10,13 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use tracing::warn;
+use tribune_api::acl::internal;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
+use tribune_api::login::is_login;
+use tribune_base::time::Instant;
+use tribune_core::Answer;
 
 use super::Origin;
 use crate::handle::AgentHandle;
@@ -75,6 +79,13 @@ impl Rate {
         let interval_ns = (SECOND_NS as f64 / per_second) as u64;
         Self { interval_ns, burst_ns: interval_ns.saturating_mul(burst.max(1.0) as u64) }
     }
+
+    /// Returns a counter after one more request, and the nanoseconds by which that request is too early.
+    fn next(self, now: Instant, counter: u64) -> (u64, u64) {
+        let now = now.since_start().as_nanos() as u64;
+        let next = counter.max(now).saturating_add(self.interval_ns);
+        (next, (next - now).saturating_sub(self.burst_ns))
+    }
 }
 
 impl RateLimiter {
@@ -100,6 +111,12 @@ impl RateLimiter {
     ) -> Result<(), Error> {
         let rates = self.rates.load();
         if *rates.as_ref() == Rates::default() || matches!(origin, Origin::Counted) {
+            return Ok(());
+        }
+        // Otherwise a client could use up a limit to keep agents from learning that its token is revoked.
+        if !matches!(origin, Origin::Client(..))
+            && [internal::RULES, internal::CHANGES].contains(&request.path)
+        {
             return Ok(());
         }
         let is_write = request.method.changes();
@@ -129,6 +146,50 @@ impl RateLimiter {
         Ok(())
     }
 
+    /// Refuses logins and unknown tokens of an address that has sent too many invalid ones, before they cause
+    /// requests to the leader or to an issuer.
+    pub(super) fn admit_credential(
+        &self,
+        agent: &AgentHandle,
+        request: &Request<'_>,
+        origin: Origin<'_>,
+    ) -> Result<(), Error> {
+        let (Some(_), Some(Source::Network(from))) = (self.counters.get(), origin.source()) else {
+            return Ok(());
+        };
+        let (now, view) = (agent.now(), agent.view());
+        let (_, wait) = REFUSALS.next(now, self.counter(Key::Refused(from)).load(Relaxed));
+        let is_unknown =
+            || view.is_server && view.caller(request.token.map(|it| it.digest()), now).is_none();
+        if wait != 0 && (is_login(request) || is_unknown()) {
+            return Err(self.exceeded(agent, request, REFUSALS_NAME, wait, false));
+        }
+        Ok(())
+    }
+
+    /// Counts `result` if it is that of an unknown token or of a failed login.
+    pub(super) fn count_refusal(
+        &self,
+        agent: &AgentHandle,
+        request: &Request<'_>,
+        origin: Origin<'_>,
+        result: Result<Answer, Error>,
+    ) -> Result<Answer, Error> {
+        let (status, accessor) = match &result {
+            Ok(answer) => (answer.response.status, answer.response.accessor),
+            Err(error @ (Error::UnknownToken | Error::Denied(_))) => (error.status(), None),
+            Err(_) => return result,
+        };
+        if status == 403
+            && (accessor.is_none() || is_login(request))
+            && let Some(Source::Network(from)) = origin.source()
+            && let Some(wait) = self.take(agent, Key::Refused(from), REFUSALS)
+        {
+            return Err(self.exceeded(agent, request, REFUSALS_NAME, wait, false));
+        }
+        result
+    }
+
     /// Counts a request that this agent forwards, if it is a client agent.
     pub(crate) fn admit_forward(
         &self,
@@ -142,13 +203,9 @@ impl RateLimiter {
 
     /// Counts a request if the rate permits it. Otherwise returns the nanoseconds until it does.
     fn take(&self, agent: &AgentHandle, key: impl Hash, rate: Rate) -> Option<u64> {
-        let now = agent.now().since_start().as_nanos() as u64;
-        let next = |due: u64| due.max(now).saturating_add(rate.interval_ns);
-        let wait = |due| (next(due) - now).saturating_sub(rate.burst_ns);
-        let taken = self
-            .counter(key)
-            .try_update(Relaxed, Relaxed, |due| (wait(due) == 0).then(|| next(due)));
-        taken.err().map(wait)
+        let now = agent.now();
+        let next = |due| Some(rate.next(now, due)).filter(|it| it.1 == 0).map(|it| it.0);
+        self.counter(key).try_update(Relaxed, Relaxed, next).err().map(|due| rate.next(now, due).1)
     }
 
     fn counter(&self, key: impl Hash) -> &AtomicU64 {
@@ -180,6 +237,7 @@ impl RateLimiter {
 enum Key<'a> {
     All,
     Address(Source),
+    Refused(IpAddr),
     Token(&'a str),
 }
 
@@ -193,9 +251,12 @@ pub(super) fn network(address: IpAddr) -> Option<IpAddr> {
     }
 }
 
-/// The paths that operators and other servers need even if a server is at its limit.
-const EXEMPT: [&str; 4] =
-    ["/v1/agent/", "/v1/status/", "/v1/operator/", "/v1/internal/acl/changes"];
+/// The paths that operators need even if a server is at its limit.
+const EXEMPT: [&str; 3] = ["/v1/agent/", "/v1/status/", "/v1/operator/"];
+
+/// For unknown tokens and failed logins of one address.
+const REFUSALS: Rate = Rate::new(20.0, 20.0);
+const REFUSALS_NAME: &str = "20 invalid credentials per second from one address";
 
 const COUNTER_COUNT: usize = 65_536;
 

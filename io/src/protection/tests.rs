@@ -94,6 +94,31 @@ async fn each_limit_has_its_status_and_its_exceptions() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn invalid_credentials_stop_the_logins_of_their_address_and_nothing_else() {
+    let (agent, sender) = (leader(Rates::default(), AuditLog::default()), Sender::default());
+    let origin = Origin::Client(([10, 0, 0, 1], 1).into(), &sender);
+    for n in 0..25 {
+        let refused =
+            guard(&agent, &request(Get, "/v1/kv/a"), origin, ready(Err(Error::UnknownToken))).await;
+        assert_eq!(refused.unwrap_err().status(), if n < 20 { 403 } else { 429 });
+    }
+    assert_eq!(send(&agent, "10.0.0.1", Method::Post, "/v1/acl/l%6fgin").await.status, 429);
+    assert_eq!(send(&agent, "10.0.0.2", Method::Post, "/v1/acl/login").await.status, 200);
+    assert_eq!(send(&agent, "10.0.0.1", Get, "/v1/kv/a").await.status, 200);
+}
+
+#[tokio::test]
+async fn no_limit_keeps_a_client_agent_from_confirming_a_token() {
+    let agent = leader(Rates { server: limit(0.0), ..Rates::default() }, AuditLog::default());
+    for (path, is_admitted) in [(tribune_api::acl::internal::RULES, true), ("/v1/kv/a", false)] {
+        let request = request(Get, path);
+        let admitted =
+            agent.protection().rates.admit(&agent, &request, Origin::ClientAgent(ServerId(2)));
+        assert_eq!(admitted.is_ok(), is_admitted);
+    }
+}
+
 #[tokio::test]
 async fn one_address_gets_a_quarter_of_the_waiting_requests() {
     let agent = leader(Rates::default(), AuditLog::default());

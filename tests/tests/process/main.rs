@@ -12,6 +12,7 @@ mod first_steps;
 mod http_edge;
 mod keyring;
 mod lock;
+mod login;
 mod monitoring;
 mod operator;
 mod pool;

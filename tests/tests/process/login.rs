@@ -1,0 +1,116 @@
+//! Tests of logins and of the audit log, with a server and a client agent.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use serde_json::{Value, json};
+use tribune_tests::agent::Agent;
+
+const KEY: &str = "MCowBQYDK2VwAyEANZiAauexcrCSKTBKUpHXk2ptoTrHMXRNXavX16aEJ7M=";
+
+/// The subject `web`, signed with that key.
+const JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJ3ZWIiLCJpYXQiOjEsImV4cCI6OTk5OTk5OTk5OX0.\
+    eraCuqFMpb4DycIWfMVv_NvOegu9j2oNDg1vmq8RUGXbqLaIZKN4IrHd-RXwr8aAhtCQemMdNRFmQvEMWXMTBQ";
+
+const ACL: &str = r#"acl { enabled = true, default_policy = "deny"
+    tokens { initial_management = "root", default = "root" } }"#;
+
+fn start(node: &str, arguments: &[&str]) -> Agent {
+    let mut agent =
+        Agent::prepare_as(node, &[arguments, &["-bind=127.0.0.1", "-hcl", ACL]].concat());
+    let path = agent.dir().join("audit.json");
+    agent
+        .add_argument(format!("-hcl=audit {{ enabled = true, sink \"a\" {{ path = {path:?} }} }}"));
+    agent.spawn();
+    agent.wait_until_ready();
+    agent
+}
+
+/// Starts a server and a client agent, and creates the auth method `m`.
+fn cluster() -> (Agent, Agent) {
+    let server = start("n1", &["-dev"]);
+    let client = start("n2", &[&format!("-retry-join={}", server.lan)]);
+    let pem = format!("-----BEGIN PUBLIC KEY-----\n{KEY}\n-----END PUBLIC KEY-----");
+    let config = json!({ "JWTValidationPubKeys": [pem], "ClaimMappings": { "sub": "app" } });
+    let method = json!({ "Name": "m", "Type": "jwt", "MaxTokenTTL": "5m", "Config": config });
+    assert_eq!(client.put("/v1/acl/auth-method", method.to_string()).status, 200);
+    run(&client, "acl binding-rule create -method m -bind-type role -bind-name ${value.app}");
+    run(&client, r#"acl policy create -name p -rules {"key":{"a":{"policy":"write"}}}"#);
+    (server, client)
+}
+
+fn run(agent: &Agent, line: &str) {
+    let output = agent.cli(&line.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{line}: {output:?}");
+}
+
+/// Returns the token, or the status of the refusal.
+fn login(agent: &Agent, jwt: &str) -> Result<Value, u16> {
+    let body = json!({ "AuthMethod": "m", "BearerToken": jwt }).to_string();
+    let response = agent.call("POST", "/v1/acl/login?token=expired", body.as_bytes());
+    response.text().parse().map_err(|_| response.status)
+}
+
+fn write(agent: &Agent, key: &str, token: &Value) -> u16 {
+    agent
+        .put(&format!("/v1/kv/{key}?token={}", token["SecretID"].as_str().unwrap()), "hunter2")
+        .status
+}
+
+#[test]
+fn a_login_gets_an_existing_role_until_its_auth_method_is_deleted() {
+    let (server, client) = cluster();
+    assert_eq!(login(&client, JWT), Err(403));
+    run(&client, "acl role create -name web -policy-name p");
+    assert_eq!(login(&client, &JWT[..JWT.len() - 2]), Err(403));
+    let token = login(&client, JWT).unwrap();
+    assert!(token["Local"] == true && token["ExpirationTime"].is_string(), "{token}");
+    assert_eq!([write(&client, "a", &token), write(&client, "b", &token)], [200, 403]);
+    let rule = r#"{"AuthMethod":"m","BindType":"role","BindName":"${value.other}"}"#;
+    assert!(server.put("/v1/acl/binding-rule", rule).text().contains("unknown variable"));
+    run(&server, "acl auth-method delete -name m");
+    assert_eq!(write(&client, "a", &token), 403);
+}
+
+#[test]
+fn each_request_has_two_audit_records_with_its_accessor() {
+    let (server, client) = cluster();
+    run(&client, "acl role create -name web -policy-name p");
+    let token = login(&client, JWT).unwrap();
+    let own: Value = client.get("/v1/acl/token/self").text().parse().unwrap();
+    let requests = [
+        ("a", &token, "allowed"),
+        ("b", &token, "lacks permission 'key:write' on \"b\""),
+        ("c", &json!({ "SecretID": "hunter2" }), "ACL not found"),
+        ("d", &json!({ "SecretID": "", "AccessorID": own["AccessorID"] }), "allowed"),
+    ];
+    let statuses = requests.map(|(key, token, _)| write(&client, key, token));
+    for (mut agent, is_server) in [(client, false), (server, true)] {
+        agent.signal("TERM");
+        agent.wait();
+        let log = fs::read_to_string(agent.dir().join("audit.json")).unwrap();
+        for secret in ["hunter2", JWT, token["SecretID"].as_str().unwrap()] {
+            assert!(!log.contains(secret), "{log}");
+        }
+        let records = log.lines().map(|it| it.parse::<Value>().unwrap()["payload"].take());
+        let (records, events): (Vec<_>, Vec<_>) = records.partition(|it| it["type"] == "HTTPEvent");
+        assert_eq!(
+            events.iter().any(|it| it["details"]["accessor_id"] == token["AccessorID"]),
+            is_server
+        );
+        let mut stages = BTreeMap::<_, Vec<_>>::new();
+        records
+            .iter()
+            .for_each(|it| stages.entry(it["id"].as_str()).or_default().push(&it["stage"]));
+        assert!(stages.values().all(|it| *it == ["OperationStart", "OperationComplete"]), "{log}");
+        for ((key, token, decision), status) in requests.into_iter().zip(statuses) {
+            let found =
+                records.iter().filter(|it| it["request"]["endpoint"] == format!("/v1/kv/{key}"));
+            let [start, end] = *found.collect::<Vec<_>>() else { panic!("{key}: {log}") };
+            assert_eq!(end["auth"]["accessor_id"], token["AccessorID"], "{end}");
+            assert!(!is_server || start["auth"] == end["auth"], "{start}");
+            assert_eq!(end["response"]["status"], status.to_string());
+            assert!(end["decision"].as_str().unwrap().ends_with(decision), "{end}");
+        }
+    }
+}

@@ -21,6 +21,8 @@
 //! | a policy with an unknown block | 200 | 400 | a misspelt `deny` would permit access |
 //! | endpoints that only the original has, such as peering | 200 | 501 | clients need the result |
 //! | `/v1/changes` after an index that is too old | – | 410 | the client has to list the rows again |
+//! | an unknown policy | 403 | 404 | as newer releases do |
+//! | a login with an invalid credential | 500 | 403 | a retry fails too |
 //! | unknown datacenter, no leader | 500 | 500 | clients recognise the text and retry |
 
 use std::borrow::Cow;

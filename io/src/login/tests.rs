@@ -71,7 +71,9 @@ impl Issuer {
 
     /// Replaces the key set by a new key, and returns a JWT of that key.
     fn rotate(&self, id: &str) -> String {
-        let key = EncodingKey::from_ec_der(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der());
+        let key = EncodingKey::from_ec_der(
+            &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der(),
+        );
         let mut jwk = json!(Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap());
         jwk["kid"] = id.into();
         self.publish("/keys", json!({ "keys": [{ "kty": "unknown" }, jwk] }));

@@ -6,7 +6,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Snapshot;
-use tribune_state::acl::{Body, Command, Grants, Kind, Row, Token};
+use tribune_state::acl::{ANONYMOUS, Body, Command, Grants, Kind, Row, Token};
 
 use super::draft::{Draft, require};
 use super::{Target, Written};
@@ -95,6 +95,9 @@ impl Server<'_> {
                 )?;
                 let id = target.find(self.state.all()).map_or(Uuid(0), |it| it.id);
                 (Command::Delete((target.kind(), id)), WriteAnswer::Bool)
+            }
+            Change::Logout if caller.accessor == Some(ANONYMOUS) => {
+                return Err(Error::UnknownToken);
             }
             Change::Logout => {
                 let issued = own.find(self.state.all()).filter(|it| !it.auth_method().is_empty());
@@ -204,6 +207,8 @@ impl Server<'_> {
             self.seal_credential(&mut row, secret.as_ref())?;
             return Ok((row.into(), Written::default()));
         };
+        // A clone has another accessor.
+        token.spelling.take_if(|it| it.parse().ok() != Some(row.id));
         let secret = secret.unwrap_or_else(|| Secret((self.new_id)().to_string()));
         let as_id = secret.0.parse().map_err(|_| {
             Error::Refused("Invalid Token: SecretID is not a valid UUID".to_owned())

@@ -80,6 +80,10 @@ impl Draft {
             ("createindex" | "modifyindex" | "hash" | "createtime" | "legacy", _)
             | ("id", Body::Token(_)) => {}
             ("namespace" | "partition", _) if field.string()? == "default" => {}
+            ("accessorid", Body::Token(it)) => {
+                row.id = id(kind, field)?;
+                it.spelling = Some(field.string()?).filter(|it| it.contains(char::is_uppercase));
+            }
             ("id" | "accessorid", _) => row.id = id(kind, field)?,
             ("description", _) => row.description = field.string()?,
             ("name", Body::Policy(_) | Body::Role(_) | Body::AuthMethod(_)) => {

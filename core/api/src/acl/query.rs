@@ -95,12 +95,13 @@ impl Evaluate for Query {
                 let rows = rows.filter(|row| {
                     auth_method.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(row.auth_method()))
                 });
-                Json::of(&rows.map(|it| Shown::in_list(state.with_names(it))).collect::<Vec<_>>())
+                Json::of(&rows.map(|it| Shown::in_list(it, cx)).collect::<Vec<_>>())
             }
             Self::One { target, expanded } => match target.find(cx.snapshot) {
                 Some(row) => render::one(row, *expanded, cx),
-                None if matches!(target.kind(), Kind::Token | Kind::Policy) => {
-                    return Err(Error::UnknownToken);
+                None if target.kind() == Kind::Token => return Err(Error::UnknownToken),
+                None if target.kind() == Kind::Policy => {
+                    return Err(Error::not_found("Requested policy does not exist: ACL not found"));
                 }
                 None => return Ok(Answer::absent()),
             },
@@ -127,7 +128,7 @@ impl Evaluate for Query {
             Self::Templates => Json::of(&Map(Template::ALL.iter().map(|it| (it.name, it)))),
             Self::Template(name) => Json::of(&Template::find(name)),
             Self::Preview(rules) => {
-                Json::of(&object! { "ID": "", "Name": "preview", "Rules": rules })
+                Json::of(&object! { "ID": "", "Name": "synthetic-policy-preview", "Rules": rules })
             }
             Self::Rules(token) => return internal::TokenRules::answer(*token, cx),
             Self::Changes(after) => return Ok(internal::Changes::answer(*after, cx)),

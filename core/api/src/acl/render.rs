@@ -29,7 +29,7 @@ pub(super) struct Shown {
     row: Row,
     /// The secret of a token or the credential of an auth method, if the caller may see it.
     secret: Option<Secret>,
-    /// Lists omit secrets, rules and settings.
+    /// Lists omit rules and settings.
     is_whole: bool,
 }
 
@@ -64,8 +64,10 @@ impl Shown {
         Self { row, secret, is_whole: true }
     }
 
-    pub(super) const fn in_list(row: Row) -> Self {
-        Self { row, secret: None, is_whole: false }
+    pub(super) fn in_list(row: &Row, cx: &QueryContext<'_>) -> Self {
+        let token = row.token().filter(|_| cx.snapshot.sees_secrets());
+        let secret = token.and_then(|it| cx.context.reveal_secret(&it.secret));
+        Self { row: cx.snapshot.snapshot().with_names(row), secret, is_whole: false }
     }
 
     fn secret(&self) -> &str {
@@ -88,7 +90,8 @@ impl Shown {
                 grants(it, json);
             }
             Body::Token(it) => {
-                fields!(json, "AccessorID": id, "SecretID"?: self.is_whole.then(|| self.secret()));
+                let accessor = it.spelling.clone().unwrap_or_else(|| id.to_string());
+                fields!(json, "AccessorID": accessor, "SecretID": self.secret());
                 fields!(json, "Description": description);
                 grants(&it.grants, json);
                 fields!(json, "Local": it.is_local, "AuthMethod"?: it.auth_method);
@@ -199,7 +202,7 @@ struct Variables<'a>(&'a str);
 
 impl Render for Variables<'_> {
     fn render(&self, json: &mut Json) {
-        object! { "Name": self.0 }.render(json);
+        object! { "name": self.0 }.render(json);
     }
 
     fn is_empty(&self) -> bool {

@@ -6,7 +6,7 @@ use tribune_state::acl::{BindingRule, Grants, Identity, Link};
 use super::{Claims, Config};
 use crate::acl::draft::{is_name, validate_grants};
 use crate::error::Error;
-use crate::filter::Filter;
+use crate::filter::{Filter, FilterError};
 
 impl Config {
     /// Checks a rule for an auth method with this configuration.
@@ -16,8 +16,19 @@ impl Config {
             Self::Kubernetes(..) => Claims::of_service_account("", "", ""),
         };
         sample.values.values_mut().for_each(|it| it.push('x'));
-        let checked =
-            sample.matches(rule).and_then(|_| sample.bind(rule, "x", &mut Grants::default()));
+        let checked = match sample.matches(rule) {
+            // The method may get this mapping later.
+            Err(FilterError::Selector(it))
+                if matches!(
+                    (self, it.split_once('.')),
+                    (Self::Jwt(..), Some(("value" | "list", _)))
+                ) =>
+            {
+                Ok(false)
+            }
+            other => other.map_err(|it| format!("Selector is invalid: {it}")),
+        };
+        let checked = checked.and_then(|_| sample.bind(rule, "x", &mut Grants::default()));
         checked.map_err(|it| Error::Refused(format!("Invalid Binding Rule: {it}")))
     }
 }
@@ -30,19 +41,20 @@ impl Claims {
         datacenter: &str,
     ) -> Result<Grants, String> {
         let mut grants = Grants::default();
-        // A selector matches nothing after a mapping that it uses was removed.
+        // A selector with an unknown field matches nothing, so a misspelt exclusion grants nothing.
         for rule in rules.iter().filter(|it| self.matches(it) == Ok(true)) {
             self.bind(rule, datacenter, &mut grants)?;
         }
         Ok(grants)
     }
 
-    fn matches(&self, rule: &BindingRule) -> Result<bool, String> {
+    fn matches(&self, rule: &BindingRule) -> Result<bool, FilterError> {
         if rule.selector.is_empty() {
             return Ok(true);
         }
-        let filter = Filter::parse(&rule.selector).and_then(|it| it.check_with(self).map(|()| it));
-        Ok(filter.map_err(|it| format!("Selector is invalid: {it}"))?.accepts(self))
+        let filter = Filter::parse(&rule.selector)?;
+        filter.check_with(self)?;
+        Ok(filter.accepts(self))
     }
 
     fn bind(

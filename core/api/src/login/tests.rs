@@ -85,10 +85,11 @@ fn a_jwt_needs_the_right_times_issuer_and_audience() {
 fn a_rule_may_use_only_the_fields_of_its_method() {
     let config = config("").unwrap();
     config.check_rule(&rule("node", "a-${ value.app }", "x in list.groups")).unwrap();
+    config.check_rule(&rule("role", "a", "value.later == a")).unwrap();
     for rule in [
         rule("service", "${list.groups}", ""),
         rule("service", "${value.app", ""),
-        rule("service", "a", "value.ap != db"),
+        rule("service", "a", "app != db"),
         rule("service", "a", "list.groups == a"),
         rule("role", "a b", ""),
         rule("templated-policy", "builtin/service", ""),

@@ -102,6 +102,9 @@ pub struct Token {
     /// When the leader deletes it.
     #[n(5)]
     pub expires: Option<WallTime>,
+    /// The accessor as the client wrote it, if it had capital letters. Clients compare it as text.
+    #[n(6)]
+    pub spelling: Option<String>,
 }
 
 /// The secret of a token, in a form that a thief of the state cannot use.

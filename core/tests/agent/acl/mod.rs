@@ -1,6 +1,7 @@
 //! Access control.
 
 mod agents;
+mod clients;
 mod datacenters;
 mod matrix;
 mod tokens;

@@ -90,7 +90,7 @@ fn grant(item: &Value) -> String {
     } else if let Some(name) = item["NodeName"].as_str() {
         format!("{name} (Datacenter: {})", text(&item["Datacenter"]))
     } else if let Some(name) = item["TemplateName"].as_str() {
-        let variables = indent(&text(&item["TemplateVariables"]));
+        let variables = indent(&text(&item["TemplateVariables"]).replacen("name:", "Name:", 1));
         format!("{name}\n{variables}   Datacenters: {datacenters}")
     } else {
         format!("{} - {}", text(&item["ID"]), text(&item["Name"]))

@@ -196,6 +196,7 @@ pub enum Stopped {
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Returns a driver for `agent`, and a handle for other tasks. `clock` gives the time of the agent.
     pub fn new(agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
+        parts.rpc.set_protection(Arc::clone(&parts.protection));
         let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view(), parts.protection);
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
         let (incoming, received) = mpsc::channel(RECEIVED_MAX);
@@ -600,6 +601,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Output::Event(event) => {
                 self.handle.meter().event(&event);
                 self.handle.observer().on_event(self.clock.now(), &event);
+                self.handle.protection().audit.on_event(&event);
                 log::report(&event);
             }
             Output::Stop => {}

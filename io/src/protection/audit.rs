@@ -9,6 +9,7 @@ use tribune_api::error::Error;
 use tribune_api::http::{Content, Method, Request, Response};
 use tribune_base::id::Uuid;
 use tribune_base::json::string_into;
+use tribune_core::Event;
 
 use super::Origin;
 use super::sink::{Sink, SinkConfig};
@@ -57,6 +58,18 @@ impl AuditLog {
             object("details", details, &mut fields);
             self.send(&line(&fields, "OperationComplete", |_| {}));
         }
+    }
+
+    pub(crate) fn on_event(&self, event: &Event) {
+        if let Event::PeerDenied { peer, what, count } = event
+            && count.is_power_of_two()
+        {
+            self.peer_refused(&peer.to_string(), &format!("may not send {what} (refusal {count})"));
+        }
+    }
+
+    pub(crate) fn peer_refused(&self, peer: &str, reason: &str) {
+        self.event("PeerRefusedEvent", &[("peer", peer), ("decision", reason)]);
     }
 
     /// Waits until all records so far are written, for a few seconds at most.

@@ -77,6 +77,7 @@ use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
 pub(crate) use crate::gossip::Guard;
+use crate::protection::Protection;
 use crate::tls::AgentTls;
 use crate::tls::enroll::Enrollments;
 use handshake::Policy;
@@ -99,6 +100,7 @@ struct Shared {
     log_throttle: LogThrottle,
     policy: watch::Sender<Policy>,
     enrollments: OnceLock<Enrollments>,
+    protection: OnceLock<Arc<Protection>>,
 }
 
 impl Rpc {
@@ -106,8 +108,16 @@ impl Rpc {
     pub fn new(preamble: Preamble, limits: Limits) -> Self {
         let own_preamble = OwnPreamble::new(preamble);
         let (counts, log_throttle) = (Counts::default(), LogThrottle::default());
-        let (policy, enrollments) = Default::default();
-        Self(Arc::new(Shared { own_preamble, limits, counts, log_throttle, policy, enrollments }))
+        let (policy, enrollments, protection) = Default::default();
+        Self(Arc::new(Shared {
+            own_preamble,
+            limits,
+            counts,
+            log_throttle,
+            policy,
+            enrollments,
+            protection,
+        }))
     }
 
     /// Changes the settings of TLS, also for existing connections.
@@ -125,6 +135,11 @@ impl Rpc {
     /// Passes requests for certificates to a task. Only the first call has an effect.
     pub fn set_enrollments(&self, enrollments: Enrollments) {
         _ = self.0.enrollments.set(enrollments);
+    }
+
+    /// Records refused connections in this audit log. Only the first call has an effect.
+    pub(crate) fn set_protection(&self, protection: Arc<Protection>) {
+        _ = self.0.protection.set(protection);
     }
 
     /// Sets the keys that peers have to prove, and the runtime for TLS handshakes.

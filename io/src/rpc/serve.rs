@@ -206,6 +206,9 @@ impl Server {
                 if self.rpc.0.log_throttle.is_due(&format!("from {ip}: {:.64}", ended.to_string()))
                 {
                     warn!(target: "rpc", %ip, "a connection was closed: {ended}");
+                    if let Some(protection) = self.rpc.0.protection.get() {
+                        protection.audit.peer_refused(&ip.to_string(), &ended.to_string());
+                    }
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use serde_json::{Value, json};
-use tribune_tests::agent::Agent;
+use tribune_tests::agent::{Agent, eventually};
 
 const KEY: &str = "MCowBQYDK2VwAyEANZiAauexcrCSKTBKUpHXk2ptoTrHMXRNXavX16aEJ7M=";
 
@@ -37,6 +37,10 @@ fn cluster() -> (Agent, Agent) {
     run(&client, "acl binding-rule create -method m -bind-type role -bind-name ${value.app}");
     run(&client, r#"acl policy create -name p -rules {"key":{"a":{"policy":"write"}}}"#);
     (server, client)
+}
+
+fn audit_log(agent: &Agent) -> String {
+    fs::read_to_string(agent.dir().join("audit.json")).unwrap()
 }
 
 fn run(agent: &Agent, line: &str) {
@@ -84,11 +88,15 @@ fn each_request_has_two_audit_records_with_its_accessor() {
         ("c", &json!({ "SecretID": "hunter2" }), "ACL not found"),
         ("d", &json!({ "SecretID": "", "AccessorID": own["AccessorID"] }), "allowed"),
     ];
+    Agent::call_at(server.server, "GET", "/", b"").unwrap_err();
+    eventually("the stranger at the port for agents is recorded", || {
+        audit_log(&server).contains("PeerRefusedEvent")
+    });
     let statuses = requests.map(|(key, token, _)| write(&client, key, token));
     for (mut agent, is_server) in [(client, false), (server, true)] {
         agent.signal("TERM");
         agent.wait();
-        let log = fs::read_to_string(agent.dir().join("audit.json")).unwrap();
+        let log = audit_log(&agent);
         for secret in ["hunter2", JWT, token["SecretID"].as_str().unwrap()] {
             assert!(!log.contains(secret), "{log}");
         }

@@ -32,7 +32,7 @@ pub(crate) fn build(settings: &Settings, dev: bool, host: &Host) -> Result<Confi
     let mut checker = Checker { settings, host, problems: Vec::new(), warnings: Vec::new() };
     let mut config = checker.config(dev);
     checker.try_definitions(&config);
-    checker.check_tls(&config);
+    checker.check_tls(&mut config);
     config.warnings = checker.warnings;
     if checker.problems.is_empty() { Ok(config) } else { Err(checker.problems) }
 }

@@ -127,7 +127,7 @@ impl Checker<'_> {
     }
 
     /// Reports settings of TLS that contradict others.
-    pub(super) fn check_tls(&mut self, config: &Config) {
+    pub(super) fn check_tls(&mut self, config: &mut Config) {
         let Tls { rpc, https, issuance, .. } = &config.tls;
         let is_secure = *issuance == Issuance::Secure;
         let is_issued = is_secure || *issuance == Issuance::AutoEncrypt && !config.server;
@@ -136,6 +136,11 @@ impl Checker<'_> {
         };
         let has_certificate = |it: &tls::Settings| is_issued || it.files.cert_file.is_some();
         let serves_https = !config.https_listen.is_empty();
+        // The test servers of client libraries set the port without a certificate.
+        if serves_https && !has_certificate(https) {
+            self.warn("ports.https stays closed, because HTTPS needs cert_file and key_file");
+            config.https_listen.clear();
+        }
         let lacks = |has: &dyn Fn(&tls::Settings) -> bool| {
             rpc.verify_incoming && !has(rpc) || serves_https && https.verify_incoming && !has(https)
         };
@@ -163,11 +168,6 @@ impl Checker<'_> {
                 needs_certificate && !has_certificate(rpc),
                 outgoing,
                 "a server with TLS needs cert_file and key_file",
-            ),
-            (
-                serves_https && !has_certificate(https),
-                "ports.https",
-                "HTTPS needs cert_file and key_file",
             ),
             (
                 is_secure && rpc.files.cert_file.is_some(),
@@ -299,11 +299,17 @@ mod tests {
     }
 
     #[test]
+    fn the_port_for_https_stays_closed_without_a_certificate() {
+        let config = build("ports { https = 8501 }").unwrap();
+        assert_eq!(config.https_listen, []);
+        assert!(config.warnings.iter().any(|it| it.contains("HTTPS needs cert_file")));
+    }
+
+    #[test]
     fn settings_that_cannot_be_honoured_are_refused() {
         let cases = [
             ("verify_incoming_rpc = true", "VerifyIncoming set, and no CA"),
             ("verify_outgoing = true", "VerifyOutgoing set, and no CA"),
-            ("ports { https = 8501 }", "HTTPS needs cert_file"),
             ("tls_min_version = \"ssl3\"", "cannot be \"ssl3\""),
             ("tls_cipher_suites = \"TLS_RSA_WITH_RC4_128_SHA\"", "TLS_RSA_WITH_RC4_128_SHA"),
             ("auto_encrypt { allow_tls = true }", "can only be used on a server"),

@@ -9,7 +9,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::Instant;
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
-use tribune_state::{Command, Entry, Outcome, Permit, Refusal, acl};
+use tribune_state::{Command, Entry, Outcome, Permit, Refusal, acl, catalog};
 
 use super::consensus::Consensus;
 use super::replica::Replica;
@@ -427,7 +427,9 @@ fn decode(entry: &[u8]) -> Result<Entry, RpcError> {
 
 /// Checks that the entry of a client agent changes only the catalog's rows of its own node.
 fn check_sync(node: &str, entry: &[u8]) -> Result<(), RpcError> {
-    let is_own = |it: &Command| matches!(it, Command::Catalog(it) if it.node() == node);
+    // The leader runs checks that have a definition. An agent could make it call any address.
+    let has_definition = |it: &catalog::Command| matches!(it, catalog::Command::Register(it) if it.checks.iter().any(|it| it.definition.is_some()));
+    let is_own = |it: &Command| matches!(it, Command::Catalog(it) if it.node() == node && !has_definition(it));
     if decode(entry)?.commands.iter().all(is_own) { Ok(()) } else { Err(RpcError::Denied) }
 }
 
@@ -436,12 +438,17 @@ const IN_FLIGHT_MAX: usize = 4 << 20;
 
 #[test]
 fn a_client_agent_may_synchronise_only_the_rows_of_its_own_node() {
-    use tribune_state::{Deregistration, kv};
+    use tribune_state::{Check, Deregistration, Registration, kv};
 
     let remove =
         |node: &str| Command::from(Deregistration { node: node.into(), ..Default::default() });
     let check = |other| check_sync("c1", &Entry::from(vec![remove("c1"), other]).encode());
     assert_eq!(check(remove("c1")), Ok(()));
+    let checks = vec![Check { definition: Some(Box::default()), ..Check::default() }];
+    assert_eq!(
+        check(Registration { node: "c1".into(), checks, ..Default::default() }.into()),
+        Err(RpcError::Denied)
+    );
     assert_eq!(check(remove("c2")), Err(RpcError::Denied));
     assert_eq!(check(kv::Command::Delete { key: "a".into() }.into()), Err(RpcError::Denied));
 }

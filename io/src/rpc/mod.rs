@@ -64,6 +64,7 @@ mod log_throttle;
 mod pool;
 pub mod preamble;
 mod serve;
+mod strangers;
 #[cfg(test)]
 mod tests;
 

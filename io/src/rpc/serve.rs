@@ -21,8 +21,9 @@ use super::duplex::{Duplex, Progress, READ_LEN};
 use super::frame::{self, FrameError};
 use super::handshake::{Accepted, Remote, Session};
 use super::preamble::{HandshakeError, HandshakeRefusal};
+use super::strangers::Strangers;
 use super::{Limits, Rpc};
-use crate::limit::Connections;
+use crate::limit::{Connections, Refusal};
 use crate::net::{self, Listener, Stream};
 use crate::tls::enroll;
 
@@ -75,6 +76,7 @@ pub struct Server {
     budget: Budget,
     received: mpsc::Sender<Received>,
     last_connection: Arc<AtomicU64>,
+    strangers: Strangers,
 }
 
 /// Why a connection ended.
@@ -138,7 +140,14 @@ impl Server {
         let Limits { connections_per_address_max, connections_max, .. } = rpc.0.limits;
         let connections = Connections::new(connections_per_address_max, connections_max);
         let budget = Budget::new(rpc.0.limits.arriving_len_max);
-        Self { rpc, connections, budget, received, last_connection: Arc::default() }
+        Self {
+            rpc,
+            connections,
+            budget,
+            received,
+            last_connection: Arc::default(),
+            strangers: Strangers::default(),
+        }
     }
 
     /// Serves all connections to `listener`. Dropping the future closes them.
@@ -156,7 +165,12 @@ impl Server {
             };
             match accepted {
                 Ok((stream, net::Peer { address: from })) => {
-                    match self.connections.admit(from.ip()) {
+                    let mut admitted = self.connections.admit(from.ip());
+                    if matches!(admitted, Err(Refusal::Agent)) {
+                        self.strangers.close_oldest().await;
+                        admitted = self.connections.admit(from.ip());
+                    }
+                    match admitted {
                         Ok(admitted) => {
                             let this = self.clone();
                             tasks.spawn(async move {
@@ -217,12 +231,18 @@ impl Server {
     /// Completes the handshake, and carries frames in both directions until the connection ends.
     async fn serve_until_end<S: Stream>(&self, stream: S, ip: IpAddr) -> Result<(), Ended> {
         let handshake_max = self.rpc.0.limits.handshake_max;
-        let accepted = timeout(handshake_max, self.rpc.accept(stream)).await;
+        let accepted = self
+            .strangers
+            .run(timeout(handshake_max, self.rpc.accept(stream)))
+            .await
+            .ok_or(Ended::Idle)?;
         let Session { stream, incoming, remote } = match accepted.map_err(|_| Ended::Idle)?? {
             Accepted::Calls(session) => session,
             Accepted::Enrollment(stream) => {
                 let enrollments = self.rpc.0.enrollments.get();
-                return Ok(enroll::serve(stream, ip, enrollments, handshake_max).await?);
+                let served =
+                    self.strangers.run(enroll::serve(stream, ip, enrollments, handshake_max)).await;
+                return Ok(served.ok_or(Ended::Idle)??);
             }
         };
         let connection = self.last_connection.fetch_add(1, Ordering::Relaxed);

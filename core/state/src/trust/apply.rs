@@ -26,10 +26,19 @@ pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(
     if is_alive(state, &holder.name) && !(is_running && invitation.is_none()) {
         return refuse(format!("Node {:?} is alive, so its name is taken", holder.name));
     }
-    let table = &mut state.trust;
-    if !holder.is_server && table.named(&holder.name).any(|it| it.holder.is_server) {
+    if !holder.is_server && state.trust.named(&holder.name).any(|it| it.holder.is_server) {
         return refuse(format!("The name {:?} belongs to a server", holder.name));
     }
+    // Gossip can be forged, so a failure does not make a name free for each holder of a join token.
+    let token = invitation.and_then(|it| state.trust.invitations.get(&it));
+    let is_general = token.is_some_and(|(it, _)| !it.is_server && it.node.ends_with('*'));
+    if is_general && !is_repeated && is_in_use(state, &holder.name, now) {
+        return refuse(format!(
+            "The name {:?} is in use. Evict or deregister that node, or use a join token for exactly this name",
+            holder.name
+        ));
+    }
+    let table = &mut state.trust;
     if let Some((used, _)) = invitation.and_then(|it| table.invitations.get_mut(&it)) {
         used.uses = used.uses.map(|it| it - u64::from(!is_repeated));
     }
@@ -193,6 +202,14 @@ impl Row {
     fn has_name(&self, name: &str) -> bool {
         !self.is_evicted && self.holder.name.eq_ignore_ascii_case(name)
     }
+}
+
+/// Whether a node has a certificate that it can renew, or rows besides those that gossip causes.
+fn is_in_use(state: &Snapshot, node: &str, now: WallTime) -> bool {
+    let (rows, checks) = (state.all().node_services(node).1, state.all().node_checks(node).1);
+    let is_bare_member = matches!(checks[..], [only] if only.id == SERF_HEALTH);
+    state.trust.named(node).any(|it| now < it.expires + GRACE)
+        || rows.is_some_and(|it| !it.services.is_empty() || !is_bare_member)
 }
 
 fn is_alive(state: &Snapshot, node: &str) -> bool {

@@ -86,9 +86,21 @@ fn a_new_node_cannot_take_the_identity_of_a_server_or_of_a_live_node() {
 }
 
 #[test]
+fn a_join_token_for_many_names_takes_neither_a_failed_nor_an_external_node() {
+    let mut store = cluster("*", None);
+    store.next(join(holder(1, "c1"), 1));
+    store.next(crate::Command::from(Registration { node: "db".into(), ..Registration::default() }));
+    for holder in [holder(1, "c1"), holder(2, "C1"), holder(2, "db")] {
+        assert!(refusal(&mut store, 0, join(holder, 2)).contains("is in use"));
+    }
+    store.next(Command::Evict("c1".to_owned()));
+    assert_eq!(refusal(&mut store, 0, join(holder(2, "c1"), 2)), "");
+}
+
+#[test]
 fn an_evicted_or_replaced_node_can_neither_renew_nor_join() {
     for end in [Command::Evict("C1".to_owned()), join(holder(2, "c1"), 2)] {
-        let mut store = cluster("*", None);
+        let mut store = cluster("c1", None);
         for command in [join(holder(1, "c1"), 1), end] {
             assert_eq!(refusal(&mut store, 0, command), "");
         }

@@ -1,6 +1,8 @@
 //! Answers the requests of other agents for certificates. The table [`trust`](tribune_state::trust) decides
 //! which ones are granted.
 
+use std::net::IpAddr;
+
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::info;
@@ -40,7 +42,7 @@ impl Credentials {
         enrollment: &Enrollment,
     ) -> Result<Grant, EnrollError> {
         let request = &enrollment.request;
-        let subject = self.subject(enrollment)?;
+        let subject = self.subject(agent, enrollment)?;
         let State { authorities, key_version: version, .. } = self.current_state(agent).await?;
         let (caller, command) = self.admission(agent, enrollment, version)?;
         // An invalid key must not use up a join token.
@@ -106,6 +108,7 @@ impl Credentials {
     /// The names for the certificate. An agent must not get one with which it could pose as another.
     fn subject(
         &self,
+        agent: &AgentHandle,
         Enrollment { request, address, .. }: &Enrollment,
     ) -> Result<Subject, EnrollError> {
         let (node, domain) = (&request.node, &self.config.dns.domain);
@@ -113,17 +116,28 @@ impl Credentials {
             return Err(refused("The node name or the datacenter is invalid"));
         }
         let mut subject = Subject::of_node(node, *address, domain);
+        let view = agent.view();
+        let is_of_another_node = |address: IpAddr| {
+            view.snapshot
+                .all()
+                .node_by_address(&address.to_string())
+                .iter()
+                .any(|it| !it.name.eq_ignore_ascii_case(&node.name))
+        };
         for name in
             request.names.iter().filter(|_| self.config.tls.issuance == Issuance::AutoEncrypt)
         {
-            let is_reserved = name.split('.').any(|it| it.eq_ignore_ascii_case("server"))
-                && name.to_lowercase().contains(domain);
+            let is_reserved = is_in_domain(name, domain) && !subject.names.contains(name);
             match name.parse() {
-                Ok(address) => subject.addresses.push(address),
+                Ok(address)
+                    if subject.addresses.contains(&address) || !is_of_another_node(address) =>
+                {
+                    subject.addresses.push(address);
+                }
                 Err(_) if Node::is_valid_name(name) && !is_reserved => {
                     subject.names.push(name.clone());
                 }
-                Err(_) => {
+                Ok(_) | Err(_) => {
                     return Err(refused(format!("A client agent cannot have the name {name:?}")));
                 }
             }
@@ -153,6 +167,11 @@ impl Credentials {
         let state = timeout(Duration::from_secs(7), wait).await;
         state.map_err(|_| EnrollError::Unavailable("No cluster leader".to_owned()))
     }
+}
+
+/// Whether a name is one of those that agents answer, and that identify servers, nodes and services.
+fn is_in_domain(name: &str, domain: &str) -> bool {
+    name.trim_end_matches('.').to_lowercase().ends_with(&format!(".{domain}"))
 }
 
 /// Writes joins and refusals to the audit log.

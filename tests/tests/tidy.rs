@@ -30,7 +30,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ("core/gossip", &["base"], &["bytes", "minicbor", "thiserror"]),
     ("core/wal", &["base"], &["bytes", "crc32fast", "thiserror"]),
     ("core/state", &["acl", "base"], &["bytes", "minicbor", "serde", "thiserror"]),
-    ("core/ui", &["base"], &["maud", "percent-encoding", "similar"]),
+    ("core/ui", &["acl", "base"], &["maud", "percent-encoding", "similar"]),
     ("core/local", &["base", "state"], &["bytes", "serde", "serde_json", "thiserror"]),
     (
         "core/api",

@@ -234,6 +234,13 @@ impl Rules {
         }
     }
 
+    /// The rules for a resource, by name.
+    pub fn of(&self, resource: Resource) -> impl Iterator<Item = (&[u8], Scope, Access)> {
+        let rules = self.0.range((resource, Vec::new(), Scope::Exact)..);
+        let rules = rules.take_while(move |(key, _)| key.0 == resource);
+        rules.map(|((_, name, scope), access)| (&name[..], *scope, *access))
+    }
+
     /// Whether the set has this rule.
     pub fn contains(&self, Rule(key, access): &Rule) -> bool {
         self.0.get(key) == Some(access)
@@ -244,18 +251,17 @@ impl Rules {
         self.0.get(&(resource, Vec::new(), Scope::Exact)).copied()
     }
 
-    /// The rules for a resource, by name.
+    /// The rules for a resource, joined by name.
     pub(crate) fn named(&self, resource: Resource) -> Vec<NameRules<'_>> {
         let mut found: Vec<NameRules<'_>> = Vec::new();
-        let rules = self.0.range((resource, Vec::new(), Scope::Exact)..);
-        for ((_, name, scope), access) in rules.take_while(|(key, _)| key.0 == resource) {
+        for (name, scope, access) in self.of(resource) {
             if found.last().is_none_or(|it| it.name != name) {
                 found.push(NameRules { name, exact: None, prefix: None });
             }
             if let Some(last) = found.last_mut() {
                 match scope {
-                    Scope::Exact => last.exact = Some(*access),
-                    Scope::Prefix => last.prefix = Some(*access),
+                    Scope::Exact => last.exact = Some(access),
+                    Scope::Prefix => last.prefix = Some(access),
                 }
             }
         }

@@ -93,7 +93,8 @@ impl HttpAdmission {
         }
         // Clients of a Unix socket have no address, and thus belong to none of the networks.
         let may_write = || request.remote.is_some_and(|it| self.is_writer(it));
-        if !request.method.changes() || self.writers.is_empty() || may_write() {
+        let changes = request.method.changes() && !ui::Session::handles(request.path);
+        if !changes || self.writers.is_empty() || may_write() {
             return Ok(());
         }
         Err(Error::Restricted)

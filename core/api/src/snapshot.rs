@@ -77,7 +77,7 @@ impl UploadStep {
     }
 }
 
-fn save(ask: &Ask<'_>) -> Result<Plan, Error> {
+pub(crate) fn save(ask: &Ask<'_>) -> Result<Plan, Error> {
     if let Some(number) = ask.number("piece")? {
         let piece = Piece { download: id(ask, "download")?, number };
         return Ok(at_agent(ask, Plan::Download(Download::Piece(piece))));

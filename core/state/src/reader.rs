@@ -38,6 +38,11 @@ impl<'a> Reader<'a> {
         self.state
     }
 
+    /// What the caller may do, if the query has not widened its visibility.
+    pub fn permissions(self) -> &'a Permissions {
+        self.permissions.unwrap_or(&Permissions::ALL)
+    }
+
     /// Whether the caller may see all rows of all tables.
     pub(crate) const fn sees_all(self) -> bool {
         self.permissions.is_none()

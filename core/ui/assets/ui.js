@@ -103,8 +103,9 @@ function prepare(page = document) {
       [86400, "d"],
       [3600, "h"],
       [60, "min"],
-    ].find(([it]) => it <= seconds) ?? [1, "s"];
-    const text = `${Math.max(0, Math.floor(seconds / size))} ${unit}${"ago" in time.dataset ? " ago" : ""}`;
+    ].find(([it]) => it <= Math.abs(seconds)) ?? [1, "s"];
+    const age = `${Math.max(0, Math.floor(seconds / size))} ${unit}${"ago" in time.dataset ? " ago" : ""}`;
+    const text = seconds < -5 ? `in ${Math.round(-seconds / size)} ${unit}` : age; // Clocks differ a little.
     if (time.textContent === text) continue;
     time.title = new Date(time.dateTime).toLocaleString();
     time.textContent = text;
@@ -141,7 +142,9 @@ async function follow() {
     try {
       const answer = await fetch(url, { signal: AbortSignal.any([stop.signal, AbortSignal.timeout(45000)]) });
       const html = await answer.text();
-      if (!answer.headers.has("X-Consul-Index")) throw answer.status;
+      // A refusal replaces the page, so that it does not outlast the token.
+      const isRefused = answer.status === 403 && html.includes("<main");
+      if (!answer.headers.has("X-Consul-Index") && !isRefused) throw answer.status;
       index = answer.headers.get("X-Consul-Index");
       skew = Date.parse(answer.headers.get("Date")) - Date.now() || 0;
       show(parse(html), "main", ".side");
@@ -257,7 +260,7 @@ document.addEventListener("click", (event) => {
 
 // Keyboard shortcuts. Those without Ctrl can be turned off, as WCAG 2.1.4 requires.
 
-const GO = { s: "services", n: "nodes", k: "keys", l: "locks", c: "cluster", d: "datacenters" };
+const GO = { s: "services", n: "nodes", k: "keys", l: "locks", c: "cluster", a: "access", d: "datacenters" };
 let before = "";
 document.addEventListener("keydown", (event) => {
   const { key } = event;
@@ -295,9 +298,9 @@ function help() {
     ["j", "and k", "next and previous row"],
     ["x", "", "select this row"],
     ["a", "", "actions for the selected rows, or for this page"],
-    ["e", "", "edit this key"],
+    ["e", "", "edit this object"],
     ["Ctrl", "and Enter", "save in the editor"],
-    ["g", "then s, n, k, l, c or d", "go to the page with this initial"],
+    ["g", "then s, n, k, l, c, a or d", "go to the page with this initial"],
   ];
   const off = make("input", {
     type: "checkbox",

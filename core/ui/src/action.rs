@@ -23,10 +23,11 @@ pub enum Action {
     CopyKey,
     DeleteFolder,
     DeleteKey,
+    DeleteAcl,
 }
 
 /// The word in URLs and the label of each action, in the order of the variants.
-const ACTIONS: [(Action, &str, &str); 12] = [
+const ACTIONS: [(Action, &str, &str); 13] = [
     (Action::MaintenanceOn, "maintenance-on", "Start maintenance"),
     (Action::MaintenanceOff, "maintenance-off", "End maintenance"),
     (Action::Deregister, "deregister", "Deregister"),
@@ -39,6 +40,7 @@ const ACTIONS: [(Action, &str, &str); 12] = [
     (Action::CopyKey, "copy", "Copy to another datacenter"),
     (Action::DeleteFolder, "delete-all", "Delete the folder"),
     (Action::DeleteKey, "delete", "Delete the key"),
+    (Action::DeleteAcl, "delete-acl", "Delete"),
 ];
 
 /// The result of a form. URLs contain a word and not the text, so a link cannot make a page show any text.
@@ -101,6 +103,7 @@ impl Action {
                 | Self::RemoveServer
                 | Self::DeleteFolder
                 | Self::DeleteKey
+                | Self::DeleteAcl
         )
     }
 
@@ -140,44 +143,41 @@ impl Frame<'_> {
         html! { @if let Some(done) = self.done { (done.note(&html! {})) } }
     }
 
-    /// Omits controls that change something while there is no leader.
-    pub(crate) fn if_writable(&self, controls: Markup) -> Markup {
-        if self.is_unconfirmed {
-            html! {}
-        } else {
-            controls
+    /// The actions that the user can apply to one of the rows with these `names`. The stylesheet shows them
+    /// while rows are selected, and counts those.
+    pub(crate) fn selection(&self, actions: &[Action], names: &[&str]) -> Markup {
+        let is_allowed = |action: &&Action| names.iter().any(|it| self.allows(**action, it));
+        html! {
+            form.bulk #selection action="?" data-ask {
+                span { "selected" }
+                @for it in actions.iter().filter(is_allowed) {
+                    button.danger[it.is_dangerous()] name="ask" value=(it.word()) { (it.label()) "…" }
+                }
+            }
         }
     }
+}
 
-    /// The menu with the less common actions of a page.
-    pub(crate) fn menu(&self, items: &[Markup]) -> Markup {
-        self.if_writable(html! {
+/// The menu with the less common actions of a page.
+pub(crate) fn menu(items: &[Markup]) -> Markup {
+    html! {
+        @if !items.is_empty() {
             details.menu.right.dots #actions {
                 summary aria-label="Actions" title="Actions" {}
                 ul { @for item in items { li { (item) } } }
             }
-        })
-    }
-
-    /// The box that selects a row. `object` identifies the row in the question.
-    pub(crate) fn checkbox(&self, object: &str, name: &str) -> Markup {
-        html! {
-            input type="checkbox" form="selection" name="object" value=(object)
-                aria-label={ "Select " (name) } disabled[self.is_unconfirmed];
         }
     }
+}
 
-    /// The actions for the selected rows. The stylesheet shows them, and counts the rows.
-    pub(crate) fn selection(&self, actions: &[Action]) -> Markup {
-        self.if_writable(html! {
-            form.bulk #selection action="?" data-ask {
-                span { "selected" }
-                @for it in actions {
-                    button.danger[it.is_dangerous()] name="ask" value=(it.word()) { (it.label()) "…" }
-                }
-            }
-        })
-    }
+/// The box that selects a row. `object` identifies the row in the question.
+pub(crate) fn checkbox(object: &str, name: &str) -> Markup {
+    html! { input type="checkbox" form="selection" name="object" value=(object) aria-label={ "Select " (name) }; }
+}
+
+/// The button that opens an editor.
+pub(crate) fn edit(link: &str) -> Markup {
+    html! { a.button href=(link) data-edit { "Edit" kbd.only-wide.script aria-hidden="true" { "e" } } }
 }
 
 #[test]

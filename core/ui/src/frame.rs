@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use maud::{DOCTYPE, Markup, html};
+use tribune_acl::Permissions;
 use tribune_base::time::{Duration, WallTime};
 
 use crate::action::Done;
@@ -10,6 +11,7 @@ use crate::asset::{SCRIPT, STYLE, THEME};
 use crate::component::{ago, milliseconds};
 use crate::health::Health;
 use crate::link::Links;
+use crate::user::controls_slot;
 
 /// The part around each page.
 #[derive(Clone, Debug)]
@@ -23,7 +25,7 @@ pub struct Frame<'a> {
     /// All known datacenters: first that of the server that renders the page, then the others by
     /// distance.
     pub datacenters: Vec<Datacenter<'a>>,
-    /// The name of the server that renders the page.
+    /// The name of the server that renders the page. Empty: the user may not see it.
     pub server: &'a str,
     /// The number of services with a critical instance.
     pub critical_services: usize,
@@ -39,6 +41,10 @@ pub struct Frame<'a> {
     pub failed_servers: Vec<&'a str>,
     /// The result of the form that the user has just sent.
     pub done: Option<Done>,
+    /// What the user may do.
+    pub permissions: &'a Permissions,
+    /// Whether access control is on.
+    pub has_acl: bool,
 }
 
 /// A datacenter in the menu.
@@ -55,7 +61,7 @@ pub struct Datacenter<'a> {
 /// A server of a datacenter.
 #[derive(Clone, Copy, Debug)]
 pub struct WanServer<'a> {
-    /// The name of its node.
+    /// The name of its node. Empty: the user may not see it, so the server is only counted.
     pub name: &'a str,
     /// Its address in the WAN pool.
     pub address: SocketAddr,
@@ -92,13 +98,21 @@ pub enum Section {
     Keys,
     Locks,
     Cluster,
+    Access,
     Datacenters,
 }
 
 impl Section {
     /// All sections, in the order of the navigation.
-    pub const ALL: [Self; 6] =
-        [Self::Services, Self::Nodes, Self::Keys, Self::Locks, Self::Cluster, Self::Datacenters];
+    pub const ALL: [Self; 7] = [
+        Self::Services,
+        Self::Nodes,
+        Self::Keys,
+        Self::Locks,
+        Self::Cluster,
+        Self::Access,
+        Self::Datacenters,
+    ];
 
     /// The path below the datacenter.
     pub const fn path(self) -> &'static str {
@@ -108,6 +122,7 @@ impl Section {
             Self::Keys => "kv/",
             Self::Locks => "locks",
             Self::Cluster => "cluster",
+            Self::Access => "acls/tokens",
             Self::Datacenters => "datacenters",
         }
     }
@@ -120,6 +135,7 @@ impl Section {
             Self::Keys => "Keys",
             Self::Locks => "Locks",
             Self::Cluster => "Cluster",
+            Self::Access => "Access",
             Self::Datacenters => "Datacenters",
         }
     }
@@ -132,6 +148,7 @@ impl Section {
             Self::Keys => "key",
             Self::Locks => "lock",
             Self::Cluster => "server",
+            Self::Access => "access control",
             Self::Datacenters => "datacenter",
         }
     }
@@ -144,6 +161,7 @@ impl Section {
             Self::Keys => "keys",
             Self::Locks => "locks",
             Self::Cluster => "cluster",
+            Self::Access => "access",
             Self::Datacenters => "datacenters",
         }
     }
@@ -152,30 +170,18 @@ impl Section {
 impl Frame<'_> {
     /// The document with `content` as its main part.
     pub(crate) fn document(&self, title: &str, content: &Markup) -> Markup {
-        html! {
-            (DOCTYPE)
-            html lang="en" {
-                head {
-                    meta charset="utf-8";
-                    meta name="viewport" content="width=device-width, initial-scale=1";
-                    meta name="color-scheme" content="light dark";
-                    title { (title) " · " (self.datacenter) " · Tribune" }
-                    link rel="icon" href=(ICON);
-                    link rel="stylesheet" href=(self.links.asset(&STYLE));
-                    script src=(self.links.asset(&THEME)) {}
-                    script src=(self.links.asset(&SCRIPT)) defer {}
-                }
-                body {
-                    a.skip href="#main" { "Skip to the page" }
-                    header.side { (self.navigation()) }
-                    main #main tabindex="-1" {
-                        @if self.is_unconfirmed { (self.unconfirmed()) }
-                        (self.mass_failure_note())
-                        (content)
-                    }
+        let body = html! {
+            body {
+                a.skip href="#main" { "Skip to the page" }
+                header.side { (self.navigation()) }
+                main #main tabindex="-1" {
+                    @if self.is_unconfirmed { (self.unconfirmed()) }
+                    (self.mass_failure_note())
+                    (content)
                 }
             }
-        }
+        };
+        document(&self.links, &format!("{title} · {}", self.datacenter), &body)
     }
 
     fn navigation(&self) -> Markup {
@@ -189,7 +195,7 @@ impl Frame<'_> {
             }
             nav aria-label="Main" {
                 ul {
-                    @for section in Section::ALL {
+                    @for section in self.sections() {
                         // Narrow screens have this link in the datacenter menu only.
                         li.only-wide[section == Section::Datacenters] {
                             a href=(self.links.section(section))
@@ -209,7 +215,10 @@ impl Frame<'_> {
                     i.icon.i-theme {} span { "Theme" }
                 }
                 button.plain.script.keys type="button" data-help { kbd aria-hidden="true" { "?" } "Keyboard" }
-                small { "Tribune " (env!("CARGO_PKG_VERSION")) " on " (self.server) }
+                @if self.has_acl { (controls_slot()) }
+                small {
+                    "Tribune " (env!("CARGO_PKG_VERSION")) @if !self.server.is_empty() { " on " (self.server) }
+                }
             }
         }
     }
@@ -219,7 +228,11 @@ impl Frame<'_> {
         let count = match section {
             Section::Services => self.critical_services,
             Section::Nodes => self.critical_nodes,
-            Section::Keys | Section::Locks | Section::Cluster | Section::Datacenters => 0,
+            Section::Keys
+            | Section::Locks
+            | Section::Cluster
+            | Section::Access
+            | Section::Datacenters => 0,
         };
         (count != 0).then_some(count)
     }
@@ -231,7 +244,8 @@ impl Frame<'_> {
                 span.s.crit aria-hidden="true" {}
                 span {
                     b { "No leader in " (self.datacenter) ". " }
-                    "Nothing can be changed for now. This is the last state that " (self.server)
+                    "Nothing can be changed for now. This is the last state that "
+                    (if self.server.is_empty() { "a server" } else { self.server })
                     " knows" @if let Some(at) = self.last_change { ", last changed " (ago(at)) } ". "
                     @if !self.failed_servers.is_empty() {
                         "Servers that do not answer: " (self.failed_servers.join(", ")) ". "
@@ -290,6 +304,26 @@ impl Frame<'_> {
                     li { a href=(self.links.section(Section::Datacenters)) { "All datacenters" } }
                 }
             }
+        }
+    }
+}
+
+/// The document with this element `body`.
+pub(crate) fn document(links: &Links, title: &str, body: &Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (title) " · Tribune" }
+                link rel="icon" href=(ICON);
+                link rel="stylesheet" href=(links.asset(&STYLE));
+                script src=(links.asset(&THEME)) {}
+                script src=(links.asset(&SCRIPT)) defer {}
+            }
+            (body)
         }
     }
 }

@@ -43,6 +43,16 @@ impl Syntax {
     }
 }
 
+/// A text in colour, with the numbers of its lines. `label` names it for screen readers.
+pub(crate) fn listing(label: &str, text: &str, syntax: Syntax) -> Markup {
+    html! {
+        figure.code aria-label={ (label) ", " (syntax.name()) } {
+            pre.lines aria-hidden="true" { @for n in 1..=text.lines().count().max(1) { (n) "\n" } }
+            pre.value #value tabindex="0" { (highlight(text, syntax)) }
+        }
+    }
+}
+
 /// The text with its tokens in colour.
 pub(crate) fn highlight(text: &str, syntax: Syntax) -> Markup {
     if syntax == Syntax::Text {

@@ -7,7 +7,7 @@
 //!
 //! The crate `tribune-api` selects the rows and fills the structs. The HTML depends neither on the current
 //! time nor on the user, so that the server renders a page once for all users with equal permissions.
-//! `assets/ui.js` shows ages, and keeps the page up to date.
+//! [`user`] adds the name of the token afterwards. `assets/ui.js` shows ages, and keeps the page up to date.
 //!
 //! # Where to start reading
 //!
@@ -27,6 +27,8 @@ mod history;
 mod link;
 mod list;
 pub mod page;
+mod permission;
+pub mod user;
 
 pub use action::{Action, Done};
 pub use component::Problem;

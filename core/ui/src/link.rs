@@ -4,6 +4,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_
 
 use crate::asset::Asset;
 use crate::frame::Section;
+use crate::page::AclKind;
 
 /// The URLs of the pages of one datacenter.
 ///
@@ -58,6 +59,32 @@ impl Links {
     /// The results for a search.
     pub(crate) fn search(&self) -> String {
         format!("{}search", self.base)
+    }
+
+    /// The list of tokens, policies or other objects of access control.
+    pub fn acl_list(&self, kind: AclKind) -> String {
+        format!("{}acls/{}", self.base, kind.path())
+    }
+
+    /// The page of an object of access control.
+    pub fn acl(&self, kind: AclKind, id: &str) -> String {
+        // `create` is also a valid name of an auth method.
+        format!("{}/{}", self.acl_list(kind), key_path(id.as_bytes(), false))
+    }
+
+    /// A backup of the datacenter.
+    pub(crate) fn snapshot(&self) -> String {
+        format!("{}snapshot", self.base)
+    }
+
+    /// The page that asks for a token, and then returns to the URL `next` below the root.
+    pub(crate) fn sign_in(&self, next: &str) -> String {
+        format!("{}sign-in?{}", self.root, form_encoded(&[("next", next)]))
+    }
+
+    /// The form that removes the token from the browser. Without `next`, it leads to the sign-in.
+    pub(crate) fn sign_out(&self, next: &str) -> String {
+        format!("{}sign-out?{}", self.root, form_encoded(&[("next", next)]))
     }
 
     /// The first page of another datacenter.

@@ -7,14 +7,17 @@ use std::collections::BTreeSet;
 use std::{env, fs};
 
 use proptest::prelude::*;
+use tribune_acl::{Access, Permissions, Rules};
 use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
-    Absent, Agent, Agents, CheckRow, Cluster, Comparison, Datacenters, Editor, Failure, Field,
-    Finding, Folder, Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService,
-    Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server, Service,
-    ServiceRow, Services, Session, Size, TreeRow, Value, Version, Versions,
+    Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent, Agents,
+    CheckRow, Cluster, Comparison, Datacenters, Editor, Fact, Failure, Field, Finding, Folder,
+    Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes, Pane,
+    Question, RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow, Services,
+    Session, Size, TreeRow, Value, Verdict, Version, Versions,
 };
+use tribune_ui::user::{self, User};
 use tribune_ui::{
     Action, Counts, Datacenter, Done, Event, Frame, Health, Links, List, Order, Period, Problem,
     Section, Syntax, WanServer, render,
@@ -40,10 +43,50 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         ("question", render(&question(text))),
         ("search", render(&Search { frame: frame(), text, hits: vec![hit] })),
         ("absent", render(&Absent { frame: frame(), title, similar, history: vec![event(text)] })),
-        ("failure", render(&Failure { frame: frame(), status: 500, text, fields })),
+        ("failure", render(&Failure { frame: frame(), status: 500, text, fields, sign_in: None })),
     ];
     pages.extend(panes(text).map(|(name, pane)| (name, render(&keys(text, &list, pane)))));
+    pages.extend(access_control(text, &list));
     pages
+}
+
+fn access_control(text: &str, list: &List) -> [(&'static str, String); 8] {
+    let (frame, own, kind) = (|| frame(text, Section::Access), || text.to_owned(), AclKind::Token);
+    let facts = vec![
+        ("Policies", Fact::Tags(vec![(own(), Some(own())), (own(), None)])),
+        ("Accessor", Fact::Id(own())),
+        ("Scope", Fact::Text(own())),
+        ("Created", Fact::Time(AT.unwrap())),
+    ];
+    let row = AclRow { id: own(), name: own(), is_built_in: false, facts };
+    let tokens = render(&AclList { frame: frame(), kind, list, total: 1, rows: vec![row.clone()] });
+    let (links, user) = (frame().links, User { name: text, accessor: text });
+    let test = AccessTest::parse("key:write", text).unwrap();
+    let test = Some((&test, Verdict { is_allowed: false, source: own(), rule: own() }));
+    let (code, rules) = (Some(("Rules", own())), Some((Rules::of_node(text), Access::Deny)));
+    let fields = vec![
+        Field::Code { name: "value", label: "Rules", example: "", value: own() },
+        Field::Checkboxes { name: "policy", label: "Policies", options: vec![(own(), true)] },
+    ];
+    let editor =
+        AclEditor { frame: frame(), kind, title: own(), fields, error: Some(text), back: own() };
+    let denied =
+        Failure { frame: frame(), status: 403, text, fields: Vec::new(), sign_in: Some(own()) };
+    let mut hidden = Services { has_services: false, ..services(text, list) };
+    hidden.frame.permissions = Permissions::none();
+    [
+        ("tokens", user::personalise(&tokens, &links, text, Some(user)).unwrap()),
+        (
+            "policy",
+            render(&AclObject { frame: frame(), kind: AclKind::Policy, row, code, rules, test }),
+        ),
+        ("acl-editor", render(&editor)),
+        ("acl-off", render(&AclOff { frame: frame() })),
+        ("denied", render(&denied)),
+        ("anonymous", user::personalise(&render(&hidden), &links, text, None).unwrap()),
+        ("sign-in", user::sign_in(text, text, Some(text))),
+        ("secret", user::secret(&links, Some(text), text)),
+    ]
 }
 
 fn panes(text: &str) -> [(&'static str, Pane<'_>); 6] {
@@ -142,6 +185,8 @@ fn frame(text: &str, section: Section) -> Frame<'_> {
         last_change: AT,
         failed_servers: vec![text],
         done: Some(Done::Saved),
+        permissions: &Permissions::ALL,
+        has_acl: true,
     }
 }
 
@@ -337,7 +382,7 @@ fn keys<'a>(text: &'a str, list: &'a List, pane: Pane<'a>) -> Keys<'a> {
         frame: frame(text, Section::Keys),
         key,
         name,
-        count: 3,
+        count: Some(3),
         tree: vec![row(text)],
         undo: Some(Restore::Absence { cas: Index(7) }),
         versions,
@@ -355,8 +400,9 @@ fn counts(counts: &[(Health, usize)]) -> Counts {
 fn pages_have_the_expected_html() {
     for (name, html) in pages("a text") {
         let path = format!("{}/tests/testdata/{name}.html", env!("CARGO_MANIFEST_DIR"));
-        // The frame is the same on all pages.
-        let html = &html[if name == "services" { 0 } else { html.find("<main").unwrap() }..];
+        // The frame depends only on the user.
+        let has_frame = ["services", "tokens", "anonymous"].contains(&name);
+        let html = &html[if has_frame { 0 } else { html.find("<main").unwrap() }..];
         // One element for each line, and no hashes of assets.
         let lines = html.replace("><", ">\n<");
         let hash =

@@ -204,6 +204,7 @@ async fn handle(
         body::collect(method, &mut incoming, body_max, setting, api.agent.protection().body_share())
             .await
     };
+    let token = ui::token(&path, &head.headers, body.as_deref().unwrap_or_default(), api).or(token);
     let request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| headers.token().map(Secret)),
         remote: Some(from.ip()),

@@ -10,25 +10,49 @@ use std::sync::Arc;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use hyper::header::HeaderMap;
+use hyper::header::{COOKIE, HeaderMap, HeaderValue};
 use tokio::task::JoinSet;
 use tribune_api::error::Error;
-use tribune_api::http::{Method, Request, Response};
-use tribune_api::ui::{self, Submission, Task};
+use tribune_api::http::{Content, Method, Request, Response};
+use tribune_api::ui::{self, Session, Submission, Task};
+use tribune_base::secret::Secret;
 use tribune_core::Answer;
 
 use super::{Api, convert};
 use crate::protection::{Origin, guard};
 
+/// Returns the token with which the user has signed in. It is valid only below `/ui/`.
+pub(super) fn token(path: &str, headers: &HeaderMap, body: &[u8], api: &Api) -> Option<Secret> {
+    path.strip_prefix("/ui/")?;
+    session(&api.agent.view().context.datacenter, headers).token(path, body)
+}
+
+fn session<'a>(datacenter: &'a str, headers: &'a HeaderMap) -> Session<'a> {
+    Session::new(datacenter, headers.get_all(COOKIE).into_iter().map(HeaderValue::as_bytes))
+}
+
 /// Answers a request below `/ui/`. Every error becomes a page.
 pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc<Api>) -> Answer {
-    let mut response = if request.method == Method::Post {
-        form(request, headers, api).await.unwrap_or_else(Response::from)
+    let (context, sender) =
+        (Arc::clone(&api.agent.view().context), convert::RequestHeaders::new(headers).sender);
+    let session = session(&context.datacenter, headers);
+    let mut response = if let Err(error) = api.admission().admit_form(request, &sender) {
+        error.into()
+    } else if Session::handles(request.path) {
+        let checked = match Session::check(request) {
+            Some(check) => Some(call(&check, api).await),
+            None => None,
+        };
+        session.response(request, checked, sender.origin)
+    } else if request.method == Method::Post {
+        form(request, api).await.unwrap_or_else(Response::from)
     } else {
         page(request, api).await
     };
-    response = ui::explain(request, &api.agent.view().context, response);
-    if COMPRESSED_LEN.contains(&response.body.len()) && convert::accepts_gzip(headers) {
+    response = ui::explain(request, &context, response);
+    session.personalise(request, &mut response);
+    let is_whole = response.next.is_none();
+    if is_whole && COMPRESSED_LEN.contains(&response.body.len()) && convert::accepts_gzip(headers) {
         response.body = compress(response.body);
         response.headers.push(("Content-Encoding", "gzip".to_owned()));
     }
@@ -58,12 +82,7 @@ async fn newest_page(request: &Request<'_>, api: &Api) -> Response {
     call(&Request { query: &query, ..request.clone() }, api).await
 }
 
-async fn form(
-    request: &Request<'_>,
-    headers: &HeaderMap,
-    api: &Arc<Api>,
-) -> Result<Response, Error> {
-    api.admission().admit_form(request, &convert::RequestHeaders::new(headers).sender)?;
+async fn form(request: &Request<'_>, api: &Arc<Api>) -> Result<Response, Error> {
     let submission = Submission::parse(request, &api.agent.view().context).transpose()?;
     let Some(mut submission) = submission else { return Ok(call(request, api).await) };
     let mut waiting = mem::take(&mut submission.tasks).into_iter().peekable();
@@ -72,6 +91,12 @@ async fn form(
         let running: JoinSet<_> =
             batch.map(|it| run(it, request.remote, Arc::clone(api))).collect();
         submission.tasks.extend(running.join_all().await);
+    }
+    if let Some(review) = submission.review() {
+        let editor = call(&review.as_request(), api).await;
+        if editor.content == Content::Html {
+            return Ok(editor);
+        }
     }
     Ok(submission.response())
 }

@@ -32,6 +32,7 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
         ("locks", "reporter"),
         ("cluster", "only server"),
         ("cluster?ask=autopilot", "Remove failed servers"),
+        ("acls/tokens", "Access control is off"),
         ("datacenters", "dc1"),
         ("search?q=w", "web"),
         ("none", "no such page"),
@@ -57,26 +58,10 @@ fn pages_and_actions_work_without_javascript() {
 
 #[test]
 fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
-    let Ok(axe) = fs::read_to_string(root().join("target/axe/node_modules/axe-core/axe.min.js"))
-    else {
-        return skip("axe-core");
-    };
     let (agent, pages) = pages();
-    let Some(browser) = Browser::start(&agent, true) else { return };
-    browser.devtools("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": axe }));
+    let Some(browser) = with_axe(&agent) else { return };
     let mut findings = Vec::new();
-    let mut check = |name: &str| {
-        for (theme, width) in [("light", 360), ("dark", 1280)] {
-            let size =
-                json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
-            browser.devtools("Emulation.setDeviceMetricsOverride", &size);
-            browser.eval(&format!("document.documentElement.dataset.theme = '{theme}'"));
-            let found = browser.eval(FINDINGS);
-            findings.extend(
-                found.as_array().unwrap().iter().map(|it| format!("{name}, {theme}: {it}")),
-            );
-        }
-    };
+    let mut check = |name: &str| findings.extend(violations(&browser, name));
     for (page, text) in pages {
         browser.open(&page);
         browser.wait_for("main", text);
@@ -91,6 +76,30 @@ fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
         browser.wait_until("!document.querySelector('dialog')");
     }
     assert!(findings.is_empty(), "{}", findings.join("\n"));
+}
+
+/// Starts a browser whose pages have axe-core.
+pub(crate) fn with_axe(agent: &Agent) -> Option<Browser> {
+    let axe = fs::read_to_string(root().join("target/axe/node_modules/axe-core/axe.min.js"));
+    let axe = axe.inspect_err(|_| skip("axe-core")).ok()?;
+    let browser = Browser::start(agent, true)?;
+    browser.devtools("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": axe }));
+    Some(browser)
+}
+
+/// The violations on the current page, in both themes and at two widths.
+pub(crate) fn violations(browser: &Browser, name: &str) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (theme, width) in [("light", 360), ("dark", 1280)] {
+        let size =
+            json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        browser.devtools("Emulation.setDeviceMetricsOverride", &size);
+        browser.eval(&format!("document.documentElement.dataset.theme = '{theme}'"));
+        let found = browser.eval(FINDINGS);
+        findings
+            .extend(found.as_array().unwrap().iter().map(|it| format!("{name}, {theme}: {it}")));
+    }
+    findings
 }
 
 /// An expression for the violations of axe-core's default rules and those for WCAG 2.2.

@@ -160,4 +160,4 @@ pub(crate) fn skip(tool: &str) {
 
 pub(crate) const ENTER: &str = "\u{e007}";
 pub(crate) const ESCAPE: &str = "\u{e00c}";
-const TAB: &str = "\u{e004}";
+pub(crate) const TAB: &str = "\u{e004}";

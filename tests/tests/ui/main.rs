@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod access;
 mod accessibility;
 mod actions;
 mod browser;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use tribune_acl::{Access, Needs, Resource, Template};
+use tribune_acl::{Access, Needs, Permissions, Resource, Template};
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_state::acl::{self, Grants, Kind, Link, Row};
@@ -177,9 +177,19 @@ impl fmt::Display for Target {
 impl Explanation {
     /// Explains the access of a token to the object `name`. `None`: the row is not a token.
     pub fn of(state: &Snapshot, row: &Row, resource: Resource, name: &str) -> Option<Self> {
-        let token = row.token()?;
-        let access = state.token(&token.secret.digest)?.1.access(resource, name.as_bytes());
-        let Some(rule) = state.rules_of(&token.grants)?.deciding(resource, name.as_bytes()) else {
+        Self::of_grants(state, &row.token()?.grants, resource, name)
+    }
+
+    /// Explains the access of a token that has these grants. `None`: some rules are of a later release.
+    pub(crate) fn of_grants(
+        state: &Snapshot,
+        grants: &Grants,
+        resource: Resource,
+        name: &str,
+    ) -> Option<Self> {
+        let (rules, default) = (state.rules_of(grants)?, state.acl_status().settings.default);
+        let access = Permissions::new(&rules, default).access(resource, name.as_bytes());
+        let Some(rule) = rules.deciding(resource, name.as_bytes()) else {
             return Some(Self {
                 access,
                 source: "the default policy".to_owned(),
@@ -187,7 +197,7 @@ impl Explanation {
             });
         };
         let (source, _) =
-            state.rule_sources(&token.grants)?.into_iter().find(|it| it.1.contains(&rule))?;
+            state.rule_sources(grants)?.into_iter().find(|it| it.1.contains(&rule))?;
         Some(Self { access, source, rule: rule.to_string() })
     }
 }

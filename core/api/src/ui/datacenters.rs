@@ -30,7 +30,10 @@ pub(super) fn datacenter<'a>(name: &'a str, cx: &QueryContext<'a>) -> Datacenter
     let members = there.into_iter().flat_map(|it| &it.members);
     let alive = members.clone().filter(|it| it.failed.is_none());
     let distances = alive.filter_map(|it| Some(here?.distance(there?.servers.get(&it.name)?)));
-    let servers =
-        members.map(|it| WanServer { name: &it.name, address: it.address, failed: it.failed });
+    let servers = members.map(|it| WanServer {
+        name: cx.server_name(&it.name).unwrap_or_default(),
+        address: it.address,
+        failed: it.failed,
+    });
     Datacenter { name, distance: distances.min(), servers: servers.collect() }
 }

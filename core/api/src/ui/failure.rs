@@ -1,10 +1,13 @@
 //! Pages about errors, and pages without a leader or a datacenter.
 
+use tribune_acl::Permissions;
 use tribune_ui::page::Failure;
 use tribune_ui::{Datacenter, Frame, Links, Section, segment};
 
 use super::Path;
 use super::form::Fields;
+use super::session::{return_url, reword};
+use crate::error::Error;
 use crate::http::{Content, Method, Request, Response};
 use crate::plan::Context;
 
@@ -50,16 +53,23 @@ pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> 
     let is_error = 400 <= response.status && response.content == Content::Text;
     let Some(path) = Path::parse(request.path).filter(|_| is_error) else { return response };
     let own = &context.datacenter;
-    // A refused form may come from another site, which must not get a button that sends it again.
-    let body = String::from_utf8_lossy(if response.status == 403 { &[] } else { &request.body });
+    let text = String::from_utf8_lossy(&response.body);
+    let is_about_token = response.status == 403
+        && [Error::PermissionDenied, Error::UnknownToken]
+            .iter()
+            .any(|it| text.contains(&it.to_string()));
+    // Any other refused form may come from another site, which must not get a button that sends it again.
+    let is_trusted = response.status != 403 || is_about_token;
+    let body = String::from_utf8_lossy(if is_trusted { &request.body } else { &[] });
     let fields = Fields::parse(if request.method == Method::Post { &body } else { "" });
+    let has_acl = is_about_token || context.acl.is_on();
     let html = tribune_ui::render(&Failure {
         frame: Frame {
             links: Links::new(path.depth, own),
             section: Section::Services,
             datacenter: own,
             datacenters: vec![Datacenter { name: own, distance: None, servers: Vec::new() }],
-            server: &context.node,
+            server: if has_acl { "" } else { &context.node },
             critical_services: 0,
             critical_nodes: 0,
             mass_failures: Vec::new(),
@@ -67,10 +77,14 @@ pub fn explain(request: &Request<'_>, context: &Context, response: Response) -> 
             last_change: None,
             failed_servers: Vec::new(),
             done: None,
+            // They are not known here, so the navigation has all sections.
+            permissions: &Permissions::ALL,
+            has_acl,
         },
         status: response.status,
         fields: fields.pairs().collect(),
-        text: &String::from_utf8_lossy(&response.body),
+        text: reword(&text),
+        sign_in: is_about_token.then(|| return_url(request)),
     });
     Response { content: Content::Html, body: html.into(), ..response }
 }

@@ -10,7 +10,7 @@ use tribune_state::{Entry, kv};
 use tribune_ui::{Done, Links, Syntax};
 
 use super::keys::{Draft, KeysPage, is_folder};
-use super::{Page, Path, read};
+use super::{AclPage, Page, Path, read, see_other};
 use crate::ask::{Ask, decode};
 use crate::error::Error;
 use crate::http::Response;
@@ -77,7 +77,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The text of the editor. Forms send all ends of lines as `\r\n`.
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         let text = self.get("value").unwrap_or_default();
         let keeps = self.get("newline") == Some("crlf");
         if keeps { text.to_owned() } else { text.replace("\r\n", "\n") }
@@ -131,6 +131,10 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
                 Form::Restore,
             )
         }
+        ("acls", "review") => match ask.other_datacenter(&path.datacenter) {
+            Some(plan) => Ok(plan),
+            None => read(ask, path.depth, Page::Acl(AclPage::review(path.rest, &body)?)),
+        },
         ("kv", "create") => {
             let name = fields.get("name").unwrap_or_default().trim();
             if name.starts_with('/') || is_folder(name.as_bytes()) {
@@ -141,7 +145,7 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
             let (key, links) =
                 ([&key, name.as_bytes()].concat(), Links::new(path.depth, &path.datacenter));
 
-            Ok(Plan::Answer(Response::empty(303).with_header("Location", links.edit(&key))))
+            Ok(Plan::Answer(see_other(links.edit(&key))))
         }
         _ => Err(no_such_form()),
     }

@@ -90,14 +90,14 @@ pub(super) fn frame<'a>(
     if place.is_unconfirmed {
         last_change = cx.snapshot.time_of(cx.snapshot.snapshot().index());
         let failed = cx.coordinates.nodes.iter().filter(|(_, it)| it.server && it.failed);
-        failed_servers.extend(failed.map(|(name, _)| &**name));
+        failed_servers.extend(failed.filter_map(|(name, _)| cx.server_name(name)));
     }
     Frame {
         links: Links::new(place.depth, &context.datacenter),
         section,
         datacenter: &context.datacenter,
         datacenters: datacenters.into_iter().map(|it| datacenter(it, cx)).collect(),
-        server: &context.node,
+        server: cx.server_name(&context.node).unwrap_or_default(),
         critical_services: unhealthy.critical_services(),
         mass_failures: cx.snapshot.mass_failures().map(|it| (it.service, it.keeps)).collect(),
         critical_nodes: unhealthy.nodes.values().filter(|it| **it == Health::Critical).count(),
@@ -105,6 +105,8 @@ pub(super) fn frame<'a>(
         last_change,
         failed_servers,
         done: place.done,
+        permissions: cx.snapshot.permissions(),
+        has_acl: context.acl.is_on(),
     }
 }
 

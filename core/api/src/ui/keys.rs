@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::de::IgnoredAny;
+use tribune_acl::{Needs, Resource};
 use tribune_base::hcl::{self, Format};
 use tribune_base::id::Index;
 use tribune_base::json::base64;
@@ -17,7 +18,8 @@ use crate::ask::Ask;
 use crate::error::Error;
 use crate::evaluate::{Answer, QueryContext};
 use crate::http::Content;
-use crate::plan::Plan;
+use crate::kv::needs_list;
+use crate::plan::{Context, Plan};
 
 /// A page about a key or a folder.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -107,6 +109,16 @@ impl KeysPage {
         kv::Topic::Key(self.key.clone()).into()
     }
 
+    pub(super) fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        if matches!(self.view, View::Edit(_)) {
+            needs.write(Resource::Key, &self.key);
+        } else if is_folder(&self.key) {
+            needs_list(&self.key, context, needs);
+        } else {
+            needs.read(Resource::Key, &self.key);
+        }
+    }
+
     /// Whether the page contains the text of one user.
     pub(super) const fn is_personal(&self) -> bool {
         matches!(self.view, View::Edit(Some(_)))
@@ -153,12 +165,14 @@ impl KeysPage {
         };
         let status = if matches!(pane, Pane::Absent) { 404 } else { 200 };
         let mut tree = Vec::new();
-        folder::add_level(&mut tree, b"", key, cx.snapshot);
+        let root = cx.listable(key).filter(|it| is_folder(it));
+        root.iter().for_each(|it| folder::add_level(&mut tree, it, key, cx.snapshot));
+        let sees_all = root == Some(b"") && cx.snapshot.permissions().reads_all(&[Resource::Key]);
         let page = Keys {
             frame: frame(place, Section::Keys, &Unhealthy::new(cx.snapshot), cx),
             key,
             name: String::from_utf8_lossy(key),
-            count: cx.snapshot.snapshot().key_count(),
+            count: sees_all.then(|| cx.snapshot.snapshot().key_count()),
             tree,
             undo: self.changed.and_then(|at| undo(key, at, cx)),
             versions: history.page(key, &self.list, cx),
@@ -213,7 +227,7 @@ fn editor<'a>(
         index: draft.map_or(stored_index, |it| it.index),
         stored_index,
         changed: cx.snapshot.time_of(stored_index),
-        author: history.last_author(),
+        author: history.last_author(cx),
         flags: entry.map_or(0, kv::Entry::flags),
         syntax,
         invalid: syntax_error(text, syntax),

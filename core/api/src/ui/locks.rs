@@ -22,7 +22,7 @@ pub(super) fn render(
     let mut locks = Vec::new();
     // For each session, the number of its locks, and whether one of them matches the filter.
     let mut held = BTreeMap::new();
-    for (id, entry) in cx.snapshot.locked_keys() {
+    for (id, entry) in cx.locks() {
         let session = cx.snapshot.session(id).1.filter(|it| matches(&filter, it, entry.key()));
         let (count, is_found) = held.entry(id).or_insert((0, false));
         *count += 1;
@@ -50,11 +50,12 @@ pub(super) fn render(
         Availability::Delayed(until) => view.clock.map(|now| until.since(now)),
         Availability::Free | Availability::Held(_) => None,
     };
+    let delayed = cx.snapshot.delayed_locks().filter(|it| cx.listable(it).is_some());
     tribune_ui::render(&Locks {
         frame: frame(place, Section::Locks, &Unhealthy::new(cx.snapshot), cx),
         locks: rows.collect(),
         lock_count: locks.len(),
-        delayed: cx.snapshot.delayed_locks().take(DELAYED_MAX).map(|it| (it, delay(it))).collect(),
+        delayed: delayed.take(DELAYED_MAX).map(|it| (it, delay(it))).collect(),
         list,
         session_count: sessions.len(),
         sessions: list.on_page(sessions.iter()).map(|it| row(it, held(it).0)).collect(),

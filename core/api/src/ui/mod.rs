@@ -4,7 +4,11 @@
 //! A page is a query like any other. Blocking queries therefore keep it up to date, and requests for
 //! other datacenters are forwarded to them. Forms send a `POST` to the URL of their page, which becomes a
 //! command (`form.rs`) or requests of the API (`submission.rs`).
+//!
+//! Callers with equal permissions share a page. `visible.rs` hides what the `Reader` does not know, and
+//! `session.rs` adds what depends on the user.
 
+mod acl;
 mod cluster;
 mod condition;
 mod datacenters;
@@ -22,23 +26,28 @@ mod question;
 mod search;
 mod service;
 mod services;
+mod session;
 mod submission;
 mod versions;
+mod visible;
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
+use tribune_acl::Needs;
 use tribune_state::{Topic, catalog};
 use tribune_ui::asset::Asset;
 pub use tribune_ui::page::RaftLog;
 use tribune_ui::{Action, Done, Health, Links, List, Order, Section, instance_anchor, key_path};
 
+use self::acl::AclPage;
 pub use self::failure::{explain, is_local, without_datacenter, without_leader};
 pub use self::form::Form;
 use self::keys::KeysPage;
 pub use self::leader::{LeaderPage, LeaderView};
 use self::question::Subject;
+pub use self::session::Session;
 pub use self::submission::{Submission, Task};
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
@@ -46,7 +55,7 @@ use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::Method::{Get, Post};
 use crate::http::{Content, Response};
-use crate::plan::Plan;
+use crate::plan::{Context, Plan};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/ui/", get), (Post, "/ui/", form::post)];
 
@@ -85,6 +94,7 @@ enum Page {
     Nodes(List),
     Node(String),
     Keys(KeysPage),
+    Acl(AclPage),
     /// The datacenters, and the one whose page could not be shown.
     Datacenters(Option<String>),
     Question(Subject, Action),
@@ -108,6 +118,15 @@ impl Evaluate for Query {
             Page::Service(name, _) => catalog::Topic::health(name).into(),
             Page::Node(name) => catalog::Topic::node_checks(name).into(),
             Page::Keys(page) => page.topic(),
+            Page::Acl(_) => tribune_state::acl::Topic.into(),
+        }
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        if let Page::Keys(page) = &self.page {
+            page.needs(context, needs);
+        } else if let Page::Acl(page) = &self.page {
+            page.needs(needs);
         }
     }
 
@@ -118,6 +137,7 @@ impl Evaluate for Query {
             Page::Nodes(list) => (200, nodes::render(self.place, list, cx)),
             Page::Node(name) => node::render(self.place, name, cx),
             Page::Keys(page) => return page.answer(self.place, cx),
+            Page::Acl(page) => page.render(self.place, cx),
             Page::Datacenters(name) => datacenters::render(self.place, name.as_deref(), cx),
             Page::Question(subject, action) => (200, subject.render(self.place, *action, cx)),
             Page::Search(text) => (200, search::render(self.place, text, cx)),
@@ -131,6 +151,7 @@ impl Evaluate for Query {
 
     fn is_cacheable(&self) -> bool {
         !matches!(&self.page, Page::Keys(page) if page.is_personal())
+            && !matches!(&self.page, Page::Acl(page) if page.is_personal())
     }
 
     fn is_discovery(&self) -> bool {
@@ -200,6 +221,8 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
             Ok(page) => Page::Keys(page),
             Err(plan) => return Ok(plan),
         },
+        ("acls", rest) => Page::Acl(AclPage::get(ask, rest)?),
+        ("snapshot", "") => return crate::snapshot::save(ask),
         ("cluster", "") if ask.has("ask") => {
             let actions = [Action::Transfer, Action::RemoveServer, Action::Autopilot];
             return of_leader(leader::Page::Question(question::action(ask, &actions)?));
@@ -209,9 +232,22 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
         ("datacenters", _) => Page::Datacenters(ask.filled("unreachable").map(ToOwned::to_owned)),
         ("search", "") => Page::Search(ask.param("q").unwrap_or_default().trim().to_lowercase()),
         ("assets", name) if Asset::find(name).is_some() => Page::Asset(name.to_owned()),
-        _ => return Err(Error::not_found("The web interface has no page with this address")),
+        _ => return Err(no_such_page()),
     };
     read(ask, path.depth, page)
+}
+
+fn no_such_page() -> Error {
+    Error::not_found("The web interface has no page with this address")
+}
+
+fn html(status: u16, page: String) -> Response {
+    Response { content: Content::Html, body: page.into(), ..Response::empty(status) }
+}
+
+/// Sends the browser to the result of a form.
+fn see_other(link: String) -> Response {
+    Response::empty(303).with_header("Location", link)
 }
 
 fn read(ask: &Ask<'_>, depth: usize, page: Page) -> Result<Plan, Error> {
@@ -227,6 +263,7 @@ fn moved_page(path: &Path<'_>) -> Option<String> {
         ("services", [_, tab, node, id, ..]) if tab == "instances" => {
             Some(format!("{}#{}", links.node(node), instance_anchor(id)))
         }
+        ("acls", [only]) if only.is_empty() => Some(links.section(Section::Access)),
         ("overview", _) => Some(links.section(Section::Cluster)),
         ("kv", _) if path.depth == 1 => Some(links.section(Section::Keys)),
         _ => None,
@@ -259,6 +296,8 @@ pub(crate) fn same_data(path: &str) -> Vec<String> {
         "services" => &["/v1/catalog/service", "/v1/health/service"],
         "nodes" => &["/v1/catalog/node", "/v1/health/node"],
         "kv" => &["/v1/kv", "/v1/history/versions"],
+        "acls" => return acl::same_data(name),
+        "snapshot" => return vec![crate::snapshot::PATH.to_owned()],
         "locks" => &["/v1/session/list"],
         "cluster" => &["/v1/operator/autopilot/state"],
         "datacenters" => &["/v1/catalog/datacenters"],

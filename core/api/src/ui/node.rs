@@ -72,7 +72,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
 
 /// The first keys that sessions of a node have locked, each after its holder.
 fn locks<'a>(node: &str, cx: &QueryContext<'a>) -> Vec<(String, &'a [u8])> {
-    let locks = cx.snapshot.locked_keys().filter_map(|(id, entry)| {
+    let locks = cx.locks().filter_map(|(id, entry)| {
         let session = cx.snapshot.session(id).1.filter(|it| it.node.eq_ignore_ascii_case(node))?;
         Some((holder(session), entry.key()))
     });

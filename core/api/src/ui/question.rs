@@ -96,17 +96,18 @@ fn nodes(names: &BTreeSet<String>, cx: &QueryContext<'_>) -> Content {
     });
     let (objects, mut fields): Content = nodes.unzip();
     // A member of this datacenter's pool has to remove the nodes from it.
-    fields.push(Field::hidden("server", &cx.context.node));
+    fields.push(Field::hidden("server", cx.server_name(&cx.context.node).unwrap_or_default()));
     (objects, fields)
 }
 
 fn sessions(ids: &BTreeSet<String>, cx: &QueryContext<'_>) -> Content {
     let sessions = ids.iter().filter_map(|id| {
         let session = cx.snapshot.session(crate::session::parse_id(id).ok()?).1?;
-        let keys = cx.snapshot.locked_keys().filter(|it| it.0 == session.id);
+        let keys = cx.locks().filter(|it| it.0 == session.id);
         let keys: Vec<_> = keys.map(|it| String::from_utf8_lossy(it.1.key())).collect();
         let effect = match (keys.is_empty(), session.delete_keys) {
-            (true, _) => "holds no lock",
+            (true, _) if cx.snapshot.permissions().is_total() => "holds no lock",
+            (true, _) => "holds no lock that you may see",
             (false, true) => "deletes ",
             (false, false) => "releases ",
         };

@@ -1,11 +1,12 @@
 //! The search for services, nodes, keys and pages.
 
+use tribune_state::acl::Kind;
 use tribune_ui::Section;
 use tribune_ui::page::{Hit, Search};
 
-use super::Place;
 use super::folder::find;
 use super::frame::{Unhealthy, frame};
+use super::{Place, acl};
 use crate::evaluate::QueryContext;
 
 /// `text` is in lower case.
@@ -16,7 +17,7 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
     let matches = |name: &str| text.split_whitespace().all(|it| name.to_lowercase().contains(it));
     let hit = |section, name: &str, link| Hit { section, name: name.to_owned(), link };
 
-    let sections = Section::ALL.into_iter().filter(|it| matches(it.name()));
+    let sections = frame.sections().filter(|it| matches(it.name()));
     let mut hits: Vec<_> = sections.map(|it| hit(it, it.name(), links.section(it))).collect();
     let services = cx.snapshot.service_sizes().map(|it| &**it.0).filter(|it| matches(it));
     hits.extend(best(services, text).map(|it| hit(Section::Services, it, links.service(it))));
@@ -26,7 +27,16 @@ pub(super) fn render(place: Place, text: &str, cx: &QueryContext<'_>) -> String 
     hits.extend(
         best(datacenters, text).map(|it| hit(Section::Datacenters, it, links.datacenter(it))),
     );
-    if !text.is_empty() {
+    for kind in [Kind::Policy, Kind::Role, Kind::AuthMethod] {
+        let rows = cx
+            .snapshot
+            .acl_rows_of(kind)
+            .filter(|it| frame.has_acl && !text.is_empty() && matches(&it.name));
+        hits.extend(
+            rows.take(HITS_MAX).map(|it| hit(Section::Access, &it.name, acl::link(it, links))),
+        );
+    }
+    if !text.is_empty() && cx.listable(b"").is_some() {
         let (keys, _) = find(b"", text, false, HITS_MAX, cx);
         let keys = keys.iter().map(|it| &it.key);
         hits.extend(keys.map(|it| hit(Section::Keys, &String::from_utf8_lossy(it), links.key(it))));

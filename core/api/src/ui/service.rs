@@ -44,6 +44,8 @@ pub(super) fn render(
         pair.0 != VERSION && instances.iter().all(has)
     };
     let folder = format!("config/{}/", first.name);
+    let has_config = cx.listable(folder.as_bytes()).is_some()
+        && cx.snapshot.kv_list(folder.as_bytes()).1.next().is_some();
     let queries = cx.snapshot.prepared_queries().1;
     let queries = queries.filter(|it| it.service.service.eq_ignore_ascii_case(name));
     let services: Vec<_> = instances.iter().map(|it| it.service).collect();
@@ -70,7 +72,7 @@ pub(super) fn render(
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect(),
         queries: queries.map(|it| it.name.as_str()).filter(|it| !it.is_empty()).collect(),
-        config: cx.snapshot.kv_list(folder.as_bytes()).1.next().is_some().then(|| folder.clone()),
+        config: has_config.then_some(folder),
     };
     (200, tribune_ui::render(&page))
 }

@@ -1,14 +1,17 @@
 //! Forms that become requests of the API. The agent that receives the form makes these requests, so they are
 //! checked and forwarded like those of any client.
 
+mod acl;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
+use tribune_base::secret::Secret;
 use tribune_ui::{Action, Done, Links, form_encoded, key_path, segment};
 
 use super::form::{Fields, no_such_form};
-use super::{Path, service};
+use super::{Path, see_other, service};
 use crate::error::{Error, UNKNOWN_MEMBER};
 use crate::http::{Method, OwnedRequest, Request, Response};
 use crate::plan::Context;
@@ -19,7 +22,9 @@ pub struct Submission {
     /// One task for each object.
     pub tasks: Vec<Task>,
     /// Where the browser goes if all tasks succeed.
-    pub next_page: String,
+    next_page: String,
+    /// The form is about one object of access control, and the response depends on that of its task.
+    acl: Option<acl::Outcome>,
 }
 
 /// The requests that change one object.
@@ -29,6 +34,10 @@ pub struct Task {
     requests: VecDeque<OwnedRequest>,
     /// The status and the text of the response that has ended the task.
     failure: Option<(u16, String)>,
+    /// Whether the next response must say that the object does not exist.
+    expects_absence: bool,
+    /// The body of the last response.
+    answer: Secret<Bytes>,
 }
 
 /// A form, from which requests are made.
@@ -45,9 +54,12 @@ impl Submission {
         let path = Path::parse(request.path).filter(|_| request.method == Method::Post)?;
         let body = String::from_utf8_lossy(&request.body);
         let fields = &Fields::parse(&body);
-        let action = Action::parse(fields.get("do")?)?;
         let datacenter = fields.get("datacenter").unwrap_or(&path.datacenter);
         let form = Source { request: request.to_owned(&context.node), datacenter, fields };
+        if path.section == "acls" {
+            return Some(form.acl(&path));
+        }
+        let action = Action::parse(fields.get("do")?)?;
         let mut page = String::new();
         let (done, tasks) = match action {
             Action::MaintenanceOn => {
@@ -66,18 +78,23 @@ impl Submission {
                 page = Links::new(path.depth, datacenter).key(&path.key());
                 (Done::Copied, form.copy(&path.key()))
             }
-            Action::CreateKey | Action::DeleteFolder | Action::DeleteKey => return None,
+            Action::CreateKey | Action::DeleteFolder | Action::DeleteKey | Action::DeleteAcl => {
+                return None;
+            }
         };
         let next_page = format!("{page}?done={}", done.word());
         let tasks = tasks.filter(|it| !it.is_empty()).ok_or_else(no_such_form);
-        Some(tasks.map(|tasks| Self { tasks, next_page }))
+        Some(tasks.map(|tasks| Self { tasks, next_page, acl: None }))
     }
 
     /// The response to the browser. After a failure, it has one line for each object.
     pub fn response(mut self) -> Response {
         self.tasks.sort_by_cached_key(|it| (it.failure.is_none(), it.object.clone()));
         let Some((status, _)) = self.tasks.first().and_then(|it| it.failure.as_ref()) else {
-            return Response::empty(303).with_header("Location", self.next_page);
+            return match self.acl.zip(self.tasks.first()) {
+                Some((outcome, task)) => outcome.response(&task.answer.0),
+                None => see_other(self.next_page),
+            };
         };
         let line = |it: &Task| {
             format!("{}: {}\n", it.object, it.failure.as_ref().map_or("done", |it| &it.1))
@@ -88,7 +105,13 @@ impl Submission {
 
 impl Task {
     fn new(object: impl Into<String>, requests: impl Into<VecDeque<OwnedRequest>>) -> Self {
-        Self { object: object.into(), requests: requests.into(), failure: None }
+        Self {
+            object: object.into(),
+            requests: requests.into(),
+            failure: None,
+            expects_absence: false,
+            answer: Secret(Bytes::new()),
+        }
     }
 
     /// The next request. `None`: the task has ended.
@@ -98,7 +121,10 @@ impl Task {
 
     /// Takes the response to the last request.
     pub fn handle_response(&mut self, response: &Response) {
+        let expects_absence = std::mem::take(&mut self.expects_absence);
+        self.answer = Secret(response.body.clone());
         self.failure = match response.status {
+            200 if expects_absence => Some((409, "This name is in use".to_owned())),
             200 if matches!(serde_json::from_slice(&response.body), Ok(false)) => {
                 Some((409, "Another user has changed this in the meantime".to_owned()))
             }

@@ -1,6 +1,7 @@
 //! Earlier values of keys.
 
 use bytes::Bytes;
+use tribune_acl::Resource;
 use tribune_base::id::Index;
 use tribune_state::kv::Entry;
 use tribune_state::kv_history::{self, Keys};
@@ -46,8 +47,8 @@ impl History {
     }
 
     /// The client that has made the newest change.
-    pub(super) fn last_author(&self) -> Option<String> {
-        author(self.0.first()?)
+    pub(super) fn last_author(&self, cx: &QueryContext<'_>) -> Option<String> {
+        author(self.0.first()?, cx)
     }
 
     fn row(&self, n: usize, cx: &QueryContext<'_>) -> Version<'_> {
@@ -57,7 +58,7 @@ impl History {
             key: &it.key,
             index: it.index,
             at: it.time.or_else(|| cx.snapshot.time_of(it.index)),
-            author: author(it),
+            author: author(it, cx),
             value: it.entry.as_ref().map(Entry::value),
             previous: previous.and_then(|it| Some((it.index, it.entry.as_ref()?.value()))),
             is_creation: it.entry.as_ref().is_some_and(|row| row.create() == it.index),
@@ -66,8 +67,8 @@ impl History {
     }
 }
 
-fn author(version: &kv_history::Version) -> Option<String> {
-    let it = version.author.as_ref()?;
+fn author(version: &kv_history::Version, cx: &QueryContext<'_>) -> Option<String> {
+    let it = version.author.as_ref().filter(|it| cx.may_read(Resource::Node, &it.agent))?;
     Some(match it.address {
         Some(address) => format!("{address} via {}", it.agent),
         None => it.agent.clone(),

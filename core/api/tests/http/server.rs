@@ -106,9 +106,9 @@ impl Server {
     }
 
     /// Executes the requests of a form. The response lists them.
-    fn submit(&mut self, Submission { mut tasks, next_page }: Submission) -> Response {
+    fn submit(&mut self, mut submission: Submission) -> Response {
         let mut requests = Vec::new();
-        for task in &mut tasks {
+        for task in &mut submission.tasks {
             while let Some(request) = task.poll_request() {
                 task.handle_response(&self.answer(&request.as_request()));
                 let (method, body) =
@@ -117,7 +117,7 @@ impl Server {
                 requests.push(("(request)", line.trim_end().to_owned()));
             }
         }
-        let mut response = Submission { tasks, next_page }.response();
+        let mut response = submission.response();
         response.headers.extend(requests);
         response
     }

@@ -4,6 +4,7 @@ mod agents;
 mod clients;
 mod datacenters;
 mod matrix;
+mod pages;
 mod tokens;
 
 use serde_json::{Value, json};

@@ -33,7 +33,10 @@ impl Page for Absent<'_> {
         html! {
             div.top { h1 { (self.title) } div.end { (live()) } }
             (self.frame.result())
-            p { "This page shows it as soon as it is registered." }
+            p {
+                "This page shows it as soon as it is registered"
+                @if !self.frame.permissions.is_total() { ", if your token may read it" } "."
+            }
             (log("History", &self.history))
             @if !self.similar.is_empty() {
                 section {

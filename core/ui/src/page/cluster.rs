@@ -1,12 +1,13 @@
 //! The servers of a datacenter, its agents, and the other datacenters.
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 
 use super::datacenters;
 use crate::Page;
-use crate::action::Action;
+use crate::action::{Action, menu};
 use crate::component::{ago, live_every, milliseconds, note, section, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
@@ -160,11 +161,12 @@ impl Cluster<'_> {
     fn actions(&self) -> Markup {
         let actions = [Action::Transfer, Action::Autopilot, Action::RemoveServer];
         let name = segment(self.frame.datacenter);
-        let download = html! {
-            a.button href={ "/v1/snapshot?dc=" (name) } download={ (name) ".snap" } { "Download snapshot" }
-        };
         html! {
-            (live_every(2)) (self.frame.if_writable(download)) (self.frame.menu(&actions.map(Action::button)))
+            (live_every(2))
+            @if self.frame.may_write(Resource::Acl, "") {
+                a.button href=(self.frame.links.snapshot()) download={ (name) ".snap" } { "Download snapshot" }
+            }
+            (menu(&self.frame.buttons(&actions, "")))
         }
     }
 

@@ -87,7 +87,7 @@ pub(super) fn table(frame: &Frame<'_>, with_servers: bool) -> Markup {
 
 fn servers(datacenter: &Datacenter<'_>) -> Markup {
     html! {
-        @for server in &datacenter.servers {
+        @for server in datacenter.servers.iter().filter(|it| !it.name.is_empty()) {
             tr.why {
                 td colspan="3" {
                     (server.name) " " span.mono { (server.address) }

@@ -17,6 +17,8 @@ pub struct Failure<'a> {
     pub text: &'a str,
     /// The names and values of the form that has failed, so that the user can send it again.
     pub fields: Vec<(&'a str, &'a str)>,
+    /// If another token would help: the URL to return to after the sign-in.
+    pub sign_in: Option<String>,
 }
 
 impl Page for Failure<'_> {
@@ -40,6 +42,11 @@ impl Page for Failure<'_> {
             (note("crit", "alert", &html! { @for line in self.text.lines() { p { (line) } } }))
             @if !self.fields.is_empty() { (self.form()) }
             p {
+                @if let Some(next) = &self.sign_in {
+                    // The form stays open, so that the user can send it again.
+                    @let target = (!self.fields.is_empty()).then_some("_blank");
+                    a.button.main href=(self.frame.links.sign_in(next)) target=[target] { "Use another token" } " "
+                }
                 @if 500 <= self.status && self.fields.is_empty() { a.button href="" { "Try again" } " " }
                 a.button href=(self.frame.links.section(Section::Services)) {
                     "Services of " (self.frame.datacenter)

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use tribune_base::time::WallTime;
 
 use super::keys::{Keys, Size, TreeRow, last_name};
-use crate::action::Action;
+use crate::action::{Action, menu};
 use crate::component::time;
 use crate::list::List;
 
@@ -38,25 +38,30 @@ impl Folder {
     pub(super) fn actions(&self, page: &Keys<'_>) -> Markup {
         let mut items = vec![html! { a href="?export" download="keys.json" { "Export as JSON" } }];
         if !page.key.is_empty() {
-            items.push(Action::DeleteFolder.button());
+            items.extend(page.frame.buttons(&[Action::DeleteFolder], page.key));
         }
         let create =
             html! { a.button href=(page.frame.links.create(page.key)) data-ask { "New key…" } };
         html! {
             @if self.has_history { a.button href="?history" { "History" } }
-            (page.frame.if_writable(create))
-            (page.frame.menu(&items))
+            @if page.frame.allows(Action::CreateKey, page.key) { (create) }
+            (menu(&items))
         }
     }
 
     pub(super) fn content(&self, page: &Keys<'_>) -> Markup {
         if self.rows.is_empty() && self.list.page == 0 {
-            return html! {
+            let empty = html! {
                 div.empty {
                     h2 { "No keys" }
                     p { "Keys hold configuration and other small values, up to 512 kB each." }
                     pre.block tabindex="0" { code { "tribune kv put app/colour blue" } }
                 }
+            };
+            return if page.frame.allows(Action::CreateKey, page.key) {
+                empty
+            } else {
+                page.frame.empty(empty)
             };
         }
         html! {

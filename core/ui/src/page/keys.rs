@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 
 use super::versions::history;
 use super::{Comparison, Editor, Folder, Found, Restore, Value, Version, Versions};
@@ -19,8 +20,8 @@ pub struct Keys<'a> {
     pub key: &'a [u8],
     /// The key as text.
     pub name: Cow<'a, str>,
-    /// The number of all keys.
-    pub count: usize,
+    /// The number of all keys, if the user may list them.
+    pub count: Option<usize>,
     /// The folders that contain the key, and the other rows of these folders.
     pub tree: Vec<TreeRow>,
     /// What undoes the form that the user has just sent.
@@ -92,6 +93,7 @@ impl Page for Keys<'_> {
 
     fn content(&self) -> Markup {
         let title = if self.key.is_empty() { "Keys".into() } else { last_name(self.key) };
+        let may_write = self.frame.may_write(Resource::Key, self.key);
         let end = html! {
             @match &self.pane {
                 Pane::Folder(it) => { (live_every(2)) (it.actions(self)) }
@@ -99,10 +101,13 @@ impl Page for Keys<'_> {
                 Pane::Comparison(_) => a.button href="?" { "Current value" },
                 Pane::History => a.button href="?" { "Current keys" },
                 Pane::Found(_) | Pane::Editor(_) => {}
-                Pane::Absent => { (live()) a.button href=(self.frame.links.edit(self.key)) { "Create" } }
+                Pane::Absent => {
+                    (live())
+                    @if may_write { a.button href=(self.frame.links.edit(self.key)) { "Create" } }
+                }
             }
         };
-        let undo = html! { @if let Some(it) = self.undo { (self.frame.if_writable(it.form("Undo", "undo"))) } };
+        let undo = html! { @if let Some(it) = self.undo.filter(|_| may_write) { (it.form("Undo", "undo")) } };
         let is_list = matches!(self.pane, Pane::Folder(_) | Pane::Found(_));
         html! {
             (heading(&self.breadcrumbs(), &html! { (title) }, &end))
@@ -173,8 +178,10 @@ impl Keys<'_> {
         let found = if let Pane::Found(it) = &self.pane { Some(it) } else { None };
         let (folder, label) = if self.key.ends_with(b"/") {
             (self.key, format!("Find in {}", self.name))
+        } else if let Some(count) = self.count {
+            (&b""[..], format!("Find in all {count} keys"))
         } else {
-            (&b""[..], format!("Find in all {} keys", self.count))
+            (&b""[..], "Find in all keys".to_owned())
         };
         html! {
             form.filter role="search" action=(self.frame.links.key(folder)) data-plain {

@@ -1,10 +1,11 @@
 //! Locks and the sessions that hold them.
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
-use crate::action::Action;
+use crate::action::{Action, checkbox};
 use crate::component::{copy, live_every, note, period, section, terminal, time};
 use crate::frame::Frame;
 use crate::list::List;
@@ -164,7 +165,8 @@ impl Locks<'_> {
                     }
                     @for session in &self.sessions { (self.session(session)) }
                 }
-                (self.frame.selection(&[Action::EndSessions]))
+                @let nodes = Vec::from_iter(self.sessions.iter().map(|it| it.node));
+                (self.frame.selection(&[Action::EndSessions], &nodes))
                 (self.list.pager(self.session_count, "session"))
                 p.page { "By default, a session expires twice its TTL after its last renewal." }
             }
@@ -176,7 +178,7 @@ impl Locks<'_> {
         html! {
             tbody id=(session.id) {
                 tr {
-                    td { (self.frame.checkbox(&session.id, name)) }
+                    td { @if self.frame.may_write(Resource::Session, session.node) { (checkbox(&session.id, name)) } }
                     td.fill { (name) }
                     td.w2 { code { (session.id[..8]) } " " (copy(&session.id, "id")) }
                     td { a href=(self.frame.links.node(session.node)) { (session.node) } }

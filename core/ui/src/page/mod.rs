@@ -1,6 +1,9 @@
 //! The pages. Each file has the struct of a page and its HTML.
 
 mod absent;
+mod acl;
+mod acl_list;
+mod acl_object;
 mod cluster;
 mod datacenters;
 mod editor;
@@ -18,6 +21,9 @@ mod value;
 mod versions;
 
 pub use absent::Absent;
+pub use acl::{AclEditor, AclKind, AclOff, Fact};
+pub use acl_list::{AclList, AclRow};
+pub use acl_object::{AccessTest, AclObject, Verdict};
 pub use cluster::{Agents, Cluster, Finding, Leader, RaftLog, Replication, Server};
 pub use datacenters::Datacenters;
 pub use editor::Editor;

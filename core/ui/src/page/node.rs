@@ -5,7 +5,7 @@ use tribune_base::time::WallTime;
 
 use super::nodes::{Agent, Role};
 use crate::Page;
-use crate::action::Action;
+use crate::action::{Action, menu};
 use crate::component::{copy, heading, live, milliseconds, section, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
@@ -125,8 +125,8 @@ impl Node<'_> {
         let has_agent = self.agent.role != Role::External && !self.agent.has_failed;
         html! {
             (live())
-            @if has_agent { (self.frame.if_writable(maintenance.button())) }
-            (self.frame.menu(&[Action::RemoveNode.button()]))
+            @if has_agent && self.frame.allows(maintenance, self.name) { (maintenance.button()) }
+            (menu(&self.frame.buttons(&[Action::RemoveNode], self.name)))
         }
     }
 

@@ -1,10 +1,11 @@
 //! The list of nodes.
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 use tribune_base::time::{Duration, WallTime};
 
 use crate::Page;
-use crate::action::Action;
+use crate::action::{Action, checkbox};
 use crate::component::{Problem, copy, live, milliseconds, problems, terminal, time};
 use crate::frame::Frame;
 use crate::link::segment;
@@ -92,7 +93,9 @@ impl Page for Nodes<'_> {
             (self.frame.result())
             (self.list.controls(self.counts, "nodes", "Name, address or expression"))
             @if let Some(why) = &self.invalid_filter { (invalid_filter(why)) }
-            @if self.rows.is_empty() {
+            @if self.rows.is_empty() && *self.list == List::default() {
+                (self.frame.empty(self.list.no_match("nodes")))
+            } @else if self.rows.is_empty() {
                 (self.list.no_match("nodes"))
             } @else {
                 table {
@@ -110,7 +113,8 @@ impl Page for Nodes<'_> {
                     }
                     @for row in &self.rows { (self.row(row)) }
                 }
-                (self.frame.selection(&[Action::MaintenanceOn, Action::MaintenanceOff, Action::RemoveNode]))
+                @let names = Vec::from_iter(self.rows.iter().map(|it| it.name));
+                (self.frame.selection(&[Action::MaintenanceOn, Action::MaintenanceOff, Action::RemoveNode], &names))
                 (self.list.pager(total, "node"))
             }
             (terminal(&[
@@ -127,7 +131,7 @@ impl Nodes<'_> {
         html! {
             tbody id={ "n-" (segment(row.name)) } data-state=(health.class()) {
                 tr {
-                    td { (self.frame.checkbox(row.name, row.name)) }
+                    td { @if self.frame.may_write(Resource::Node, row.name) { (checkbox(row.name, row.name)) } }
                     td {
                         a.name href=(self.frame.links.node(row.name)) { (health.symbol()) (row.name) }
                     }

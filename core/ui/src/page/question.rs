@@ -40,6 +40,21 @@ pub enum Field {
         label: &'static str,
         options: Vec<(String, String)>,
     },
+    /// Several lines of code. `example` is shown while the field is empty.
+    Code {
+        name: &'static str,
+        label: &'static str,
+        example: &'static str,
+        value: String,
+    },
+    /// Each option is a value, and whether it is selected.
+    Checkboxes {
+        name: &'static str,
+        label: &'static str,
+        options: Vec<(String, bool)>,
+    },
+    /// An explanation of the previous field.
+    Hint(&'static str),
 }
 
 impl Field {
@@ -53,7 +68,7 @@ impl Field {
         Self::Text { name, label, value: value.to_string() }
     }
 
-    fn content(&self, has_focus: bool) -> Markup {
+    pub(super) fn content(&self, has_focus: bool) -> Markup {
         html! {
             @match self {
                 Self::Hidden { name, value } => (hidden(name, value)),
@@ -61,6 +76,21 @@ impl Field {
                     (label)
                     input name=(name) value=(value) autofocus[has_focus] autocomplete="off" spellcheck="false";
                 },
+                Self::Code { name, label, example, value } => label {
+                    (label)
+                    textarea.mono name=(name) rows="16" placeholder=(example) spellcheck="false" { "\n" (value) }
+                },
+                Self::Checkboxes { name, label, options } => @if !options.is_empty() {
+                    fieldset {
+                        legend { (label) }
+                        div {
+                            @for (value, is_on) in options {
+                                label { input type="checkbox" name=(name) value=(value) checked[*is_on]; (value) }
+                            }
+                        }
+                    }
+                },
+                Self::Hint(text) => p.hint { (text) },
                 Self::Select { name, label, options } => label {
                     (label)
                     select name=(name) { @for (value, label) in options { option value=(value) { (label) } } }
@@ -144,6 +174,9 @@ const fn effect(action: Action) -> &'static str {
         Action::DeleteFolder => {
             "All keys in the folder are deleted. They can be restored only if the folder has a history."
         }
+        Action::DeleteAcl => {
+            "Clients lose the permissions that depend on these at once. This cannot be undone."
+        }
         Action::DeleteKey => {
             "The key has no history. You can undo the deletion on the next page, but not later."
         }
@@ -156,6 +189,7 @@ const fn obstacle(action: Action) -> &'static str {
         Action::Transfer => "No other server is a healthy voter.",
         Action::RemoveServer => "The leader is the only server.",
         Action::DeleteKey
+        | Action::DeleteAcl
         | Action::MaintenanceOn
         | Action::MaintenanceOff
         | Action::Deregister

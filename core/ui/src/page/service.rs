@@ -1,11 +1,12 @@
 //! One service with its instances.
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 use tribune_base::time::WallTime;
 
 use super::node::CheckRow;
 use crate::Page;
-use crate::action::Action;
+use crate::action::{Action, checkbox, menu};
 use crate::component::{ago, copy, heading, live, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
@@ -106,7 +107,7 @@ impl Page for Service<'_> {
                 }
                 @for instance in &self.instances { (self.row(instance)) }
             }
-            (self.frame.selection(&ACTIONS))
+            (self.frame.selection(&ACTIONS, &[self.name]))
             (self.list.pager(self.counts.total(), "instance"))
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
             (terminal(&[
@@ -129,8 +130,12 @@ impl Service<'_> {
         html! {
             (live())
             @if let Some(url) = &self.dashboard { a.button href=(url) { "Dashboard" } }
-            @if !self.is_built_in() { (self.frame.menu(&ACTIONS.map(for_all))) }
+            @if self.is_changeable() { (menu(&ACTIONS.map(for_all))) }
         }
+    }
+
+    fn is_changeable(&self) -> bool {
+        !self.is_built_in() && self.frame.may_write(Resource::Service, self.name)
     }
 
     fn dns(&self) -> String {
@@ -191,7 +196,7 @@ impl Service<'_> {
             tbody id={ "i-" (instance.object) }
                 data-state=(instance.health.class()) {
                 tr {
-                    td { @if !self.is_built_in() { (self.frame.checkbox(&instance.object, &name)) } }
+                    td { @if self.is_changeable() { (checkbox(&instance.object, &name)) } }
                     td {
                         a.name href={ (node) "#" (instance_anchor(instance.id)) } {
                             (instance.health.symbol()) (instance.id)

@@ -56,7 +56,7 @@ impl Page for Services<'_> {
     fn content(&self) -> Markup {
         html! {
             div.top { h1 { "Services" } div.end { (live()) } }
-            @if self.has_services { (self.table()) } @else { (empty()) }
+            @if self.has_services { (self.table()) } @else { (self.frame.empty(empty())) }
             (terminal(&[
                 ("API", "curl localhost:8500/v1/health/state/critical".to_owned()),
                 ("Command", "tribune catalog services -tags".to_owned()),

@@ -1,15 +1,16 @@
 //! The value of a key.
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 
 use super::Restore;
 use super::keys::{Keys, last_name};
-use crate::action::Action;
+use crate::action::{Action, edit, menu};
 use crate::component::{ago, bytes};
 use crate::frame::Section;
-use crate::highlight::{Syntax, highlight};
+use crate::highlight::{Syntax, listing};
 use crate::link::segment;
 
 /// A key with its value.
@@ -32,22 +33,19 @@ impl Value<'_> {
         let links = &page.frame.links;
         let mut items =
             vec![html! { a href="?raw" download=(last_name(page.key)) { "Download the value" } }];
-        if 1 < page.frame.datacenters.len() {
+        let may_write = page.frame.may_write(Resource::Key, page.key);
+        if may_write && 1 < page.frame.datacenters.len() {
             items.push(Action::CopyKey.button());
         }
-        items.push(match page.versions {
+        items.extend(may_write.then(|| match page.versions {
             Some(_) => {
                 Restore::Absence { cas: self.index }.form(Action::DeleteKey.label(), "danger")
             }
             None => Action::DeleteKey.button(),
-        });
+        }));
         html! {
-            @if as_text(self.value).is_some() && !page.frame.is_unconfirmed {
-                a.button href=(links.edit(page.key)) data-edit {
-                    "Edit" kbd.only-wide.script aria-hidden="true" { "e" }
-                }
-            }
-            (page.frame.menu(&items))
+            @if as_text(self.value).is_some() && may_write { (edit(&links.edit(page.key))) }
+            (menu(&items))
         }
     }
 
@@ -97,14 +95,7 @@ pub(super) fn show(key: &[u8], value: &[u8]) -> Markup {
 
 fn text(key: &[u8], value: &[u8]) -> Markup {
     let shown = String::from_utf8_lossy(value);
-    let syntax = Syntax::guess(key, &shown);
-    let lines = shown.lines().count().max(1);
-    html! {
-        figure.code aria-label={ "Value, " (syntax.name()) } {
-            pre.lines aria-hidden="true" { @for n in 1..=lines { (n) "\n" } }
-            pre.value #value tabindex="0" { (highlight(&shown, syntax)) }
-        }
-    }
+    listing("Value", &shown, Syntax::guess(key, &shown))
 }
 
 /// The bytes as hexadecimal numbers, and those that are printable as text.

@@ -1,6 +1,7 @@
 //! The history of keys, and the forms that put earlier values back.
 
 use maud::{Markup, html};
+use tribune_acl::Resource;
 use tribune_base::id::Index;
 use tribune_base::json::base64;
 use tribune_base::time::{Duration, WallTime};
@@ -108,7 +109,9 @@ impl Comparison<'_> {
                     b { "Earlier value" } " at index " (self.version.index)
                     @if let Some(at) = self.version.at { ", written " (ago(at)) }
                 }
-                div.end { (page.frame.if_writable(self.restore.form("Restore this value", "main"))) }
+                @if page.frame.may_write(Resource::Key, page.key) {
+                    div.end { (self.restore.form("Restore this value", "main")) }
+                }
             }
             (show(page.key, old))
             (section("changes", "What restoring changes", &changes))
@@ -159,7 +162,9 @@ impl Version<'_> {
                         @if !self.is_current && self.value.is_some() {
                             a href={ (link) "?version=" (self.index) } { "Compare" }
                         } @else if let Some((index, _)) = self.previous {
-                            a href={ (link) "?version=" (index) } { "Revert…" }
+                            @if page.frame.may_write(Resource::Key, self.key) {
+                                a href={ (link) "?version=" (index) } { "Revert…" }
+                            }
                         }
                     }
                 }

@@ -26,6 +26,7 @@ pub(crate) fn collect(
     Stats {
         node: cx.config().name.clone(),
         version: cx.config().version.clone(),
+        has_acl: cx.config().context.acl.is_on(),
         pending: cx.pending.len(),
         services: local.services().count(),
         checks: local.checks().count(),

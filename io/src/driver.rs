@@ -480,8 +480,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     }
 
     fn on_packet(&mut self, Packet { pool, from, bytes: packet }: Packet) {
-        let input = Input::Packet { pool, from, packet };
-        self.agent.handle(self.clock.now(), input);
+        if self.rpc.accepts_gossip(pool, from.ip()) {
+            self.agent.handle(self.clock.now(), Input::Packet { pool, from, packet });
+        }
     }
 
     fn on_message(&mut self, message: ToAgent) {

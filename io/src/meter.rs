@@ -104,6 +104,11 @@ impl Meter {
         _ = self.rpc.set(rpc);
     }
 
+    /// As [`Rpc::take_refusals`].
+    pub(crate) fn take_refusals(&self) -> BTreeMap<String, String> {
+        self.rpc.get().map(Rpc::take_refusals).unwrap_or_default()
+    }
+
     /// Adds the duration of an HTTP request, if it has an endpoint.
     pub fn request(&self, method: Method, path: &str, duration: Duration) {
         if let Some(number) = endpoint::number(method, path) {

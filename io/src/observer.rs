@@ -152,7 +152,10 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     stats.lan.counters.iter().for_each(|(counter, total)| meter.raise(*counter, *total));
     meter.raise(Counter::GossipUnreadable, gossip::unreadable_count());
     let measured = meter.read(agent.now());
-    let observed = agent.observer().lock();
+    let mut observed = agent.observer().lock();
+    for (address, reason) in meter.take_refusals() {
+        observed.journal.record(agent.now(), Incident::Refused { address, reason });
+    }
     let process = ProcessStats {
         time: clock::wall(),
         tasks: Handle::current().metrics().num_alive_tasks(),

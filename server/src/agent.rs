@@ -167,7 +167,8 @@ fn run_agent<W: Wal + 'static, S: Storage>(
     );
     let ours = Preamble::new(settings.id.into(), &config.datacenter);
     let (wal, wal_events) = (found.wal, found.wal_events);
-    let rpc = Rpc::new(ours, settings::rpc(&config, files));
+    let rpc =
+        Rpc::new(ours, settings::rpc(&config, files)).with_gossip_from(&config.gossip_networks);
     let on_edge = edge.handle().clone();
     let credentials = Credentials::new(&config, found.node_id, &rpc, (lan.clone(), wan.clone()))?;
     let security = Input::Security(Box::new(credentials.security()));

@@ -153,6 +153,8 @@ impl Severity {
 
     fn finding(self, kind: &str, subject: &str, problem: String, advice: &str) -> Finding {
         let (kind, subject, advice) = (kind.to_owned(), subject.to_owned(), advice.to_owned());
+        // Names come from other agents, and must not control a terminal or forge lines of the log.
+        let [problem, advice] = [problem, advice].map(|it| it.replace(char::is_control, " "));
         Finding { severity: self, kind, subject, problem, advice }
     }
 }

@@ -34,7 +34,8 @@ use tribune_api::acl::Credential;
 use tribune_api::dns::{Config, Elsewhere, ForwardedQuestion, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_api::plan::Consistency;
+use tribune_api::operator;
+use tribune_api::plan::{Consistency, Read};
 use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
 use tribune_base::secret::Secret;
@@ -140,6 +141,8 @@ pub struct Catalog {
     recursion: Option<Arc<Recursion>>,
     /// The token of the agent that has forwarded the question.
     forwarded: Option<Credential>,
+    /// Whether the leader has confirmed the state of this server since the question arrived.
+    is_confirmed: bool,
 }
 
 impl Catalog {
@@ -149,15 +152,17 @@ impl Catalog {
         settings: Settings,
         recursion: Option<Arc<Recursion>>,
     ) -> Self {
-        Self { agent, settings, recursion, forwarded: None }
+        Self { agent, settings, recursion, forwarded: None, is_confirmed: false }
     }
 }
 
 impl Source for Catalog {
     fn view(&self, allow_stale: bool) -> Option<DnsView> {
         let (view, now) = (self.agent.view(), self.agent.now());
-        let is_fresh = view.satisfies(now, Consistency::Default, None)
-            || allow_stale && view.satisfies(now, Consistency::Stale, None);
+        let is_fresh = self.is_confirmed
+            || view.satisfies(now, Consistency::Default, None)
+            || allow_stale
+                && view.satisfies(now, Consistency::Stale, self.settings.0.load().max_stale);
         let caller = view.caller(self.token(&view).map(|it| it.digest), now)?;
         is_fresh.then(|| DnsView {
             view: Arc::clone(&view),
@@ -201,16 +206,63 @@ async fn forward<S: Source>(source: &Arc<S>, question: &ReceivedQuestion) -> Byt
     recursor::complete(source, question, response).await
 }
 
-/// Returns the response to a question that needs other datacenters or recursors. Returns `fallback` if there
-/// are none to ask.
+/// Returns the response to a question that needs the leader, other datacenters or recursors. Returns
+/// `fallback` if there are none to ask.
 async fn ask_elsewhere<S: Source>(
     source: &Arc<S>,
     question: &ReceivedQuestion,
     elsewhere: Elsewhere,
     fallback: Bytes,
 ) -> Bytes {
+    if elsewhere == Elsewhere::Leader
+        && let Some(source) = confirmed(&**source).await
+    {
+        return match respond(&source, question, None) {
+            (response, Some(next)) => ask_outside(&source, question, next, response).await,
+            (response, None) => response,
+        };
+    }
+    ask_outside(source, question, elsewhere, fallback).await
+}
+
+/// Waits until this server has all that the leader has committed, and returns a source that accepts its state.
+async fn confirmed(source: &impl Source) -> Option<Arc<Catalog>> {
+    let agent = source.agent()?;
+    // Any read has this effect.
+    let read = Read { consistency: Consistency::Default, ..Read::new(operator::Query::Autopilot) };
+    agent.submit(Call::Read { read, seen: None }).await.ok()?;
+    let config = Config::clone(&source.config());
+    let catalog = Catalog::new(agent.clone(), Settings::new(config), source.recursion().cloned());
+    Some(Arc::new(Catalog {
+        forwarded: source.token(&agent.view()).cloned(),
+        is_confirmed: true,
+        ..catalog
+    }))
+}
+
+/// Returns the response from the data of `source` and from the instances `found` in other datacenters, and
+/// where a better one may be.
+fn respond<S: Source>(
+    source: &Arc<S>,
+    question: &ReceivedQuestion,
+    found: Option<&Rows>,
+) -> (Bytes, Option<Elsewhere>) {
+    let mut responder =
+        Responder::new(Arc::clone(source), source.agent().map_or(0, AgentHandle::draw));
+    let (caller, mut response) = (caller_at(question.from), Vec::new());
+    responder.respond(&question.packet, question.transport, &caller, found, &mut response);
+    (response.into(), responder.elsewhere())
+}
+
+/// The part of [`ask_elsewhere`] that leaves this datacenter.
+async fn ask_outside<S: Source>(
+    source: &Arc<S>,
+    question: &ReceivedQuestion,
+    elsewhere: Elsewhere,
+    fallback: Bytes,
+) -> Bytes {
     let response = match (elsewhere, source.agent()) {
-        (Elsewhere::Recursor, _) | (_, None) => fallback,
+        (Elsewhere::Recursor | Elsewhere::Leader, _) | (_, None) => fallback,
         (Elsewhere::Datacenter(datacenter), Some(agent)) => {
             let recipient = Recipient::Datacenter(datacenter);
             match ask(agent, question, &**source, recipient).await {
@@ -221,13 +273,7 @@ async fn ask_elsewhere<S: Source>(
         }
         (Elsewhere::Query(execution), Some(agent)) => {
             match execute(agent, &**source, execution).await {
-                Some(found) => {
-                    let mut responder = Responder::new(Arc::clone(source), agent.draw());
-                    let (caller, mut response) = (caller_at(question.from), Vec::new());
-                    let (packet, transport) = (&question.packet, question.transport);
-                    responder.respond(packet, transport, &caller, Some(&found), &mut response);
-                    response.into()
-                }
+                Some(found) => respond(source, question, Some(&found)).0,
                 None => fallback,
             }
         }
@@ -282,14 +328,12 @@ pub(crate) async fn answer_forwarded(
     let transport = if forwarded.tcp { Transport::Tcp } else { Transport::Udp };
     let from = (forwarded.client, 0).into();
     let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
-    let (mut responder, mut response) =
-        (Responder::new(Arc::clone(&source), agent.draw()), Vec::new());
-    responder.respond(&question.packet, transport, &caller_at(from), None, &mut response);
-    match responder.elsewhere() {
+    let (response, elsewhere) = respond(&source, &question, None);
+    match elsewhere {
         // Each question is forwarded to another datacenter at most once.
-        Some(Elsewhere::Datacenter(_)) if is_remote => response.into(),
-        Some(elsewhere) => ask_elsewhere(&source, &question, elsewhere, response.into()).await,
-        None => response.into(),
+        Some(Elsewhere::Datacenter(_)) if is_remote => response,
+        Some(elsewhere) => ask_elsewhere(&source, &question, elsewhere, response).await,
+        None => response,
     }
 }
 

@@ -124,7 +124,12 @@ impl<S: Source> Responder<S> {
         let query_source = &client.caller(caller);
         let question = Question { name: &self.name, kind, answers_max, query_source, found };
         let Some(DnsView { view, caller, now_unix }) = self.source.view(config.allow_stale) else {
-            return dns::unavailable(&question, config);
+            let mut answer = dns::unavailable(&question, config);
+            let has_leader = self.source.agent().is_some_and(|it| it.view().leader_addr.is_some());
+            if has_leader && answer.rcode == Rcode::ServFail {
+                answer.elsewhere = Some(Elsewhere::Leader);
+            }
+            return answer;
         };
         let hidden = Cell::new(None);
         let mut answer_for = |caller: &Caller| {

@@ -53,6 +53,8 @@ use limit::Refusals;
 use pieces::LaterPieces;
 use receive::{HeadDeadline, Phase, ResponseGuard};
 
+pub use receive::Timeouts;
+
 /// The settings and the other components that HTTP connections need.
 #[derive(Debug)]
 pub struct Api {
@@ -65,6 +67,8 @@ pub struct Api {
     pub connections: Connections,
     /// The maximum length of a request's head in bytes, within [`HEAD_LEN`].
     pub head_len_max: usize,
+    /// The time limits of each connection.
+    pub timeouts: Timeouts,
     /// The channel to the task that reloads the configuration, if there is one.
     pub reloads: Option<Reloads>,
     /// The log of the process, if clients may read it.
@@ -135,7 +139,7 @@ async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watc
     let date = api.date;
     let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
     let phase = Phase::default();
-    let mut head = HeadDeadline::new(phase.clone());
+    let mut head = HeadDeadline::new(phase.clone(), api.timeouts);
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());

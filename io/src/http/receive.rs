@@ -1,7 +1,7 @@
 //! Deadlines for clients that start a request and do not complete it.
 //!
-//! A connection may be idle between requests for any time. The head of a request must be complete
-//! within [`HEAD_MAX`] of its first byte. After that, the client must send [`BODY_STEP`] bytes of the
+//! A connection may be idle between requests for [`Timeouts::idle`]. The head of a request must be
+//! complete within [`Timeouts::head`]. After that, the client must send [`BODY_STEP`] bytes of the
 //! body in every [`BODY_PAUSE_MAX`], so a long upload may take any time.
 
 use std::pin::Pin;
@@ -11,6 +11,21 @@ use std::task::Context;
 
 use tokio::time::Sleep;
 use tribune_base::time::Duration;
+
+/// The configured time limits of a connection.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Timeouts {
+    /// From the first byte of a request to the end of its head.
+    pub head: Duration,
+    /// Between two requests. `None`: no limit.
+    pub idle: Option<Duration>,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Self { head: HEAD_MAX, idle: None }
+    }
+}
 
 /// The phase of one connection. Clones share it. All of them belong to the task of the connection,
 /// so relaxed memory ordering is sufficient.
@@ -23,6 +38,8 @@ const IDLE: u8 = 0;
 const RECEIVING_HEAD: u8 = 1;
 /// The head is complete, and the response is not sent yet.
 const RESPONDING: u8 = 2;
+/// Idle, and the deadline has not noticed the last response yet.
+const RESPONDED: u8 = 3;
 
 /// Marks the connection as busy with a response. Dropping it makes the connection idle.
 #[derive(Debug)]
@@ -32,14 +49,15 @@ pub(super) struct ResponseGuard(Phase);
 #[derive(Debug)]
 pub(super) struct HeadDeadline {
     phase: Phase,
-    /// Set while a head is incomplete.
-    timer: Option<Pin<Box<Sleep>>>,
+    timeouts: Timeouts,
+    /// The phase whose time is limited, and its end.
+    timer: Option<(u8, Pin<Box<Sleep>>)>,
 }
 
 impl Phase {
     /// Records that bytes have arrived.
     pub(super) fn received(&self) {
-        if self.0.load(Ordering::Relaxed) == IDLE {
+        if matches!(self.0.load(Ordering::Relaxed), IDLE | RESPONDED) {
             self.0.store(RECEIVING_HEAD, Ordering::Relaxed);
         }
     }
@@ -53,28 +71,36 @@ impl Phase {
 
 impl Drop for ResponseGuard {
     fn drop(&mut self) {
-        self.0.0.store(IDLE, Ordering::Relaxed);
+        self.0.0.store(RESPONDED, Ordering::Relaxed);
     }
 }
 
 impl HeadDeadline {
-    pub(super) const fn new(phase: Phase) -> Self {
-        Self { phase, timer: None }
+    pub(super) const fn new(phase: Phase, timeouts: Timeouts) -> Self {
+        Self { phase, timeouts, timer: None }
     }
 
     /// Returns whether the client has exceeded the deadline. If not, wakes the task at the deadline. The task
     /// must call this whenever its connection is pending.
     pub(super) fn has_passed(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.phase.0.load(Ordering::Relaxed) != RECEIVING_HEAD {
-            self.timer = None;
-            return false;
+        let mut phase = self.phase.0.load(Ordering::Relaxed);
+        self.timer.take_if(|it| it.0 != phase);
+        if phase == RESPONDED {
+            phase = IDLE;
+            self.phase.0.store(IDLE, Ordering::Relaxed);
         }
-        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(HEAD_MAX)));
+        let limit = match (phase, self.timeouts.idle) {
+            (RECEIVING_HEAD, _) => self.timeouts.head,
+            (IDLE, Some(limit)) => limit,
+            _ => return false,
+        };
+        let (_, timer) =
+            self.timer.get_or_insert_with(|| (phase, Box::pin(tokio::time::sleep(limit))));
         timer.as_mut().poll(cx).is_ready()
     }
 }
 
-/// The maximum time from the first byte of a request to the end of its head.
+/// The default of [`Timeouts::head`].
 pub(super) const HEAD_MAX: Duration = Duration::from_secs(10);
 
 /// The maximum time for the next [`BODY_STEP`] bytes of a body, or for its end.

@@ -32,6 +32,7 @@ fn connect_to(store: &Store) -> DuplexStream {
         headers: Vec::new(),
         connections: Connections::new(0, 0),
         head_len_max: *HEAD_LEN.end(),
+        timeouts: Timeouts { idle: Some(IDLE_MAX), ..Timeouts::default() },
         reloads: None,
         log: None,
         join_port: 0,
@@ -55,6 +56,20 @@ async fn response(client: &mut DuplexStream) -> String {
 }
 
 const GET: &[u8] = b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n";
+const IDLE_MAX: Duration = Duration::from_hours(2);
+
+#[tokio::test(start_paused = true)]
+async fn the_idle_time_of_a_connection_begins_after_each_response() {
+    let mut client = connect();
+    for _ in 0..2 {
+        sleep(IDLE_MAX * 2 / 3).await;
+        client.write_all(GET).await.unwrap();
+        assert!(response(&mut client).await.starts_with("HTTP/1.1 404"));
+    }
+    let start = Instant::now();
+    assert_eq!(timeout(IDLE_MAX * 2, response(&mut client)).await.unwrap(), "");
+    assert_eq!(start.elapsed().as_secs(), IDLE_MAX.as_secs());
+}
 
 #[tokio::test(start_paused = true)]
 async fn the_server_closes_a_connection_when_the_head_of_a_request_is_late() {

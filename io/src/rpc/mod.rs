@@ -63,6 +63,7 @@ mod handshake;
 mod log_throttle;
 mod pool;
 pub mod preamble;
+mod refusal;
 mod serve;
 mod strangers;
 #[cfg(test)]
@@ -87,6 +88,7 @@ use preamble::OwnPreamble;
 
 pub use pool::{CallResult, Pool};
 pub use preamble::Preamble;
+pub use refusal::GossipNetworks;
 pub use serve::{Received, Responses, Server};
 
 /// The state that all connections of one agent share. Clones share it too.
@@ -102,6 +104,7 @@ struct Shared {
     policy: watch::Sender<Policy>,
     enrollments: OnceLock<Enrollments>,
     protection: OnceLock<Arc<Protection>>,
+    refusals: refusal::Refusals,
 }
 
 impl Rpc {
@@ -109,7 +112,7 @@ impl Rpc {
     pub fn new(preamble: Preamble, limits: Limits) -> Self {
         let own_preamble = OwnPreamble::new(preamble);
         let (counts, log_throttle) = (Counts::default(), LogThrottle::default());
-        let (policy, enrollments, protection) = Default::default();
+        let (policy, enrollments, protection, refusals) = Default::default();
         Self(Arc::new(Shared {
             own_preamble,
             limits,
@@ -118,6 +121,7 @@ impl Rpc {
             policy,
             enrollments,
             protection,
+            refusals,
         }))
     }
 

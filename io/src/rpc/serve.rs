@@ -90,6 +90,8 @@ enum Ended {
     Stopped,
     #[error("the peer is no longer accepted")]
     Revoked,
+    #[error("the address is not in serf_lan_allowed_cidrs or serf_wan_allowed_cidrs")]
+    Outside,
     #[error("the peer does not read")]
     Stuck,
     #[error("too many long messages are arriving")]
@@ -215,7 +217,12 @@ impl Server {
                     warn!(target: "rpc", %ip, "a connection was closed: {ended}");
                 }
             }
-            Ended::Handshake(_) | Ended::Frame(_) => {
+            Ended::Handshake(_) | Ended::Frame(_) | Ended::Outside => {
+                if matches!(&ended, Ended::Handshake(it) if it.is_mismatch())
+                    || matches!(ended, Ended::Outside)
+                {
+                    self.rpc.record_refusal(ip.to_string(), ended.to_string());
+                }
                 self.rpc.counts().invalid.add(1);
                 if self.rpc.0.log_throttle.is_due(&format!("from {ip}: {:.64}", ended.to_string()))
                 {
@@ -279,6 +286,9 @@ impl Server {
         loop {
             let before = duplex.incoming.len();
             let frames = self.decode(&mut duplex.incoming, &remote)?;
+            if frames.iter().any(|it| self.rpc.is_outside(it, ip)) {
+                return Err(Ended::Outside);
+            }
             arriving.update(&self.budget, ip, &duplex.incoming, before, limits)?;
             if !frames.is_empty() {
                 let (from, peer, responses) =

@@ -51,6 +51,7 @@ impl Edge {
             headers,
             connections: live.connections.clone(),
             head_len_max: config.http.max_header_bytes,
+            timeouts: config.http.timeouts,
             reloads: Some(reloads),
             log: log::monitor(),
             join_port: config.ports.serf_lan,

@@ -222,6 +222,7 @@ pub(super) fn dns(config: &Config) -> dns::Config {
         domain: name(&settings.domain),
         alt_domain: settings.alt_domain.as_deref().map(name),
         allow_stale: settings.allow_stale,
+        max_stale: Some(settings.max_stale).filter(|it| !it.is_zero()),
         a_record_limit: settings.a_record_limit,
         udp_answer_limit: settings.udp_answer_limit,
         enable_truncate: settings.enable_truncate,

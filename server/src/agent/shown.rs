@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tribune_acl::Access;
 use tribune_base::duration;
 use tribune_io::observer::Settings;
 
@@ -111,6 +112,14 @@ fn requests(config: &Config) -> Rows {
     vec![
         // With `true`, the original's `debug` would request profiles of the Go runtime.
         ("EnableDebug", json!(false)),
+        ("ACLsEnabled", json!(config.acl.is_on())),
+        (
+            "ACLDefaultPolicy",
+            json!(if config.acl.default == Access::Deny { "deny" } else { "allow" }),
+        ),
+        ("ACLEnableKeyListPolicy", json!(config.acl.key_list_policy)),
+        ("ACLEnableTokenPersistence", json!(config.acl.persists_tokens)),
+        ("ACLTokenTTL", span(config.acl.token_ttl)),
         ("CheckOutputMaxSize", json!(config.check.output_max_size)),
         ("CheckUpdateInterval", span(config.check.update_interval)),
         ("DNSAltDomain", json!(config.dns.alt_domain.as_deref().unwrap_or_default())),

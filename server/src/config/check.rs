@@ -128,6 +128,7 @@ impl Checker<'_> {
             kv_history: self.kv_history(),
             gossip_lan: self.gossip("gossip_lan"),
             gossip_wan: self.gossip("gossip_wan"),
+            gossip_networks: self.gossip_networks(),
             encrypt: self.encrypt(),
             log: self.log(),
             telemetry: self.telemetry(),

@@ -139,6 +139,26 @@ const REASONS: &[(&str, &str)] = &[
         "Tribune contacts no vendor",
     ),
     ("cache", "cached answers are not refreshed in the background"),
+    ("http_config.read_timeout", "a body may take any time while it makes progress"),
+    (
+        "http_config.write_timeout",
+        "responses have no time limit, because streams and backups have no fixed length",
+    ),
+    ("limits.rpc_client_timeout", "each call has a deadline that follows from its request"),
+    ("cache.", "the cache has no rate limit of its own"),
+    (
+        "acl.policy_ttl acl.role_ttl",
+        "policies and roles are cached with their token, for acl.token_ttl",
+    ),
+    ("acl.enable_token_replication enable_acl_replication", "tokens are always replicated"),
+    ("acl_enforce_version_8", "all kinds of rules are always enforced"),
+    ("audit.rpc_enabled", "the audit log records the requests of clients"),
+    ("default_intention_policy", "the default of intentions follows acl.default_policy"),
+    ("server_name", "the names in certificates follow from datacenter and domain"),
+    ("tls.internal_rpc.tls_", "agents always use TLS 1.3 with each other"),
+    ("tls.https.verify_outgoing", "the HTTPS listener opens no connections"),
+    ("tls_prefer_server_cipher_suites", "all supported cipher suites are strong"),
+    ("auto_config", "agents get no configuration from the servers"),
     ("enable_debug", "`tribune debug` works without it"),
     ("log_sublevels", "log_level applies to all modules"),
     ("telemetry.prometheus_retention_time", "metrics for Prometheus are always available"),
@@ -174,3 +194,11 @@ const REASONS: &[(&str, &str)] = &[
         "it is an internal setting of Consul",
     ),
 ];
+
+#[test]
+fn each_key_without_an_effect_has_a_reason() {
+    let idle =
+        key::KEYS.iter().filter(|it| !matches!(it.support, Support::Honoured | Support::Reloaded));
+    let unexplained: Vec<_> = idle.map(|it| it.path).filter(|it| reason(it).is_none()).collect();
+    assert_eq!(unexplained, [""; 0]);
+}

@@ -13,8 +13,10 @@ use tribune_base::id::NodeId;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_io::gossip::Key;
+use tribune_io::http::Timeouts;
 use tribune_io::protection::{Rates, SinkConfig};
 use tribune_io::rotate::Rotation;
+use tribune_io::rpc::GossipNetworks;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
 use tribune_state::kv_history::Rule;
@@ -97,6 +99,8 @@ pub struct Config {
     pub gossip_lan: Gossip,
     /// Timing of gossip in the WAN pool.
     pub gossip_wan: Gossip,
+    /// The networks from which the pools accept gossip.
+    pub gossip_networks: GossipNetworks,
     /// Encryption of gossip.
     pub encrypt: Encrypt,
     /// The level, the format and the destinations of the log.
@@ -369,6 +373,8 @@ pub struct Http {
     pub admission: HttpAdmission,
     /// The maximum size of a request's head, in bytes.
     pub max_header_bytes: usize,
+    /// The time limits of connections.
+    pub timeouts: Timeouts,
     /// Whether JSON is indented by default. True in development mode.
     pub pretty: bool,
     /// Owner and permissions of Unix sockets.

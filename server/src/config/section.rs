@@ -9,6 +9,8 @@ use tribune_api::admission::{HttpAdmission, Network};
 use tribune_base::secret::Secret;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
+use tribune_io::http::Timeouts;
+use tribune_io::rpc::GossipNetworks;
 use tribune_state::history::HEALTH_MAX;
 
 use super::address;
@@ -161,6 +163,24 @@ impl Checker<'_> {
         }
     }
 
+    pub(crate) fn gossip_networks(&mut self) -> GossipNetworks {
+        GossipNetworks {
+            lan: self.networks("serf_lan_allowed_cidrs"),
+            wan: self.networks("serf_wan_allowed_cidrs"),
+        }
+    }
+
+    fn networks(&mut self, path: &str) -> Vec<Network> {
+        let (mut networks, name) = (Vec::new(), path.rsplit('.').next().unwrap_or(path));
+        for text in self.settings.texts(path) {
+            match Network::parse(&text) {
+                Some(network) => networks.push(network),
+                None => self.report(path, format!("{name}: invalid cidr: {text}")),
+            }
+        }
+        networks
+    }
+
     pub(crate) fn dns(&mut self) -> Dns {
         let zone = |it: &str| it.trim_matches('.').to_lowercase();
         let domain = zone(self.settings.some_text("domain").unwrap_or("consul"));
@@ -204,16 +224,8 @@ impl Checker<'_> {
 
     pub(crate) fn http(&mut self, dev: bool) -> Http {
         let settings = self.settings;
-        let mut writers = Vec::new();
-        for text in settings.texts("http_config.allow_write_http_from") {
-            match Network::parse(&text) {
-                Some(network) => writers.push(network),
-                None => {
-                    let message = format!("allow_write_http_from: invalid cidr: {text}");
-                    self.report("http_config.allow_write_http_from", message);
-                }
-            }
-        }
+        let writers = self.networks("http_config.allow_write_http_from");
+        let limit = |path| settings.span(path).filter(|it| !it.is_zero());
         let response_headers = settings.text_map("http_config.response_headers");
         let cors = response_headers
             .iter()
@@ -231,6 +243,11 @@ impl Checker<'_> {
             max_header_bytes: match self.limit("http_config.max_header_bytes", 0) {
                 0 => 1 << 20,
                 bytes => bytes,
+            },
+            timeouts: Timeouts {
+                head: limit("http_config.read_header_timeout")
+                    .unwrap_or_else(|| Timeouts::default().head),
+                idle: limit("http_config.idle_timeout"),
             },
             pretty: dev,
             unix_socket: self.unix_socket(),

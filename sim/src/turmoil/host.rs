@@ -168,6 +168,7 @@ impl Host {
             headers: Vec::new(),
             connections: Connections::new(0, 0),
             head_len_max: *http::HEAD_LEN.end(),
+            timeouts: http::Timeouts::default(),
             reloads: None,
             log: None,
             join_port: GOSSIP_PORT,

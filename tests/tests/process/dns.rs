@@ -1,6 +1,7 @@
 //! Tests of DNS settings: each agent applies its own, even if another agent has the data.
 
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::cluster::Cluster;
 use tribune_tests::dns;
 
 /// Returns the response code, the number of records and the time to live of the first one, as DNS at
@@ -71,4 +72,21 @@ fn an_agent_uses_its_own_recursors() {
 
     server.kill();
     assert_eq!(resolve(&client, "example.com"), (0, 1, Some(9)), "recursion needs no server");
+}
+
+#[test]
+fn a_follower_that_may_not_give_stale_answers_asks_its_leader() {
+    let mut cluster = Cluster::start(1);
+    for setting in ["allow_stale = false", "max_stale = \"1ns\""] {
+        let n = cluster.prepare(&[&format!("-hcl=dns_config {{ {setting} }}")]);
+        cluster.servers[n].spawn();
+    }
+    cluster.wait_until_ready();
+    let knows_leader = |it: &Agent| it.get("/v1/status/leader").text().contains(':');
+    eventually("all servers know the leader", || cluster.servers.iter().all(knows_leader));
+    let node = r#"{"Node": "a", "Address": "10.0.0.1"}"#;
+    assert_eq!(cluster.servers[0].put("/v1/catalog/register", node).status, 200);
+    for follower in &cluster.servers[1..] {
+        assert_eq!(resolve(follower, "a.node.consul"), (0, 1, Some(0)));
+    }
 }

@@ -22,7 +22,8 @@ fn metrics(agent: &Agent) -> String {
 #[test]
 fn the_diagnosis_names_stopped_servers_with_and_without_a_quorum() {
     let mut cluster = Cluster::start(3);
-    diagnoses(&cluster.servers[0], 0, "found no problems. Servers that answered: n1, n2, n3.");
+    // Only an agent without a disk is healthy on every machine.
+    diagnoses(&Agent::dev(), 0, "n1 found no problems. Servers that answered: n1.");
     cluster.servers[2].kill();
     diagnoses(&cluster.servers[0], 2, "WARNING server_down\n  The server n3 at");
     cluster.servers[1].kill();
@@ -106,4 +107,18 @@ fn a_debug_bundle_has_the_configuration_without_its_secrets() {
         assert!(all.contains(part), "{part}");
     }
     assert_eq!(all.lines().find(|it| it.contains("5ec2e700")), None);
+}
+
+#[test]
+fn the_diagnosis_says_why_an_agent_cannot_join() {
+    let allow = |it| format!("-serf-lan-allowed-cidrs={it}.0.0.0/8");
+    for (network, datacenter, text) in [(127, "dc2", "dc2"), (10, "dc1", "allowed_cidrs")] {
+        let server = Agent::start(&["-dev", &allow(network)]);
+        let join = format!("-retry-join={}", server.lan);
+        let mut client =
+            Agent::prepare_as("c1", &["-bind=127.0.0.1", "-datacenter", datacenter, &join]);
+        client.spawn();
+        diagnoses(&server, 2, text);
+        assert!(!server.get("/v1/agent/members").text().contains("\"c1\""));
+    }
 }

@@ -48,8 +48,9 @@ fn a_signal_prints_statistics_and_others_are_ignored() {
 fn a_service_stays_when_one_of_its_checks_is_not_supported() {
     let mut agent = Agent::prepare(&["-dev"]);
     let file = agent.dir().join("web.hcl");
-    let service = "service {\n name = \"web\"\n connect { native = true }\n checks = [\n\
-                   { id = \"rpc\", grpc = \"127.0.0.1:1\", interval = \"1s\" },\n\
+    let service = "enable_local_script_checks = true\n\
+                   service {\n name = \"web\"\n connect { native = true }\n checks = [\n\
+                   { docker_container_id = \"a\", args = [\"b\"], interval = \"1s\" },\n\
                    { id = \"tls\", http = \"https://127.0.0.1:1/\", interval = \"1s\" }]\n}\n";
     std::fs::write(&file, format!("data_dir = \"/tmp\"\nbind_addr = \"127.0.0.1\"\n{service}"))
         .unwrap();
@@ -61,7 +62,7 @@ fn a_service_stays_when_one_of_its_checks_is_not_supported() {
     agent.spawn();
     agent.wait_until_ready();
     let health = agent.get("/v1/health/service/web").text().to_owned();
-    assert!(health.contains("gRPC checks are not supported by this version"), "{health}");
+    assert!(health.contains("Docker checks are not supported by this version"), "{health}");
     eventually("the HTTPS check runs", || {
         let checks = agent.get("/v1/agent/checks").text().to_owned();
         checks.contains("127.0.0.1:1: connect: connection refused")

@@ -20,6 +20,8 @@ pub struct Stats {
     pub node: String,
     /// The release.
     pub version: String,
+    /// Whether access control is on.
+    pub has_acl: bool,
     /// The requests that wait for a reply, including blocking queries.
     pub pending: usize,
     /// The services that are registered with the agent.
@@ -160,12 +162,14 @@ impl Stats {
         .into();
         let mut groups = BTreeMap::from([("agent", agent), ("serf_lan", self.lan.rows())]);
         groups.extend(self.wan.as_ref().map(|it| ("serf_wan", it.rows())));
+        let acl = ("acl", if self.has_acl { "enabled" } else { "disabled" }.to_owned());
         let Some(server) = &self.server else {
             let known_servers = ("known_servers", self.known_servers.to_string());
-            groups.insert("consul", [known_servers, ("server", "false".to_owned())].into());
+            groups.insert("consul", [acl, known_servers, ("server", "false".to_owned())].into());
             return groups;
         };
         let consul = [
+            acl,
             ("bootstrap", server.bootstrap.to_string()),
             ("known_datacenters", server.known_datacenters.to_string()),
             ("leader", server.leads.to_string()),

@@ -18,7 +18,8 @@ impl Lasting {
         let mut before = std::mem::replace(&mut self.lasting, lasting);
         let mut begun = self.lasting.clone();
         begun.retain(|new| !before.iter().any(|it| it.is_same(new) && it.severity == new.severity));
-        before.retain(|it| !has(&findings, it));
+        // An outage replaces the findings about single servers, but does not end their problems.
+        before.retain(|it| !has(&findings, it) && !findings.iter().any(Finding::is_outage));
         self.previous = findings;
         (begun, before)
     }
@@ -39,4 +40,13 @@ fn a_problem_begins_with_its_second_finding_and_is_reported_once_for_each_severi
         (begun.len(), ended.len())
     });
     assert_eq!(counts, [(0, 0), (0, 0), (0, 0), (1, 0), (0, 0), (1, 0), (0, 1)]);
+}
+
+#[test]
+fn a_stopped_server_does_not_count_as_back_when_the_quorum_is_lost() {
+    let mut lasting = Lasting::default();
+    for kind in ["server_down", "server_down", "no_quorum"] {
+        let finding = super::Severity::Warning.finding(kind, "", String::new(), "");
+        assert_eq!(lasting.update(vec![finding]).1, []);
+    }
 }

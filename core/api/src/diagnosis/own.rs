@@ -77,9 +77,10 @@ impl Journal {
             }
         }
         let finding = |(address, reason)| {
-            let problem = format!("{node} has refused the agent at {address}: {reason}.");
-            let advice = "Each agent needs its own node_name and node id, and the same datacenter. If its \
-                          data directory is a copy, delete the file node-id there.";
+            let problem =
+                format!("{node} and the agent at {address} do not accept each other: {reason}.");
+            let advice = "Correct or stop one of them. Agents need their own node_name and file node-id, and \
+                          the same datacenter and certificate authority.";
             Warning.finding("member_refused", address, problem, advice)
         };
         reasons.into_iter().take(NAMES_MAX).map(finding).collect()
@@ -223,7 +224,10 @@ const SERVER_FREE_MIN: u64 = 128 << 20;
 const FREE_ENOUGH: u64 = 4 << 30;
 
 const FLUSH_MAX: Duration = Duration::from_millis(100);
-const FLUSHES_MIN: u64 = 3;
+
+/// The first few flushes of a new server compete with the allocation of its log.
+const FLUSHES_MIN: u64 = 12;
+
 const STALL_MIN: Duration = Duration::from_secs(3);
 
 /// More log entries than are on their way to a healthy follower under full load.

@@ -180,7 +180,7 @@ fn a_disk_is_slow_while_most_recent_flushes_are_slow_or_one_does_not_end() {
     let mut world = World::new();
     world.flush(2, 1_000);
     world.pass(61);
-    world.flush(300, 2);
+    world.flush(300, 11);
     world.finds(&[]);
     world.flush(300, 1);
     world.finds(&["disk_slow n1"]);
@@ -252,7 +252,7 @@ fn independent_problems_are_all_reported_in_the_order_of_their_severity() {
     world.journal.on_backup(Some("no such directory".into()));
     world
         .journal
-        .record(world.now, Incident::Refused { address: "a:1".into(), reason: "taken".into() });
+        .record(world.now, Incident::Refused { address: "a:1".into(), reason: "is\ntaken".into() });
     world.stats.failed_datacenters = vec!["dc2".into()];
     world.stats.lan_members.failed_clients = vec!["c".into(); 10];
     world.stats.lan_members.versions =
@@ -273,5 +273,5 @@ fn independent_problems_are_all_reported_in_the_order_of_their_severity() {
         "clients_failed",
         "mixed_versions",
     ]);
-    assert!(text.contains("c, c and 2 more."), "{text}");
+    assert!(text.contains("c, c and 2 more.") && text.contains("is taken"), "{text}");
 }

@@ -28,6 +28,9 @@ pub struct Config {
     /// Answer from a state that may be out of date.
     #[n(5)]
     pub allow_stale: bool,
+    /// How far such an answer may be behind the leader. `None`: any time.
+    #[n(15)]
+    pub max_stale: Option<Duration>,
     /// The highest number of address records in an answer; zero: no limit. SRV records do not
     /// count.
     #[n(3)]
@@ -119,6 +122,7 @@ impl Config {
             domain: "consul".to_owned(),
             alt_domain: None,
             allow_stale: true,
+            max_stale: None,
             a_record_limit: 0,
             udp_answer_limit: 3,
             enable_truncate: true,
@@ -225,6 +229,7 @@ fn forwarded_settings_keep_their_values() {
     let all = Config {
         alt_domain: Some("example".to_owned()),
         allow_stale: false,
+        max_stale: Some(Duration::from_secs(5)),
         a_record_limit: 7,
         udp_answer_limit: 0,
         enable_truncate: false,

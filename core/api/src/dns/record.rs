@@ -81,6 +81,8 @@ pub struct Answer {
 pub enum Elsewhere {
     /// At a recursor: the name, or the host that it leads to, belongs to another zone.
     Recursor,
+    /// Here, once the leader has confirmed that the state of this server is current.
+    Leader,
     /// In the datacenter that the name contains.
     Datacenter(String),
     /// In the other datacenters of a prepared query without instances here. Ask the same question

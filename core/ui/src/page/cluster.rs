@@ -184,7 +184,8 @@ impl Cluster<'_> {
         };
         let more = self.tolerance + 1;
         let text = html! {
-            b { (if self.is_healthy { "Healthy. " } else { "A server is unhealthy. " }) }
+            @if !self.is_healthy { b { "A server is unhealthy. " } }
+            @else if self.problems.is_empty() { b { "Healthy. " } }
             @if self.voters == 1 { "This is the only server. If it fails, nothing can be changed." }
             @else if self.tolerance == 0 {
                 "The cluster does not survive the loss of one more server: nothing could be changed then."

@@ -153,10 +153,7 @@ fn problems_with_addresses_limits_and_definitions_are_reported() {
 
 #[test]
 fn an_unsupported_protection_is_an_error_unless_allow_unguarded_is_set() {
-    let guards = [
-        ("auto_config { enabled = true }", "auto_config"),
-        ("serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]", "serf_lan_allowed_cidrs"),
-    ];
+    let guards = [("auto_config { enabled = true }", "auto_config")];
     for (text, key) in guards {
         let want = format!(
             "{key} is not supported yet, and the agent would run without this protection. Remove \

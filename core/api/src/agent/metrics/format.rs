@@ -163,9 +163,7 @@ pub fn statsd_lines(agent: &Stats, process: &ProcessStats, tags: Option<&[String
             let labels = labels.iter().filter(|it| !it.1.is_empty());
             let (mut name, mut end) = (name.to_owned(), String::new());
             if let Some(tags) = tags {
-                let host = telemetry.has_hostname.then(|| ("host", agent.node.clone()));
-                let own =
-                    labels.chain(&host).map(|(name, value)| format!("{name}:{}", plain(value)));
+                let own = labels.map(|(name, value)| format!("{name}:{}", plain(value)));
                 for tag in own.chain(tags.iter().cloned()) {
                     end += if end.is_empty() { "|#" } else { "," };
                     end += &tag;
@@ -218,7 +216,7 @@ fn statsd_gets_labels_in_names_or_as_tags() {
     let last = |tags| statsd_lines(&agent, &ProcessStats::default(), tags).pop().unwrap();
     assert_eq!(last(None), "consul.n_1.version.7:1|g\n");
     let tags = ["a:b".to_owned()];
-    assert_eq!(last(Some(&tags)), "consul.version:1|g|#version:7,host:n_1,a:b\n");
+    assert_eq!(last(Some(&tags)), "consul.version:1|g|#version:7,a:b\n");
 }
 
 #[test]

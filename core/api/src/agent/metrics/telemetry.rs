@@ -11,7 +11,7 @@ pub struct Telemetry {
     pub filters: Vec<(String, bool)>,
     /// Whether metrics are allowed that match no filter.
     pub filter_default: bool,
-    /// Whether statsd gets the name of the node with the metrics.
+    /// Whether the names of gauges for statsd contain the name of the node.
     pub has_hostname: bool,
     /// A certificate that expires within this time is a warning.
     pub certificate_warning: Duration,

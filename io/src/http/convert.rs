@@ -51,6 +51,7 @@ impl<'a> RequestHeaders<'a> {
                 "last-event-id" => &mut found.last_event_id,
                 "sec-fetch-site" => &mut found.sender.site,
                 "sec-fetch-mode" => &mut found.sender.mode,
+                "sec-fetch-dest" => &mut found.sender.destination,
                 "origin" => &mut found.sender.origin,
                 "host" => &mut found.sender.host,
                 "accept-language" => &mut found.sender.language,

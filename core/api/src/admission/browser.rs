@@ -13,6 +13,8 @@ pub struct Sender<'a> {
     pub site: Option<&'a str>,
     /// `Sec-Fetch-Mode`.
     pub mode: Option<&'a str>,
+    /// `Sec-Fetch-Dest`.
+    pub destination: Option<&'a str>,
     /// `Origin`.
     pub origin: Option<&'a str>,
     /// `Host`.
@@ -29,7 +31,7 @@ impl HttpAdmission {
     ///
     /// # Errors
     ///
-    /// Another site requests a change, or has pointed its own name at this agent (DNS rebinding).
+    /// Another site requests a change, embeds an answer, or has pointed its own name at this agent (DNS rebinding).
     pub fn admit_sender(&self, request: &Request<'_>, sender: &Sender<'_>) -> Result<(), Error> {
         if !sender.is_browser() {
             return Ok(());
@@ -42,7 +44,14 @@ impl HttpAdmission {
         let names_page = sender.site.or(sender.origin).is_some();
         let is_invited =
             self.other_origin.as_deref().is_some_and(|it| it == "*" || Some(it) == sender.origin);
-        if request.method.changes() && names_page && !sender.is_own_page() && !is_invited {
+        // A page that embeds an answer cannot read it, but learns from its status whether a key exists.
+        let is_embedded =
+            sender.destination.is_some_and(|it| it != "document") && sender.site != Some("none");
+        if (request.method.changes() || is_embedded)
+            && names_page
+            && !sender.is_own_page()
+            && !is_invited
+        {
             return Err(Error::OtherSite);
         }
         Ok(())
@@ -126,6 +135,10 @@ mod tests {
             let sender = Sender { site, origin, host: Some("localhost"), ..Sender::default() };
             assert_eq!(admits(&admission, Post, "::1", sender), want, "{sender:?}");
             assert!(admits(&admission, Get, "::1", sender));
+            assert_eq!(
+                admits(&admission, Get, "::1", Sender { destination: Some("script"), ..sender }),
+                want
+            );
         }
     }
 }

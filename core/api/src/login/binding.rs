@@ -42,10 +42,25 @@ impl Claims {
     ) -> Result<Grants, String> {
         let mut grants = Grants::default();
         // A selector with an unknown field matches nothing, so a misspelt exclusion grants nothing.
-        for rule in rules.iter().filter(|it| self.matches(it) == Ok(true)) {
+        for rule in rules.iter().filter(|it| {
+            [self, &self.as_inserted(it)].iter().all(|claims| claims.matches(it) == Ok(true))
+        }) {
             self.bind(rule, datacenter, &mut grants)?;
         }
         Ok(grants)
+    }
+
+    /// The claims with the values that a rule inserts in lower case. Its selector must match these too, or `DB`
+    /// would get the name `db` that the selector excludes.
+    fn as_inserted(&self, rule: &BindingRule) -> Self {
+        let mut claims = self.clone();
+        let parts = [&rule.bind_name, &rule.bind_variable]
+            .into_iter()
+            .flat_map(|it| it.split("${").skip(1));
+        for name in parts.filter_map(|it| it.split('}').next()) {
+            claims.values.entry(name.trim().to_owned()).and_modify(|it| it.make_ascii_lowercase());
+        }
+        claims
     }
 
     fn matches(&self, rule: &BindingRule) -> Result<bool, FilterError> {
@@ -109,4 +124,18 @@ fn add<T: Ord>(sorted: &mut Vec<T>, item: T) {
     if let Err(at) = sorted.binary_search(&item) {
         sorted.insert(at, item);
     }
+}
+
+#[test]
+fn upper_case_does_not_get_a_name_past_the_selector() {
+    let rule = BindingRule {
+        selector: "serviceaccount.name != db".into(),
+        bind_type: "service".into(),
+        bind_name: "${serviceaccount.name}".into(),
+        ..BindingRule::default()
+    };
+    let count = |name| {
+        Claims::of_service_account(name, name, name).grants(&[&rule], "dc1").unwrap().services.len()
+    };
+    assert_eq!(["Web", "db", "DB"].map(count), [1, 0, 0]);
 }

@@ -278,7 +278,8 @@ fn first_page(ask: &Ask<'_>) -> Plan {
             moved(&format!("{}/{services}", key_path(ask.context.datacenter.as_bytes(), true)))
         }
         path if path.ends_with('/') => moved(services),
-        path => moved(&format!("{path}/{services}")),
+        // A colon or a backslash would lead to another site.
+        _ => moved(&format!("{}/{services}", key_path(&ask.rest, true))),
     }
 }
 

@@ -23,9 +23,12 @@ impl<'a> Session<'a> {
     /// Finds the cookie in the values of the header `Cookie`.
     pub fn new(datacenter: &'a str, headers: impl Iterator<Item = &'a [u8]>) -> Self {
         let name = cookie_name(datacenter);
-        let mut cookies = headers.flat_map(|it| it.split(|it| *it == b';'));
-        let value = cookies
-            .find_map(|it| str::from_utf8(it).ok()?.trim().strip_prefix(&name)?.strip_prefix('='));
+        let cookies = headers.flat_map(|it| it.split(|it| *it == b';'));
+        let mut values = cookies.filter_map(|it| {
+            str::from_utf8(it).ok()?.trim().strip_prefix(&name)?.strip_prefix('=')
+        });
+        // A page on another port of the host may have planted one of two.
+        let value = values.next().filter(|_| values.next().is_none());
         Self { datacenter, cookie: Fields::parse(value.unwrap_or_default()) }
     }
 

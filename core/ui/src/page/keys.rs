@@ -201,7 +201,12 @@ impl Keys<'_> {
 
     fn commands(&self) -> Vec<(&'static str, String)> {
         let path = crate::link::key_path(self.key, false);
-        let key = shell_word(&self.name);
+        // A key must not be taken for an option.
+        let key = format!(
+            "{}{}",
+            if self.name.starts_with('-') { "-- " } else { "" },
+            shell_word(&self.name)
+        );
         match &self.pane {
             Pane::Folder(_) | Pane::Found(_) => vec![
                 ("API", format!("curl 'localhost:8500/v1/kv/{path}?keys'")),
@@ -239,7 +244,7 @@ pub(super) fn last_name(key: &[u8]) -> Cow<'_, str> {
 }
 
 /// A word for a shell, in quotes if it needs them.
-fn shell_word(text: &str) -> Cow<'_, str> {
+pub(super) fn shell_word(text: &str) -> Cow<'_, str> {
     if text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it)) {
         return text.into();
     }

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use tribune_acl::Resource;
 use tribune_base::time::WallTime;
 
+use super::keys::shell_word;
 use super::node::CheckRow;
 use crate::Page;
 use crate::action::{Action, checkbox, menu};
@@ -112,7 +113,7 @@ impl Page for Service<'_> {
             div.cols { div { (log("History", &self.history)) } (self.definition()) }
             (terminal(&[
                 ("API", format!("curl 'localhost:8500/v1/health/service/{name}?passing'")),
-                ("DNS", format!("dig @localhost -p 8600 {} SRV +short", self.dns())),
+                ("DNS", format!("dig @localhost -p 8600 -q {} SRV +short", shell_word(&self.dns()))),
                 ("Command", format!("tribune watch -type=service -service={name} cat")),
             ]))
         }

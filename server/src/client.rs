@@ -256,7 +256,7 @@ impl Endpoint {
         }
     }
 
-    fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         match self {
             Self::Tcp(address) | Self::Tls(address) => address,
             Self::Unix(_) | Self::Own => "localhost",

@@ -31,6 +31,11 @@ fn the_commands_for_backups_succeed() {
 }
 
 #[test]
+fn the_commands_for_moving_succeed() {
+    run("docs/moving.md");
+}
+
+#[test]
 fn the_commands_for_clusters_succeed() {
     run("server/README.md");
 }

@@ -122,7 +122,7 @@ fn refuse_foreign_state(dir: &Path) -> Result<(), Failed> {
     }
     let why = format!(
         "{} is the state of a Consul server, which Tribune cannot read. Choose an empty directory, \
-         and copy the keys with `kv export` and `kv import`",
+         and copy the data with `tribune import`",
         foreign.display()
     );
     Err(Failed::new("data_dir", why))

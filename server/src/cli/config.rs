@@ -25,6 +25,7 @@ pub(crate) enum Config {
         #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
         filter: String,
     },
+    Migrate(super::migrate::Migrate),
     /// Print a configuration entry as JSON
     Read(Entry),
     /// Create or replace a configuration entry
@@ -86,6 +87,7 @@ impl Config {
                 }
                 terminal.line(format!("Config entry deleted: {name}"));
             }
+            Self::Migrate(command) => command.run(terminal)?,
             Self::List { kind, filter } => {
                 let name = kind.name()?;
                 let reply = open(&kind.target, terminal)?.get(&path(name), &[("filter", filter)]);

@@ -12,6 +12,7 @@ mod elect;
 mod event;
 mod exec;
 mod force_leave;
+mod import;
 mod info;
 mod intention;
 mod join;
@@ -22,6 +23,7 @@ mod leave;
 mod lock;
 mod maint;
 mod members;
+mod migrate;
 mod monitor;
 mod operator;
 mod pattern;
@@ -70,7 +72,7 @@ enum Command {
     /// Replace the key behind the certificates and secrets of the cluster
     #[command(subcommand)]
     ClusterKey(authority::ClusterKey),
-    /// Write, read, list and delete configuration entries
+    /// Manage configuration entries, and review the configuration of a Consul agent
     #[command(subcommand)]
     Config(config::Config),
     Debug(debug::Capture),
@@ -80,6 +82,7 @@ enum Command {
     Evict(authority::Named),
     Exec(exec::Exec),
     ForceLeave(force_leave::ForceLeave),
+    Import(Box<import::Import>),
     Info(info::Info),
     /// Create, list, check and delete intentions
     #[command(subcommand)]
@@ -187,6 +190,7 @@ impl Command {
             Self::Evict(command) => command.evict(terminal),
             Self::Exec(command) => command.run(terminal),
             Self::ForceLeave(command) => command.run(terminal),
+            Self::Import(command) => command.run(terminal),
             Self::Info(command) => command.run(terminal),
             Self::Intention(command) => command.run(terminal),
             Self::Join(command) => command.run(terminal),

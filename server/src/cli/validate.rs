@@ -27,12 +27,7 @@ pub(crate) struct Validate {
 
 impl Validate {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        if self.args.is_empty() {
-            return Err(Failure::new("Must specify at least one config file or directory"));
-        }
-        let mut sources = Sources::new(self.config_format.map(Into::into));
-        self.args.iter().for_each(|it| sources.path(it));
-        let config = sources.build(&Host::probe());
+        let config = sources(&self.args, self.config_format)?.build(&Host::probe());
         let config = config.map_err(|error| format!("Config validation failed: {error}"))?;
         if !self.quiet {
             config.warnings.iter().for_each(|it| terminal.note(it));
@@ -50,6 +45,16 @@ impl Validate {
         }
         Ok(())
     }
+}
+
+/// Reads the files and directories that a command has got as arguments.
+pub(super) fn sources(paths: &[PathBuf], format: Option<Language>) -> Result<Sources, Failure> {
+    if paths.is_empty() {
+        return Err(Failure::new("Must specify at least one config file or directory"));
+    }
+    let mut sources = Sources::new(format.map(Into::into));
+    paths.iter().for_each(|it| sources.path(it));
+    Ok(sources)
 }
 
 fn explain(key: &KeyUse) -> String {

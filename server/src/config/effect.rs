@@ -55,6 +55,15 @@ impl KeyUse {
         self.support == Support::Reloaded
     }
 
+    /// Like [`effect`](Self::effect), if an operator who comes from Consul has to know something about the key.
+    pub(crate) fn difference(&self) -> Option<String> {
+        if self.reason.is_some() {
+            return Some(self.effect());
+        }
+        let found = DIFFERENCES.iter().find(|it| it.0.split(' ').any(|it| it == self.path));
+        found.map(|it| it.1.to_owned())
+    }
+
     /// The rest of a sentence that begins with the key.
     pub(crate) fn effect(&self) -> String {
         match &self.reason {
@@ -117,6 +126,26 @@ const NEEDS: [(&str, &str); 3] = [
     ("log_rotate_", "log_file"),
     ("syslog_facility", "enable_syslog"),
     ("telemetry.dogstatsd_tags", "telemetry.dogstatsd_addr"),
+];
+
+/// Keys that have an effect, but need attention in a move from Consul.
+const DIFFERENCES: [(&str, &str); 4] = [
+    (
+        "data_dir",
+        "must be a new directory: Tribune cannot read Consul's files. `tribune import` copies the data",
+    ),
+    (
+        "retry_join retry_join_wan start_join start_join_wan",
+        "must name agents of Tribune, which cannot join those of Consul",
+    ),
+    (
+        "primary_datacenter acl_datacenter",
+        "applies only to access control: each datacenter has its own configuration entries and intentions",
+    ),
+    (
+        "autopilot.cleanup_dead_servers",
+        "removes one of three servers only after ten minutes, unless a new server has joined",
+    ),
 ];
 
 /// The beginnings of paths, and why such keys have no effect. The first match counts.

@@ -11,6 +11,7 @@ use tribune_base::hash::fnv1a;
 use tribune_base::hcl::{self, Format, Outline};
 
 use super::check;
+use super::effect::KeyUse;
 use super::host::Host;
 use super::merge::{DEFAULTS, Settings};
 use super::runtime::Config;
@@ -130,6 +131,15 @@ impl Sources {
         config.auto_reload =
             settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
         Ok(config)
+    }
+
+    /// The keys that can be read, also if [`build`](Self::build) finds problems.
+    pub(crate) fn keys(&self) -> Vec<KeyUse> {
+        let mut settings = Settings::default();
+        for text in &self.texts {
+            _ = text.read_into(&mut settings, &mut Vec::new());
+        }
+        settings.uses(settings.is_on("server"))
     }
 
     fn into_watched(self, config: &Config) -> WatchedFiles {

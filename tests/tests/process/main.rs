@@ -10,6 +10,7 @@ mod dns;
 mod durability;
 mod first_steps;
 mod http_edge;
+mod import;
 mod keyring;
 mod lock;
 mod login;

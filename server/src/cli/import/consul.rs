@@ -1,0 +1,143 @@
+//! Reads objects through Consul's HTTP API: those of a running source, and those of the target.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use hyper::Method;
+use serde_json::Value;
+
+use super::http;
+use super::object::{self, Kind, Objects, Part, handle, text};
+use crate::cli::client::{Client, Reply};
+
+type Rows = Vec<(Kind, Value)>;
+
+/// Reads a part. Of the keys, it reads those with `prefix`.
+pub(super) fn read(client: &Client, part: Part, prefix: &str) -> Result<Objects, String> {
+    let rows = match part {
+        Part::Acl => acl(client),
+        Part::Kv => keys(client, prefix),
+        Part::Catalog => catalog(client),
+        Part::Queries => list(client, Kind::Query, "query"),
+        Part::Config => config_entries(client),
+        Part::Intentions => list(client, Kind::Intention, "connect/intentions"),
+    };
+    rows.map(object::from_rows).map_err(|it| format!("{part}: {it}"))
+}
+
+/// The indexes of a part, if they are cheaper to read than the part.
+pub(super) fn version(client: &Client, part: Part, prefix: &str) -> Result<Option<String>, String> {
+    let indexes = |paths: &[&str], query| {
+        let index = |path: &&str| Ok(get(client, path, query)?.index.map(|it| format!("{it} ")));
+        paths.iter().map(index).collect()
+    };
+    match part {
+        Part::Acl => indexes(&ACL_LISTS.map(|it| it.1), &[]),
+        Part::Kv => indexes(&[&format!("kv/{prefix}")], &[("keys", ""), ("separator", "/")]),
+        Part::Catalog => indexes(&["catalog/nodes", "catalog/services", "health/state/any"], &[]),
+        Part::Queries | Part::Config | Part::Intentions => Ok(None),
+    }
+}
+
+fn keys(client: &Client, prefix: &str) -> Result<Rows, String> {
+    let reply = get(client, &format!("kv/{prefix}"), &[("recurse", "")])?;
+    // Without an index, the status is from another program, such as a proxy.
+    if reply.status == 404 && reply.index.is_some() {
+        Ok(Vec::new())
+    } else {
+        rows(Kind::Key, reply)
+    }
+}
+
+fn acl(client: &Client) -> Result<Rows, String> {
+    let mut all = Vec::new();
+    for (kind, path) in ACL_LISTS {
+        let reply = get(client, path, &[])?;
+        if fails_with(&reply, "ACL support disabled") {
+            break;
+        }
+        for (_, row) in rows(kind, reply)? {
+            if row["AccessorID"] == "" || matches!(kind, Kind::Role | Kind::BindingRule) {
+                all.push((kind, row));
+                continue;
+            }
+            // The lists lack rules, settings and secrets.
+            let reply = get(client, &format!("acl/{}/{}", kind.name(), handle(&row)), &[])?;
+            let is_deleted = reply.status != 200
+                && list(client, kind, path)?.iter().all(|it| handle(&it.1) != handle(&row));
+            if !is_deleted {
+                all.push((kind, reply.json().map_err(|it| it.to_string())?));
+            }
+        }
+    }
+    Ok(all)
+}
+
+fn catalog(client: &Client) -> Result<Rows, String> {
+    let nodes = list(client, Kind::Node, "catalog/nodes")?;
+    let mut all = list(client, Kind::Check, "health/state/any")?;
+    let agents: BTreeSet<_> = all.iter().filter_map(|it| object::agent_of(&it.1)).collect();
+    for (_, node) in nodes {
+        if !agents.contains(&Kind::Node.id(&node)) {
+            let reply = get(client, &format!("catalog/node/{}", text(&node, "Node")), &[])?;
+            let found: Value = reply.json().map_err(|it| it.to_string())?;
+            if found.is_null() {
+                continue;
+            }
+            let services = found["Services"].as_object().into_iter().flat_map(|it| it.values());
+            all.extend(services.filter_map(|it| service_row(&node, it)));
+        }
+        all.push((Kind::Node, node));
+    }
+    Ok(all)
+}
+
+/// Adds the name of its node to a service.
+pub(super) fn service_row(node: &Value, service: &Value) -> Option<(Kind, Value)> {
+    let mut fields = service.as_object()?.clone();
+    fields.insert("Node".to_owned(), node["Node"].clone());
+    Some((Kind::Service, fields.into()))
+}
+
+fn config_entries(client: &Client) -> Result<Rows, String> {
+    let mut all = Vec::new();
+    for kind in ENTRY_KINDS.split(' ') {
+        let reply = get(client, &format!("config/{kind}"), &[])?;
+        if reply.status != 501 && !fails_with(&reply, "invalid config entry kind") {
+            all.extend(rows(Kind::ConfigEntry, reply)?);
+        }
+    }
+    Ok(all)
+}
+
+fn get(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<Reply, String> {
+    let query = [query, &[("consistent", "")]].concat();
+    http::send(client, &Method::GET, &format!("/v1/{path}"), &query, Bytes::new())
+}
+
+fn list(client: &Client, kind: Kind, path: &str) -> Result<Rows, String> {
+    rows(kind, get(client, path, &[])?)
+}
+
+fn rows(kind: Kind, reply: Reply) -> Result<Rows, String> {
+    let rows: Option<Vec<Value>> = reply.json().map_err(|it| it.to_string())?;
+    Ok(rows.into_iter().flatten().map(|it| (kind, it)).collect())
+}
+
+pub(super) fn fails_with(reply: &Reply, words: &str) -> bool {
+    reply.status != 200 && String::from_utf8_lossy(&reply.body).contains(words)
+}
+
+/// Tokens are first, so that a policy that is created meanwhile cannot look like a deleted one.
+const ACL_LISTS: [(Kind, &str); 5] = [
+    (Kind::Token, "acl/tokens"),
+    (Kind::BindingRule, "acl/binding-rules"),
+    (Kind::AuthMethod, "acl/auth-methods"),
+    (Kind::Role, "acl/roles"),
+    (Kind::Policy, "acl/policies"),
+];
+
+/// Includes kinds that Tribune refuses, so that the report names their entries.
+const ENTRY_KINDS: &str = "proxy-defaults service-defaults service-resolver service-router service-splitter \
+    ingress-gateway terminating-gateway mesh exported-services api-gateway http-route tcp-route \
+    inline-certificate file-system-certificate jwt-provider";

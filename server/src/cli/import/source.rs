@@ -1,0 +1,235 @@
+//! The systems that data comes from, and the names that their keys get.
+
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+use clap::Args;
+use serde_json::json;
+
+use super::object::{Id, Kind, Object, Objects, Omission, Part};
+use super::{consul, etcd, snapshot, zookeeper};
+use crate::cli::client::Client;
+use crate::cli::target::Target;
+use crate::cli::terminal::{Terminal, describe};
+
+#[derive(Args, Debug, Default)]
+#[command(next_help_heading = "Source Options")]
+pub(super) struct SourceFlags {
+    /// The HTTP address of a Consul agent.
+    #[arg(long, value_name = "address")]
+    consul: Option<String>,
+    /// A file of `consul snapshot save`.
+    #[arg(long, value_name = "path")]
+    pub(super) snapshot: Option<String>,
+    /// The client address of an etcd server.
+    #[arg(long, value_name = "address")]
+    etcd: Option<String>,
+    /// The client address of a ZooKeeper server.
+    #[arg(long, value_name = "address")]
+    zookeeper: Option<String>,
+    /// Copy only the keys with this prefix.
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
+    source_prefix: String,
+    /// Add this prefix to every key.
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
+    prefix: String,
+    /// Also copy etcd's keys with a lease and ZooKeeper's ephemeral nodes, as permanent keys.
+    #[arg(long)]
+    ephemeral: bool,
+    /// A management token of Consul, or user:password for etcd and ZooKeeper.
+    #[arg(long, value_name = "value")]
+    source_token: Option<String>,
+    /// A file that contains the source's token.
+    #[arg(long, value_name = "path")]
+    source_token_file: Option<String>,
+    /// The certificate authorities of the source.
+    #[arg(long, value_name = "path")]
+    source_ca_file: Option<String>,
+    /// The certificate to present to the source.
+    #[arg(long, value_name = "path")]
+    source_client_cert: Option<String>,
+    /// The key of that certificate.
+    #[arg(long, value_name = "path")]
+    source_client_key: Option<String>,
+    /// The name the source's certificate must have.
+    #[arg(long, value_name = "name")]
+    source_tls_server_name: Option<String>,
+}
+
+pub(super) struct Source<'a> {
+    flags: &'a SourceFlags,
+    system: System,
+    /// `user:password` for etcd or ZooKeeper.
+    credentials: Option<String>,
+}
+
+enum System {
+    Consul(Client),
+    /// The objects that have not been read yet.
+    Snapshot(Objects),
+    Etcd(Client),
+    ZooKeeper(Client),
+}
+
+/// A key of etcd or a node of ZooKeeper.
+pub(super) struct Entry {
+    pub(super) key: Vec<u8>,
+    /// In base64.
+    pub(super) value: String,
+    pub(super) is_ephemeral: bool,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn open(flags: &'a SourceFlags) -> Result<Self, String> {
+        if flags.prefix.starts_with('/') {
+            return Err("-prefix must not begin with a slash".to_owned());
+        }
+        let mut system = match (&flags.consul, &flags.snapshot, &flags.etcd, &flags.zookeeper) {
+            (Some(address), None, None, None) => System::Consul(flags.client(address)?),
+            (None, Some(path), None, None) => {
+                let archive = fs::read(path).map_err(|it| describe(&it).into());
+                let objects = archive.and_then(|it| snapshot::read(&it));
+                System::Snapshot(
+                    objects.map_err(|it| format!("Error reading the snapshot {path}: {it}"))?,
+                )
+            }
+            (None, None, Some(address), None) => System::Etcd(flags.client(address)?),
+            (None, None, None, Some(address)) => System::ZooKeeper(flags.client(address)?),
+            _ => {
+                return Err(
+                    "Must specify one of -consul, -snapshot, -etcd and -zookeeper".to_owned()
+                );
+            }
+        };
+        let credentials = match &mut system {
+            // The token is the only header.
+            System::Etcd(client) | System::ZooKeeper(client) => {
+                client.api.headers.pop().map(|it| it.1)
+            }
+            System::Consul(_) | System::Snapshot(_) => None,
+        };
+        Ok(Self { flags, system, credentials })
+    }
+
+    pub(super) fn has(&self, part: Part) -> bool {
+        part == Part::Kv || matches!(self.system, System::Consul(_) | System::Snapshot(_))
+    }
+
+    /// Begins a pass. Returns a text that changes with the part, if the source has one.
+    pub(super) fn version(&mut self, part: Part) -> Result<Option<String>, String> {
+        let prefix = &self.flags.source_prefix;
+        match &mut self.system {
+            System::Consul(client) => consul::version(client, part, prefix),
+            System::Etcd(client) => {
+                // Its tokens expire after a few minutes.
+                if let Some(credentials) = &self.credentials {
+                    etcd::log_in(client, credentials)?;
+                }
+                etcd::revision(client, prefix).map(Some)
+            }
+            System::Snapshot(_) | System::ZooKeeper(_) => Ok(None),
+        }
+    }
+
+    /// Reads a part. Keys have the names that they get in the target.
+    pub(super) fn read(&mut self, part: Part) -> Result<Objects, String> {
+        let (flags, prefix) = (self.flags, &self.flags.source_prefix);
+        let is_wanted =
+            |id: &Id| id.kind.part() == part && (part != Part::Kv || id.name.starts_with(prefix));
+        let objects = match &mut self.system {
+            System::Consul(client) => consul::read(client, part, prefix)?,
+            System::Snapshot(objects) => objects.extract_if(.., |id, _| is_wanted(id)).collect(),
+            System::Etcd(client) => flags.keys(etcd::read(client, prefix)?),
+            System::ZooKeeper(client) => {
+                let entries = zookeeper::read(client, self.credentials.as_deref(), prefix);
+                flags.keys(entries.map_err(|it| it.to_string())?)
+            }
+        };
+        Ok(if part == Part::Kv { flags.rename(objects) } else { objects })
+    }
+}
+
+impl SourceFlags {
+    /// Distinguishes this source and its choice of keys from others.
+    pub(super) fn identity(&self) -> String {
+        json!([
+            self.consul,
+            self.snapshot,
+            self.etcd,
+            self.zookeeper,
+            self.source_prefix,
+            self.prefix
+        ])
+        .to_string()
+    }
+
+    /// The prefix of all copied keys in the target.
+    pub(super) fn target_prefix(&self) -> String {
+        self.target_name(&self.source_prefix)
+    }
+
+    fn target_name(&self, key: &str) -> String {
+        let has_root = self.etcd.is_some() || self.zookeeper.is_some();
+        format!("{}{}", self.prefix, if has_root { key.trim_start_matches('/') } else { key })
+    }
+
+    fn keys(&self, entries: Vec<Entry>) -> Objects {
+        let key = |it: Entry| {
+            let omission = (it.is_ephemeral && !self.ephemeral).then_some(Omission::Skipped(
+                "it ends with its lease or session. -ephemeral copies it",
+            ));
+            let name = String::from_utf8_lossy(&it.key).into_owned();
+            (Id { kind: Kind::Key, name }, Object { omission, ..Object::key(&it.value, 0) })
+        };
+        entries.into_iter().map(key).collect()
+    }
+
+    fn rename(&self, keys: Objects) -> Objects {
+        let mut renamed = Objects::new();
+        for (mut id, mut object) in keys {
+            id.name = self.target_name(&id.name);
+            let is_unprintable = |it: char| it.is_control() || it == char::REPLACEMENT_CHARACTER;
+            if id.name.is_empty() || id.name.contains(is_unprintable) {
+                object.omission =
+                    Some(Omission::failed("its name is empty, or not printable UTF-8"));
+            } else if renamed.contains_key(&id) {
+                object.omission =
+                    Some(Omission::failed("the source has it with and without a leading slash"));
+            }
+            renamed.insert(id, object);
+        }
+        renamed
+    }
+
+    /// The environment describes the target, whose token must not reach the source.
+    fn client(&self, address: &str) -> Result<Client, String> {
+        let target = Target {
+            http_addr: Some(address.to_owned()),
+            token: self.source_token.clone(),
+            token_file: self.source_token_file.clone(),
+            ca_file: self.source_ca_file.clone(),
+            client_cert: self.source_client_cert.clone(),
+            client_key: self.source_client_key.clone(),
+            tls_server_name: self.source_tls_server_name.clone(),
+            ..Target::default()
+        };
+        let (input, out, err) = (&mut io::empty(), &mut io::sink(), &mut io::sink());
+        let terminal = Terminal { env: BTreeMap::new(), input, out, err };
+        let mut client = Client::new(&target, &terminal).map_err(|it| it.to_string())?;
+        if self.source_ca_file.is_some() {
+            client.api.endpoint = client.api.endpoint.over_tls();
+        }
+        Ok(client)
+    }
+}
+
+#[test]
+fn keys_without_a_distinct_and_printable_name_are_not_copied() {
+    let flags = SourceFlags { etcd: Some(String::new()), ..SourceFlags::default() };
+    let entry = |it: &[u8]| Entry { key: it.to_vec(), value: String::new(), is_ephemeral: false };
+    let keys = flags
+        .rename(flags.keys([&b"/"[..], b"/a", b"a", b"/b", b"c\n", b"\xff"].map(entry).into()));
+    let copied: Vec<_> =
+        keys.iter().filter(|it| it.1.omission.is_none()).map(|it| &*it.0.name).collect();
+    assert_eq!((copied, keys.len()), (vec!["b"], 5));
+}

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, WallTime};
 
 /// The configuration of a pool. All members should have the same.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -14,6 +14,8 @@ pub struct Config {
     /// Whether all members must be servers: the tag `role` is `consul`, and the name ends with a dot and
     /// the tag `dc`.
     pub servers_only: bool,
+    /// The wall-clock time at the first instant. It limits the incarnations and Lamport times of other members.
+    pub started: WallTime,
 
     /// The time between two probes of this member, multiplied by the health score plus one. In a pool
     /// of any size, each member is probed about once per interval.
@@ -102,6 +104,7 @@ impl Config {
             pool: datacenter.clone(),
             datacenter: Some(datacenter),
             servers_only: false,
+            started: WallTime(0),
             probe_interval: Duration::from_secs(1),
             probe_timeout: Duration::from_millis(500),
             indirect_checks: 3,

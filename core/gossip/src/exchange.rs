@@ -55,7 +55,7 @@ impl Pool {
             let name = Arc::from("");
             return Ok(self.reject("", from, Refusal::Version { name, version }));
         }
-        let request = cbor::decode::<StreamMessage>(request)?;
+        let request = cbor::decode::<StreamMessage>(request)?.limited(self.counter_limit());
         let (name, addr) = request.sender().map_or(("", from), |it| (&*it.name, it.addr));
         if *pool != *self.config.pool && !bug!(G12) {
             let reason = Refusal::Pool { name: name.into(), pool: pool.into() };
@@ -133,9 +133,11 @@ impl Pool {
         if VERSION < version {
             return Err(JoinError::Malformed);
         }
-        match cbor::decode(response) {
+        match cbor::decode::<StreamMessage>(response) {
             Ok(StreamMessage::Refused(reason)) => Err(JoinError::Refused(reason)),
-            Ok(response) if *pool == *self.config.pool => Ok(response),
+            Ok(response) if *pool == *self.config.pool => {
+                Ok(response.limited(self.counter_limit()))
+            }
             Ok(_) | Err(_) => Err(JoinError::Malformed),
         }
     }

@@ -5,6 +5,7 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 
 use crate::codec;
+use crate::pool::Pool;
 
 /// A Lamport time. It is greater than all times that its member knew when it chose it.
 #[derive(Clone, Copy, Debug, Decode, Default, Encode, Eq, Ord, PartialEq, PartialOrd)]
@@ -38,6 +39,19 @@ impl fmt::Display for LTime {
         self.0.fmt(f)
     }
 }
+
+impl Pool {
+    /// The greatest incarnation or Lamport time that this member accepts now.
+    ///
+    /// A message at a fixed limit could never be superseded. This limit grows by one in each millisecond, and
+    /// follows the wall clock so that members agree on it, even after a restart.
+    pub(crate) fn counter_limit(&self) -> u64 {
+        COUNTER_LIMIT_MIN + (self.config.started + self.now.since_start()).0
+    }
+}
+
+/// Honest members never count this far, so a wrong wall clock does not affect them.
+const COUNTER_LIMIT_MIN: u64 = 1 << 40;
 
 /// Counters stay far below this value. Decoding rejects greater ones, so that increments of a received
 /// value cannot overflow.

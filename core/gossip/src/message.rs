@@ -140,6 +140,24 @@ pub enum Message {
 }
 
 impl Message {
+    /// The incarnation or the Lamport time in the message, or else zero.
+    pub(crate) fn counter(&self) -> u64 {
+        match self {
+            Self::Alive(it) => it.incarnation,
+            Self::Suspect(it) | Self::Dead(it) => it.incarnation,
+            Self::Join { ltime, .. } | Self::Leave { ltime, .. } | Self::Answer { ltime, .. } => {
+                ltime.0
+            }
+            Self::Event(it) => it.ltime.0,
+            Self::Query(it) => it.ltime.0,
+            Self::Ping { .. }
+            | Self::PingReq { .. }
+            | Self::Ack { .. }
+            | Self::Nack { .. }
+            | Self::Relay { .. } => 0,
+        }
+    }
+
     /// The order in which the messages of one packet are processed. A member that has announced its
     /// departure has left, and has not failed, so `Leave` precedes `Dead`. `Join` follows `Alive`.
     pub(crate) const fn order(&self) -> u8 {

@@ -165,8 +165,8 @@ impl Pool {
         let mut valid = Vec::new();
         for received in messages {
             match received {
-                Ok(received) => valid.push(received),
-                Err(_) => self.counters.malformed += 1,
+                Ok(it) if it.message.counter() <= self.counter_limit() => valid.push(it),
+                Ok(_) | Err(_) => self.counters.malformed += 1,
             }
         }
         // A packet has the newest message first. Without this order, a member that announced its departure

@@ -108,6 +108,31 @@ pub(crate) struct Entry {
 }
 
 impl StreamMessage {
+    /// Removes the incarnations and Lamport times that are greater than `limit`.
+    pub(crate) fn limited(mut self, limit: u64) -> Self {
+        let limit_sender = |me: &mut Entry, ltimes: &mut [LTime; 3]| {
+            let times = ltimes.iter_mut().chain([&mut me.status_ltime]).map(|it| &mut it.0);
+            times
+                .chain([&mut me.alive.incarnation])
+                .filter(|it| limit < **it)
+                .for_each(|it| *it = 0);
+        };
+        let limit_lists = |entries: &mut Vec<Entry>, events: &mut Vec<Event>| {
+            entries.retain(|it| it.alive.incarnation.max(it.status_ltime.0) <= limit);
+            events.retain(|it| it.ltime.0 <= limit);
+        };
+        match &mut self {
+            Self::Sync(it) => limit_sender(&mut it.me, &mut it.ltimes),
+            Self::SyncResponse(it) => {
+                limit_sender(&mut it.me, &mut it.ltimes);
+                limit_lists(&mut it.entries, &mut it.events);
+            }
+            Self::Push { entries, events } => limit_lists(entries, events),
+            Self::Ping { .. } | Self::Ack { .. } | Self::PushResponse | Self::Refused(_) => {}
+        }
+        self
+    }
+
     /// The message with its header.
     pub(crate) fn to_bytes(&self, pool: &str) -> Bytes {
         let mut out = Vec::with_capacity(256);

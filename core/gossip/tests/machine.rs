@@ -9,9 +9,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use tribune_base::cbor;
 use tribune_base::id::{NodeId, Uuid};
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::codec::{VERSION, open};
-use tribune_gossip::message::{Alive, Message, SuspectMessage, Text};
+use tribune_gossip::message::{Alive, Event, Message, SuspectMessage, Text};
 use tribune_gossip::{
     Change, Config, EventError, Identity, LTime, MemberTable, Output, Pool, QueryOptions, Status,
     Tags,
@@ -471,4 +471,50 @@ fn the_planted_bug_is_caught() {
     let test = an_ack_of_an_earlier_probe_does_not_end_the_current_one;
     let caught = bug::with(Bug::G05, || std::panic::catch_unwind(test).is_err());
     assert!(caught, "an ack of an earlier probe ended the current one");
+}
+
+/// Declares `c` dead and fires an event, with this number as the incarnation and as the Lamport time.
+fn forge(pool: &mut Pool, now: Instant, counter: u64) {
+    let event =
+        Event { ltime: LTime(counter), name: "x".into(), payload: Bytes::new(), coalesce: false };
+    let messages = [Message::Dead(suspect_message(counter, "c", "d")), Message::Event(event)];
+    pool.handle_packet(now, identity("d").addr, packet(&messages));
+}
+
+/// The incarnation of `c`, and the Lamport time of events.
+fn forged_counters(pool: &Pool) -> [u64; 2] {
+    [pool.member("c").unwrap().incarnation, pool.ltimes()[1].0]
+}
+
+#[test]
+fn the_greatest_accepted_counter_can_be_superseded_a_millisecond_later() {
+    let (mut pool, limit) = (pool(), 1 << 40);
+    for counter in [(1 << 53) - 1, limit + 1, limit] {
+        forge(&mut pool, Instant::START, counter);
+    }
+    assert_eq!(forged_counters(&pool), [limit; 2]);
+    forge(&mut pool, Instant::START + Duration::from_millis(1), limit + 1);
+    assert_eq!(forged_counters(&pool), [limit + 1; 2]);
+}
+
+#[test]
+fn a_push_pull_does_not_spread_counters_beyond_the_limit() {
+    for is_caller in [false, true] {
+        let (mut honest, now) = (pool(), Instant::START);
+        let config = Config { started: WallTime(1 << 52), ..Config::lan("dc1") };
+        let members = ["a", "b", "c"].map(identity).into_iter().collect();
+        let mut forger = Pool::with_members(config, identity("b"), 1, now, members);
+        forge(&mut forger, now, 1 << 52);
+        assert_eq!(forged_counters(&forger), [1 << 52; 2]);
+        let (from, to) =
+            if is_caller { (&mut honest, &mut forger) } else { (&mut forger, &mut honest) };
+        from.join(now, [to.local().addr]);
+        while let Some(output) = from.poll_output() {
+            if let Output::Exchange { id, request, .. } = output {
+                let response = to.handle_exchange(now, from.local().addr, request);
+                from.exchanged(now, id, response);
+            }
+        }
+        assert_eq!(forged_counters(&honest), [1, 0]);
+    }
 }

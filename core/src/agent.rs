@@ -21,6 +21,7 @@ use crate::event::Event;
 use crate::input::Input;
 use crate::leave::Leave;
 use crate::local::LocalSync;
+use crate::membership::claims::Claims;
 use crate::membership::user_event::UserEvents;
 use crate::membership::{Membership, PoolEvent, ServerTags};
 use crate::output::Output;
@@ -42,6 +43,7 @@ pub struct Agent {
     cx: Cx,
     /// The gossip pools.
     membership: Membership,
+    claims: Claims,
     events: UserEvents,
     tokens: Tokens,
     /// The services and checks of this agent.
@@ -81,6 +83,7 @@ impl Agent {
         let is_server = cx.config().server;
         let mut this = Self {
             membership: Membership::new(&cx, pool_seeds),
+            claims: Claims::default(),
             events: UserEvents::default(),
             tokens: Tokens::default(),
             local: LocalSync::new(cx.config(), registered, seed, now),
@@ -153,6 +156,7 @@ impl Agent {
         }
         local.handle_timeout(now);
         membership.handle_timeout(cx);
+        self.claims.handle_timeout(cx, membership);
         cx.handle_timeout();
         for id in cx.pending.overdue(now) {
             let pending = cx.pending.take(id).expect("a deadline belongs to a request");
@@ -170,6 +174,7 @@ impl Agent {
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
         let server = self.server.as_ref().map_or(Instant::NEVER, |it| it.poll_timeout());
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
+        let pools = pools.min(self.claims.poll_timeout());
         self.cx.poll_timeout().min(self.local.poll_timeout()).min(pools).min(leave).min(server)
     }
 
@@ -338,6 +343,7 @@ impl Agent {
                 let reply = membership.on_exchange(cx.now(), pool, from, payload);
                 reply.ok_or(RpcError::Denied)
             }
+            (rpc::Call::Identify, Some(_)) => Ok(membership.identity()),
             (call, Some(server)) => return server.on_call(cx, id, peer, call),
             (_, None) => Err(RpcError::Denied),
         };
@@ -353,6 +359,12 @@ impl Agent {
                 membership.exchanged(cx.now(), pool, id, result.ok());
             }
             (Origin::Keyring(pool, id), _) => membership.on_keyring_confirmed(cx, pool, id, result),
+            (Origin::Claim(name), _) => {
+                if let Some(member) = self.claims.on_reply(cx.now(), membership, &name, result.ok())
+                {
+                    self.on_server_confirmed(&member);
+                }
+            }
             (Origin::ClusterKeys(id), _) => match result {
                 Ok(rpc::Reply::ClusterKeys(keys)) => cx.reply(id, Reply::ClusterKeys(keys)),
                 Ok(_) | Err(_) => cx.fail(id, Error::AgentUnreachable),
@@ -435,13 +447,27 @@ impl Agent {
     /// A member of this datacenter has changed.
     fn on_member(&mut self, event: &MemberEvent) {
         if matches!(event.change, Change::Join | Change::Update) {
-            self.on_member_alive(&event.member);
+            let needs_proof = self.cx.security().proves_roles()
+                && (self.server.is_some() || self.changes_acl(&event.member));
+            if needs_proof {
+                self.claims.insert(&mut self.cx, &event.member);
+            } else {
+                self.on_member_alive(&event.member);
+            }
         }
         let Self { cx, membership, local, server, .. } = self;
         local.set_member_count(cx.now(), membership.lan().live_count());
         match server {
             Some(server) => server.on_member(cx, membership, event),
             None => on_member_of_client(cx, local, event),
+        }
+    }
+
+    /// A server has described itself over a connection that proves its role.
+    fn on_server_confirmed(&mut self, member: &Member) {
+        self.on_member_alive(member);
+        if let Some(server) = &mut self.server {
+            server.on_server_confirmed(&mut self.cx, &mut self.membership, member);
         }
     }
 

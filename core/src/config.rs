@@ -229,3 +229,6 @@ const FORMAT: u32 = 1;
 pub(crate) const MODE_TAG: &str = "acl_mode";
 pub(crate) const PERMISSIVE: &str = "permissive";
 pub(crate) const CLOSED: &str = "deny";
+
+/// The key that each agent has in the metadata of its node.
+pub const SEGMENT_META: &str = "consul-network-segment";

@@ -270,6 +270,7 @@ impl LocalSync {
             Reply::Response(_)
             | Reply::Node(_)
             | Reply::Exchange { .. }
+            | Reply::Identity(_)
             | Reply::ClusterKeys(_)
             | Reply::Keyring(_) => Err(RpcError::Unsupported),
         });

@@ -2,6 +2,7 @@
 //!
 //! The WAN pool contains only servers. Each server brings the other servers of its datacenter into it.
 
+pub(crate) mod claims;
 mod keyring;
 mod pool;
 pub(crate) mod user_event;
@@ -287,7 +288,10 @@ impl Membership {
             self.wan_failures.remove(&member.name);
         }
         let datacenter = member.tags.get("dc").filter(|it| ***it != *cx.config().datacenter);
+        let is_own =
+            cx.directory.own_server(id).is_some() || cx.directory.member_address(id).is_some();
         if let Some(datacenter) = datacenter
+            && !(is_own && cx.security().proves_roles())
             && let Some(tags) = ServerTags::of(member)
         {
             match change {

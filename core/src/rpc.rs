@@ -8,6 +8,7 @@
 //! | [`ReadNode`](Call::ReadNode) | the agent of the node | yes | bulk | the rows |
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
+//! | [`Identify`](Call::Identify) | agents of this datacenter | yes | control | the identity of the server |
 //! | [`Keyring`](Call::Keyring) | members of the pool | yes | bulk, WAN | the operation |
 //!
 //! A [`Frame`] carries a call, and another one its response, over the same connection. Messages that
@@ -30,8 +31,9 @@ use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, NodeId};
 use tribune_base::secret::{Digest, Secret};
+use tribune_gossip::Tags;
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
 
@@ -122,6 +124,9 @@ pub enum Call {
     /// Return the cluster keys.
     #[n(20)]
     ClusterKey,
+    /// Return what this server announces in the LAN pool.
+    #[n(25)]
+    Identify,
     /// Return the operation of a keyring query that this server has sent to a pool.
     #[n(21)]
     Keyring {
@@ -274,6 +279,9 @@ pub enum Reply {
     /// Of [`Call::ClusterKey`].
     #[n(20)]
     ClusterKeys(#[n(0)] Vec<ClusterKey>),
+    /// Of [`Call::Identify`].
+    #[n(25)]
+    Identity(#[n(0)] Box<ServerIdentity>),
     /// Of [`Call::Keyring`].
     #[n(21)]
     Keyring(#[n(0)] KeyringOperation),
@@ -288,6 +296,23 @@ pub enum Reply {
         #[cbor(n(2), with = "cbor::bytes")]
         payload: Bytes,
     },
+}
+
+/// What a server announces in the LAN pool.
+#[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
+pub struct ServerIdentity {
+    /// The name of its node.
+    #[n(0)]
+    pub name: String,
+    /// The id of its node.
+    #[n(1)]
+    pub id: NodeId,
+    /// Its gossip address.
+    #[n(2)]
+    pub addr: SocketAddr,
+    /// Its member tags.
+    #[n(3)]
+    pub tags: Tags,
 }
 
 /// The result of a committed entry.
@@ -374,7 +399,9 @@ impl Call {
             | Self::ReadNode(..)
             | Self::Exchange { pool: PoolKind::Lan, .. }
             | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
-            Self::Propose(_) | Self::Sync { .. } | Self::ClusterKey => Channel::Control,
+            Self::Propose(_) | Self::Sync { .. } | Self::ClusterKey | Self::Identify => {
+                Channel::Control
+            }
         }
     }
 
@@ -387,6 +414,7 @@ impl Call {
             Self::ReadNode(..)
             | Self::Exchange { .. }
             | Self::ClusterKey
+            | Self::Identify
             | Self::Keyring { .. } => true,
         }
     }

@@ -36,6 +36,11 @@ pub struct TlsStatus {
 }
 
 impl Security {
+    /// Whether only servers can receive the calls for servers. If so, gossip is only a hint.
+    pub(crate) const fn proves_roles(&self) -> bool {
+        self.tls.verify_server_hostname
+    }
+
     /// The member tags, which show operators how far each agent is.
     pub(crate) fn tags(&self) -> BTreeMap<String, String> {
         let tls = &self.tls;

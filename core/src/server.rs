@@ -23,7 +23,7 @@ use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorReply;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Change, MemberEvent};
+use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckOutcome, RunId, SyncFailed};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
 use tribune_state::{Outcome, Registration, Store};
@@ -291,7 +291,7 @@ impl Server {
                 let keys = cx.security().cluster_keys.0.to_vec();
                 cx.push(Output::Respond { to: id, result: Ok(rpc::Reply::ClusterKeys(keys)) });
             }
-            Call::Exchange { .. } | Call::Keyring { .. } => {
+            Call::Exchange { .. } | Call::Keyring { .. } | Call::Identify => {
                 unreachable!("the pools answer their messages")
             }
         }
@@ -341,6 +341,7 @@ impl Server {
             | Origin::Exchange(..)
             | Origin::Keyring(..)
             | Origin::ClusterKeys(_)
+            | Origin::Claim(_)
             | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
         }
     }
@@ -409,13 +410,9 @@ impl Server {
     ) {
         let id = ServerId::from(event.member.id);
         match event.change {
-            Change::Join | Change::Update => {
-                if self.discovery.on_member(cx, &self.consensus, &event.member) {
-                    self.bootstrap.propose(cx, &mut self.consensus);
-                    self.lead(cx, membership, Leadership::update_configuration);
-                }
-                membership.on_servers_changed(cx.now());
-            }
+            // A server has to confirm the claim first.
+            Change::Join | Change::Update if cx.security().proves_roles() => {}
+            Change::Join | Change::Update => self.discover(cx, membership, &event.member),
             Change::Failed => cx.directory.mark_failed(cx.now(), id),
             Change::Leave | Change::Reap => {
                 cx.directory.remove(id);
@@ -424,7 +421,27 @@ impl Server {
                 }
             }
         }
-        self.lead(cx, membership, |leadership, leader| leadership.on_member(leader, event));
+        self.lead(cx, membership, |it, leader| it.on_member(leader, &event.member, event.change));
+    }
+
+    /// Another server has described itself over a connection that proves its role.
+    pub(crate) fn on_server_confirmed(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        member: &Member,
+    ) {
+        self.discover(cx, membership, member);
+        self.lead(cx, membership, |it, leader| it.on_member(leader, member, Change::Update));
+    }
+
+    /// A member is alive, and may be a server.
+    fn discover(&mut self, cx: &mut Cx, membership: &mut Membership, member: &Member) {
+        if self.discovery.on_member(cx, &self.consensus, member) {
+            self.bootstrap.propose(cx, &mut self.consensus);
+            self.lead(cx, membership, Leadership::update_configuration);
+        }
+        membership.on_servers_changed(cx.now());
     }
 
     /// The next output of Raft.

@@ -2,8 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::{env, fs};
 
 use bytes::Bytes;
@@ -15,13 +16,13 @@ use tribune_api::http::{Method, OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::QuerySource;
 use tribune_base::cbor::{decode, encode};
-use tribune_base::id::{ClusterId, Index, LogId, ServerId, Term};
+use tribune_base::id::{ClusterId, Index, LogId, NodeId, ServerId, Term, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::bootstrap::{BootstrapMessage, ServerAddress};
 use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
-    SyncCaller, SyncTokens,
+    ServerIdentity, SyncCaller, SyncTokens,
 };
 use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
@@ -174,6 +175,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
             }]),
         ),
         ("cluster key", Call::ClusterKey),
+        ("identify", Call::Identify),
         ("keyring of the LAN pool", Call::Keyring { pool: PoolKind::Lan, query: 7 }),
         ("keyring of the WAN pool", Call::Keyring { pool: PoolKind::Wan, query: 7 }),
         ("sync", Call::Sync { node: "c1".into(), command, tokens: tokens() }),
@@ -194,6 +196,7 @@ fn results() -> impl Iterator<Item = (&'static str, Result<Reply, RpcError>)> {
         ("response", Ok(Reply::Response(Box::new(Response::json(200, "[]"))))),
         ("committed", Ok(Reply::Committed(committed))),
         ("node", Ok(Reply::Node(Box::new(rows)))),
+        ("identity", Ok(Reply::Identity(Box::new(identity())))),
         ("cluster keys", Ok(Reply::ClusterKeys(vec![ClusterKey([7; 32])]))),
         ("keyring operation", Ok(Reply::Keyring(KeyringOperation::Use("key".into())))),
         ("exchanged", Ok(Reply::Exchange { pool: PoolKind::Lan, payload })),
@@ -262,4 +265,14 @@ fn consensus() -> impl Iterator<Item = (&'static str, Message)> {
 
 fn tokens() -> SyncTokens<Secret> {
     SyncTokens { agent: Some(Secret("a").owned()), commands: vec![None, Some(Secret("b").owned())] }
+}
+
+fn identity() -> ServerIdentity {
+    let tags = BTreeMap::<Arc<str>, Arc<str>>::from([("role".into(), "consul".into())]).into();
+    ServerIdentity {
+        name: "n1".into(),
+        id: NodeId(Uuid(1)),
+        addr: ([10, 0, 0, 1], 8_301).into(),
+        tags,
+    }
 }

@@ -30,8 +30,10 @@ impl Agent {
         let old = self.cx.acl();
         new.set_tokens.clone_from(&old.set_tokens);
         new.set_tokens.retain(|it, _| old.tokens.get(it) == new.tokens.get(it));
+        // Unconfirmed tags may keep access control on, but must not turn it on.
+        let follows = old.is_on() || !self.cx.security().proves_roles();
         self.members()
-            .filter(|it| it.status != Status::Left)
+            .filter(|it| follows && it.status != Status::Left)
             .for_each(|it| self.follow(it, &mut new));
         self.set_acl(new);
         self.cx.reply(id, ());
@@ -44,6 +46,13 @@ impl Agent {
         self.follow(member, &mut settings);
         self.set_acl(settings);
         self.local.set_permissive(&**mode == PERMISSIVE);
+    }
+
+    /// Whether the tags of a member would change the settings of this agent.
+    pub(super) fn changes_acl(&self, member: &Member) -> bool {
+        let mut settings = self.cx.acl().clone();
+        self.follow(member, &mut settings);
+        settings != *self.cx.acl()
     }
 
     /// Turns on access control as far as the tags of a server require.

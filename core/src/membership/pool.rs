@@ -100,6 +100,7 @@ impl Gossip {
         addr: SocketAddr,
         (seed, now): (u64, Instant),
     ) -> Self {
+        let settings = tribune_gossip::Config { started: config.started, ..settings };
         let own = Identity::new(name, config.id, addr, shared(&config.tags()));
         Self {
             kind,
@@ -392,6 +393,11 @@ impl Gossip {
     /// All members, this agent included, in the order of their names.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
         self.pool.members()
+    }
+
+    /// This agent.
+    pub(crate) fn local(&self) -> &Member {
+        self.pool.local()
     }
 
     /// The member with this name.

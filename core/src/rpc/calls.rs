@@ -90,6 +90,8 @@ pub(crate) enum Origin {
     Exchange(PoolKind, ExchangeId),
     /// A keyring query that its server has to confirm, by its number in this agent.
     Keyring(PoolKind, u64),
+    /// The claim that the member with this name is a server.
+    Claim(Arc<str>),
     /// The shell, which lacks a cluster key.
     ClusterKeys(RequestId),
     /// This server, which asks to be removed from the cluster.
@@ -404,6 +406,7 @@ impl Origin {
             | Self::ReadCatalog(_)
             | Self::Exchange(..)
             | Self::Keyring(..)
+            | Self::Claim(_)
             | Self::Removal => None,
         }
     }

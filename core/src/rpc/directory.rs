@@ -276,6 +276,11 @@ impl ServerDirectory {
         self.servers.get(&id)
     }
 
+    /// The same, only for a server of this datacenter.
+    pub(crate) fn own_server(&self, id: ServerId) -> Option<&KnownServer> {
+        self.get(id).filter(|it| it.datacenter == self.datacenter)
+    }
+
     /// Where a server listens, by the pools or else by the Raft configuration.
     pub(crate) fn address(&self, id: ServerId) -> Option<&Arc<str>> {
         self.servers.get(&id).map(|it| &it.address).or_else(|| self.members.get(&id))

@@ -2,9 +2,9 @@
 //!
 //! Gossip finds the servers. Raft does not depend on it: a message goes to the address that the pool
 //! knows, or else to the one in the Raft configuration. So a cluster keeps its quorum when packets are
-//! blocked.
+//! blocked. Where TLS proves roles, only the servers that have confirmed their claims get here.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_base::id::{ClusterId, ServerId};
@@ -25,8 +25,8 @@ pub(super) struct Discovery {
     /// When to join the members of the Raft configuration that are missing in the pool.
     join_at: Instant,
     announced: Announced,
-    /// The names of members that claim the id or the address of a server that still answers.
-    disputed: BTreeSet<Arc<str>>,
+    /// The members that claim the id or the address of a server that still answers.
+    disputed: BTreeMap<Arc<str>, Member>,
 }
 
 /// The member tags that change while a server runs.
@@ -40,7 +40,7 @@ struct Announced {
 
 impl Discovery {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now, join_at: now, announced: Announced::default(), disputed: BTreeSet::new() }
+        Self { next: now, join_at: now, announced: Announced::default(), disputed: BTreeMap::new() }
     }
 
     pub(super) const fn poll_timeout(&self) -> Instant {
@@ -65,8 +65,11 @@ impl Discovery {
         let has_leader = consensus.raft().leader().is_some();
         self.next = now + if has_leader { INTERVAL } else { INTERVAL_LEADERLESS };
         // The server whose id or address a member claims may be gone.
-        for name in self.disputed.clone() {
+        for (name, confirmed) in self.disputed.clone() {
             match membership.lan().member(&name).filter(|it| it.status == Status::Alive) {
+                Some(_) if cx.security().proves_roles() => {
+                    _ = self.on_member(cx, consensus, &confirmed);
+                }
                 Some(member) => _ = self.on_member(cx, consensus, member),
                 None => _ = self.disputed.remove(&name),
             }
@@ -118,7 +121,7 @@ impl Discovery {
         let is_other = id != consensus.raft().id();
         let Some(tags) = ServerTags::of(member).filter(|_| is_other) else { return false };
         if let Some(known) = answering_holder(cx, consensus, id, &tags.address) {
-            if self.disputed.insert(Arc::clone(&member.name)) {
+            if self.disputed.insert(Arc::clone(&member.name), member.clone()).is_none() {
                 cx.event(Event::Conflict { known, claimed: (id, tags.address) });
             }
             return false;

@@ -13,7 +13,7 @@ use tribune_api::http::Response;
 use tribune_api::replication;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
-use tribune_gossip::MemberEvent;
+use tribune_gossip::{Change as MemberChange, Member};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
 use tribune_state::{
@@ -159,6 +159,7 @@ impl Leadership {
             self.update_configuration(leader);
             self.compare_members_at(leader.cx.now());
         }
+        self.catalog.on_applied(leader);
         self.health.on_applied(leader);
         self.expiry.schedule(leader.replica.view());
         self.acl.advance(leader);
@@ -184,8 +185,13 @@ impl Leadership {
     }
 
     /// A member of this datacenter has changed.
-    pub(super) fn on_member(&mut self, leader: &mut LeaderContext<'_>, event: &MemberEvent) {
-        self.catalog.on_member(leader, event);
+    pub(super) fn on_member(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        member: &Member,
+        change: MemberChange,
+    ) {
+        self.catalog.on_member(leader, member, change);
     }
 
     /// A server has left the pool. If it returns, it is added again, even if an operator has removed it.

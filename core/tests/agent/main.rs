@@ -8,6 +8,7 @@ mod cluster;
 mod coordinates;
 mod events;
 mod failover;
+mod forgery;
 mod lock;
 mod peer;
 mod query;

@@ -9,7 +9,7 @@ use tribune_api::plan::Context;
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::Encryption;
-use tribune_core::config::Wan;
+use tribune_core::config::{SEGMENT_META, Wan};
 use tribune_io::rpc::Limits;
 use tribune_state::Autopilot;
 
@@ -182,7 +182,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
 /// Returns the metadata of this node in the catalog.
 pub(super) fn meta(config: &Config) -> BTreeMap<String, String> {
     let mut meta = config.node_meta.clone();
-    meta.insert("consul-network-segment".to_owned(), String::new());
+    meta.insert(SEGMENT_META.to_owned(), String::new());
     meta
 }
 

@@ -10,20 +10,24 @@
 //! The leader proposes only the differences, so a comparison that finds none writes no log entry and wakes
 //! no blocking query. Nodes without `serfHealth` were registered by API clients, and the leader does not
 //! change them.
+//!
+//! Where TLS proves roles, gossip changes neither the address nor the id of a node. A server confirms them to the
+//! leader. A client agent writes them itself, and the leader then adds `serfHealth`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::{Change, Member, MemberEvent, Status as MemberStatus};
+use tribune_gossip::{Change, Member, Status as MemberStatus};
 use tribune_state::catalog::SERF_HEALTH;
 use tribune_state::{
     Check, Command, Deregistration, Entry, Node, Reader, Registration, Service, Status,
 };
 
 use super::LeaderContext;
-use crate::config::Config;
+use crate::config::{Config, SEGMENT_META};
 use crate::membership::ServerTags;
 
 /// What the leader remembers for its comparisons.
@@ -31,6 +35,8 @@ use crate::membership::ServerTags;
 pub(super) struct CatalogSync {
     /// Nodes of the catalog that are not in the pool, and when the leader found that.
     unknown: BTreeMap<String, Instant>,
+    /// Members whose agents have yet to write their nodes, and the last change of the node with that name.
+    awaited: BTreeMap<Arc<str>, Option<Index>>,
     /// When to compare all members with the catalog again.
     next: Instant,
     /// The last entry in which this leader has proposed a change of the catalog.
@@ -100,15 +106,20 @@ impl CatalogSync {
     }
 
     /// Updates the catalog after the change of a member.
-    pub(super) fn on_member(&mut self, leader: &mut LeaderContext<'_>, event: &MemberEvent) {
+    pub(super) fn on_member(
+        &mut self,
+        leader: &mut LeaderContext<'_>,
+        member: &Member,
+        change: Change,
+    ) {
         // A member may rejoin while its deregistration is uncommitted. Compare it with the catalog again
         // later.
         if leader.replica.applied() < self.written {
             self.compare_soon(leader.cx.now());
         }
         // The leader does not deregister itself.
-        if *event.member.name != *leader.cx.config().name {
-            self.compare(leader, &event.member, event.change == Change::Reap);
+        if *member.name != *leader.cx.config().name {
+            self.compare(leader, member, change == Change::Reap);
         }
     }
 
@@ -117,8 +128,12 @@ impl CatalogSync {
         if leader.consensus.is_disk_full() {
             return;
         }
+        self.awaited.remove(&member.name);
         let entry = match member.status {
             _ if is_forgotten || is_foreign(leader, member) => deregistration(leader, member),
+            MemberStatus::Alive | MemberStatus::Leaving if is_hint(leader, member) => {
+                self.hinted_registration(leader, member)
+            }
             MemberStatus::Alive | MemberStatus::Leaving => registration(leader, member),
             MemberStatus::Failed => failure_registration(leader, member),
             MemberStatus::Left => deregistration(leader, member),
@@ -126,6 +141,47 @@ impl CatalogSync {
         };
         if let Some(entry) = entry {
             self.propose(leader, entry);
+        }
+    }
+
+    /// What the unconfirmed claim that a member is alive may change.
+    fn hinted_registration(
+        &mut self,
+        leader: &LeaderContext<'_>,
+        member: &Member,
+    ) -> Option<Entry> {
+        if ServerTags::of(member).is_some() {
+            return None;
+        }
+        let rows = leader.replica.view().all();
+        let known = rows.node(&member.name).1;
+        let is_harmless = match known {
+            Some(node) => is_node_of(node, member) && has_agent(rows, node),
+            // With a certificate of another authority, the agent may lack the permission to write its node.
+            None => {
+                !leader.cx.security().tls.is_renewed
+                    && rows.resolve_node(&member.id.to_string()).is_none()
+            }
+        };
+        if is_harmless {
+            return registration(leader, member);
+        }
+        self.awaited.insert(Arc::clone(&member.name), known.map(|it| it.modify));
+        // An agent with a new id can take the name only from a node that has failed.
+        let owner = known.filter(|it| it.id.is_some_and(|id| id != member.id))?;
+        let is_passing = serf_health_of(rows, &owner.name)?.status == Status::Passing;
+        is_passing.then(|| failure(owner, &leader.cx.config().datacenter).into())
+    }
+
+    /// Compares the members again whose agents have written their nodes.
+    pub(super) fn on_applied(&mut self, leader: &mut LeaderContext<'_>) {
+        let rows = leader.replica.view().all();
+        let written = self
+            .awaited
+            .extract_if(.., |name, seen| rows.node(name).1.map(|it| it.modify) != *seen);
+        let members = written.filter_map(|(name, _)| leader.membership.lan().member(&name));
+        for member in members.cloned().collect::<Vec<_>>() {
+            self.compare(leader, &member, false);
         }
     }
 
@@ -178,12 +234,31 @@ fn is_foreign(leader: &LeaderContext<'_>, member: &Member) -> bool {
     ServerTags::of(member).is_some_and(|it| leader.consensus.is_foreign(id, &it))
 }
 
+/// Whether TLS proves roles, and no server has confirmed that it is this member.
+fn is_hint(leader: &LeaderContext<'_>, member: &Member) -> bool {
+    let server =
+        leader.cx.directory.own_server(member.id.into()).filter(|it| *it.name() == *member.name);
+    leader.cx.security().proves_roles()
+        && server.is_none_or(|it| Some(it.tags()) != ServerTags::of(member).as_ref())
+}
+
+/// Whether a node has the address and the id of a member.
+fn is_node_of(node: &Node, member: &Member) -> bool {
+    node.address == member.addr.ip().to_string() && node.id == Some(member.id)
+}
+
+/// Whether a node belongs to an agent. Otherwise it is an external one.
+fn has_agent(rows: Reader<'_>, node: &Node) -> bool {
+    serf_health_of(rows, &node.name).is_some()
+        || node.meta.as_ref().is_some_and(|it| it.contains_key(SEGMENT_META))
+}
+
 /// The registration of a member that is alive. `None` if the catalog has it.
 fn registration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> {
     let rows = leader.replica.view().all();
     let address = member.addr.ip().to_string();
     let known = rows.node(&member.name).1;
-    let same_node = known.is_some_and(|it| it.address == address && it.id == Some(member.id));
+    let same_node = known.is_some_and(|it| is_node_of(it, member));
     let check = serf_health_of(rows, &member.name);
     let same_check = check.is_some_and(|it| it.status == Status::Passing);
     let service = ServerTags::of(member).map(|it| consul_service(it.port, it.version));
@@ -235,6 +310,9 @@ fn failure_registration(leader: &LeaderContext<'_>, member: &Member) -> Option<E
     let node = rows.node(&member.name).1?;
     let check = serf_health_of(rows, &member.name);
     if node.id != Some(member.id) || check.is_some_and(|it| it.status == Status::Critical) {
+        return None;
+    }
+    if leader.cx.security().proves_roles() && !has_agent(rows, node) {
         return None;
     }
     Some(failure(node, &leader.cx.config().datacenter).into())

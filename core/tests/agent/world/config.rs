@@ -6,7 +6,7 @@ use tribune_api::plan::Context;
 use tribune_base::id::NodeId;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::Config;
-use tribune_core::config::Wan;
+use tribune_core::config::{SEGMENT_META, Wan};
 use tribune_raft as raft;
 
 use super::World;
@@ -27,6 +27,8 @@ impl World {
         let peers = self.hosts.values().filter(|it| it.datacenter == host.datacenter);
         let expect =
             if has_wan { peers.filter(|it| !it.is_client).count() as u64 } else { self.expect };
+        let mut config = server_config(name, id, &address, &datacenter);
+        config.agent.meta.insert(SEGMENT_META.to_owned(), String::new());
         Config {
             server: !host.is_client,
             wan: (has_wan && !host.is_client).then_some(wan),
@@ -37,7 +39,7 @@ impl World {
                 ..raft::Config::lan(1)
             },
             kv_replication: self.replication.get(&host.datacenter).cloned(),
-            ..server_config(name, id, &address, &datacenter)
+            ..config
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Starting, stopping and pausing agents, and changing their disks and identities.
 
+use tribune_core::security::Security;
 use tribune_core::{Agent, Input, Restored};
 use tribune_raft as raft;
 use tribune_state::Store;
@@ -23,7 +24,10 @@ impl World {
         let number = host.number + 1_000 * u128::from(host.datacenter - 1);
         let seed = u64::try_from(number).unwrap() << 32 | host.incarnation;
         host.stopped = false;
-        host.agent = Some(Agent::new(config, restored, seed, now));
+        let agent = host.agent.insert(Agent::new(config, restored, seed, now));
+        if let Some(tls) = self.tls {
+            agent.handle(now, Input::Security(Box::new(Security { tls, ..Security::default() })));
+        }
         self.drain(name);
     }
 

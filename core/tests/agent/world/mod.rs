@@ -21,6 +21,7 @@ use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, ServerId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{Forward, IncomingId};
+use tribune_core::security::TlsStatus;
 use tribune_core::{Agent, Input, RequestId};
 use tribune_raft as raft;
 
@@ -50,6 +51,8 @@ pub struct World {
     /// The only server that the others of `dc1` join until there is a leader.
     join_target: String,
     pub losses: Losses,
+    /// How agents use TLS. A change takes effect when an agent starts.
+    pub tls: Option<TlsStatus>,
     /// Whether LAN packets are also delivered to the WAN pool.
     pub misrouting: bool,
     /// The KV replication of each datacenter. A change takes effect when a server starts.
@@ -133,6 +136,7 @@ impl World {
             expect,
             join_target: "n1".to_owned(),
             losses: Losses::default(),
+            tls: None,
             misrouting: false,
             forwards: 0,
             tolerated: Vec::new(),

@@ -3,7 +3,10 @@
 use std::net::SocketAddr;
 
 use tribune_api::agent::AgentCall;
-use tribune_core::{Call, PoolKind};
+use tribune_base::cbor;
+use tribune_core::{Call, Input, PoolKind};
+use tribune_gossip::codec::VERSION;
+use tribune_gossip::message::Message;
 
 use super::{Host, Ticket, World};
 
@@ -13,6 +16,16 @@ pub const LEFT: u8 = 3;
 pub const FAILED: u8 = 4;
 
 impl World {
+    /// Delivers a gossip message to all agents, from an address without an agent.
+    pub fn forge(&mut self, pool: PoolKind, message: &Message) {
+        let label = if pool == PoolKind::Wan { tribune_gossip::WAN } else { "dc1" };
+        let packet = [cbor::encode(&VERSION), cbor::encode(&label), cbor::encode(message)].concat();
+        for name in self.names() {
+            let (from, packet) = (([10, 0, 0, 66], 8_301).into(), packet.clone().into());
+            self.input(&name, Input::Packet { pool, from, packet });
+        }
+    }
+
     /// Makes the agent `name` join the LAN pool through `other`.
     pub fn join(&mut self, name: &str, other: &str) -> Ticket {
         let addrs = vec![SocketAddr::new(self.hosts[other].ip().parse().unwrap(), 8_301)];

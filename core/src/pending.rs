@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_api::acl::Mode;
 use tribune_api::agent::{AgentCall, ServiceRead};
 use tribune_api::error::Error;
 use tribune_api::http::{OwnedRequest, Response};
@@ -124,6 +125,8 @@ pub(crate) struct PendingRead {
     pub(crate) read: Read,
     /// Whether the request waits only for a fresh state, and then starts again.
     pub(crate) is_confirmation: bool,
+    /// The mode of access control in which the read was authorised.
+    pub(crate) mode: Mode,
     /// A hash of the answer the client has.
     pub(crate) seen: Option<u64>,
     /// When the client gets the current answer, even if nothing has changed.

@@ -53,6 +53,8 @@ pub enum Reply {
 pub enum Restart {
     /// The state of this server now includes all changes from before the request.
     Confirmed,
+    /// The leader has refused the write. The next attempt finds the reason for the client.
+    Refused,
     /// A server has told this client agent who the caller is.
     Resolved(Box<Caller>),
     /// The request has waited, and its permissions may have changed meanwhile.

@@ -16,7 +16,7 @@ use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
 use tribune_api::login::Login;
-use tribune_api::plan::{self, Context, Plan, PoolCall, Read};
+use tribune_api::plan::{self, Consistency, Context, Plan, PoolCall, Read};
 use tribune_api::query::RemoteQuery;
 use tribune_api::snapshot::Download;
 use tribune_base::bug;
@@ -90,12 +90,16 @@ impl<A: Answers> Arrival<'_, A> {
     }
 
     /// Takes the first step of a prepared query that has found nothing in another datacenter.
-    pub fn remote_query(&self, query: RemoteQuery) -> Step {
-        match self.view.caller(query.token.as_ref().map(Secret::digest), self.now) {
-            Some(caller) => {
-                read(query.read(caller.visibility()), self.view, self.now, self.answers)
+    /// It may start again, as after [`step`](Self::step).
+    pub fn remote_query(&self, query: &RemoteQuery, attempt: &Attempt) -> Step {
+        let token = query.token.as_ref().map(Secret::digest);
+        let is_confirmed = !self.view.context.acl.is_on() || self.is_confirmed(attempt);
+        match self.view.caller(token, self.now).map(|it| query.clone().read(it.visibility())) {
+            Some(it) if is_confirmed || it.consistency == Consistency::Stale => {
+                read(it, self.view, self.now, self.answers)
             }
-            None => Step::Done(Error::UnknownToken.into()),
+            None if is_confirmed => Step::Done(Error::UnknownToken.into()),
+            Some(_) | None => Step::Submit(Call::Confirm(token)),
         }
     }
 

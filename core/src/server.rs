@@ -18,7 +18,6 @@ mod replica;
 mod write;
 
 use tribune_acl::{Access, Caller, Resource, Visibility};
-use tribune_api::acl::Mode;
 use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorReply;
 use tribune_base::id::{Index, LogId, ServerId};
@@ -236,14 +235,9 @@ impl Server {
         self.locks.advance(cx, &mut self.consensus, &self.replica, &mut self.writes)
     }
 
-    /// The settings of access control have changed. `before` was the mode.
-    pub(crate) fn on_acl_settings(
-        &mut self,
-        cx: &mut Cx,
-        membership: &mut Membership,
-        before: Mode,
-    ) {
-        self.reads.restart_outdated(cx, &self.replica, before != cx.acl().mode);
+    /// The settings of access control have changed.
+    pub(crate) fn on_acl_settings(&mut self, cx: &mut Cx, membership: &mut Membership) {
+        self.reads.restart_outdated(cx, &self.replica);
         self.locks.recheck();
         self.lead(cx, membership, |it, leader| it.acl_mut().configure(leader));
     }
@@ -526,7 +520,7 @@ impl Server {
             }
         }
         if revised != self.replica.view().acl_status().revised {
-            self.reads.restart_outdated(cx, &self.replica, false);
+            self.reads.restart_outdated(cx, &self.replica);
             self.locks.recheck();
             if !had_acl {
                 local.retry_sync(cx.now());
@@ -633,7 +627,7 @@ impl Server {
     fn on_installed(&mut self, cx: &mut Cx, local: &mut LocalSync, last: LogId, store: Store) {
         self.replica = Replica::new(store, last.index);
         self.consensus.on_snapshot_installed(cx, last);
-        self.reads.restart_outdated(cx, &self.replica, false);
+        self.reads.restart_outdated(cx, &self.replica);
         self.reads.recheck_parked(cx, &self.replica);
         self.locks.recheck();
         self.reads.on_applied(cx, &mut self.consensus, &self.replica);

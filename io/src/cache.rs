@@ -85,6 +85,9 @@ impl Cached {
         if !self.matches(view) {
             return None;
         }
+        if bug!(A01) {
+            return self.answers.values_mut().find_map(|it| it[usize::from(pretty)].get_mut(query));
+        }
         self.answers.get_mut(visibility)?[usize::from(pretty)].get_mut(query)
     }
 

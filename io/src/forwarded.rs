@@ -11,11 +11,12 @@ use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
 use tribune_api::error::Error;
 use tribune_api::http::{self, Response};
+use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Forward, IncomingId, Recipient, Reply, Request, RpcError};
-use tribune_core::{Answer, Call, Step};
+use tribune_core::{Answer, Attempt, Call, Step};
 
 use crate::backup::download;
 use crate::dns::{self, Settings};
@@ -119,10 +120,7 @@ async fn answer(
         Request::Http(request) => {
             answer_http(agent, from, &request.as_request(), &recipient, wait).await
         }
-        Request::Query(query) => {
-            let step = agent.arrival(&agent.view(), None).remote_query(*query);
-            execute(agent, step, wait).await.map(Answer::from)
-        }
+        Request::Query(query) => answer_query(agent, &query, wait).await,
         Request::Report => {
             let body = Box::pin(observer::report(agent)).await.map(|it| cbor::encode(&it));
             return Reply::to_forward(body.map(|body| Response { body, ..Response::empty(200) }));
@@ -157,6 +155,20 @@ async fn answer_http(
         execute(agent, step, wait).await
     }));
     guard(agent, request, origin, answer).await
+}
+
+async fn answer_query(
+    agent: &AgentHandle,
+    query: &RemoteQuery,
+    wait: Duration,
+) -> Result<Answer, Error> {
+    let mut attempt = Attempt::default();
+    loop {
+        let step = agent.arrival(&agent.view(), None).remote_query(query, &attempt);
+        let reply = execute(agent, step, wait).await?;
+        let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
+        attempt.restart(reason);
+    }
 }
 
 async fn execute(

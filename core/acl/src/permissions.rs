@@ -1,5 +1,7 @@
 //! Compiled rules, which decide about access.
 
+use tribune_base::bug;
+
 use std::cmp::Ordering;
 use std::sync::{Arc, LazyLock};
 
@@ -30,7 +32,7 @@ impl Permissions {
     pub fn new(rules: &Rules, default: Access) -> Self {
         let named = |n: usize| {
             let resource = Resource::ALL[n].1;
-            Trie::new(&rules.named(resource), default, resource.ignores_case())
+            Trie::new(&rules.named(resource), default, resource.ignores_case() && !bug!(A14))
         };
         let unnamed = |resource, default| rules.unnamed(resource).unwrap_or(default);
         let operator = unnamed(Resource::Operator, default);

@@ -4,9 +4,11 @@ mod needs;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::{ClusterKeys, Visibility};
+use tribune_base::bug;
 use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
+use tribune_state::acl::StoredSecret;
 use tribune_state::kv_history::Rule;
 use tribune_state::{
     Author, Command, Entry, Outcome, Reply, Snapshot, combine, mass_failure, mesh, prepared_query,
@@ -319,11 +321,14 @@ impl Write {
     /// Replaces the token of a prepared query by its digest and a sealed copy.
     pub fn hide_secrets(&mut self, context: &Context) {
         use prepared_query::Command::{Create, Update};
-        if let [Command::PreparedQuery(Create(query) | Update(query))] = &mut *self.entry.commands
-            && !query.token.is_empty()
-        {
-            query.stored_token =
-                Some(context.store_secret(Secret(&std::mem::take(&mut query.token))));
+        if let [Command::PreparedQuery(Create(query) | Update(query))] = &mut *self.entry.commands {
+            if !query.token.is_empty() {
+                query.stored_token =
+                    Some(context.store_secret(Secret(&std::mem::take(&mut query.token))));
+            } else if bug!(A12) {
+                query.stored_token =
+                    self.caller.token.map(|digest| StoredSecret { digest, sealed: None });
+            }
         }
     }
 

@@ -89,7 +89,8 @@ macro_rules! catalogue {
     ($($id:ident $title:literal $status:expr;)*) => {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
-        /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters.
+        /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
+        /// `A`: access control.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -318,7 +319,21 @@ catalogue! {
     D04 "a write whose connection is lost is sent to another server" Planted;
     D05 "unreachable servers are not avoided" Planted;
     D06 "the log is flushed only when it is closed" Planted;
+
+    A01 "a cached answer for one caller is given to another" Planted;
+    A02 "readers that may see different rows get the same rendering" Planted;
+    A03 "a write that has waited for a leader is not authorised again" Planted;
+    A04 "a new leader authorises before it has applied the entries of earlier terms" Planted;
+    A05 "an unknown token is refused from a stale state" Planted;
+    A06 "a parked reader keeps the permissions with which it was parked" Planted;
+    A07 "deleting a tree needs the permission for its prefix only" Planted;
+    A08 "only the first operation of a transaction is authorised" Planted;
     A09 "a Raft message from a client agent is accepted" Planted;
+    A10 "a local token is valid in another datacenter" Planted;
+    A11 "each server expires tokens by its own clock" Planted;
+    A12 "a prepared query without a token runs with that of its creator" Planted;
+    A13 "a reader is not woken when only its permissions have changed" Planted;
+    A14 "a rule for `db` does not apply to `DB`" Planted;
     A15 "a TLS session with a client certificate is resumed without a new check" Planted;
 }
 

@@ -68,7 +68,6 @@ impl Agent {
     }
 
     fn set_acl(&mut self, new: Settings) {
-        let before = self.cx.acl().mode;
         if new == *self.cx.acl() {
             return;
         }
@@ -79,7 +78,7 @@ impl Agent {
         self.local.on_tokens_changed(&self.cx);
         if let Some(server) = &mut self.server {
             self.local.set_permissive(self.cx.acl().mode == Mode::Permissive);
-            server.on_acl_settings(&mut self.cx, &mut self.membership, before);
+            server.on_acl_settings(&mut self.cx, &mut self.membership);
         }
     }
 }

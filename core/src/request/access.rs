@@ -12,10 +12,12 @@ use tribune_api::error::Error;
 use tribune_api::http::{FILTERED, Request, Response};
 use tribune_api::plan::{Authority, Consistency, Plan, PoolCall, Query};
 use tribune_api::snapshot::Download;
+use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_state::acl::{ANONYMOUS, Kind};
+use tribune_state::{Command, txn};
 
 use super::{Arrival, Step, forward};
 use crate::call::Call;
@@ -32,6 +34,8 @@ pub struct Attempt {
     resolved: Option<Box<Caller>>,
     /// Whether the request has waited for a change already.
     has_waited: bool,
+    /// How often the leader has refused the write.
+    refusals: u8,
     accessor: Option<Uuid>,
     /// For a bootstrap, the shell sets this to the index in the reset file.
     pub bootstrap_reset: Index,
@@ -45,6 +49,7 @@ impl Attempt {
     pub fn restart(&mut self, reason: Restart) {
         match reason {
             Restart::Confirmed => self.is_confirmed = true,
+            Restart::Refused => (self.refusals, self.is_confirmed) = (self.refusals + 1, false),
             Restart::Resolved(caller) => self.resolved = Some(caller),
             Restart::Outdated => self.has_waited = true,
         }
@@ -74,13 +79,20 @@ impl<A: Answers> Arrival<'_, A> {
     ) -> Step {
         let (view, token) = (self.view, self.token(request));
         let (state, context) = (&view.snapshot, &*view.context);
-        let is_confirmed = attempt.is_confirmed
-            || state.has_acl() && view.satisfies(self.now, Consistency::Default, None);
+        let is_confirmed = self.is_confirmed(attempt);
         let confirm = || Step::Submit(Call::Confirm(token));
         let found = match view.is_server {
             true => view.caller(token, self.now),
             false => attempt.resolved.take().map(|it| *it),
         };
+        if attempt.refusals != 0 {
+            if !is_confirmed {
+                return confirm();
+            }
+            if let Some(refusal) = self.explain_refusal(request, found.clone(), attempt) {
+                return Step::Done(refusal.into());
+            }
+        }
         let is_known = found.is_some();
         let mut caller =
             Caller { address: request.remote, ..found.unwrap_or_else(Caller::powerless) };
@@ -96,7 +108,11 @@ impl<A: Answers> Arrival<'_, A> {
                 return self.route(request, plan, caller, new_id);
             }
             Authority::None => {}
-            _ if !is_known && !is_confirmed => return confirm(),
+            _ if !is_known && !is_confirmed && !bug!(A05) => return confirm(),
+            // The permissive mode accepts an unknown token, but it may be a new local one.
+            Authority::Recipient if token.is_some() && caller.token.is_none() && !is_confirmed => {
+                return confirm();
+            }
             Authority::Recipient => return self.pass_on(request, plan, caller, new_id),
             _ if !is_known => return Step::Done(Error::UnknownToken.into()),
             Authority::Agent | Authority::Server => {}
@@ -123,6 +139,29 @@ impl<A: Answers> Arrival<'_, A> {
             stop_waiting(&mut plan);
         }
         self.proceed(request, plan, caller, attempt.bootstrap_reset, new_id)
+    }
+
+    /// Whether the view includes all changes of access control from before the request.
+    pub(super) fn is_confirmed(&self, attempt: &Attempt) -> bool {
+        attempt.is_confirmed
+            || self.view.snapshot.has_acl()
+                && self.view.satisfies(self.now, Consistency::Default, None)
+    }
+
+    /// The response to a write that the leader has refused. Clients log in again only after "ACL not found".
+    /// `None`: the caller has got the permissions since, so the write is proposed once more.
+    fn explain_refusal(
+        &self,
+        request: &Request<'_>,
+        caller: Option<Caller>,
+        attempt: &Attempt,
+    ) -> Option<Response> {
+        let Some(caller) = caller.filter(|it| it.token.is_some()) else {
+            return Some(Error::UnknownToken.into());
+        };
+        let (caller, view) = (caller.strict().unwrap_or(caller), self.view);
+        let refusal = self.plan(request, &caller).refusal(&caller, &view.snapshot, &view.context);
+        refusal.or_else(|| (1 < attempt.refusals).then(|| Error::PermissionDenied.into()))
     }
 
     /// The token of the request. Agents send each other references where the secret is not needed.
@@ -244,7 +283,10 @@ impl<A: Answers> Arrival<'_, A> {
 
 /// Whether the plan depends on the newest rows of access control, and no later step looks at them again.
 fn needs_confirmation(plan: &Plan) -> bool {
+    let is_omitted =
+        |it: &Command| matches!(it, Command::Txn(txn::Command::Read(txn::Read::Omitted)));
     matches!(plan, Plan::Acl { .. })
+        || matches!(plan, Plan::Write(it) if it.entry.commands.iter().any(is_omitted))
         || matches!(plan, Plan::Download(Download::Begin(read)) if read.consistency != Consistency::Stale)
         || matches!(plan, Plan::Operator { call, .. } if call.changes())
 }

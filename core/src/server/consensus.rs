@@ -179,7 +179,12 @@ impl Consensus {
     }
 
     /// Stores a request that waits for a leader.
-    pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, request: ServerRequest) {
+    pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, mut request: ServerRequest) {
+        if bug!(A03)
+            && let ServerRequest::Write(write, _) = &mut request
+        {
+            write.caller.token = None;
+        }
         let deadline = request.leader_deadline();
         cx.pending.wait(id, Pending::Leader(request), deadline);
         // The known leader could not serve the request. No event reports when it can, so use a timer.

@@ -45,6 +45,7 @@ impl PendingRead {
         Self {
             read,
             is_confirmation: false,
+            mode: cx.acl().mode,
             seen,
             deadline,
             leader_deadline: cx.leader_deadline(wait_max),
@@ -54,12 +55,20 @@ impl PendingRead {
     /// Waits until the state is as fresh as for a default read.
     pub(crate) fn confirmation(cx: &Cx, wait_max: Option<Duration>) -> Self {
         let (read, deadline) = (Read::new(acl::Query::Replication), cx.leader_deadline(wait_max));
-        Self { read, is_confirmation: true, seen: None, deadline, leader_deadline: deadline }
+        Self {
+            read,
+            is_confirmation: true,
+            mode: cx.acl().mode,
+            seen: None,
+            deadline,
+            leader_deadline: deadline,
+        }
     }
 
     /// Whether the permissions of the caller have changed since the request began.
-    fn is_outdated(&self, replica: &Replica) -> bool {
-        self.read.caller.as_ref().is_some_and(|it| !replica.view().confirms(it))
+    fn is_outdated(&self, cx: &Cx, replica: &Replica) -> bool {
+        self.mode != cx.acl().mode
+            || self.read.caller.as_ref().is_some_and(|it| !replica.view().confirms(it))
     }
 }
 
@@ -119,11 +128,14 @@ impl Reads {
         self.wake(cx, replica, woken, false);
     }
 
-    /// Restarts the parked reads whose permissions have changed, or all of them.
-    pub(crate) fn restart_outdated(&mut self, cx: &mut Cx, replica: &Replica, all: bool) {
+    /// Restarts the parked reads whose permissions have changed.
+    pub(crate) fn restart_outdated(&mut self, cx: &mut Cx, replica: &Replica) {
+        if bug!(A13) {
+            return;
+        }
         for id in cx
             .pending
-            .waiting(|it| matches!(it, Pending::Change(it) if all || it.is_outdated(replica)))
+            .waiting(|it| matches!(it, Pending::Change(it) if it.is_outdated(cx, replica)))
         {
             self.cancel(id);
             cx.pending.take(id);
@@ -159,7 +171,7 @@ impl Reads {
             consensus.hold(cx, id, ServerRequest::Read(pending));
         } else if pending.is_confirmation {
             cx.reply(id, Restart::Confirmed);
-        } else if pending.is_outdated(replica) {
+        } else if pending.is_outdated(cx, replica) {
             cx.reply(id, Restart::Outdated);
         } else if pending.read.waits(replica.view()) {
             self.park(cx, id, pending);
@@ -211,7 +223,10 @@ impl Reads {
         render(cx, woken, expired);
     }
 
-    fn park(&mut self, cx: &mut Cx, id: RequestId, pending: PendingRead) {
+    fn park(&mut self, cx: &mut Cx, id: RequestId, mut pending: PendingRead) {
+        if bug!(A06) {
+            pending.read.caller = None;
+        }
         self.watches.park(WatchId(id.0), pending.read.query.topic(), pending.deadline);
         cx.pending.wait(id, Pending::Change(pending), Instant::NEVER);
     }
@@ -230,7 +245,7 @@ impl Reads {
         for id in ids {
             let Some(Pending::Rendering(mut pending)) = cx.pending.take(id) else { continue };
             pending.read.min_index = if bug!(K07) { replica.view().index() } else { index };
-            if pending.is_outdated(replica) {
+            if pending.is_outdated(cx, replica) {
                 cx.reply(id, Restart::Outdated);
             } else if pending.deadline <= cx.now() {
                 expired.push((id, pending));
@@ -262,7 +277,9 @@ fn render(
     for (id, pending) in reads {
         let seen = pending.seen.filter(|_| !even_if_known);
         let read = &pending.read;
-        let (query, visibility) = (read.query.clone(), read.visibility.clone());
+        let other = if bug!(A02) { groups.keys().find(|it| it.0 == read.query) } else { None };
+        let (query, visibility) =
+            (read.query.clone(), other.map_or(&read.visibility, |it| &it.1).clone());
         let group = (query, visibility, read.pretty, read.consistency, seen);
         let (ids, callers) = groups.entry(group).or_default();
         ids.push(id);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
+use tribune_base::bug;
 use tribune_base::id::{Index, LogId};
 use tribune_base::time::Instant;
 use tribune_local::{SyncFailed, SyncId};
@@ -17,7 +18,7 @@ use crate::cx::Cx;
 use crate::local::LocalSync;
 use crate::output::Output;
 use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
-use crate::reply::Reply;
+use crate::reply::{Reply, Restart};
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::incoming::{CommandResult, IncomingProposals};
 use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError, SyncCaller};
@@ -76,9 +77,8 @@ impl Writes {
         if consensus.is_disk_full() {
             return cx.fail(id, Error::DiskFull);
         }
-        let permit = match replica.authorize(cx, &mut write.entry, write.caller.token) {
-            Ok(permit) => permit,
-            Err(error) => return cx.fail(id, error.into()),
+        let Ok(permit) = replica.authorize(cx, &mut write.entry, write.caller.token) else {
+            return cx.reply(id, Restart::Refused);
         };
         match self.propose(cx, consensus, permit, Proposer::Client(id)) {
             Ok(_) => {
@@ -189,6 +189,9 @@ impl Writes {
                     }
                     Err(RpcError::NotLeader | RpcError::NoLeader | RpcError::Unsent) => {
                         consensus.hold(cx, id, ServerRequest::Write(write, deadline));
+                    }
+                    Err(RpcError::Denied) if write.caller.token.is_some() => {
+                        cx.reply(id, Restart::Refused);
                     }
                     Err(error) => cx.fail(id, error.into()),
                 }
@@ -407,7 +410,7 @@ impl Writes {
 
 /// Whether this server leads and knows all tokens. A new leader may not have applied the last revocation yet.
 fn can_authorize(cx: &Cx, consensus: &Consensus) -> bool {
-    if cx.acl().is_on() { consensus.leads() } else { consensus.raft().is_leader() }
+    if cx.acl().is_on() && !bug!(A04) { consensus.leads() } else { consensus.raft().is_leader() }
 }
 
 /// The outcome of a command that stands for a refusal.

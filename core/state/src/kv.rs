@@ -252,6 +252,7 @@ impl table::Table for Table {
             | Command::Withdraw { key, .. }
             | Command::Limit { key, .. } => needs.write(Resource::Key, key),
             Command::Enqueue(request) => needs.write(Resource::Key, &request.key),
+            Command::DeleteTree { prefix } if bug!(A07) => needs.write(Resource::Key, prefix),
             Command::DeleteTree { prefix } => needs.all_below(Resource::Key, prefix, Access::Write),
             Command::ReapTombstones { .. } | Command::Expire => needs.management(),
         }

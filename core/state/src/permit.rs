@@ -1,9 +1,10 @@
 //! Permits: the leader proposes only entries that have one.
 
 use tribune_acl::{Denied, Permissions};
+use tribune_base::bug;
 
 use crate::entry::Entry;
-use crate::table::Snapshot;
+use crate::table::{Command, Snapshot};
 
 /// A log entry that the leader may propose. It borrows the entry, so a request that has to wait for a leader is
 /// authorised again.
@@ -21,7 +22,8 @@ impl<'a> Permit<'a> {
         permissions: &Permissions,
         state: &Snapshot,
     ) -> Result<Self, Denied> {
-        permissions.check(|needs| entry.commands.iter().for_each(|it| state.needs(it, needs)))?;
+        permissions
+            .check(|needs| entry.commands_to_authorize().for_each(|it| state.needs(it, needs)))?;
         Ok(Self(entry))
     }
 
@@ -33,6 +35,13 @@ impl<'a> Permit<'a> {
     /// The entry.
     pub const fn into_entry(self) -> &'a mut Entry {
         self.0
+    }
+}
+
+impl Entry {
+    /// The commands whose permissions the caller needs: all of them.
+    pub fn commands_to_authorize(&self) -> impl Iterator<Item = &Command> {
+        self.commands.iter().take(if bug!(A08) { 1 } else { usize::MAX })
     }
 }
 

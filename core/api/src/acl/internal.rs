@@ -6,7 +6,7 @@ use tribune_acl::{Access, Caller, Permissions, Rules};
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
-use tribune_base::{cbor, json};
+use tribune_base::{bug, cbor, json};
 use tribune_state::acl::{Body, Row, RowKey};
 
 use super::{Mode, Query};
@@ -118,7 +118,7 @@ impl Changes {
         // Such an index is one of an earlier cluster.
         let after =
             if (state.restored_at()..=state.index()).contains(&after) { after } else { Index(0) };
-        let global = || cx.snapshot.acl_rows().filter(|it| it.is_global());
+        let global = || cx.snapshot.acl_rows().filter(|it| it.is_global() || bug!(A10));
         let mut written: Vec<_> = global().filter(|it| after < it.modify).cloned().collect();
         for row in &mut written {
             if let Body::Token(token) = &mut row.body {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use tribune_acl::{Access, Caller, Permissions, Resource, Rules, Scope};
+use tribune_base::bug;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::Snapshot;
@@ -206,8 +207,8 @@ impl Settings {
     }
 
     fn is_valid(&self, state: &Snapshot, row: &Row, now: WallTime) -> bool {
-        let is_expired =
-            row.token().and_then(|it| it.expires).is_some_and(|at| at + CLOCK_ERROR_MAX <= now);
+        let margin = if bug!(A11) { Duration::ZERO } else { CLOCK_ERROR_MAX };
+        let is_expired = row.token().and_then(|it| it.expires).is_some_and(|at| at + margin <= now);
         let is_copy = self.primary.is_some() && row.is_global() && row.id != ANONYMOUS;
         let is_outdated = self.down_policy == DownPolicy::Deny
             && is_copy

@@ -65,7 +65,7 @@ impl Plan {
         match self {
             Self::Answer(_) | Self::Status(_) | Self::Remote(_) | Self::OtherAgent(_) => {}
             Self::Write(write) => {
-                for command in &write.entry.commands {
+                for command in write.entry.commands_to_authorize() {
                     state.needs(command, needs);
                     txn::needs_list_for(command, context, needs);
                 }

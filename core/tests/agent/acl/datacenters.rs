@@ -1,8 +1,9 @@
 //! Tokens in several datacenters.
 
 use serde_json::{Value, json};
-use tribune_api::acl::{AgentToken, DownPolicy, Settings};
+use tribune_api::acl::{AgentToken, DownPolicy, Mode, Settings};
 use tribune_api::http::Method::{Get, Post, Put};
+use tribune_state::acl::ANONYMOUS;
 
 use super::{ROOT, closed, text};
 use crate::world::{World, secs};
@@ -11,8 +12,12 @@ const KEYS: &str = r#"key_prefix "" { policy = "read" }"#;
 
 /// The primary datacenter with `n1`, and a secondary one with `b1`.
 fn datacenters(down_policy: DownPolicy) -> World {
-    let mut world = World::of_datacenters(&[1, 1]);
-    world.configure("n1", closed());
+    with_primary_servers(1, down_policy)
+}
+
+fn with_primary_servers(count: u128, down_policy: DownPolicy) -> World {
+    let mut world = World::of_datacenters(&[count, 1]);
+    (1..=count).for_each(|it| world.configure(&format!("n{it}"), closed()));
     world.join_wan("b1", "n1");
     world.run(secs(3));
     let tokens =
@@ -86,4 +91,35 @@ fn a_query_fails_over_with_the_token_of_its_client() {
         "far"
     );
     assert!(!text(&world.get("n1", "", "query/q/execute")).contains("far"));
+}
+
+#[test]
+fn a_query_does_not_fail_over_with_a_deleted_token_to_a_follower_that_still_has_it() {
+    let mut world = with_primary_servers(3, DownPolicy::ExtendCache);
+    let instance = json!({ "Node": "far", "Address": "10.9.9.9", "Service": { "Service": "web" } });
+    world.manage(Put, "catalog/register", &instance);
+    let query =
+        json!({ "Name": "q", "Service": { "Service": "web", "Failover": { "NearestN": 1 } } });
+    world.manage(Post, "query?dc=dc2", &query);
+    // The server that `b1` asks is a follower at least once.
+    for _ in 0..3 {
+        let token =
+            world.token_with("", json!({ "ServiceIdentities": [{ "ServiceName": "web" }] }));
+        world.manage(Post, "operator/raft/transfer-leader", &Value::Null);
+        world.run(secs(2));
+        assert!(text(&world.get("b1", &token.secret, "query/q/execute")).contains("far"));
+        world.revoke(&token);
+        assert!(!text(&world.get("b1", &token.secret, "query/q/execute")).contains("far"));
+    }
+}
+
+#[test]
+fn a_follower_in_the_permissive_mode_keeps_a_new_local_token_in_its_datacenter() {
+    let mut world = with_primary_servers(3, DownPolicy::ExtendCache);
+    let follower = if world.leader_of(1).unwrap() == "n1" { "n2" } else { "n1" };
+    world.configure(follower, Settings { mode: Mode::Permissive, ..closed() });
+    world.run(secs(5));
+    let token = world.token_with("", json!({ "Local": true }));
+    let response = world.get(follower, &token.secret, "kv/a?dc=dc2");
+    assert!(text(&response).contains(&ANONYMOUS.to_string()), "{}", text(&response));
 }

@@ -132,6 +132,31 @@ fn a_transaction_omits_forbidden_reads_and_fails_on_forbidden_writes() {
 }
 
 #[test]
+fn a_follower_omits_no_read_of_a_transaction_that_was_just_permitted() {
+    let mut world = cluster();
+    let token = world.token(APP);
+    world.manage(Put, "kv/other", &Value::Null);
+    world.run(secs(1));
+    let policy = json!({ "Name": "wide", "Rules": r#"key_prefix "" { policy = "write" }"# });
+    world.manage(Put, &format!("acl/policy/{}", token.policy), &policy);
+    let operations = r#"[{"KV":{"Verb":"set","Key":"app/a"}},{"KV":{"Verb":"get","Key":"other"}}]"#;
+    let response = world.send(&world.follower(), &token.secret, Put, "txn", operations);
+    assert!(text(&response).contains("other"), "{}", text(&response));
+}
+
+#[test]
+fn a_write_that_only_the_leader_refuses_gets_the_usual_reason() {
+    let mut world = cluster();
+    let ([deleted, narrowed], follower) = ([APP; 2].map(|it| world.token(it)), world.follower());
+    world.run(secs(1));
+    world.revoke(&deleted);
+    assert_eq!(text(&world.send(&follower, &deleted.secret, Put, "kv/app/a", "")), "ACL not found");
+    world.manage(Delete, &format!("acl/policy/{}", narrowed.policy), &Value::Null);
+    let operations = r#"[{"KV":{"Verb":"set","Key":"app/a"}}]"#;
+    assert_eq!(world.send(&follower, &narrowed.secret, Put, "txn", operations).status, 409);
+}
+
+#[test]
 fn only_a_caller_with_a_token_learns_that_rows_are_hidden() {
     let mut world = cluster();
     let token = world.token(APP).secret;
@@ -182,4 +207,14 @@ fn the_permissive_mode_reports_what_it_permits_and_protects_tokens() {
     world.run(secs(1));
     world.configure("n2", closed());
     assert_eq!(world.end(parked).status, 403);
+}
+
+#[test]
+fn a_read_that_waits_for_the_leader_does_not_keep_the_permissive_mode() {
+    let mut world = cluster();
+    let follower = world.follower();
+    world.configure(&follower, Settings { mode: Mode::Permissive, ..closed() });
+    let read = world.begin(&follower, "", Get, "kv/a?index=999&wait=1s", "");
+    world.configure(&follower, closed());
+    assert_eq!(world.end(read).status, 403);
 }

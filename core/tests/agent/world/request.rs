@@ -18,9 +18,9 @@ use super::{World, register_call, stale, write_call};
 /// Identifies a request for [`World::reply`]: the agent that received it, and its id.
 pub type Ticket = (String, RequestId);
 
-/// An HTTP request. If it was forwarded, `from` has its recipient and how long its sender waits.
+/// A request. If it was forwarded, `from` has its recipient and how long its sender waits.
 pub(super) struct InProgress {
-    request: OwnedRequest,
+    request: rpc::Request,
     from: Option<(Recipient, Duration)>,
     attempt: Attempt,
 }
@@ -93,23 +93,8 @@ impl World {
         request: rpc::Request,
         from: Option<(&Recipient, Duration)>,
     ) {
-        match request {
-            rpc::Request::Http(request) => {
-                let from = from.map(|(recipient, wait)| (recipient.clone(), wait));
-                self.attempt(name, id, InProgress { request, from, attempt: Attempt::default() });
-            }
-            rpc::Request::Query(query) => {
-                let arrival = Arrival {
-                    from: None,
-                    view: &self.agent(name).view(),
-                    now: self.now,
-                    answers: &Uncached,
-                };
-                self.take_step(name, id, arrival.remote_query(*query), from.map(|it| it.1));
-            }
-            rpc::Request::Report => panic!("only processes diagnose"),
-            rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
-        }
+        let from = from.map(|(recipient, wait)| (recipient.clone(), wait));
+        self.attempt(name, id, InProgress { request, from, attempt: Attempt::default() });
     }
 
     fn attempt(&mut self, name: &str, id: RequestId, mut it: InProgress) {
@@ -117,8 +102,14 @@ impl World {
         let arrival =
             Arrival { from, view: &self.agent(name).view(), now: self.now, answers: &Uncached };
         let mut ids = (u128::from(id.0) << 96..).map(Uuid::from_entropy);
-        let step =
-            arrival.step(&it.request.as_request(), &mut it.attempt, &mut || ids.next().unwrap());
+        let step = match &it.request {
+            rpc::Request::Http(request) => {
+                arrival.step(&request.as_request(), &mut it.attempt, &mut || ids.next().unwrap())
+            }
+            rpc::Request::Query(query) => arrival.remote_query(query, &it.attempt),
+            rpc::Request::Report => panic!("only processes diagnose"),
+            rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
+        };
         if let Some(text) = it.attempt.tolerated.take() {
             self.input(name, Input::Tolerated(text));
         }

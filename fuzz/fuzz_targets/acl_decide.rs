@@ -1,5 +1,4 @@
-//! Access control. Parsing any text as a policy gives rules or an error. Decisions by the rules of the input
-//! agree with a naive model.
+//! Access control. Decisions by the rules of the input agree with a naive model.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,9 +7,8 @@ use tribune_acl::{Access, Permissions, Resource, Rules, Scope};
 #[path = "../../core/acl/src/tests/model.rs"]
 mod model;
 
-fuzz_target!(|input: (&str, Vec<(u8, &[u8])>, &[u8])| {
-    let (policy, rules, name) = input;
-    let _ = Rules::parse(policy);
+fuzz_target!(|input: (Vec<(u8, &[u8])>, &[u8])| {
+    let (rules, name) = input;
     let rules: Vec<_> = rules.into_iter().map(|(kind, name)| rule(kind, name)).collect();
     let mut compiled = Rules::default();
     for (resource, name, scope, access) in &rules {

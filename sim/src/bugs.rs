@@ -58,8 +58,8 @@ pub fn select(only: Option<&str>) -> Vec<Bug> {
     let is_visible = |bug: &Bug| match bug.id().as_bytes()[0] {
         b'W' | b'G' => false,
         b'D' => !scenarios(*bug).is_empty(),
-        // Simulated connections have no certificates.
-        _ => !matches!(bug, Bug::A09 | Bug::A15),
+        // Simulated connections have no TLS sessions.
+        _ => *bug != Bug::A15,
     };
     Bug::ALL
         .iter()
@@ -110,6 +110,11 @@ pub fn search(bug: Bug, budget: Duration) -> Score {
     let found = (0..).take_while(|_| spent() < budget).find_map(|seed| {
         if let scenarios @ [_, ..] = scenarios(bug) {
             return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
+        }
+        if bug.id().starts_with('A') {
+            let (_, violation) =
+                with_planted(bug, || world::access::run(seed, false).failures.pop_first())?;
+            return Some(Found { place: ACCESS, by: violation.id, seed: Some(seed) });
         }
         let plan = Plan::new(seed);
         let violation = with_planted(bug, || world::run(&plan, false).violation)?;
@@ -272,6 +277,9 @@ impl fmt::Display for Score {
 
 /// The place of bugs that level A notices.
 const LEVEL_A: &str = "world";
+
+/// The place of bugs that runs with access control notice.
+const ACCESS: &str = "access";
 
 /// The place of bugs that scenarios of several datacenters notice.
 const DATACENTERS: &str = "datacenters";

@@ -279,7 +279,7 @@ impl Plan {
 }
 
 impl Knobs {
-    fn calm(servers: usize) -> Self {
+    pub(crate) fn calm(servers: usize) -> Self {
         Self {
             raft: Config::lan(1),
             loss: 0,

@@ -77,3 +77,24 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
         "a plan without a violation cannot be shrunk"
     );
 }
+
+#[test]
+fn no_seed_with_access_control_breaks_an_invariant_and_all_ten_are_checked() {
+    let summary = world::access::swarm(0..300, 2, |_| {});
+    assert_eq!(summary.failures.first_key_value(), None, "repeat it with `sim access --seed`");
+    for id in (1..=10).map(|it| format!("AC-{it}")) {
+        assert!(summary.counts.iter().any(|(check, count)| check.0 == id && 300 < *count), "{id}");
+    }
+    assert_eq!(world::access::run(1, false).hash, world::access::run(1, true).hash);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bugs_of_access_control_are_caught() {
+    for bug in tribune_sim::bugs::select(None).into_iter().filter(|it| it.id().starts_with('A')) {
+        let search =
+            || (0..3_000).find_map(|seed| world::access::run(seed, false).failures.pop_first());
+        let found = tribune_base::bug::with(bug, search);
+        assert!(found.as_ref().is_some_and(|it| it.1.id.starts_with("AC-")), "{bug:?}: {found:?}");
+    }
+}

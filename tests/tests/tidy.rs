@@ -89,7 +89,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "sim",
-        &["api", "base", "core", "gossip", "io", "local", "raft", "state", "wal"],
+        &["acl", "api", "base", "core", "gossip", "io", "local", "raft", "state", "wal"],
         &[
             "bytes",
             "clap",

@@ -4,6 +4,7 @@
 //! * `sim run --scenario wan-cut --seed 42` runs a scenario of level B. `sim list` prints all scenarios.
 //! * `sim swarm --seeds 1000` runs many seeds and reports violations.
 //! * `sim shrink --seed 17` reduces a failing plan, and `sim replay FILE` runs the result.
+//! * `sim access --seeds 1000` runs seeds with access control.
 //! * `sim meta` runs seeds in two processes each and compares them.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // This program prints to the terminal.
@@ -82,6 +83,8 @@ enum Task {
         #[command(flatten)]
         level: LevelArgument,
     },
+    /// Run seeds with access control, and print how many checks each oracle has made.
+    Access(AccessArguments),
     /// Reduce the plan of a failing seed, as long as it breaks the same invariant.
     Shrink {
         /// The seed.
@@ -144,6 +147,22 @@ struct Size {
     /// The number of client agents. By default it depends on the seed or the scenario.
     #[arg(long)]
     agents: Option<usize>,
+}
+
+#[derive(clap::Args)]
+struct AccessArguments {
+    /// Run only this seed, and print its events.
+    #[arg(long, conflicts_with_all = ["seeds", "first"])]
+    seed: Option<u64>,
+    /// The number of seeds.
+    #[arg(long, default_value_t = 1_000)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    first: u64,
+    /// The number of threads.
+    #[arg(long, default_value_t = processors())]
+    threads: usize,
 }
 
 #[derive(clap::Args)]
@@ -243,7 +262,6 @@ fn main() -> ExitCode {
             let seeds =
                 seeds.unwrap_or_else(|| if minutes.is_some() { u64::MAX - first } else { 1_000 });
             let longest = minutes.map(|it| Duration::from_secs(60 * it));
-            let processors = || thread::available_parallelism().map_or(1, Into::into);
             let threads = threads.unwrap_or_else(processors);
             if let Some(scenario) = level.scenario() {
                 let size = size.of_each();
@@ -265,9 +283,41 @@ fn main() -> ExitCode {
         Task::Bugs { only, budget, all, write } => {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
+        Task::Access(arguments) => access(&arguments),
         Task::Meta { seeds, print } => meta(seeds, print),
         Task::Gossip(arguments) => gossip(&arguments),
     }
+}
+
+fn processors() -> usize {
+    thread::available_parallelism().map_or(1, Into::into)
+}
+
+fn access(&AccessArguments { seed, seeds, first, threads }: &AccessArguments) -> ExitCode {
+    let bar = bar(seeds);
+    let summary = match seed {
+        Some(seed) => world::access::run(seed, true),
+        None => world::access::swarm(first..first.saturating_add(seeds), threads, |it| {
+            bar.set_position(it)
+        }),
+    };
+    bar.finish_and_clear();
+    summary.lines.iter().for_each(|line| println!("{line}"));
+    let mut counts: Vec<_> = summary.counts.iter().collect();
+    counts.sort_by_key(|((id, _), _)| id.len());
+    for ((id, kind), count) in counts {
+        println!("{id:5} {count:>10} {kind}");
+    }
+    let (failed, cpu) = (summary.failures.len(), cpu_time().as_secs_f64());
+    println!(
+        "{} seeds, {failed} failed, {cpu:.1} CPU-seconds, hash {:016x}",
+        summary.seeds, summary.hash
+    );
+    for (seed, it) in &summary.failures {
+        eprintln!("seed {seed}: {} at {}: {}", it.id, it.at, it.text);
+        eprintln!("    sim access --seed {seed}");
+    }
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn plan(seed: u64, size: Size) -> Plan {

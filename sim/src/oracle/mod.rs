@@ -53,7 +53,7 @@ use crate::world::disk::Disk;
 pub(crate) use self::kv::base64;
 pub use self::kv::{ClientRequest, Observation, Outcome};
 pub use self::liveness::{Liveness, WRITES};
-use self::truth::{Content, Truth};
+pub(crate) use self::truth::{Content, Truth};
 
 /// A violated invariant or a panic.
 #[derive(Clone, Debug, Eq, PartialEq)]

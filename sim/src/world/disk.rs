@@ -51,6 +51,12 @@ impl Disk {
         Self { hard_state, entries: VecDeque::from([entry]), ..Self::default() }
     }
 
+    /// Appends a durable entry to the log, before the first start.
+    pub(crate) fn append(&mut self, payload: Payload) {
+        let id = LogId::new(self.hard_state.term, self.last().next());
+        self.entries.push_back(Entry { id, payload });
+    }
+
     /// Writes a batch, which is not durable until a flush has ended.
     pub(crate) fn submit(&mut self, batch: Persist) {
         self.pending.push_back(batch);

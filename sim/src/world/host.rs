@@ -6,10 +6,12 @@
 //! | `transport` | Raft messages and gossip packets |
 //! | `call` | calls between agents |
 //! | `edge` | requests of clients, also those that other agents forward |
+//! | `attempt` | requests that start again after their token was confirmed or has changed |
 //! | `log` | writes and flushes of the log |
 //! | `task` | snapshots, registration files and health checks |
 //! | `join` | `retry_join` |
 
+mod attempt;
 mod call;
 pub(super) mod config;
 mod edge;
@@ -23,11 +25,12 @@ use std::mem::take;
 use std::sync::Arc;
 
 use tribune_base::time::{Duration, Instant};
-use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion};
+use tribune_core::{Agent, Input, Output, RequestId, View, ViewVersion};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::Role;
 
-use self::edge::Sender;
+use self::attempt::InProgress;
+pub(super) use self::edge::Sender;
 use self::task::Task;
 pub(super) use self::transport::Arrival;
 use super::{Event, RESET, Subject, World};
@@ -42,6 +45,8 @@ use crate::trace::Place;
 pub(super) struct Host {
     pub(super) name: String,
     pub(super) is_server: bool,
+    /// The position of its datacenter in [`DATACENTERS`](config::DATACENTERS).
+    pub(super) datacenter: usize,
     /// The third byte of the address. A client agent may restart with another one.
     subnet: u8,
     /// How often the agent has started.
@@ -63,6 +68,8 @@ struct Shell {
     answers: AnswerCache,
     /// The senders of the requests that the agent has not replied to.
     senders: BTreeMap<RequestId, Sender>,
+    /// With access control: the requests that may start again.
+    attempts: BTreeMap<RequestId, InProgress>,
     next_request: u64,
     /// The number of tasks so far, from which their durations are drawn.
     task_count: u64,
@@ -89,9 +96,11 @@ pub(super) enum HostEvent {
     Task(Box<Task>),
     /// The client of this request has closed its connection.
     Disconnected(RequestId),
+    /// This request starts again.
+    Retry(RequestId),
     /// The agent gets an input.
     Input(Box<Input>),
-    /// The agent joins the LAN pool. If it has joined, it checks whether it is alone there.
+    /// The agent joins a pool. If it has joined, it checks whether it is alone there.
     Join { has_joined: bool },
 }
 
@@ -101,6 +110,7 @@ impl Host {
         Self {
             name: config::name(n, plan),
             is_server: n < plan.servers,
+            datacenter: 0,
             subnet: 0,
             incarnation: 0,
             clock: Clock::start(SimTime::default(), rate),
@@ -163,12 +173,15 @@ impl World {
         let (host, disk) = (&mut self.hosts[n], &self.disks[n]);
         host.incarnation = incarnation;
         host.clock.restart(self.now);
-        if host.is_server {
+        if host.is_server && self.access.is_none() {
             self.oracle.on_start(n, disk);
-        } else if 1 < incarnation && choice.permille(NEW_ADDRESS_PERMILLE) {
+        } else if !host.is_server && 1 < incarnation && choice.permille(NEW_ADDRESS_PERMILLE) {
             host.subnet ^= 1;
         }
-        let config = config::agent(n, host, &self.plan.knobs);
+        let mut config = config::agent(n, host, &self.plan.knobs);
+        if let Some(access) = &self.access {
+            access.setup.configure(n, self.now, &mut config);
+        }
         let agent = Agent::new(config, disk.restored(self.now), choice.draw(), Instant::START);
         self.oracle.entropy.on_start(&mut self.oracle.report, n, agent.local());
         host.agent = Some(Box::new(agent));
@@ -259,6 +272,7 @@ impl World {
                     self.input(n, Input::Cancel(id));
                 }
             }
+            HostEvent::Retry(id) => self.step(n, |world| world.retry(n, id)),
             HostEvent::Input(input) => self.input(n, *input),
             HostEvent::Join { has_joined } => self.join(n, has_joined),
         }
@@ -303,9 +317,13 @@ impl World {
         if let Some(before) = &before {
             self.write_log(n, before, &outputs);
             let after = self.hosts[n].after(n);
-            self.oracle.on_step(&after, before, &self.disks[..self.plan.servers]);
-            if had_timeout {
-                self.oracle.on_timer(&after);
+            if let Some(access) = &mut self.access {
+                access.on_step(&after, before, &outputs);
+            } else {
+                self.oracle.on_step(&after, before, &self.disks[..self.plan.servers]);
+                if had_timeout {
+                    self.oracle.on_timer(&after);
+                }
             }
             self.note_role(n);
         }
@@ -319,8 +337,11 @@ impl World {
     }
 
     fn execute(&mut self, n: usize, output: Output) {
+        if let Some(access) = &mut self.access {
+            access.on_output(n, &output);
+        }
         match output {
-            Output::Packet { pool: PoolKind::Lan, to, bytes } => self.send_packet(n, to, bytes),
+            Output::Packet { pool, to, bytes } => self.send_packet(n, pool, to, bytes),
             Output::Call { to, id, wait, call } => self.call(n, &to, id, wait, call),
             Output::CancelCall { id, .. } => self.cancel_call(n, id),
             Output::Respond { to, result } => self.respond_to_call(n, to, result),
@@ -335,7 +356,9 @@ impl World {
                 self.start_task(n, Task::Render { view, at, job });
             }
             Output::SaveSnapshot { meta, snapshot } => {
-                self.oracle.on_snapshot(n, &meta, &snapshot);
+                if self.access.is_none() {
+                    self.oracle.on_snapshot(n, &meta, &snapshot);
+                }
                 let bytes = snapshot.to_chunks().concat().into();
                 self.start_task(n, Task::SaveSnapshot { meta, bytes });
             }
@@ -347,14 +370,14 @@ impl World {
             }
             Output::InstallSnapshot(meta) => self.start_task(n, Task::InstallSnapshot(meta)),
             Output::ForgetLog { through } => {
-                self.oracle.on_forget(n, through, &self.disks[n]);
+                if self.access.is_none() {
+                    self.oracle.on_forget(n, through, &self.disks[n]);
+                }
                 self.disks[n].forget(through);
             }
             // The log was written before all other outputs.
             Output::Persist(_) => {}
-            Output::Packet { pool: PoolKind::Wan, .. }
-            | Output::Keyring { .. }
-            | Output::Recovered => {
+            Output::Keyring { .. } | Output::Recovered => {
                 unreachable!("no plan causes {output:?}")
             }
         }

@@ -14,6 +14,7 @@
 //! the log before all other outputs, and publishes the view before it sends replies. Reads are evaluated
 //! by the same function as in production, and equal queries share one rendering.
 
+pub mod access;
 mod client;
 mod describe;
 pub(crate) mod disk;
@@ -79,11 +80,7 @@ pub struct Outcome {
 /// says whether to keep the lines of the trace.
 pub fn run(plan: &Plan, keep: bool) -> Outcome {
     let mut world = World::new(plan, keep);
-    catch_panic(|| world.run()).unwrap_or_else(|(location, message)| {
-        let id = message.split_once(": ").map_or("", |(id, _)| id);
-        let id = if id.starts_with("WA-") { id.to_owned() } else { format!("panic {location}") };
-        world.oracle.report.require(false, &id, || message);
-    });
+    world.report_panic(World::run);
     world.outcome()
 }
 
@@ -101,6 +98,8 @@ struct World {
     /// Calls between agents that have no response yet, with the number of the called agent.
     calls: BTreeMap<IncomingId, usize>,
     oracle: Oracle,
+    /// The clients and oracles of a run with access control. They replace the oracles that know only one log.
+    access: Option<Box<access::Run>>,
     trace: Trace,
     /// The numbers of the hosts whose faults were healed at the end of the plan. Empty before that.
     healed: Vec<usize>,
@@ -130,6 +129,8 @@ enum Event {
     Heal,
     /// The simulator checks whether the cluster has recovered.
     CheckRecovery,
+    /// An event of a run with access control.
+    Access(access::AccessEvent),
 }
 
 /// The subjects of random decisions. Decisions about different subjects are independent.
@@ -146,6 +147,8 @@ enum Subject {
     Stop,
     Health,
     BrokenCall,
+    Retry,
+    Access,
 }
 
 impl World {
@@ -166,6 +169,7 @@ impl World {
             clients: scripts.into_iter().map(Client::new).collect(),
             calls: BTreeMap::new(),
             oracle: Oracle::new(plan.servers, &nodes, &plan.knobs),
+            access: None,
             trace: Trace::new(keep),
             healed: Vec::new(),
             crashes: 0,
@@ -175,7 +179,18 @@ impl World {
         }
     }
 
-    fn run(&mut self) {
+    /// Calls `run`, and reports a panic as a violation.
+    fn report_panic(&mut self, run: fn(&mut Self)) {
+        catch_panic(|| run(self)).unwrap_or_else(|(location, message)| {
+            let id = message.split_once(": ").map_or("", |(id, _)| id);
+            let id =
+                if id.starts_with("WA-") { id.to_owned() } else { format!("panic {location}") };
+            self.oracle.report.require(false, &id, || message);
+        });
+    }
+
+    /// Starts the hosts and the clients, and schedules the faults.
+    fn begin(&mut self) {
         for host in 0..self.hosts.len() {
             self.start(host);
         }
@@ -185,17 +200,29 @@ impl World {
         for (item, SimTime(at)) in self.plan.items.iter().map(|it| it.at).enumerate() {
             self.heap.push(SimTime(at), Event::Fault { item });
         }
+    }
+
+    fn run(&mut self) {
+        self.begin();
         self.heap.push(self.plan.heal_at, Event::Heal);
         while self.oracle.report.first.is_none()
             && !self.oracle.liveness.is_over()
-            && let Some((at, event)) = self.heap.pop()
-        {
-            self.events_at_now = if self.now == at { self.events_at_now + 1 } else { 0 };
-            assert!(self.events_at_now < EVENTS_AT_ONCE_MAX, "endless loop of events: {event:?}");
-            self.now = at;
-            self.oracle.report.now = at;
-            self.dispatch(event);
+            && self.advance()
+        {}
+    }
+
+    /// Executes the next event. Returns whether there was one.
+    fn advance(&mut self) -> bool {
+        let Some((at, event)) = self.heap.pop() else { return false };
+        self.events_at_now = if self.now == at { self.events_at_now + 1 } else { 0 };
+        assert!(self.events_at_now < EVENTS_AT_ONCE_MAX, "endless loop of events: {event:?}");
+        self.now = at;
+        self.oracle.report.now = at;
+        if let Some(access) = &mut self.access {
+            access.checks.report.now = at;
         }
+        self.dispatch(event);
+        true
     }
 
     fn dispatch(&mut self, event: Event) {
@@ -211,6 +238,7 @@ impl World {
             Event::Restart { host, incarnation } => self.restart(host, incarnation),
             Event::Fault { item } => self.begin_fault(item),
             Event::End { item, what } => self.end_fault(item, what),
+            Event::Access(event) => self.on_access_event(event),
             Event::Heal => self.heal(),
             Event::CheckRecovery => self.check_recovery(),
         }

@@ -38,6 +38,9 @@ impl World {
         id: IncomingId,
         result: Result<Reply, RpcError>,
     ) {
+        if self.access.as_mut().is_some_and(|it| it.takes_result(id, &result)) {
+            return;
+        }
         self.check_encoding(|| Frame::Response { id: id.call, result: result.clone() });
         self.send(n, caller(id), Traffic::Response { id, result: Box::new(result) });
     }

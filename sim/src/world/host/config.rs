@@ -1,12 +1,13 @@
 //! The names, ids, addresses and configurations of hosts.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tribune_api::plan::Context;
 use tribune_base::id::{Index, LogId, NodeId, ServerId, Term, Uuid};
 use tribune_base::time::{Duration, WallTime};
-use tribune_core::Config;
+use tribune_core::{Config, PoolKind};
 use tribune_raft::{Configuration, Entry, Payload};
 
 use super::Host;
@@ -15,7 +16,7 @@ use crate::world::disk::Disk;
 
 /// Returns the configuration of the agent on the host with the number `n`.
 pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
-    let (id, name) = (node_id(n), &host.name);
+    let (id, name, datacenter) = (node_id(n), &host.name, DATACENTERS[host.datacenter]);
     let address = gossip_address(n, host.subnet).ip().to_string();
     let (sync_interval, sync_retry) = knobs.sync;
     let agent = tribune_local::Config {
@@ -33,13 +34,16 @@ pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
         server_port: SERVER_PORT,
         serf_lan_port: GOSSIP_PORT,
         wan: None,
-        datacenter: "dc1".into(),
+        datacenter: datacenter.into(),
         context: Arc::new(Context {
             kv_history: knobs.history.clone().map(|it| vec![it]),
-            ..Context::new("dc1", name)
+            ..Context::new(datacenter, name)
         }),
         autopilot: tribune_state::Autopilot::default(),
-        gossip: tribune_gossip::Config { reconnect_interval, ..tribune_gossip::Config::lan("dc1") },
+        gossip: tribune_gossip::Config {
+            reconnect_interval,
+            ..tribune_gossip::Config::lan(datacenter)
+        },
         version: "0.0.0".into(),
         revision: String::new(),
         build_date: String::new(),
@@ -61,7 +65,12 @@ pub(crate) fn first_disk(n: usize, plan: &Plan) -> Disk {
     if plan.servers <= n {
         return Disk::default();
     }
-    let voters = (0..plan.servers).map(|it| (server_id(it), server_address(it)));
+    founding_disk(0..plan.servers)
+}
+
+/// Returns a disk with the first configuration of a cluster of these servers.
+pub(crate) fn founding_disk(servers: Range<usize>) -> Disk {
+    let voters = servers.map(|it| (server_id(it), server_address(it)));
     let payload = Payload::Configuration(Configuration::of_voters(voters));
     Disk::beginning(Entry { id: LogId::new(Term(1), Index(1)), payload })
 }
@@ -92,6 +101,12 @@ pub(super) fn gossip_address(n: usize, subnet: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, subnet, last], GOSSIP_PORT))
 }
 
+/// Returns the address of a host in a pool.
+pub(crate) fn pool_address(pool: PoolKind, n: usize, subnet: u8) -> SocketAddr {
+    let lan = gossip_address(n, subnet);
+    if pool == PoolKind::Lan { lan } else { SocketAddr::new(lan.ip(), WAN_PORT) }
+}
+
 /// Returns the number of the host that has this IP address now.
 pub(super) fn host_at(hosts: &[Host], address: SocketAddr) -> Option<usize> {
     let SocketAddr::V4(address) = address else { return None };
@@ -102,3 +117,7 @@ pub(super) fn host_at(hosts: &[Host], address: SocketAddr) -> Option<usize> {
 
 const SERVER_PORT: u16 = 8_300;
 const GOSSIP_PORT: u16 = 8_301;
+const WAN_PORT: u16 = 8_302;
+
+/// The names of the datacenters. Only runs with access control have the second one.
+pub(crate) const DATACENTERS: [&str; 2] = ["dc1", "dc2"];

@@ -1,6 +1,6 @@
 //! The edge of an agent. It answers requests from the view, or submits them to the agent.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use tribune_api::dns::{self, ForwardedQuestion, Question, Record, RecordData, RecordKind};
@@ -10,6 +10,7 @@ use tribune_api::plan::{self, Plan};
 use tribune_api::query::QuerySource;
 use tribune_base::id::Uuid;
 use tribune_base::rng::Rng;
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self, Forward, IncomingId, Recipient};
 use tribune_core::{
@@ -22,21 +23,31 @@ use crate::workload::{Action, Lookup};
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Sender {
+pub(crate) enum Sender {
     Client(Ticket),
+    /// The request with this number, in a run with access control.
+    Access(usize),
     /// Another agent that has forwarded the request, and how long it waits.
     Agent(IncomingId, Duration),
-    /// The shell itself, which joins the LAN pool.
+    /// The shell itself, which joins a pool.
     Join,
+    /// The shell itself, which reloads the configuration.
+    Reload,
 }
 
 impl Host {
-    pub(super) fn submit(&mut self, sender: Sender, call: Call) {
+    pub(in crate::world) fn submit(&mut self, sender: Sender, call: Call) {
         let id = RequestId(self.shell.next_request);
         self.shell.next_request += 1;
         self.shell.senders.insert(id, sender);
         let wait_max = if let Sender::Agent(_, wait) = sender { Some(wait) } else { None };
         self.handle(Input::Request { id, call, wait_max });
+    }
+
+    /// The id for a row that the next request creates. `n` is the number of this host.
+    pub(super) fn new_id(&self, n: usize) -> Uuid {
+        let request = u128::from(self.incarnation) << 32 | u128::from(self.shell.next_request);
+        Uuid::from_entropy((n as u128) << 96 | request)
     }
 
     /// Cancels the forwarded requests whose calls satisfy `which`.
@@ -58,7 +69,7 @@ impl World {
         pending.request.incarnation = self.hosts[n].incarnation;
         let (action, sender) = (pending.request.action, Sender::Client(ticket));
         if let Action::Lookup(Lookup::Dns(_), ..) = action {
-            self.serve_dns(n, sender, action.subject());
+            self.ask_dns(n, sender, action.subject(), Ipv4Addr::LOCALHOST.into());
         } else {
             let http = Http::of(&pending.request);
             self.serve_http(n, sender, &http.request(), None);
@@ -78,12 +89,13 @@ impl World {
         }
         let (sender, from) = (Sender::Agent(id, wait), Some(&forward.recipient));
         match &forward.request {
-            rpc::Request::Http(it) => self.serve_http(n, sender, &it.as_request(), from),
-            rpc::Request::Dns(it) => {
-                self.serve_dns(n, sender, &String::from_utf8_lossy(&it.packet));
+            rpc::Request::Http(it) if self.access.is_none() => {
+                self.serve_http(n, sender, &it.as_request(), from)
             }
-            rpc::Request::Report => unreachable!("only processes diagnose"),
-            rpc::Request::Query(_) => unreachable!("there is one datacenter"),
+            rpc::Request::Dns(it) => self.serve_dns(n, sender, it),
+            request @ (rpc::Request::Http(_) | rpc::Request::Query(_) | rpc::Request::Report) => {
+                self.serve_with_token(n, sender, request.clone(), from.cloned())
+            }
         }
     }
 
@@ -95,12 +107,10 @@ impl World {
         from: Option<&Recipient>,
     ) {
         let view = self.hosts[n].view();
-        let Host { shell, incarnation, .. } = &self.hosts[n];
-        let unique =
-            (n as u128) << 96 | u128::from(*incarnation) << 32 | u128::from(shell.next_request);
+        let (shell, new_id) = (&self.hosts[n].shell, self.hosts[n].new_id(n));
         let now = shell.now;
         let arrival = Arrival { from, view: &view, now, answers: &shell.answers };
-        match arrival.step(request, &mut Attempt::default(), &mut || Uuid::from_entropy(unique)) {
+        match arrival.step(request, &mut Attempt::default(), &mut || new_id) {
             Step::Done(answer) => {
                 let response = Response::from(answer);
                 if response.meta.is_some()
@@ -119,21 +129,34 @@ impl World {
     }
 
     /// Looks up the ports of a service. The packet of a simulated question is the name of the service.
-    fn serve_dns(&mut self, n: usize, sender: Sender, service: &str) {
-        let zone = dns::Config { udp_answer_limit: 0, ..dns::Config::new("dc1") };
-        if !self.hosts[n].is_server {
-            let request = rpc::Request::Dns(Box::new(ForwardedQuestion {
-                packet: Bytes::copy_from_slice(service.as_bytes()),
-                tcp: false,
-                client: Ipv4Addr::LOCALHOST.into(),
-                node: String::new(),
-                zone: dns::Config::new(""),
-                translate_wan_addrs: false,
-                token: None,
-            }));
-            let forward = Forward { request, recipient: Recipient::AnyServer };
-            return self.submit(n, sender, Call::Forward { forward, wait: Duration::ZERO });
+    pub(in crate::world) fn ask_dns(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        service: &str,
+        client: IpAddr,
+    ) {
+        let question = ForwardedQuestion {
+            packet: Bytes::copy_from_slice(service.as_bytes()),
+            tcp: false,
+            client,
+            node: String::new(),
+            zone: dns::Config::new(""),
+            translate_wan_addrs: false,
+            token: self.hosts[n].view().context.acl.dns_token().map(|it| it.secret.clone()),
+        };
+        if self.hosts[n].is_server {
+            return self.serve_dns(n, sender, &question);
         }
+        let forward = Forward {
+            request: rpc::Request::Dns(question.into()),
+            recipient: Recipient::AnyServer,
+        };
+        self.submit(n, sender, Call::Forward { forward, wait: Duration::ZERO });
+    }
+
+    fn serve_dns(&mut self, n: usize, sender: Sender, asked: &ForwardedQuestion) {
+        let service = &*String::from_utf8_lossy(&asked.packet);
         let (name, query_source) = (&format!("{service}.service.consul."), &QuerySource::default());
         let question = Question {
             name,
@@ -143,12 +166,30 @@ impl World {
             found: None,
         };
         let (view, rng) = (self.hosts[n].view(), &mut Rng::new(self.now.0 ^ n as u64));
-        let answer = dns::answer(&question, view.snapshot.all(), &view.coordinates, &zone, 0, rng);
+        let Some(caller) =
+            view.caller(asked.token.as_ref().map(Secret::digest), self.hosts[n].shell.now)
+        else {
+            return self.respond(n, sender, Ok(Response::text(500, "SERVFAIL")));
+        };
+        let zone =
+            dns::Config { udp_answer_limit: 0, ..dns::Config::new(&view.context.datacenter) };
+        let visibility = caller.visibility();
+        let answer = dns::answer(
+            &question,
+            view.snapshot.reader(&visibility),
+            &view.coordinates,
+            &zone,
+            0,
+            rng,
+        );
         let port = |it: &Record| {
             if let RecordData::Srv { port, .. } = it.data { Some(port) } else { None }
         };
         let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
-        self.oracle.on_resolved(view.snapshot.index(), service, &ports);
+        match &mut self.access {
+            Some(access) => access.on_view(Some(asked.client), &view, true),
+            None => self.oracle.on_resolved(view.snapshot.index(), service, &ports),
+        }
         self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
     }
 
@@ -175,16 +216,24 @@ impl World {
             Rendered::Unchanged(index) => return Input::Unchanged { ids: job.ids, index },
             Rendered::Answer(answer) => Response::from(answer),
         };
-        self.oracle.on_rendered(view.snapshot.index(), &job.query, &response);
+        if self.access.is_none() {
+            self.oracle.on_rendered(view.snapshot.index(), &job.query, &response);
+        }
         for id in &job.ids {
             if let Some(sender) = self.hosts[n].shell.senders.remove(id) {
-                self.respond_from_view(n, sender, (view, at), response.clone());
+                match self.hosts[n].shell.attempts.remove(id) {
+                    Some(it) => self.finish_from_view(n, sender, &it, view, response.clone()),
+                    None => self.respond_from_view(n, sender, (view, at), response.clone()),
+                }
             }
         }
         Input::Rendered(job.ids)
     }
 
     pub(super) fn on_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {
+        if let Some(it) = self.hosts[n].shell.attempts.remove(&id) {
+            return self.on_attempt_reply(n, id, it, result);
+        }
         if let Ok(reply) = &result {
             self.oracle.on_reply(n, id, reply);
         }
@@ -211,12 +260,16 @@ impl World {
         self.respond(n, sender, Ok(response));
     }
 
-    fn respond(&mut self, n: usize, sender: Sender, result: Result<Response, Error>) {
+    pub(super) fn respond(&mut self, n: usize, sender: Sender, result: Result<Response, Error>) {
         match sender {
             Sender::Client(ticket) => {
                 self.respond_to_client(ticket, result.unwrap_or_else(Response::from));
             }
             Sender::Agent(call, _) => self.respond_to_call(n, call, rpc::Reply::to_forward(result)),
+            Sender::Access(serial) => {
+                self.on_access_response(serial, &result.unwrap_or_else(Response::from))
+            }
+            Sender::Reload => {}
             Sender::Join => unreachable!("a join has no response"),
         }
     }

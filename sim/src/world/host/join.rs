@@ -1,22 +1,26 @@
 //! `retry_join`: a client agent joins the servers, and joins them again when it is alone in the pool.
-//! Servers find each other in their logs.
+//! Servers find each other in their logs, and join those of another datacenter in the WAN pool.
 
 use tribune_api::error::Error;
 use tribune_base::time::Duration;
 use tribune_core::{Call, PoolKind, Reply};
 
-use super::config::gossip_address;
-use super::{HostEvent, Sender, World};
+use super::config::pool_address;
+use super::{Host, HostEvent, Sender, World};
 
 impl World {
     pub(super) fn begin_joining(&mut self, n: usize) {
-        if !self.hosts[n].is_server {
+        if !self.hosts[n].is_server || self.hosts.iter().any(|it| it.datacenter != 0) {
             self.schedule(n, self.now + FIRST_DELAY, HostEvent::Join { has_joined: false });
         }
     }
 
     pub(super) fn join(&mut self, n: usize, has_joined: bool) {
-        let (pool, addrs) = (PoolKind::Lan, (0..self.plan.servers).map(|it| gossip_address(it, 0)));
+        let Host { is_server, datacenter, .. } = self.hosts[n];
+        let (pool, datacenter) =
+            if is_server { (PoolKind::Wan, 1 - datacenter) } else { (PoolKind::Lan, datacenter) };
+        let servers = (0..self.plan.servers).filter(|it| self.hosts[*it].datacenter == datacenter);
+        let addrs = servers.map(|it| pool_address(pool, it, 0));
         let call = if has_joined {
             Call::NeedsRejoin { pool }
         } else {

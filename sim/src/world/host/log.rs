@@ -19,7 +19,9 @@ impl World {
         }
         for output in outputs {
             let Output::Persist(batch) = output else { continue };
-            self.oracle.on_persist(&self.hosts[n].after(n), before, batch);
+            if self.access.is_none() {
+                self.oracle.on_persist(&self.hosts[n].after(n), before, batch);
+            }
             let last = batch.entries.last().map_or(0, |it| it.id.index.0);
             self.note(Place::Host(n), "persist", batch.seq.0 << 32 | last, || {
                 describe::batch(batch)

@@ -92,7 +92,9 @@ impl World {
                 return Input::SnapshotDamaged { last };
             }
         };
-        self.oracle.on_snapshot(n, meta, store.view());
+        if self.access.is_none() {
+            self.oracle.on_snapshot(n, meta, store.view());
+        }
         self.oracle.on_durable(n, &self.disks[n]);
         self.note(Place::Host(n), "install", last.index.0, || format!("the snapshot of {last}"));
         Input::SnapshotInstalled { last, store }

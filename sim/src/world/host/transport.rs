@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use tribune_base::cbor;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{Call, IncomingId, Peer, Reply, RpcError};
+use tribune_core::rpc::{Call, IncomingId, Peer, Reply, Role, RpcError};
 use tribune_core::{Input, PoolKind, ServerMessage};
 
-use super::config::{gossip_address, host_at, server_id};
-use super::{Event, RESET, World};
+use super::config::{DATACENTERS, host_at, pool_address, server_id};
+use super::{Event, Host, RESET, World};
 use crate::client::{self, Ticket};
 use crate::time::SimTime;
 use crate::trace::Place;
@@ -26,7 +26,7 @@ pub(crate) enum Arrival {
 #[derive(Clone, Debug)]
 pub(crate) enum Traffic {
     Message(Box<ServerMessage>),
-    Packet(Bytes),
+    Packet(PoolKind, Bytes),
     Call { id: IncomingId, wait: Duration, call: Box<Call> },
     Response { id: IncomingId, result: Box<Result<Reply, RpcError>> },
     Cancel(IncomingId),
@@ -46,9 +46,15 @@ impl World {
         }
     }
 
-    pub(super) fn send_packet(&mut self, n: usize, address: SocketAddr, packet: Bytes) {
+    pub(super) fn send_packet(
+        &mut self,
+        n: usize,
+        pool: PoolKind,
+        address: SocketAddr,
+        packet: Bytes,
+    ) {
         if let Some(to) = host_at(&self.hosts, address) {
-            self.send(n, to, Traffic::Packet(packet));
+            self.send(n, to, Traffic::Packet(pool, packet));
         }
     }
 
@@ -62,7 +68,7 @@ impl World {
         let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
         let may_repeat = matches!(&traffic, Traffic::Message(it) if matches!(**it, ServerMessage::Raft(..)))
-            || matches!(traffic, Traffic::Packet(_));
+            || matches!(traffic, Traffic::Packet(..));
         let sent = self.now;
         let event =
             |traffic| Event::Arrive { host: to, what: Arrival::Traffic { from, sent, traffic } };
@@ -80,7 +86,7 @@ impl World {
                 format!("to {}: {}", Place::Host(to), describe::message(message))
             }),
             Traffic::Call { id, .. } | Traffic::Response { id, .. } => self.break_call(*id),
-            Traffic::Packet(_) | Traffic::Cancel(_) => {}
+            Traffic::Packet(..) | Traffic::Cancel(_) => {}
         }
     }
 
@@ -140,7 +146,19 @@ impl World {
     fn is_left_over(&self, sent: SimTime, traffic: &Traffic) -> bool {
         let is_late = |healed: SimTime| sent < healed && healed + LEFT_OVER_MAX < self.now;
         self.oracle.liveness.healed.is_some_and(is_late)
-            && !matches!(traffic, Traffic::Packet(_) | Traffic::Cancel(_))
+            && !matches!(traffic, Traffic::Packet(..) | Traffic::Cancel(_))
+    }
+
+    /// What the certificate of `from` proves to `to`. Only runs with access control have certificates.
+    fn peer(&self, from: usize, to: usize) -> Peer {
+        let Host { name, is_server, datacenter, .. } = &self.hosts[from];
+        let role = match is_server {
+            _ if self.access.is_none() => return Peer::UNPROVEN,
+            false => Role::Agent,
+            true if *datacenter == self.hosts[to].datacenter => Role::Server,
+            true => Role::OtherDatacenter(DATACENTERS[*datacenter].into()),
+        };
+        Peer { role, node: Some(name.as_str().into()) }
     }
 
     fn receive(&mut self, n: usize, from: usize, sent: SimTime, traffic: Traffic) {
@@ -152,18 +170,25 @@ impl World {
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));
                 self.trace.note_from(now, place, "deliver", sender, digest, text);
-                Input::Message { from: server_id(from), peer: Peer::UNPROVEN, message: *message }
+                Input::Message {
+                    from: server_id(from),
+                    peer: self.peer(from, n),
+                    message: *message,
+                }
             }
-            Traffic::Packet(packet) => {
-                let from = gossip_address(from, self.hosts[from].subnet);
-                Input::Packet { pool: PoolKind::Lan, from, packet }
+            Traffic::Packet(pool, packet) => {
+                let from = pool_address(pool, from, self.hosts[from].subnet);
+                Input::Packet { pool, from, packet }
             }
             Traffic::Call { id, wait, call } => {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{call:?}"));
-                if let Call::Forward(forward) = *call {
-                    return self.serve_agent(n, id, wait, &forward);
+                let peer = self.peer(from, n);
+                if let Call::Forward(forward) = &*call
+                    && self.hosts[n].stepping().0.admits(&peer, &call)
+                {
+                    return self.serve_agent(n, id, wait, forward);
                 }
-                Input::Call { id, peer: Peer::UNPROVEN, call: *call }
+                Input::Call { id, peer, call: *call }
             }
             Traffic::Response { id, result } => {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{result:?}"));

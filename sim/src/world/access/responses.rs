@@ -1,0 +1,215 @@
+//! The oracles for responses. One state that was current during the request must explain both the decision and
+//! the rows. Only stale reads and the endpoints of agents may use an older one, and never to call a token unknown.
+
+use std::net::IpAddr;
+
+use tribune_acl::Access;
+use tribune_api::acl::Mode;
+use tribune_api::http::Response;
+use tribune_base::id::Index;
+use tribune_core::View;
+use tribune_state::acl::ANONYMOUS;
+
+use super::request::{Action, Change, Request, Token, Verdict};
+use super::rules::Case;
+use super::secrets::has_secret;
+use super::{DELAY_MAX, Run};
+use crate::world::host::Host;
+use crate::world::host::config::DATACENTERS;
+
+impl Run {
+    /// An agent makes an attempt with this view, or answers from it.
+    pub(in crate::world) fn on_view(&mut self, client: Option<IpAddr>, view: &View, answers: bool) {
+        let Some(client) = client else { return };
+        let (request, index) =
+            (&mut self.requests[Request::serial_of(client)], view.snapshot.index());
+        if view.is_server && view.context.datacenter == DATACENTERS[request.datacenter] {
+            request.oldest = request.oldest.min(index);
+            request.sources.extend(answers.then_some(index));
+        }
+    }
+
+    pub(super) fn on_response(&mut self, serial: usize, response: &Response) {
+        let mut request = self.requests[serial].clone();
+        let verdict = request.verdict(response);
+        assert_ne!(response.status, 400, "{request} is invalid: {response:?}");
+        self.check_secrets_in(&request, response);
+        // A change may conflict with another one, and DNS fails without a valid token.
+        if self.is_calm() && !matches!(request.action, Action::Manage(_) | Action::Dns(_)) {
+            let kind = if self.setup.switches_modes {
+                "requests without faults, while modes change"
+            } else {
+                "requests without faults"
+            };
+            self.checks.require(verdict.is_some(), ("AC-9", kind), || {
+                format!("{request} fails: {response:?}")
+            });
+        }
+        let Some(mut verdict) = verdict else { return };
+        // A client agent remembers the mode of a server.
+        request.may_be_permissive |= self.setup.switches_modes && self.is_at_client_agent(&request);
+        self.check_accessor(&request, &verdict, response);
+        if request.action.fails_over() && request.datacenter == 0 && response.status == 200 {
+            if !String::from_utf8_lossy(&response.body).contains(DATACENTERS[1]) {
+                // The secondary has not answered. Without faults, the only reason is that it lacks the token.
+                if !self.is_calm() || !self.logs[1].state(request.indexes[1]).has_acl() {
+                    return;
+                }
+                verdict = Verdict::UnknownToken;
+            }
+            (request.datacenter, request.sources) = (1, Vec::new());
+        }
+        self.check_verdict(&request, &verdict);
+        let is_permitted = matches!(verdict, Verdict::Permitted(_));
+        if request.action.is_write() {
+            let check = ("AC-2", "writes that are committed unless they are refused");
+            self.checks.require(request.is_committed == is_permitted, check, || {
+                format!("{request} gets {verdict:?}")
+            });
+        } else if is_permitted && let Action::Manage(change) = &request.action {
+            self.check_change(&request, change);
+        }
+    }
+
+    const fn is_at_client_agent(&self, request: &Request) -> bool {
+        request.action.is_at_agent() && self.setup.servers <= request.host
+    }
+
+    /// The indexes of the states that may explain a response.
+    fn window(&self, request: &Request, verdict: &Verdict) -> Vec<Index> {
+        let (log, at_start) = (&self.logs[request.datacenter], request.indexes[request.datacenter]);
+        let first = match verdict {
+            Verdict::UnknownToken => at_start,
+            // After a fault, a client agent may extend its cache or ask a server without a leader.
+            _ if self.is_at_client_agent(request) && !self.is_calm() => Index(0),
+            _ if self.is_at_client_agent(request) => log.index_before(request.sent, DELAY_MAX),
+            _ if request.action.is_at_agent() => request.oldest.min(at_start),
+            Verdict::Permitted(_) if request.consistency == "stale" => request.oldest.min(at_start),
+            Verdict::Permitted(_) | Verdict::Denied => at_start,
+        };
+        let is_source = |it: &Index| request.sources.is_empty() || request.sources.contains(it);
+        log.since(first).filter(is_source).collect()
+    }
+
+    /// The ways in which a request may be decided in the state with this index.
+    pub(super) fn cases(
+        &self,
+        request: &Request,
+        index: Index,
+    ) -> impl Iterator<Item = Case> + use<> {
+        let Request { datacenter, token, may_be_permissive, .. } = *request;
+        let own = self.setup.datacenter(request.host);
+        // A local token stays in its datacenter, and a query fails over only with a token that is known.
+        let is_dropped = own != datacenter
+            && token.is_some_and(|it| {
+                self.homes[it.0] == Some(own) || may_be_permissive && request.action.fails_over()
+            });
+        [token].into_iter().chain(is_dropped.then_some(None)).flat_map(move |token| {
+            let modes = [false].into_iter().chain(may_be_permissive.then_some(true));
+            modes.map(move |is_permissive| Case {
+                datacenter,
+                token,
+                is_permissive,
+                rules_at: index,
+                rows_at: index,
+            })
+        })
+    }
+
+    fn check_verdict(&mut self, request: &Request, verdict: &Verdict) {
+        let (action, window) = (&request.action, self.window(request, verdict));
+        let mut cases = window.iter().flat_map(|it| self.cases(request, *it));
+        let found = cases.find(|it| self.expected(action, *it) == *verdict);
+        let index = window.last().copied().unwrap_or(request.indexes[request.datacenter]);
+        let case =
+            found.or_else(|| self.cases(request, index).next()).expect("each state has a case");
+        let rules_at = self.logs[case.datacenter].index_before(request.sent, DELAY_MAX);
+        let (earlier, expected) = (
+            self.expected(action, Case { rules_at, ..case }),
+            found.is_none().then(|| self.expected(action, case)),
+        );
+        let expected = expected.as_ref().unwrap_or(verdict);
+        let check = match (&earlier, verdict) {
+            _ if request.may_be_permissive => {
+                ("AC-9", "responses while servers differ in their modes")
+            }
+            (Verdict::UnknownToken, _) if earlier != *expected => {
+                ("AC-4", "responses for a token of the last second")
+            }
+            _ if earlier != *expected => {
+                ("AC-3", "responses that a change of the last second affects")
+            }
+            (_, Verdict::UnknownToken) => ("AC-4", "refusals of unknown tokens"),
+            (_, Verdict::Denied) => ("AC-1", "refusals"),
+            (_, Verdict::Permitted(rows)) if rows.is_empty() => ("AC-1", "answers without rows"),
+            (_, Verdict::Permitted(_)) => ("AC-1", "answers with rows"),
+        };
+        self.checks.require(found.is_some(), check, || {
+            format!("{request} gets {verdict:?}, which fits no state of {window:?}; expected {expected:?}")
+        });
+    }
+
+    /// Checks that an acknowledged change is in the state, from which the model takes its rules.
+    fn check_change(&mut self, request: &Request, change: &Change) {
+        let datacenter = change.token.and_then(|it| self.homes[it.0]).unwrap_or(0);
+        let (log, description) = (&self.logs[datacenter], request.number().to_string());
+        let is_made = log.since(request.indexes[datacenter]).any(|index| {
+            let mut rows = log.state(index).all().acl_rows_of(change.kind);
+            match change.fields {
+                Some(_) => rows.any(|it| it.description == description),
+                None => rows.all(|it| Some(it.id) != change.id),
+            }
+        });
+        self.checks.require(
+            is_made,
+            ("AC-3", "acknowledged changes of tokens, policies and roles"),
+            || format!("{request} has no effect"),
+        );
+    }
+
+    fn check_accessor(&mut self, request: &Request, verdict: &Verdict, response: &Response) {
+        let is_optional = request.may_be_permissive
+            || *verdict == Verdict::UnknownToken
+            || matches!(request.action, Action::Dns(_));
+        if response.accessor.is_some() || !is_optional {
+            let mut accessors =
+                self.cases(request, Index(0)).map(|it| it.token.map_or(ANONYMOUS, Token::accessor));
+            self.checks.require(
+                accessors.any(|it| Some(it) == response.accessor),
+                ("AC-10", "accessors for the audit log"),
+                || format!("{request} has {:?}", response.accessor),
+            );
+        }
+    }
+
+    fn check_secrets_in(&mut self, request: &Request, response: &Response) {
+        let may_see = || {
+            let indexes = self.logs[request.datacenter].since(request.indexes[request.datacenter]);
+            let mut rules =
+                indexes.flat_map(|it| self.cases(request, it)).filter_map(|it| self.rules(it));
+            response.status == 200
+                && matches!(request.action, Action::Tokens | Action::Manage(_))
+                && rules.any(|it| it.access("acl", "") == Access::Write)
+        };
+        let holds = !has_secret(&response.body) || may_see();
+        self.checks.require(holds, ("AC-5", "responses"), || {
+            format!("{request} gets a secret: {response:?}")
+        });
+    }
+
+    /// Checks that no reader of a server waits although a change of its permissions has changed its answer.
+    pub(super) fn check_parked(&mut self, n: usize, host: &Host) {
+        let Some(agent) = host.agent() else { return };
+        let (index, is_permissive) =
+            (agent.store().index(), self.setup.modes[n] == Mode::Permissive);
+        for (client, rules_at) in host.parked().filter(|it| it.1 < index) {
+            let request = &self.requests[Request::serial_of(client)];
+            let mut cases = self.cases(request, index).map(|it| Case { is_permissive, ..it });
+            let expected = |case| self.expected(&request.action, case);
+            let is_unchanged = cases.any(|it| expected(it) == expected(Case { rules_at, ..it }));
+            self.checks.require(is_unchanged, ("AC-3", "parked readers"), || {
+                format!("{request} still waits at {index}, with its permissions of {rules_at}")
+            });
+        }
+    }
+}

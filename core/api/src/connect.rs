@@ -103,7 +103,11 @@ impl Evaluate for Query {
                 let default = !cx.context.acl.is_on()
                     || rows.snapshot().acl_status().settings.default == Access::Write;
                 let allowed = rows
-                    .allows_connection(source, destination, default)
+                    .allows_connection(
+                        source,
+                        destination,
+                        cx.context.acl.allows_connections.unwrap_or(default),
+                    )
                     .ok_or(Error::PermissionDenied)?;
                 Json::of(&object! { "Allowed": allowed })
             }

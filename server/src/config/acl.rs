@@ -38,6 +38,11 @@ impl Checker<'_> {
             is_explicit: is_on || settings.flag("acl.enabled").is_some(),
             mode: if is_on { mode } else { Mode::Off },
             default,
+            allows_connections: self.choice(
+                &["default_intention_policy"],
+                "default intention policy",
+                &[("", None), ("allow", Some(true)), ("deny", Some(false))],
+            ),
             tokens: tokens.collect(),
             set_tokens: data_dir
                 .filter(|_| persists_tokens)

@@ -182,7 +182,6 @@ const REASONS: &[(&str, &str)] = &[
     ("acl.enable_token_replication enable_acl_replication", "tokens are always replicated"),
     ("acl_enforce_version_8", "all kinds of rules are always enforced"),
     ("audit.rpc_enabled", "the audit log records the requests of clients"),
-    ("default_intention_policy", "the default of intentions follows acl.default_policy"),
     ("server_name", "the names in certificates follow from datacenter and domain"),
     ("tls.internal_rpc.tls_", "agents always use TLS 1.3 with each other"),
     ("tls.https.verify_outgoing", "the HTTPS listener opens no connections"),

@@ -336,7 +336,7 @@ pub(crate) const KEYS: &[Key] = &[
     reloaded("acl_token", Text),
     reloaded("acl_ttl", Duration),
     unneeded("enable_acl_replication", Bool),
-    ignored("default_intention_policy", Text),
+    reloaded("default_intention_policy", Text),
     honoured("audit.enabled", Bool),
     honoured("audit.sink", Blocks),
     unneeded("audit.rpc_enabled", Bool),

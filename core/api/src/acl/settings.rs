@@ -19,6 +19,8 @@ pub struct Settings {
     pub is_explicit: bool,
     /// The access where there is no rule. The leader's setting applies to the whole datacenter.
     pub default: Access,
+    /// Whether a connection without an intention is allowed. `None`: `default` decides.
+    pub allows_connections: Option<bool>,
     /// What applies while tokens cannot be confirmed.
     pub down_policy: DownPolicy,
     /// With [`DownPolicy::Deny`]: how old the copy of the primary datacenter's tokens may be.
@@ -118,6 +120,7 @@ impl Default for Settings {
             mode: Mode::Off,
             is_explicit: false,
             default: Access::Write,
+            allows_connections: None,
             down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
             key_list_policy: false,

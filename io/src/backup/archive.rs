@@ -67,7 +67,7 @@ pub enum ArchiveError {
     Content(&'static str),
     /// The original took the backup.
     #[error(
-        "this is a backup of Consul, whose state has another format: move keys with `consul kv export` and `tribune kv import`"
+        "this is a backup of Consul, whose state has another format: read it with `tribune import -snapshot`"
     )]
     Foreign,
     /// The archive is intact, but the state in it is not.

@@ -33,7 +33,8 @@ impl Checker<'_> {
         let data_dir = settings.some_text("data_dir").map(Path::new);
         let tokens = AgentToken::ALL
             .into_iter()
-            .filter_map(|(purpose, names)| Some((purpose, self.token(names)?)));
+            .filter_map(|(purpose, names)| Some((purpose, self.token(names)?)))
+            .collect();
         let mut acl = Settings {
             is_explicit: is_on || settings.flag("acl.enabled").is_some(),
             mode: if is_on { mode } else { Mode::Off },
@@ -43,7 +44,7 @@ impl Checker<'_> {
                 "default intention policy",
                 &[("", None), ("allow", Some(true)), ("deny", Some(false))],
             ),
-            tokens: tokens.collect(),
+            tokens,
             set_tokens: data_dir
                 .filter(|_| persists_tokens)
                 .map(|it| self.saved_tokens(it))

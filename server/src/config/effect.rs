@@ -175,10 +175,7 @@ const REASONS: &[(&str, &str)] = &[
     ),
     ("limits.rpc_client_timeout", "each call has a deadline that follows from its request"),
     ("cache.", "the cache has no rate limit of its own"),
-    (
-        "acl.policy_ttl acl.role_ttl",
-        "policies and roles are cached with their token, for acl.token_ttl",
-    ),
+    ("acl.policy_ttl acl.role_ttl", "changes of policies and roles take effect at once"),
     ("acl.enable_token_replication enable_acl_replication", "tokens are always replicated"),
     ("acl_enforce_version_8", "all kinds of rules are always enforced"),
     ("audit.rpc_enabled", "the audit log records the requests of clients"),

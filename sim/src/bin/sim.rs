@@ -298,7 +298,7 @@ fn access(&AccessArguments { seed, seeds, first, threads }: &AccessArguments) ->
     let summary = match seed {
         Some(seed) => world::access::run(seed, true),
         None => world::access::swarm(first..first.saturating_add(seeds), threads, |it| {
-            bar.set_position(it)
+            bar.set_position(it);
         }),
     };
     bar.finish_and_clear();

@@ -38,9 +38,9 @@ impl World {
         }
         self.step(n, |world| {
             if is_message {
-                world.forge_heartbeat(n, &peer)
+                world.forge_heartbeat(n, &peer);
             } else {
-                world.make_call(n, peer, attack)
+                world.make_call(n, peer, attack);
             }
         });
     }

@@ -90,11 +90,11 @@ impl World {
         let (sender, from) = (Sender::Agent(id, wait), Some(&forward.recipient));
         match &forward.request {
             rpc::Request::Http(it) if self.access.is_none() => {
-                self.serve_http(n, sender, &it.as_request(), from)
+                self.serve_http(n, sender, &it.as_request(), from);
             }
             rpc::Request::Dns(it) => self.serve_dns(n, sender, it),
             request @ (rpc::Request::Http(_) | rpc::Request::Query(_) | rpc::Request::Report) => {
-                self.serve_with_token(n, sender, request.clone(), from.cloned())
+                self.serve_with_token(n, sender, request.clone(), from.cloned());
             }
         }
     }
@@ -267,7 +267,7 @@ impl World {
             }
             Sender::Agent(call, _) => self.respond_to_call(n, call, rpc::Reply::to_forward(result)),
             Sender::Access(serial) => {
-                self.on_access_response(serial, &result.unwrap_or_else(Response::from))
+                self.on_access_response(serial, &result.unwrap_or_else(Response::from));
             }
             Sender::Reload => {}
             Sender::Join => unreachable!("a join has no response"),

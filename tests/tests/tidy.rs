@@ -115,6 +115,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "hyper",
             "hyper-util",
             "indicatif",
+            "mimalloc",
             "regex",
             "rmpv",
             "rustix",

@@ -69,6 +69,12 @@ pub trait Udp: Send + Sync + 'static {
     /// [`io::ErrorKind::WouldBlock`].
     fn try_send(&self, packet: &[u8], to: SocketAddr) -> io::Result<()>;
 
+    /// Sends one or more of the first `packets` like [`try_send`](Self::try_send), and returns their number. An
+    /// error is that of the first packet. `packets` must not be empty.
+    fn try_send_many(&self, packets: &[(Vec<u8>, SocketAddr)]) -> io::Result<usize> {
+        self.try_send(&packets[0].0, packets[0].1).map(|()| 1)
+    }
+
     /// Returns the local address of this socket.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
@@ -138,6 +144,19 @@ impl Udp for UdpSocket {
 
     fn try_send(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
         self.try_send_to(packet, to).map(drop)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn try_send_many(&self, packets: &[(Vec<u8>, SocketAddr)]) -> io::Result<usize> {
+        use rustix::net::{MMsgHdr, SendFlags, sendmmsg};
+
+        let parts = packets
+            .iter()
+            .map(|(bytes, to)| ((*to).into(), [io::IoSlice::new(bytes)], Default::default()));
+        let mut parts: Vec<_> = parts.collect();
+        let messages =
+            parts.iter_mut().map(|(to, bytes, control)| MMsgHdr::new_with_addr(to, bytes, control));
+        Ok(sendmmsg(self, &mut messages.collect::<Vec<_>>(), SendFlags::empty())?)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -215,7 +215,7 @@ impl<'a> Writer<'a> {
         if NAME_LEN_MAX < name.len() {
             return Err(EncodeError);
         }
-        let mut rest = name;
+        let mut rest = name.as_bytes();
         for hash in suffixes(name).iter() {
             let position = &mut self.names.positions[hash.slot()];
             let known = usize::from(*position);
@@ -228,13 +228,13 @@ impl<'a> Writer<'a> {
             } else if here < usize::from(POINTER_MAX) {
                 *position = here as u16;
             }
-            let (label, after) = rest.split_once('.').unwrap_or((rest, ""));
+            let label = rest.split(|it| *it == b'.').next().unwrap_or_default();
             if label.is_empty() || LABEL_LEN_MAX < label.len() {
                 return Err(EncodeError);
             }
             self.buf.push(label.len() as u8);
-            self.buf.extend_from_slice(label.as_bytes());
-            rest = after;
+            self.buf.extend_from_slice(label);
+            rest = rest.get(label.len() + 1..).unwrap_or_default();
         }
         self.buf.push(0);
         Ok(())
@@ -266,12 +266,12 @@ impl Default for Names {
 }
 
 /// Returns whether the name at position `at` of `message` is `name`. Follows pointers.
-fn is_at(message: &[u8], mut at: usize, name: &str) -> bool {
-    for label in name.split('.') {
+fn is_at(message: &[u8], mut at: usize, name: &[u8]) -> bool {
+    for label in name.split(|it| *it == b'.') {
         let Some(start) = follow(message, at) else { return false };
         let end = start + 1 + label.len();
         let same = usize::from(message[start]) == label.len()
-            && message.get(start + 1..end) == Some(label.as_bytes());
+            && message.get(start + 1..end) == Some(label);
         if !same {
             return false;
         }

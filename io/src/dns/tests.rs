@@ -443,6 +443,24 @@ async fn questions_are_answered_over_udp() {
 }
 
 #[tokio::test]
+async fn every_question_of_a_burst_is_answered() {
+    let server = start().await;
+    // The server does not run while this socket sends.
+    let client = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut request = question("web.service.consul.", RecordType::A);
+    for id in 0..100 {
+        request.metadata.id = id;
+        client.send_to(&request.to_vec().unwrap(), server.local_addr()).unwrap();
+    }
+    client.set_nonblocking(true).unwrap();
+    let (client, mut buf) = (tokio::net::UdpSocket::from_std(client).unwrap(), [0; 1_024]);
+    for id in 0..100 {
+        let len = client.recv(&mut buf).await.unwrap();
+        assert_eq!(Message::from_vec(&buf[..len]).unwrap().metadata.id, id);
+    }
+}
+
+#[tokio::test]
 async fn questions_over_tcp_are_answered_in_order() {
     let server = start().await;
     let mut client = tokio::net::TcpStream::connect(server.local_addr()).await.unwrap();

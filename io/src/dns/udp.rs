@@ -20,46 +20,36 @@ use crate::net::Udp;
 pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder<S>) {
     let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
     let mut packet = vec![0; PACKET_LEN_MAX];
-    let mut response = Vec::new();
+    let mut responses = vec![(Vec::new(), SocketAddr::from(([0; 4], 0))); BATCH_MAX];
     loop {
-        let mut received = socket.recv(&mut packet).await;
-        let (start, mut count) = (responder.source().agent().map(AgentHandle::now), 0);
-        // Packets often arrive in bursts, so try to receive another one before waiting.
+        let mut first = Some(receive(&*socket, &mut packet).await);
+        let (start, mut count, mut ready) =
+            (responder.source().agent().map(AgentHandle::now), 0, 0);
+        // Packets often arrive in bursts, whose responses need only one system call.
         for _ in 0..BATCH_MAX {
-            match received {
-                Ok((len, from)) => {
-                    count += 1;
-                    response.clear();
-                    let (packet, caller) = (&packet[..len], caller_at(from));
-                    let answered =
-                        responder.respond(packet, Transport::Udp, &caller, None, &mut response);
-                    match responder.elsewhere() {
-                        _ if !answered => {}
-                        Some(elsewhere) => {
-                            let question = ReceivedQuestion::new(packet, Transport::Udp, from);
-                            let fallback = Bytes::copy_from_slice(&response);
-                            let (source, socket) = (responder.source(), Arc::clone(&socket));
-                            spawn_answer(
-                                &mut tasks,
-                                source,
-                                socket,
-                                (question, elsewhere, fallback),
-                            );
-                        }
-                        None => send(&*socket, &response, from).await,
-                    }
+            let Some((len, from)) = first.take().or_else(|| socket.try_recv(&mut packet).ok())
+            else {
+                break;
+            };
+            count += 1;
+            let (packet, (response, to)) = (&packet[..len], &mut responses[ready]);
+            response.clear();
+            let answered =
+                responder.respond(packet, Transport::Udp, &caller_at(from), None, response);
+            match responder.elsewhere() {
+                _ if !answered => {}
+                Some(elsewhere) => {
+                    let question = ReceivedQuestion::new(packet, Transport::Udp, from);
+                    let fallback = Bytes::copy_from_slice(response);
+                    let (source, socket) = (responder.source(), Arc::clone(&socket));
+                    spawn_answer(&mut tasks, source, socket, (question, elsewhere, fallback));
                 }
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
-                Err(error) => {
-                    debug!(%error, "cannot receive a DNS question");
-                    tokio::time::sleep(ERROR_PAUSE).await;
-                    break;
-                }
+                None => (*to, ready) = (from, ready + 1),
             }
-            received = socket.try_recv(&mut packet);
         }
+        send_all(&*socket, &responses[..ready]).await;
         // Read the clock once for each batch, and record the average time of its questions.
-        if let (Some(agent), Some(start), 1..) = (responder.source().agent(), start, count) {
+        if let (Some(agent), Some(start)) = (responder.source().agent(), start) {
             let average = agent.now().since(start) / count;
             agent.meter().time_all(Timer::DnsQuery, average, count.into());
         }
@@ -92,27 +82,47 @@ pub(super) async fn serve_forwarding<U: Udp, S: Source>(socket: U, source: Arc<S
     let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
     let mut packet = vec![0; PACKET_LEN_MAX];
     loop {
+        let (len, from) = receive(&*socket, &mut packet).await;
         while tasks.try_join_next().is_some() {}
-        match socket.recv(&mut packet).await {
-            Ok(_) if FORWARDS_MAX <= tasks.len() => {}
-            Ok((len, from)) => {
-                let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, from);
-                let (socket, source) = (Arc::clone(&socket), Arc::clone(&source));
-                tasks.spawn(async move {
-                    let start = source.agent().map(AgentHandle::now);
-                    let response = forward(&source, &question).await;
-                    if let (Some(agent), Some(start)) = (source.agent(), start) {
-                        agent.meter().time(Timer::DnsQuery, agent.now().since(start));
-                    }
-                    if !response.is_empty() {
-                        send(&*socket, &response, from).await;
-                    }
-                });
+        if FORWARDS_MAX <= tasks.len() {
+            continue;
+        }
+        let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, from);
+        let (socket, source) = (Arc::clone(&socket), Arc::clone(&source));
+        tasks.spawn(async move {
+            let start = source.agent().map(AgentHandle::now);
+            let response = forward(&source, &question).await;
+            if let (Some(agent), Some(start)) = (source.agent(), start) {
+                agent.meter().time(Timer::DnsQuery, agent.now().since(start));
             }
-            Err(error) => {
-                debug!(%error, "cannot receive a DNS question");
-                tokio::time::sleep(ERROR_PAUSE).await;
+            if !response.is_empty() {
+                send(&*socket, &response, from).await;
             }
+        });
+    }
+}
+
+/// Waits for a packet, and returns its length and its sender.
+async fn receive<U: Udp>(socket: &U, packet: &mut [u8]) -> (usize, SocketAddr) {
+    loop {
+        match socket.recv(packet).await {
+            Ok(received) => return received,
+            Err(error) => debug!(%error, "cannot receive a DNS question"),
+        }
+        tokio::time::sleep(ERROR_PAUSE).await;
+    }
+}
+
+/// Sends responses together. One that cannot be sent at once is sent alone.
+async fn send_all<U: Udp>(socket: &U, mut responses: &[(Vec<u8>, SocketAddr)]) {
+    while let [(response, to), rest @ ..] = responses {
+        if !rest.is_empty()
+            && let Ok(count @ 1..) = socket.try_send_many(responses)
+        {
+            responses = &responses[count..];
+        } else {
+            send(socket, response, *to).await;
+            responses = rest;
         }
     }
 }

@@ -80,7 +80,7 @@ pub use message::ServerMessage;
 pub use output::Output;
 pub use pending::RequestId;
 pub use pool_kind::PoolKind;
-pub use render::{Answer, Answers, Question, RenderJob, Rendered, Uncached, digest};
+pub use render::{Answer, Answers, Pieces, Question, RenderJob, Rendered, Uncached, digest};
 pub use reply::{Reply, Restart};
 pub use request::{Arrival, Attempt, Step};
 pub use server::bootstrap;

@@ -2,16 +2,19 @@
 //!
 //! The task of a connection and the task that renders one answer for many clients use the same functions.
 
-use bytes::{Bytes, BytesMut};
+mod pieces;
+
+use bytes::BytesMut;
 use tribune_acl::{Caller, Visibility};
 use tribune_api::error::Error;
-use tribune_api::http::{Content, FILTERED, Response};
-use tribune_api::kv::Pieces;
+use tribune_api::http::{FILTERED, Response};
+use tribune_api::page;
 use tribune_api::plan::{Consistency, Evaluation, Query};
 use tribune_base::hash::{FNV1A_START, fnv1a_from};
 use tribune_base::id::Index;
 use tribune_base::time::Instant;
 
+pub use self::pieces::Pieces;
 use crate::pending::RequestId;
 use crate::view::View;
 
@@ -21,7 +24,7 @@ pub struct Answer {
     /// The response.
     pub response: Response,
     /// The body, if it is too long to be rendered in one step. The body of `response` is then empty.
-    pub pieces: Option<Box<Pieces>>,
+    pub pieces: Option<Pieces>,
 }
 
 /// A query to evaluate once for all clients that wait for the same answer.
@@ -67,8 +70,7 @@ pub trait Answers {
 
     /// Returns a hash of the answer.
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
-        let evaluation = self.evaluate(view, question);
-        digest(evaluation.status, &evaluation.body)
+        digest(&self.evaluate(view, question))
     }
 }
 
@@ -86,44 +88,38 @@ impl RenderJob {
             return Rendered::Unchanged(Index(0));
         }
         let question = (&self.query, &self.visibility, self.pretty);
-        let answer = answer(view, now, answers, question, self.consistency);
-        let Response { status, body, meta, .. } = &answer.response;
-        let is_known = self.seen.is_some_and(|it| it == digest(*status, body));
-        match meta {
-            Some(meta) if is_known && answer.pieces.is_none() => Rendered::Unchanged(meta.index),
-            _ => Rendered::Answer(answer),
+        let evaluation = answers.evaluate(view, question);
+        // The hash of a long list covers only its first piece.
+        let is_whole = evaluation.rest.is_none() || matches!(self.query, Query::Page(_));
+        if is_whole && self.seen.is_some_and(|it| it == digest(&evaluation)) {
+            return Rendered::Unchanged(evaluation.index.max(Index(1)));
         }
+        Rendered::Answer(answer(view, now, evaluation, question, self.consistency))
     }
 }
 
-/// Renders the answer to a query. If it is too long to be rendered in one step, the body comes in pieces.
+/// Makes the answer from the evaluation of a question. The body of a long list comes in pieces.
 pub(crate) fn answer(
     view: &View,
     now: Instant,
-    answers: &impl Answers,
+    evaluation: Evaluation,
     question: Question<'_>,
     consistency: Consistency,
 ) -> Answer {
-    let (query, visibility, pretty) = question;
-    let pieces = if let Query::Kv(keys) = query {
-        keys.pieces(&view.snapshot, visibility, pretty).map(Box::new)
-    } else {
-        None
-    };
-    let evaluation = if pieces.is_some() {
-        let index = query.index(&view.snapshot);
-        let (content, body) = (Content::Json, Bytes::new());
-        Evaluation { index, status: 200, content, body, next: None, header: None, hidden: None }
-    } else {
-        answers.evaluate(view, question)
-    };
+    let (query, ..) = question;
     let mut meta = view.meta(now, evaluation.index, consistency);
     if !query.is_discovery() {
         meta.effective = None;
     }
-    let Evaluation { status, content, body, next, header, hidden, .. } = evaluation;
+    let Evaluation { status, content, mut body, next, rest, header, hidden, .. } = evaluation;
     let headers = header.into_iter().chain(hidden.map(|_| &(FILTERED, "true")));
-    let headers = headers.map(|(name, value)| (*name, (*value).to_owned())).collect();
+    let mut headers: Vec<_> = headers.map(|(name, value)| (*name, (*value).to_owned())).collect();
+    let mut pieces = None;
+    match rest {
+        Some(rest) if matches!(query, Query::Page(_)) => headers.push(page::header(&rest)),
+        Some(rest) => pieces = Some(Pieces::new(view, question, std::mem::take(&mut body), rest)),
+        None => {}
+    }
     let response =
         Response { content, meta: Some(meta), headers, body, next, ..Response::empty(status) };
     Answer { response, pieces }
@@ -131,8 +127,8 @@ pub(crate) fn answer(
 
 /// Returns the FNV-1a hash of an answer. A collision delays one wake-up until the next change, so a
 /// cryptographic hash is not needed.
-pub fn digest(status: u16, body: &[u8]) -> u64 {
-    fnv1a_from(FNV1A_START ^ u64::from(status), body)
+pub fn digest(Evaluation { status, body, rest, .. }: &Evaluation) -> u64 {
+    fnv1a_from(FNV1A_START ^ u64::from(*status) ^ u64::from(rest.is_some()) << 16, body)
 }
 
 impl From<Response> for Answer {

@@ -197,7 +197,8 @@ pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -
     }
     let question = (&read.query, &read.visibility, read.pretty);
     if !read.waits(&view.snapshot) {
-        return Step::Done(render::answer(view, now, answers, question, read.consistency));
+        let evaluation = answers.evaluate(view, question);
+        return Step::Done(render::answer(view, now, evaluation, question, read.consistency));
     }
     // The client has this server's answer only if both have the same index. Otherwise the client may have
     // asked a server that was ahead, and the answer of this server may be a change for the client.

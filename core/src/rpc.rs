@@ -460,7 +460,7 @@ impl Reply {
     pub fn to_forward(result: Result<Response, Error>) -> Result<Self, RpcError> {
         let response = match result {
             Ok(response) if RESPONSE_LEN_MAX < response.body.len() => {
-                Error::AnswerTooLong { len: response.body.len(), max: RESPONSE_LEN_MAX }.into()
+                Error::AnswerTooLong { max: RESPONSE_LEN_MAX }.into()
             }
             Ok(response) => response,
             Err(Error::NoClusterLeader) => return Err(RpcError::NoLeader),
@@ -526,4 +526,4 @@ impl From<RpcError> for Error {
 }
 
 /// The longest body of a response to another agent. With its headers, it fits into a frame of `io::rpc`.
-const RESPONSE_LEN_MAX: usize = 127 << 20;
+pub const RESPONSE_LEN_MAX: usize = 127 << 20;

@@ -1,8 +1,7 @@
-//! A cache of rendered answers. A change of the state empties it.
+//! A cache of rendered answers.
 //!
-//! An answer is a function of the query, the state and the coordinates. The cache is emptied when
-//! one of the latter two changes, so it never returns an outdated answer. Catalogs are read often
-//! and change rarely, so most lists are rendered only once.
+//! An answer is a function of the query, the state and the coordinates. Lists of the catalog are read often and
+//! change rarely, so they are kept until their own index changes. Any change of the state removes the other answers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,12 +16,14 @@ use tribune_core::{Answers, Question, Uncached, View, digest};
 /// The rendered answers of one server.
 #[derive(Debug, Default)]
 pub struct AnswerCache {
-    cached: Mutex<Cached>,
+    /// The answers that depend only on their topic.
+    by_topic: Mutex<Cached>,
+    others: Mutex<Cached>,
 }
 
 #[derive(Debug, Default)]
 struct Cached {
-    /// The index of the state that the answers were rendered from.
+    /// The index of the newest state that an answer was rendered from.
     index: Index,
     /// The coordinates that the answers were rendered with. This reference keeps their memory from
     /// being reused, so comparing the pointers is sufficient.
@@ -36,6 +37,8 @@ struct Cached {
 #[derive(Debug)]
 struct Answer {
     evaluation: Evaluation,
+    /// The index of a state for which the answer is right.
+    valid_at: Index,
     /// The hash of the answer, after it was first requested.
     digest: Option<u64>,
 }
@@ -46,23 +49,22 @@ impl Answers for AnswerCache {
         if !query.is_cacheable() {
             return Uncached.evaluate(view, question);
         }
-        if let Some(found) = self.lock().find(view, question) {
+        if let Some(found) = self.lock(question.0).find(view, question) {
             return found.evaluation.clone();
         }
         let evaluation = Uncached.evaluate(view, question);
-        self.lock().insert(view, question, &evaluation);
+        self.lock(question.0).insert(view, question, &evaluation);
         evaluation
     }
 
     /// The hash is cached too, because thousands of clients may wait for a change of the same answer, and
     /// each of them needs it.
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
-        if let Some(digest) = self.lock().find(view, question).and_then(|it| it.digest) {
+        if let Some(digest) = self.lock(question.0).find(view, question).and_then(|it| it.digest) {
             return digest;
         }
-        let evaluation = self.evaluate(view, question);
-        let digest = digest(evaluation.status, &evaluation.body);
-        if let Some(found) = self.lock().find(view, question) {
+        let digest = digest(&self.evaluate(view, question));
+        if let Some(found) = self.lock(question.0).find(view, question) {
             found.digest = Some(digest);
         }
         digest
@@ -70,9 +72,10 @@ impl Answers for AnswerCache {
 }
 
 impl AnswerCache {
-    fn lock(&self) -> MutexGuard<'_, Cached> {
+    fn lock(&self, query: &Query) -> MutexGuard<'_, Cached> {
+        let cached = if query.depends_only_on_topic() { &self.by_topic } else { &self.others };
         // No code that could panic runs under the lock.
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -82,13 +85,14 @@ impl Cached {
         view: &View,
         (query, visibility, pretty): Question<'_>,
     ) -> Option<&mut Answer> {
-        if !self.matches(view) {
+        if !self.matches(view, query) {
             return None;
         }
         if bug!(A01) {
             return self.answers.values_mut().find_map(|it| it[usize::from(pretty)].get_mut(query));
         }
-        self.answers.get_mut(visibility)?[usize::from(pretty)].get_mut(query)
+        let answer = self.answers.get_mut(visibility)?[usize::from(pretty)].get_mut(query)?;
+        answer.confirm(view, query).then_some(answer)
     }
 
     fn insert(&mut self, view: &View, question: Question<'_>, evaluation: &Evaluation) {
@@ -98,28 +102,39 @@ impl Cached {
         if view.snapshot.index() < self.index || LEN_MAX < len {
             return;
         }
-        if !self.matches(view) || LEN_MAX < self.len + len {
-            *self = Self {
-                index: view.snapshot.index(),
-                coordinates: Arc::clone(&view.coordinates),
-                ..Self::default()
-            };
+        if !self.matches(view, query) || LEN_MAX < self.len + len {
+            *self = Self { coordinates: Arc::clone(&view.coordinates), ..Self::default() };
         }
-        let answer = Answer { evaluation: evaluation.clone(), digest: None };
+        self.index = view.snapshot.index();
+        let answer = Answer { evaluation: evaluation.clone(), valid_at: self.index, digest: None };
         let answers = self.answers.entry(visibility.clone()).or_default();
-        if answers[usize::from(pretty)].insert(query.clone(), answer).is_none() {
-            self.len += len;
-        }
+        let old = answers[usize::from(pretty)].insert(query.clone(), answer);
+        self.len += len;
+        self.len -= old.map_or(0, |it| it.evaluation.body.len() + OVERHEAD_LEN);
     }
 
-    /// Whether the answers were rendered from this view.
-    fn matches(&self, view: &View) -> bool {
-        let same = self.index == view.snapshot.index() || bug!(K16);
-        same && Arc::ptr_eq(&self.coordinates, &view.coordinates)
+    /// Whether answers of the same kind as `query` can still be right for this view.
+    fn matches(&self, view: &View, query: &Query) -> bool {
+        let may_be_valid = self.index == view.snapshot.index() || query.depends_only_on_topic();
+        may_be_valid && Arc::ptr_eq(&self.coordinates, &view.coordinates)
     }
 }
 
-/// The maximum size of the cache in bytes. An answer that would exceed it empties the cache first.
+impl Answer {
+    /// Whether the answer is right for this view.
+    fn confirm(&mut self, View { snapshot, .. }: &View, query: &Query) -> bool {
+        // The empty state also reports the index one.
+        let is_same = |index| Index(1) < index && index == query.index(snapshot);
+        let is_valid =
+            self.valid_at == snapshot.index() || is_same(self.evaluation.index) || bug!(K16);
+        if is_valid {
+            self.valid_at = snapshot.index();
+        }
+        is_valid
+    }
+}
+
+/// The maximum size of each half of the cache in bytes. An answer that would exceed it empties that half first.
 const LEN_MAX: usize = 4 << 20;
 
 /// The approximate size of an entry without the body, in bytes.
@@ -162,7 +177,7 @@ mod tests {
             for _ in 0..2 {
                 let want = ask(&cache, &view, "a/");
                 let got = cache.digest(&view, all(&query));
-                assert_eq!(got, digest(want.status, &want.body), "{key}");
+                assert_eq!(got, digest(&want), "{key}");
             }
         }
     }
@@ -198,6 +213,22 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_the_catalog_is_kept_until_its_own_rows_change() {
+        let (cache, mut store) = (AnswerCache::default(), Store::default());
+        let query = tribune_api::catalog::Query::Nodes(Default::default()).into();
+        let mut earlier = set(&mut store, "a");
+        for node in ["n1", "n2"] {
+            let node = tribune_state::Registration { node: node.into(), ..Default::default() };
+            store.apply(store.index().next(), &Command::from(node).into());
+            let views = [set(&mut store, "b"), set(&mut store, "c"), earlier];
+            let answers = views.each_ref().map(|it| cache.evaluate(it, all(&query)));
+            assert_eq!(answers, views.each_ref().map(|it| Uncached.evaluate(it, all(&query))));
+            assert_eq!(answers[0].body.as_ptr(), answers[1].body.as_ptr());
+            [earlier, ..] = views;
+        }
+    }
+
+    #[test]
     fn new_coordinates_empty_the_cache() {
         let (cache, mut store) = (AnswerCache::default(), Store::default());
         let view = set(&mut store, "a/1");
@@ -215,9 +246,9 @@ mod tests {
         for n in 0..100 {
             let query = names("", separator(n));
             cache.evaluate(&view, all(&query));
-            assert!(cache.lock().len <= LEN_MAX);
+            assert!(cache.lock(&query).len <= LEN_MAX);
         }
-        assert!(!cache.lock().answers.is_empty(), "the cache is empty");
+        assert!(!cache.others.lock().unwrap().answers.is_empty(), "the cache is empty");
     }
 
     /// The coordinates of all views, except where a test replaces them.

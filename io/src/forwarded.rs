@@ -15,7 +15,9 @@ use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Forward, IncomingId, Recipient, Reply, Request, RpcError};
+use tribune_core::rpc::{
+    CallId, Forward, IncomingId, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
+};
 use tribune_core::{Answer, Attempt, Call, Step};
 
 use crate::backup::download;
@@ -185,12 +187,16 @@ async fn execute(
     }
 }
 
-/// Renders the whole body of an answer, and yields to other tasks after each piece.
+/// Renders the whole body of an answer, and yields to other tasks after each piece. Stops once the body is
+/// too long to be forwarded.
 async fn render_all(answer: Answer) -> Response {
     let Answer { mut response, pieces: Some(pieces) } = answer else { return answer.response };
     let mut body = BytesMut::new();
-    for piece in *pieces {
+    for piece in pieces {
         body.extend_from_slice(&piece);
+        if RESPONSE_LEN_MAX < body.len() {
+            break;
+        }
         tokio::task::yield_now().await;
     }
     response.body = body.freeze();

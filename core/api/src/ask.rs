@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
 use tribune_base::duration;
@@ -140,6 +141,15 @@ impl Ask<'_> {
         self.params.iter().filter(move |it| it.0 == name).map(|it| &*it.1)
     }
 
+    /// The first value of a parameter that need not be text. Empty if there is none.
+    pub(crate) fn bytes(&self, name: &str) -> Bytes {
+        if !self.has(name) {
+            return Bytes::new();
+        }
+        let value = pairs(self.request.query).find(|it| decode(it.0) == name).unwrap_or_default().1;
+        percent_decode_str(&value.replace('+', " ")).collect()
+    }
+
     /// The parameter as a number.
     pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Error> {
         self.param(name).map(parse_u64).transpose()
@@ -263,13 +273,13 @@ impl Ask<'_> {
 
 /// Decodes the parameters. Invalid escapes stand for themselves.
 pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
+    pairs(query).map(|(name, value)| (decode(name), decode(value))).collect()
+}
+
+fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     // Old scripts separate parameters by semicolons, as HTML 4 recommends in appendix B.2.2.
     let pairs = query.split(['&', ';']).filter(|it| !it.is_empty());
-    let decoded = pairs.map(|pair| {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (decode(name), decode(value))
-    });
-    decoded.collect()
+    pairs.map(|it| it.split_once('=').unwrap_or((it, "")))
 }
 
 /// Decodes a name or a value of a parameter: `%xx`, and `+` for a space.

@@ -23,10 +23,10 @@ use crate::filter::Rows;
 use crate::http::Method::{Get, Put};
 use crate::json::{Json, Map, Or, Raw, Render, object};
 use crate::plan::{Plan, StatusCall, WriteAnswer};
-use crate::wan::{self, Translate};
+use crate::wan::{self, Translate, Translated};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    (Get, "/v1/catalog/nodes", |ask| ask.read(Query::Nodes(ask.selection(Rows::Nodes)?))),
+    (Get, "/v1/catalog/nodes", |ask| ask.list(Query::Nodes(ask.selection(Rows::Nodes)?))),
     (Get, "/v1/catalog/services", |ask| ask.read(Query::Services(ask.selection(Rows::Instances)?))),
     (Get, "/v1/catalog/service/", |ask| service(ask, Route::Direct)),
     (Get, "/v1/catalog/connect/", |ask| service(ask, Route::Connect)),
@@ -105,14 +105,24 @@ impl Evaluate for Query {
         caller.visibility_of(&[Resource::Node, Resource::Service])
     }
 
+    fn selection(&self) -> Option<&Selection> {
+        match self {
+            Self::Nodes(selection)
+            | Self::Services(selection)
+            | Self::Service { selection, .. }
+            | Self::Node { selection, .. }
+            | Self::NodeServices { selection, .. } => Some(selection),
+            Self::Gateway(_) => None,
+        }
+    }
+
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let json = match self {
             Self::Nodes(selection) => {
-                let (_, nodes) = cx.snapshot.nodes();
+                let nodes = cx.snapshot.nodes_from(cx.page.position().0);
                 let nodes = nodes.filter(|it| selection.has_node(it) && selection.accepts(*it));
-                let mut nodes: Vec<_> = nodes.collect();
-                selection.sort(&mut nodes, cx, |it| &it.name);
-                wan::render(&nodes, selection.wan_addresses)
+                let rows = nodes.map(|row| Translated { row, wan: selection.wan_addresses });
+                return Ok(selection.render(rows, cx, |it| [&it.row.name, "", ""]));
             }
             Self::Services(selection) if *selection == Selection::default() => {
                 Json::of(&cx.snapshot.services().1)
@@ -120,19 +130,7 @@ impl Evaluate for Query {
             Self::Services(selection) => Json::of(&services(selection, cx.snapshot)),
             Self::Gateway(name) => Json::of(&gateway::services(name, cx.snapshot)),
             Self::Service { service, tags, selection } => {
-                let mut instances = if selection.route == Route::Direct {
-                    cx.snapshot.service(service).1
-                } else {
-                    let found = cx.snapshot.routed(service, selection.route).into_iter();
-                    found.map(|it| Instance { node: it.node, service: it.service }).collect()
-                };
-                instances.retain(|it| {
-                    has_tags(it.service, tags)
-                        && selection.has_node(it.node)
-                        && selection.accepts(it)
-                });
-                selection.sort(&mut instances, cx, |it| &it.node.name);
-                wan::render(&instances, selection.wan_addresses)
+                return Ok(instances(service, tags, selection, cx));
             }
             Self::Node { node, selection } => match node_services(node, selection, cx.snapshot) {
                 Some(found) => wan::render(&ById(found), selection.wan_addresses),
@@ -243,7 +241,7 @@ const NO_PROXY: &str = r#"{"MeshGateway":{},"Expose":{}}"#;
 fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {
     let (service, tags) = (ask.name("Missing service name")?, ask.tags());
     let selection = Selection { route, ..ask.selection(Rows::Instances)? };
-    ask.read(Query::Service { service, tags, selection })
+    ask.list(Query::Service { service, tags, selection })
 }
 
 fn register(ask: &Ask<'_>) -> Result<Plan, Error> {
@@ -266,6 +264,25 @@ fn node_topic(text: &str) -> Topic {
     let could_be_id =
         2 <= text.len() && text.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
     if could_be_id { Topic::All } else { Topic::node_services(text) }
+}
+
+fn instances(
+    service: &str,
+    tags: &[String],
+    selection: &Selection,
+    cx: &QueryContext<'_>,
+) -> Answer {
+    let all: &mut dyn Iterator<Item = _> = if selection.route == Route::Direct {
+        &mut cx.snapshot.service_from(service, cx.page.position())
+    } else {
+        let found = cx.snapshot.routed(service, selection.route).into_iter();
+        &mut found.map(|it| Instance { node: it.node, service: it.service })
+    };
+    let wanted = all.filter(|it| {
+        has_tags(it.service, tags) && selection.has_node(it.node) && selection.accepts(it)
+    });
+    let rows = wanted.map(|row| Translated { row, wan: selection.wan_addresses });
+    selection.render(rows, cx, |it| [&it.row.node.name, &it.row.service.id, ""])
 }
 
 /// The names and tags of the instances that the client wants.

@@ -42,7 +42,7 @@ use crate::http::Method::Get;
 use crate::json::{Json, Render, Text, object};
 use crate::kv::{Row, needs_list};
 use crate::plan::{Consistency, Context, Plan, Read};
-use crate::wan::Translate;
+use crate::wan::{Translate, Translated};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Get, "/v1/changes/", changes)];
 
@@ -296,18 +296,6 @@ const fn operation(old: bool, new: bool) -> &'static str {
         (false, _) => "create",
         (true, true) => "update",
         (true, false) => "delete",
-    }
-}
-
-/// A row for clients of this datacenter or, if `wan`, of another one.
-struct Translated<'a, T> {
-    row: &'a T,
-    wan: bool,
-}
-
-impl<T: Translate> Render for Translated<'_, T> {
-    fn render(&self, json: &mut Json) {
-        if self.wan { self.row.render_wan(json) } else { self.row.render(json) }
     }
 }
 

@@ -35,12 +35,15 @@ macro_rules! modules {
                 #[doc = concat!("`/v1/", stringify!($module), "`.")]
                 $query(crate::$module::Query),
             )?)*
+            /// A page of a list.
+            Page(crate::page::Query),
         }
 
         impl Query {
             pub(crate) fn module(&self) -> &dyn Evaluate {
                 match self {
                     $($(Self::$query(it) => it,)?)*
+                    Self::Page(it) => it,
                 }
             }
         }

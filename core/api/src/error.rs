@@ -199,12 +199,10 @@ pub enum Error {
 
     /// Agents do not pass on answers of this length. Nothing changed. A retry fails too.
     #[error(
-        "the answer has {len} bytes, and agents pass on at most {max}: ask for less at once, or ask a \
+        "agents pass on answers of at most {max} bytes: read the list in pages with ?limit=, or ask a \
          server of that datacenter directly"
     )]
     AnswerTooLong {
-        /// The length of the answer.
-        len: usize,
         /// The limit.
         max: usize,
     },

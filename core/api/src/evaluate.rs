@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::filter::{Filter, Row};
 use crate::http::{Content, MASS_FAILURE, Response};
 use crate::json::Json;
+use crate::page::Page;
 use crate::plan::Context;
 use crate::pretty;
 
@@ -57,6 +58,11 @@ pub(crate) trait Evaluate {
         true
     }
 
+    /// Which rows of the catalog the query lists, if it does.
+    fn selection(&self) -> Option<&Selection> {
+        None
+    }
+
     /// Whether the topic can change without a change of the answer. Blocking queries then compare
     /// the answers, so that they return only if theirs has changed.
     fn may_hide_changes(&self) -> bool {
@@ -78,6 +84,18 @@ pub(crate) struct QueryContext<'a> {
     /// The coordinates of nodes, which are not part of the state.
     pub(crate) coordinates: &'a Coordinates,
     pub(crate) context: &'a Context,
+    /// The part of a list to render.
+    pub(crate) page: Page<'a>,
+}
+
+impl<'a> QueryContext<'a> {
+    pub(crate) const fn new(
+        snapshot: Reader<'a>,
+        coordinates: &'a Coordinates,
+        context: &'a Context,
+    ) -> Self {
+        Self { snapshot, coordinates, context, page: Page::FIRST }
+    }
 }
 
 /// The answer of a module to a query.
@@ -87,6 +105,7 @@ pub(crate) struct Answer {
     body: Bytes,
     index: Option<Index>,
     next: Option<String>,
+    rest: Option<Bytes>,
     header: Option<Header>,
 }
 
@@ -103,6 +122,8 @@ pub struct Evaluation {
     pub body: Bytes,
     /// The parameters for the next piece of the body, as in [`Response::next`].
     pub next: Option<String>,
+    /// If the body is only the first part of a list: the cursor after which the rest begins.
+    pub rest: Option<Bytes>,
     /// A further header of the response.
     pub header: Option<Header>,
     /// The resource of a row that was left out because the caller may not see it.
@@ -130,7 +151,7 @@ pub struct Selection {
 impl Answer {
     /// An answer that is not JSON.
     pub(crate) const fn new(content: Content, body: Bytes) -> Self {
-        Self { status: 200, content, body, index: None, next: None, header: None }
+        Self { status: 200, content, body, index: None, next: None, rest: None, header: None }
     }
 
     /// The answer if there is no such row, where the original has no error message: status 404
@@ -168,6 +189,12 @@ impl Answer {
         self
     }
 
+    /// Sets [`Evaluation::rest`].
+    pub(crate) fn continued_after(mut self, rest: Option<Bytes>) -> Self {
+        self.rest = rest;
+        self
+    }
+
     /// Continues the body with another piece, as [`Response::next`] describes.
     pub(crate) fn followed_by(mut self, next: String) -> Self {
         self.next = Some(next);
@@ -197,6 +224,13 @@ impl Query {
         self.module().is_cacheable()
     }
 
+    /// Whether the answer stays the same while its index and the coordinates do, so that a cache may keep it across
+    /// other changes of the state.
+    pub fn depends_only_on_topic(&self) -> bool {
+        // The order by distance also depends on the node that it is measured from.
+        self.module().selection().is_some_and(|it| it.near.is_none())
+    }
+
     /// Whether [`topic`](Self::topic) can change without a change of the answer.
     pub fn may_hide_changes(&self) -> bool {
         self.module().may_hide_changes()
@@ -218,13 +252,22 @@ impl Query {
     ) -> Evaluation {
         let (module, hidden) = (self.module(), Cell::new(None));
         let snapshot = snapshot.reporting(&hidden);
-        match module.evaluate(&QueryContext { snapshot, coordinates, context }) {
+        match module.evaluate(&QueryContext::new(snapshot, coordinates, context)) {
             Ok(answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
                 let (status, next, header) = (answer.status, answer.next.clone(), answer.header);
-                let (content, body) = answer.finish(pretty);
-                Evaluation { index, status, content, body, next, header, hidden: hidden.get() }
+                let (rest, (content, body)) = (answer.rest.clone(), answer.finish(pretty));
+                Evaluation {
+                    index,
+                    status,
+                    content,
+                    body,
+                    next,
+                    rest,
+                    header,
+                    hidden: hidden.get(),
+                }
             }
             Err(error) => {
                 let Response { status, content, body, .. } = error.into();
@@ -234,11 +277,28 @@ impl Query {
                     content,
                     body,
                     next: None,
+                    rest: None,
                     header: None,
                     hidden: None,
                 }
             }
         }
+    }
+
+    /// The next rows of a long list as a JSON array, and the cursor for the rows after them. `after` and the
+    /// other arguments are those of an evaluation with a [`rest`](Evaluation::rest).
+    pub fn evaluate_after(
+        &self,
+        after: &[u8],
+        snapshot: Reader<'_>,
+        coordinates: &Coordinates,
+        context: &Context,
+        pretty: bool,
+    ) -> (Bytes, Option<Bytes>) {
+        let cx = QueryContext { snapshot, coordinates, context, page: Page::piece(after) };
+        let mut answer = self.module().evaluate(&cx).expect("the first part had no error");
+        let rest = answer.rest.take();
+        (answer.finish(pretty).1, rest)
     }
 }
 

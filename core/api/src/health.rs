@@ -12,9 +12,9 @@ use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
 use crate::filter::Rows;
 use crate::http::Method::Get;
-use crate::json::{Json, Or, object};
+use crate::json::{Or, object};
 use crate::plan::Plan;
-use crate::wan;
+use crate::wan::Translated;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/health/service/", |ask| service(ask, Route::Direct)),
@@ -22,15 +22,15 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/health/ingress/", |ask| service(ask, Route::Ingress)),
     (Get, "/v1/health/checks/", |ask| {
         let service = ask.name("Missing service name")?;
-        ask.read(Query::OfService { service, selection: ask.selection(Rows::Checks)? })
+        ask.list(Query::OfService { service, selection: ask.selection(Rows::Checks)? })
     }),
     (Get, "/v1/health/node/", |ask| {
         let node = ask.name("Missing node name")?;
-        ask.read(Query::OfNode { node, selection: ask.selection(Rows::Checks)? })
+        ask.list(Query::OfNode { node, selection: ask.selection(Rows::Checks)? })
     }),
     (Get, "/v1/health/state/", |ask| {
         let state = ask.name("Missing check state")?;
-        ask.read(Query::InState { state, selection: ask.selection(Rows::Checks)? })
+        ask.list(Query::InState { state, selection: ask.selection(Rows::Checks)? })
     }),
 ];
 
@@ -96,24 +96,37 @@ impl Evaluate for Query {
         caller.visibility_of(&[Resource::Node, Resource::Service])
     }
 
+    fn selection(&self) -> Option<&Selection> {
+        let (Self::Service { selection, .. }
+        | Self::OfService { selection, .. }
+        | Self::OfNode { selection, .. }
+        | Self::InState { selection, .. }) = self;
+        Some(selection)
+    }
+
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
-        let (mut checks, selection) = match self {
+        let by_id: CheckKey = |it| [&it.node, &it.id, ""];
+        Ok(match self {
             Self::Service { service, tags, passing, selection } => {
-                return Ok(instances(service, tags, *passing, selection, cx));
+                instances(service, tags, *passing, selection, cx)
             }
             Self::OfService { service, selection } => {
-                (cx.snapshot.service_checks(service).1, selection)
+                let mut all = cx.snapshot.service_checks_from(service, cx.page.position());
+                checks(&mut all, |it| [&it.node, &it.service_id, &it.id], selection, cx)
             }
-            Self::OfNode { node, selection } => (cx.snapshot.node_checks(node).1, selection),
-            Self::InState { state, selection } => (in_state(state, cx), selection),
-        };
-        let has_node = |check: &Check| {
-            selection.node_meta.is_empty()
-                || cx.snapshot.node(&check.node).1.is_some_and(|it| selection.has_node(it))
-        };
-        checks.retain(|it| has_node(it) && selection.accepts(*it));
-        selection.sort(&mut checks, cx, |it| &it.node);
-        Ok(Json::of(&checks).into())
+            Self::OfNode { node, selection } => {
+                checks(&mut cx.snapshot.node_checks(node).1.into_iter(), by_id, selection, cx)
+            }
+            Self::InState { state, selection } => match state.parse().ok() {
+                None if state != "any" => checks(&mut std::iter::empty(), by_id, selection, cx),
+                status => checks(
+                    &mut cx.snapshot.checks_from(status, cx.page.position()),
+                    by_id,
+                    selection,
+                    cx,
+                ),
+            },
+        })
     }
 }
 
@@ -139,7 +152,7 @@ fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {
     let service = ask.name("Missing service name")?;
     let (tags, selection) =
         (ask.tags(), Selection { route, ..ask.selection(Rows::HealthInstances)? });
-    ask.read(Query::Service { service, tags, passing: passing(ask)?, selection })
+    ask.list(Query::Service { service, tags, passing: passing(ask)?, selection })
 }
 
 /// Whether the client wants only instances whose checks all pass.
@@ -171,16 +184,31 @@ fn instances(
     selection: &Selection,
     cx: &QueryContext<'_>,
 ) -> Answer {
-    let mut instances = cx.snapshot.routed(service, selection.route);
-    instances.retain(|it| is_wanted(it, tags, passing && !cx.snapshot.is_kept(it), selection));
-    selection.sort(&mut instances, cx, |it| &it.node.name);
-    Answer::from(wan::render(&instances, selection.wan_addresses)).about(service, cx.snapshot)
+    let all: &mut dyn Iterator<Item = _> = if selection.route == Route::Direct {
+        &mut cx.snapshot.health_from(service, cx.page.position())
+    } else {
+        &mut cx.snapshot.routed(service, selection.route).into_iter()
+    };
+    let wanted =
+        all.filter(|it| is_wanted(it, tags, passing && !cx.snapshot.is_kept(it), selection));
+    let rows = wanted.map(|row| Translated { row, wan: selection.wan_addresses });
+    selection
+        .render(rows, cx, |it| [&it.row.node.name, &it.row.service.id, ""])
+        .about(service, cx.snapshot)
 }
 
-fn in_state<'a>(state: &str, cx: &QueryContext<'a>) -> Vec<&'a Check> {
-    match (state, state.parse()) {
-        ("any", _) => cx.snapshot.checks_in_state(None).1,
-        (_, Ok(status)) => cx.snapshot.checks_in_state(Some(status)).1,
-        (_, Err(_)) => Vec::new(),
-    }
+/// What a list of checks is ordered by.
+type CheckKey = for<'a> fn(&'a &Check) -> [&'a str; 3];
+
+fn checks(
+    all: &mut dyn Iterator<Item = &Check>,
+    key: CheckKey,
+    selection: &Selection,
+    cx: &QueryContext<'_>,
+) -> Answer {
+    let has_node = |check: &Check| {
+        selection.node_meta.is_empty()
+            || cx.snapshot.node(&check.node).1.is_some_and(|it| selection.has_node(it))
+    };
+    selection.render(all.filter(|it| has_node(it) && selection.accepts(*it)), cx, key)
 }

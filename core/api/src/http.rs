@@ -334,6 +334,7 @@ const HEADERS: &[&str] = &[
     "X-Consul-ContentHash",
     "X-Consul-Reason",
     "X-Consul-Index",
+    crate::page::NEXT_AFTER,
     FENCING_TOKEN,
     FILTERED,
 ];

@@ -1,15 +1,15 @@
 //! `/v1/kv/*`: keys and values.
 
 mod lock;
-mod pieces;
 
 use bytes::Bytes;
 use tribune_acl::{Access, Caller, Needs, Resource, Visibility};
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
+use tribune_base::tree::prefix_end;
 use tribune_state::kv::{self, Command, Entry};
-use tribune_state::{Snapshot, Topic};
+use tribune_state::{Reader, Snapshot, Topic};
 
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
@@ -22,7 +22,6 @@ use crate::session;
 
 pub(crate) use lock::waits_for_lock;
 pub use lock::{LockWait, lock_response};
-pub use pieces::Pieces;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Method::Get, "/v1/kv/", get),
@@ -95,24 +94,23 @@ impl Evaluate for Query {
                 Ok(Answer::from(Json::of(&[Row { key: Text(key), entry }][..])).at(index))
             }
             Self::Prefix { prefix } => {
-                let (index, entries) = cx.snapshot.kv_list(prefix);
-                let rows: Vec<_> =
-                    entries.map(|(key, entry)| Row { key: Text(key), entry }).collect();
-                if rows.is_empty() {
-                    return Ok(Answer::absent().at(index));
+                let after = cx.page.after;
+                let entries = cx.snapshot.kv_from(prefix, after.max(prefix));
+                let mut rows =
+                    entries.skip_while(|it| it.0 == after).map(|it| Row::new(it.1)).peekable();
+                if rows.peek().is_none() && after.is_empty() {
+                    return Ok(Answer::absent());
                 }
-                Ok(Answer::from(Json::of(&rows)).at(index))
+                Ok(cx.page.render(rows, |it| it.key.0.to_vec()))
             }
             Self::Names { prefix, separator } => {
-                let (index, entries) = cx.snapshot.kv_list(prefix);
-                let mut names: Vec<_> =
-                    entries.map(|(key, _)| Text(cut(key, prefix.len(), separator))).collect();
-                // Keys are sorted, so equal names are adjacent.
-                names.dedup();
-                if names.is_empty() && !prefix.is_empty() {
-                    return Ok(Answer::absent().at(index));
+                let after = cx.page.after;
+                let names = names(cx.snapshot, prefix, separator, after);
+                let mut names = names.skip_while(|it| *it <= after).map(Text).peekable();
+                if names.peek().is_none() && after.is_empty() && !prefix.is_empty() {
+                    return Ok(Answer::absent());
                 }
-                Ok(Answer::from(Json::of(&names)).at(index))
+                Ok(cx.page.render(names, |it| it.0.to_vec()))
             }
         }
     }
@@ -175,10 +173,10 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
         // Early releases of the original had the misspelled parameter.
         let separator = ask.filled("separator").or_else(|| ask.filled("seperator"));
         let separator = Bytes::copy_from_slice(separator.unwrap_or_default().as_bytes());
-        return ask.read(Query::Names { prefix: key, separator });
+        return ask.list(Query::Names { prefix: key, separator });
     }
     if ask.has("recurse") {
-        return ask.read(Query::Prefix { prefix: key });
+        return ask.list(Query::Prefix { prefix: key });
     }
     require_key(&key)?;
     ask.read(Query::One { key, raw: ask.has("raw") })
@@ -273,6 +271,23 @@ fn refuse_conflicts(ask: &Ask<'_>, names: &[&str]) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::bad(format!("Conflicting flags: {}", ask.sorted_params())))
+}
+
+/// The names under `prefix`, from the key `from` on. Of the keys in a folder, it reads only the first one.
+fn names<'a>(
+    rows: Reader<'a>,
+    prefix: &'a [u8],
+    separator: &'a [u8],
+    from: &[u8],
+) -> impl Iterator<Item = &'a [u8]> {
+    let mut keys = Some(rows.kv_from(prefix, from.max(prefix)));
+    std::iter::from_fn(move || {
+        let name = cut(keys.as_mut()?.next()?.0, prefix.len(), separator);
+        if !separator.is_empty() && name[prefix.len()..].ends_with(separator) {
+            keys = prefix_end(name).map(|end| rows.kv_from(prefix, &end));
+        }
+        Some(name)
+    })
 }
 
 /// `key` up to and including the first `separator` after `start`; all of it if there is none.

@@ -86,6 +86,7 @@ pub mod keyring;
 pub mod kv;
 pub mod login;
 pub mod operator;
+pub mod page;
 pub mod plan;
 mod pretty;
 pub mod query;

@@ -3,13 +3,7 @@
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
 /// stay on one line.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
-    let mut out = indent_part(compact, 0);
-    out.push(b'\n');
-    out
-}
-
-/// Indents a part of a document that begins between two tokens at `depth`. It appends no newline.
-pub(crate) fn indent_part(compact: &[u8], mut depth: usize) -> Vec<u8> {
+    let mut depth = 0;
     let mut out = Vec::with_capacity(compact.len() * 2 + 1);
     let mut bytes = compact.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
@@ -48,6 +42,7 @@ pub(crate) fn indent_part(compact: &[u8], mut depth: usize) -> Vec<u8> {
             _ => out.push(byte),
         }
     }
+    out.push(b'\n');
     out
 }
 

@@ -20,20 +20,24 @@ pub(crate) trait Translate: Render {
 
 /// The document that consists of `value`, with the addresses for other datacenters if `wan`.
 pub(crate) fn render(value: &impl Translate, wan: bool) -> Json {
-    if wan { Json::of(&Wan(value)) } else { Json::of(value) }
+    Json::of(&Translated { row: value, wan })
 }
 
-struct Wan<'a, T>(&'a T);
+/// A row for clients of this datacenter or, if `wan`, of another one.
+pub(crate) struct Translated<T> {
+    pub(crate) row: T,
+    pub(crate) wan: bool,
+}
 
-impl<T: Translate> Render for Wan<'_, T> {
+impl<T: Translate> Render for Translated<T> {
     fn render(&self, json: &mut Json) {
-        self.0.render_wan(json);
+        if self.wan { self.row.render_wan(json) } else { self.row.render(json) }
     }
 }
 
 impl<T: Translate> Translate for Vec<T> {
     fn render_wan(&self, json: &mut Json) {
-        self.iter().map(Wan).collect::<Vec<_>>().render(json);
+        self.iter().map(|row| Translated { row, wan: true }).collect::<Vec<_>>().render(json);
     }
 }
 

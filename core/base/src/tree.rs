@@ -101,6 +101,17 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         self.0.range(range)
     }
 
+    /// The keys from `first` on, and their values, in order.
+    pub fn iter_from<'a, Q: Ord + ?Sized>(
+        &'a self,
+        first: &Q,
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V, Q>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.range::<_, Q>((Bound::Included(first), Bound::Unbounded))
+    }
+
     /// The smallest key, and its value.
     pub fn first(&self) -> Option<(&K, &V)> {
         self.0.get_min().map(|(key, value)| (key, value))
@@ -138,7 +149,7 @@ impl<V: Clone> Tree<Key, V> {
 }
 
 /// The smallest key greater than all that start with `prefix`. `None` if there is no such key.
-fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix[..=kept].to_vec();
     end[kept] += 1;

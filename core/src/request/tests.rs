@@ -1,5 +1,7 @@
 //! Tests of the first step of requests.
 
+mod lists;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -292,7 +292,7 @@ fn render(
     }
 }
 
-/// The versions of answers in one state. That of a list of keys needs a scan of all its keys, so it is
+/// The versions of answers in one state. That of a list of keys needs a scan of many keys, so it is
 /// determined once for all clients that wait for the list.
 struct Versions<'a> {
     snapshot: &'a Snapshot,

@@ -15,6 +15,7 @@ mod read;
 mod register;
 mod restore;
 mod row;
+mod statuses;
 mod write;
 
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ pub use self::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, aggregate};
 pub use self::instance::OwnedInstance;
 pub use self::item::{Row, RowName};
 pub(crate) use self::item::{put, remove};
-pub use self::read::{HealthInstance, Instance, NodeServices};
+pub use self::read::{HealthInstance, Instance, NodeServices, Position};
 pub use self::register::{SERF_HEALTH, SERVERS_SERVICE};
 pub(crate) use self::restore::Record;
 pub use self::row::{
@@ -259,6 +260,8 @@ struct Group {
     newest_health: Index,
     /// The newest change to a check of an instance.
     newest_check: Index,
+    /// Emptied with each change of `newest_health`.
+    statuses: statuses::Statuses,
 }
 
 /// The newest changes in the whole catalog.

@@ -8,6 +8,7 @@
 //! `lock.rs` has the locks of keys, their delays, and keys that expire. `queue.rs` has the sessions that wait
 //! for a lock.
 
+mod blocks;
 mod difference;
 mod entry;
 mod lock;
@@ -25,6 +26,7 @@ use tribune_base::id::{Index, SessionId};
 use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::{Key, Tree};
 
+use self::blocks::Blocks;
 pub(crate) use self::difference::{apply_difference, differences, restore_keys};
 pub use self::entry::{Entry, Expiry, Lock};
 use self::entry::{Keyed, Parts, Row, SearchKey};
@@ -229,6 +231,7 @@ pub(crate) struct Table {
     queues: Queues,
 
     // Indexes over the rows and the lock delays.
+    blocks: Blocks,
     locks: Tree<(SessionId, Key), ()>,
     due: Tree<(LeaderTime, Due), ()>,
 
@@ -343,7 +346,7 @@ impl table::Table for Table {
             }
             Record::Entry(entry) => {
                 self.reindex(None, Some(entry.parts()));
-                self.rows.insert(Row::new(entry), ()).is_none()
+                self.insert_row(&entry)
             }
             Record::LockDelay { key, until } => self.delay_lock(&key, until),
             Record::Withdrawn(id, tickets) => self.queues.withdrawn.insert(id, tickets).is_none(),
@@ -411,8 +414,8 @@ impl<'a> Reader<'a> {
     pub fn kv_from(
         self,
         prefix: &'a [u8],
-        from: &'a [u8],
-    ) -> impl Iterator<Item = (&'a [u8], &'a Entry)> {
+        from: &[u8],
+    ) -> impl Iterator<Item = (&'a [u8], &'a Entry)> + use<'a> {
         let entries = self.state.kv.list_from(prefix, from).map(|it| (it.key(), it));
         entries.filter(move |(key, _)| self.sees_key(key))
     }
@@ -432,10 +435,9 @@ impl Table {
     fn list_from<'a>(
         &'a self,
         prefix: &'a [u8],
-        from: &'a [u8],
-    ) -> impl Iterator<Item = &'a Entry> {
-        let from = (Bound::Included(from), Bound::Unbounded);
-        let rows = self.rows.range::<_, [u8]>(from).map(|(row, ())| &row.entry);
+        from: &[u8],
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        let rows = self.rows.iter_from::<[u8]>(from).map(|(row, ())| &row.entry);
         rows.take_while(move |it| it.key().starts_with(prefix))
     }
 
@@ -457,7 +459,7 @@ impl Table {
         if prefix.is_empty() {
             return cmp::max(self.newest, Index(1));
         }
-        let live = self.list(prefix).map(Entry::modify).max();
+        let live = self.newest_write(prefix);
         let deleted = self.tombstones.prefix(prefix).map(|(_, at)| *at).max();
         let inner = self.prefix_tombstones.prefix(prefix).map(|(_, at)| *at).max();
         let known = live.max(deleted).max(inner).or_else(|| self.prefix_tombstone(prefix));
@@ -524,11 +526,21 @@ impl Table {
         } else if new.modify == effects.at {
             effects.amend_key(&entry);
         }
-        self.rows.insert(Row::new(entry), ());
+        self.insert_row(&entry);
+    }
+
+    /// Returns whether the key is new.
+    fn insert_row(&mut self, entry: &Entry) -> bool {
+        let is_new = self.rows.insert(Row::new(entry.clone()), ()).is_none();
+        if let Some(block) = self.blocks.put(entry.key(), entry.modify(), is_new) {
+            self.split_block(block);
+        }
+        is_new
     }
 
     fn remove_row(&mut self, entry: &Entry, effects: &mut Effects) {
         self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
+        self.blocks.remove(entry.key());
         self.reindex(Some(entry.parts()), None);
         if entry.lock().is_some() && !bug!(L12) {
             self.queues.on_freed(entry.key(), effects);

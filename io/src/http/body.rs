@@ -9,7 +9,7 @@ use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, timeout_at};
 use tribune_api::error::Error;
 use tribune_api::http::Method;
-use tribune_api::kv::Pieces;
+use tribune_core::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
 use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
@@ -65,7 +65,7 @@ pub(super) enum Body {
     /// The whole body.
     Full(Bytes),
     /// A long list. Each piece is rendered when the connection has room for it.
-    List(Box<Pieces>),
+    List(Pieces),
     /// The first piece, and the pieces that are requested later.
     Stream { first: Bytes, later: LaterPieces },
 }

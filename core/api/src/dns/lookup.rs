@@ -2,7 +2,7 @@
 
 use tribune_base::bug;
 use tribune_state::mesh::Route;
-use tribune_state::{HealthInstance, Node, Reader, Service, Status, aggregate};
+use tribune_state::{HealthInstance, Instance, Node, Reader, Service, Status, aggregate};
 
 use super::Config;
 
@@ -26,6 +26,16 @@ pub(super) fn candidates<'a>(
     route: Route,
     tag: Option<&str>,
 ) -> Vec<Candidate<'a>> {
+    let is_wanted = |it: &Candidate<'_>| {
+        is_usable(it.status, config)
+            && tag.is_none_or(|tag| it.service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)))
+    };
+    if route == Route::Direct && snapshot.mass_failure(service).is_none() {
+        let all = snapshot
+            .statuses(service)
+            .map(|(Instance { node, service }, status)| Candidate { node, service, status });
+        return all.filter(is_wanted).collect();
+    }
     let instances = snapshot.routed(service, route);
     let candidates = instances.iter().map(|it| {
         let candidate = Candidate::of(it);
@@ -35,10 +45,7 @@ pub(super) fn candidates<'a>(
             candidate
         }
     });
-    let tagged = |it: &Candidate<'_>| {
-        tag.is_none_or(|tag| it.service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)))
-    };
-    candidates.filter(|it| is_usable(it.status, config) && tagged(it)).collect()
+    candidates.filter(is_wanted).collect()
 }
 
 fn is_usable(status: Status, config: &Config) -> bool {

@@ -84,7 +84,7 @@ impl LeaderView {
     /// Renders the page.
     pub(crate) fn response(&self) -> Response {
         let (place, snapshot) = (self.page.place, self.snapshot.reader(&self.page.visibility));
-        let cx = QueryContext { snapshot, coordinates: &self.coordinates, context: &self.context };
+        let cx = QueryContext::new(snapshot, &self.coordinates, &self.context);
         let html = match &self.page.page {
             Page::Cluster => cluster::render(place, self, &cx),
             Page::Question(action) => cluster::question(place, *action, &self.health, &cx),

@@ -44,15 +44,22 @@ pub struct NodeServices<'a> {
     pub services: Vec<&'a Service>,
 }
 
+/// A position in a list: the name of a node in lower case, and the id of a service or check on that node.
+pub type Position = (Name, Name);
+
 /// The catalog. Names of nodes and services may be in any case.
 ///
 /// An instance is visible if its service and its node are.
 impl<'a> Reader<'a> {
     /// All nodes, by name. Their topic is [`Topic::Nodes`].
     pub fn nodes(self) -> (Index, impl DoubleEndedIterator<Item = &'a Node>) {
-        let nodes = self.state.catalog.nodes.values().map(|it| &*it.node);
-        let nodes = nodes.filter(move |it| self.sees(Resource::Node, &it.name));
-        (self.state.index_of(&Topic::Nodes.into()), nodes)
+        (self.state.index_of(&Topic::Nodes.into()), self.nodes_from(Name::default()))
+    }
+
+    /// The nodes from this name in lower case on.
+    pub fn nodes_from(self, name: Name) -> impl DoubleEndedIterator<Item = &'a Node> {
+        let nodes = self.state.catalog.nodes.range::<_, Name>(name..).map(|(_, it)| &*it.node);
+        nodes.filter(move |it| self.sees(Resource::Node, &it.name))
     }
 
     /// The node with this name. Its topic is [`Topic::NodeServices`].
@@ -93,24 +100,37 @@ impl<'a> Reader<'a> {
     pub fn service_sizes(self) -> impl Iterator<Item = (&'a Name, usize)> {
         let sizes = self.state.catalog.groups.iter().map(move |(name, it)| match self.sees_all() {
             true => (name, it.instances.len()),
-            false => (name, self.instances(name).count()),
+            false => (name, self.instances_from(name, Position::default()).count()),
         });
         sizes.filter(|it| it.1 != 0)
     }
 
     /// The instances of a service, by node and id. Their topic is [`Topic::Service`].
     pub fn service(self, name: &str) -> (Index, Vec<Instance<'a>>) {
-        let instances = self.instances(name);
-        let instances = instances.map(|(entry, service)| Instance { node: &entry.node, service });
+        let instances = self.service_from(name, Position::default());
         (self.state.index_of(&Topic::service(name).into()), instances.collect())
     }
 
     /// The instances of a service with their health, by node and id. Their topic is
     /// [`Topic::Health`].
     pub fn health_service(self, name: &str) -> (Index, Vec<HealthInstance<'a>>) {
-        let instances = self.instances(name);
-        let instances = instances.map(|(entry, service)| entry.health(service)).collect();
+        let instances = self.health_from(name, Position::default()).collect();
         (self.state.index_of(&Topic::health(name).into()), instances)
+    }
+
+    /// The instances of a service with their health, from a position on.
+    pub fn health_from(
+        self,
+        name: &str,
+        from: Position,
+    ) -> impl Iterator<Item = HealthInstance<'a>> {
+        self.instances_from(name, from).map(|(entry, service)| entry.health(service))
+    }
+
+    /// The instances of a service, from a position on.
+    pub fn service_from(self, name: &str, from: Position) -> impl Iterator<Item = Instance<'a>> {
+        self.instances_from(name, from)
+            .map(|(entry, service)| Instance { node: &entry.node, service })
     }
 
     /// The proxies of a service, and its instances that need none. Their topic is [`Topic::All`].
@@ -147,26 +167,46 @@ impl<'a> Reader<'a> {
 
     /// The checks of the instances of a service. Their topic is [`Topic::ServiceChecks`].
     pub fn service_checks(self, name: &str) -> (Index, Vec<&'a Check>) {
-        let mut answer = Vec::new();
-        for (entry, service) in self.instances(name) {
-            let checks = entry.checks.values().map(|it| &**it);
-            answer.extend(checks.filter(|it| it.service_id == service.id));
-        }
-        (self.state.index_of(&Topic::service_checks(name).into()), answer)
+        let checks = self.service_checks_from(name, Position::default()).collect();
+        (self.state.index_of(&Topic::service_checks(name).into()), checks)
+    }
+
+    /// The checks of the instances of a service, from the position of an instance on.
+    pub fn service_checks_from(
+        self,
+        name: &str,
+        from: Position,
+    ) -> impl Iterator<Item = &'a Check> {
+        self.instances_from(name, from).flat_map(|(entry, service)| {
+            entry.checks.values().map(|it| &**it).filter(|it| it.service_id == service.id)
+        })
     }
 
     /// The checks with one status, or all checks, by node and id. Their topic is [`Topic::Status`].
     pub fn checks_in_state(self, status: Option<Status>) -> (Index, Vec<&'a Check>) {
-        let catalog = &self.state.catalog;
-        let checks = if let Some(status) = status {
-            let keys = catalog.by_status[status as usize].iter();
-            self.visible(
-                keys.filter_map(|((node, id), ())| catalog.nodes.get(node)?.checks.get(id)),
-            )
-        } else {
-            self.visible(catalog.nodes.values().flat_map(|it| it.checks.values()))
-        };
+        let checks = self.checks_from(status, Position::default()).collect();
         (self.state.index_of(&Topic::Status(status).into()), checks)
+    }
+
+    /// The checks with one status, or all checks, from a position on.
+    pub fn checks_from(
+        self,
+        status: Option<Status>,
+        from: Position,
+    ) -> impl Iterator<Item = &'a Check> {
+        let catalog = &self.state.catalog;
+        let checks: Box<dyn Iterator<Item = &Arc<Check>>> = if let Some(status) = status {
+            let keys = catalog.by_status[status as usize].range(from..);
+            Box::new(keys.filter_map(|((node, id), ())| catalog.nodes.get(node)?.checks.get(id)))
+        } else {
+            Box::new(catalog.nodes.range::<_, Name>(Arc::clone(&from.0)..).flat_map(
+                move |(name, node)| {
+                    let first = if *name == from.0 { Arc::clone(&from.1) } else { Name::default() };
+                    node.checks.range::<_, Name>(first..).map(|(_, it)| it)
+                },
+            ))
+        };
+        checks.map(|it| &**it).filter(move |it| self.sees_check(it))
     }
 
     /// The nodes with this IP address, for reverse DNS.
@@ -197,10 +237,14 @@ impl<'a> Reader<'a> {
         self.sees(Resource::Node, &entry.node.name).then_some(entry)
     }
 
-    fn instances(self, name: &str) -> impl Iterator<Item = (&'a Entry, &'a Service)> {
+    fn instances_from(
+        self,
+        name: &str,
+        from: Position,
+    ) -> impl Iterator<Item = (&'a Entry, &'a Service)> {
         let catalog = &self.state.catalog;
-        let keys = catalog.groups.get(&fold(name)).into_iter().flat_map(|it| it.instances.iter());
-        keys.filter_map(move |((node, id), ())| {
+        let keys = catalog.groups.get(&fold(name)).map(|it| it.instances.range(from..));
+        keys.into_iter().flatten().filter_map(move |((node, id), ())| {
             let entry = catalog.nodes.get(node)?;
             let service = entry.services.get(id)?;
             let visible = self.sees(Resource::Service, &service.name)

@@ -260,6 +260,7 @@ impl Table {
         // A group that has just lost its last instance has no index, but queries may wait for it.
         if let Some(group) = self.groups.get_mut(name).map(Arc::make_mut) {
             group.newest_health = at;
+            group.statuses = Default::default();
             match aspect {
                 Aspect::Rows => group.newest = at,
                 Aspect::Check => group.newest_check = at,

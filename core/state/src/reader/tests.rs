@@ -81,6 +81,10 @@ fn results(reader: Reader<'_>) -> Vec<String> {
     let found = services.iter().flat_map(|it| reader.health_service(it).1);
     let found = found.map(|it| format!("{}/{}+{}", it.node.name, it.service.name, it.checks.len()));
     note("health_service", found.collect());
+    note(
+        "statuses",
+        services.iter().flat_map(|it| reader.statuses(it)).map(|it| instance(it.0)).collect(),
+    );
     let found = reader.service_by_address("10.0.0.9").into_iter();
     note("service_by_address", found.map(instance).collect());
     let found = nodes.iter().filter_map(|it| reader.node_services(it).1);
@@ -145,6 +149,7 @@ fn a_reader_finds_only_rows_that_its_caller_may_see() {
             "service_sizes: web=1",
             "service: n1/Web",
             "health_service: n1/Web+2",
+            "statuses: n1/Web",
             "service_by_address: n1/Web",
             "node_services: Web",
             "node_checks: n1/ n1/Web",

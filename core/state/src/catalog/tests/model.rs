@@ -116,6 +116,18 @@ impl Model {
             let want = checks().filter(|it| it.status == status);
             assert!(state.all().checks_in_state(Some(status)).1.into_iter().eq(want), "{status}");
         }
+        for (name, _) in state.all().service_sizes() {
+            let want = state.all().health_service(name).1.into_iter();
+            let want = want.map(|it| (it.node, it.service, crate::aggregate(it.checks)));
+            assert!(
+                state
+                    .all()
+                    .statuses(name)
+                    .map(|(it, status)| (it.node, it.service, status))
+                    .eq(want),
+                "{name}"
+            );
+        }
         for name in NODES {
             let row = self.0.get(&fold(name));
             let services = state.all().node_services(name).1.into_iter().flat_map(|it| it.services);

@@ -104,6 +104,7 @@ impl<A: Answers> Arrival<'_, A> {
                 plan = self.plan(request, &caller);
             }
             Authority::Agent if !view.is_server && !is_known => return confirm(),
+            Authority::Agent if self.distrusts_state() && !is_confirmed => return confirm(),
             Authority::None | Authority::Server | Authority::Recipient if !view.is_server => {
                 return self.route(request, plan, caller, new_id);
             }
@@ -146,6 +147,14 @@ impl<A: Answers> Arrival<'_, A> {
         attempt.is_confirmed
             || self.view.snapshot.has_acl()
                 && self.view.satisfies(self.now, Consistency::Default, None)
+    }
+
+    /// Whether this server may have missed a revocation, and its down policy forbids it to go on.
+    fn distrusts_state(&self) -> bool {
+        let (view, settings) = (self.view, &self.view.context.acl);
+        let is_strict =
+            settings.down_policy == acl::DownPolicy::Deny && settings.mode == acl::Mode::Enforcing;
+        is_strict && view.is_server && view.leader_addr.is_none()
     }
 
     /// The response to a write that the leader has refused. Clients log in again only after "ACL not found".
@@ -230,7 +239,10 @@ impl<A: Answers> Arrival<'_, A> {
         } else if let Plan::Read(read) = &mut plan
             && let Query::Acl(query) = &read.query
         {
-            if matches!(query, acl::Query::Rules(_)) && view.leader_addr.is_none() {
+            if matches!(query, acl::Query::Rules(_))
+                && view.leader_addr.is_none()
+                && !self.distrusts_state()
+            {
                 read.consistency = Consistency::Stale;
             } else if self.is_secret_of_primary(query, &caller) {
                 return self.to_primary(request, plan.wait());

@@ -66,6 +66,24 @@ fn a_request_for_another_agent_is_checked_there() {
 }
 
 #[test]
+fn a_server_without_a_leader_follows_its_down_policy() {
+    let mut world = cluster();
+    ["n2", "n3"].iter().for_each(|it| world.stop(it));
+    world.run(secs(30));
+    for (down_policy, want) in
+        [(DownPolicy::ExtendCache, [200, 200]), (DownPolicy::Deny, [500, 200])]
+    {
+        for agent in ["n1", "c9"] {
+            let tokens = [(AgentToken::Recovery, "help".into())].into();
+            world.configure(agent, Settings { down_policy, tokens, ..closed() });
+            let statuses = [ROOT, "help"].map(|it| world.get(agent, it, "agent/self").status);
+            assert_eq!(statuses, want, "{agent}, {down_policy:?}");
+        }
+        world.run(secs(2));
+    }
+}
+
+#[test]
 fn without_servers_the_down_policy_decides_and_the_recovery_token_works() {
     let mut world = cluster();
     assert_eq!(world.get("c9", ROOT, "agent/self").status, 200);

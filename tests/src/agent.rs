@@ -347,13 +347,13 @@ impl Agent {
         &self.dir
     }
 
-    /// Returns the resident memory of the process, in bytes.
+    /// Returns the resident memory of the process in bytes, without the pages of the program's file.
     pub fn resident(&self) -> u64 {
         let id = self.child.as_ref().expect("the agent runs").id();
         let status = fs::read_to_string(format!("/proc/{id}/status")).expect("the agent runs");
         let line = status
             .lines()
-            .find(|it| it.starts_with("VmRSS:"))
+            .find(|it| it.starts_with("RssAnon:"))
             .expect("the kernel reports the resident size");
         let kib: u64 = line
             .split_whitespace()

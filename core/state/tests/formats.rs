@@ -365,7 +365,10 @@ fn trust(line: &mut impl FnMut(&str, &[u8])) {
         ("rotate cluster key", Command::Rotate),
         ("revoke join token", Command::Revoke(digest)),
         ("invite", Command::Invite(invitation.into(), Duration::from_secs(60))),
-        ("confirm cluster keys", Command::Confirm(holder)),
+        (
+            "confirm cluster keys",
+            Command::Confirm(Holder { id: NodeId(Uuid(2)), name: "c2".into(), ..holder }),
+        ),
         ("join", Command::Join(join.into())),
         ("evict", Command::Evict("c1".into())),
     ];

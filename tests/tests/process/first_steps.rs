@@ -85,6 +85,5 @@ fn the_command_line_reads_what_it_writes() {
 #[test]
 fn an_idle_agent_uses_little_memory() {
     let agent = Agent::dev();
-    // A release build needs less. The limit includes the overhead of the test profile.
-    assert!(agent.resident() < 40 << 20, "{} bytes are resident", agent.resident());
+    assert!(agent.resident() < 16 << 20, "{} bytes are resident", agent.resident());
 }

@@ -123,6 +123,10 @@ fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
     browser.press("a");
     browser.act("Transfer leadership", "", "was transferred");
     assert_ne!(cluster.leader(), leader);
+    // The next question would select a server that the new leader has not yet found healthy.
+    eventually("all servers are healthy", || {
+        here.get("/v1/operator/autopilot/health").status == 200
+    });
 
     browser.press("a");
     browser.act("Remove a server", "", "Removed.");

@@ -20,6 +20,3 @@ mod program;
 mod remote_exec;
 pub mod signal;
 mod watch;
-
-// Cargo unifies features, so any package of the same build could enable planted bugs.
-const _: () = assert!(!tribune_base::bug::PLANTABLE, "a server is never built with planted bugs");

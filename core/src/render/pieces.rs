@@ -14,6 +14,8 @@ use crate::view::View;
 #[derive(Clone, Debug)]
 pub struct Pieces {
     list: Arc<List>,
+    /// The rest of the current piece.
+    unsent: Bytes,
     next: Option<Arc<Piece>>,
 }
 
@@ -49,8 +51,8 @@ impl Pieces {
             visibility: visibility.clone(),
             pretty,
         };
-        let first = Piece { after: Bytes::new(), rendered: list.link(first, Some(rest)).into() };
-        Self { list: list.into(), next: Some(first.into()) }
+        let (unsent, next) = list.link(first, Some(rest));
+        Self { list: list.into(), unsent, next }
     }
 }
 
@@ -79,10 +81,12 @@ impl Iterator for Pieces {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let piece = self.next.take()?;
-        let (bytes, next) = piece.rendered.get_or_init(|| self.list.render(&piece.after)).clone();
-        self.next = next;
-        Some(bytes)
+        if self.unsent.is_empty() {
+            let piece = self.next.take()?;
+            (self.unsent, self.next) =
+                piece.rendered.get_or_init(|| self.list.render(&piece.after)).clone();
+        }
+        Some(self.unsent.split_to(self.unsent.len().min(SEND_LEN_MAX)))
     }
 }
 
@@ -94,3 +98,6 @@ impl Drop for Piece {
         }
     }
 }
+
+/// A longer piece is sent in several steps, between which other tasks can run.
+const SEND_LEN_MAX: usize = 160 << 10;

@@ -56,11 +56,18 @@ fn an_endpoint_that_only_the_original_has_is_not_a_404() {
     let cases = [
         ("/v1/peerings", "501 peering is not supported by this release of Tribune"),
         ("/v1/txns", "404 Invalid URL path: not a recognized HTTP API endpoint"),
-        ("/v1/acl/tokens", "401 ACL support disabled"),
-        ("/v1/agent/token/default", "401 ACL support disabled"),
     ];
     for (path, want) in cases {
         assert_eq!(show(path), want, "{path}");
+    }
+}
+
+#[test]
+fn without_access_control_its_endpoints_are_refused() {
+    for path in ["/v1/acl/tokens", "/v1/agent/token/default"] {
+        let request = Request::new(Method::Get, path, "", Default::default());
+        let plan = plan(&request, &Caller::UNRESTRICTED, &Context::new("dc1", "n1"));
+        assert!(matches!(plan, Err(Error::NoAcl)), "{path}");
     }
 }
 

@@ -147,7 +147,7 @@ fn a_syntax_error_names_its_position() {
         ("a not is empty", "1:6 (5): no match found, expected: "),
         ("a < 1", "1:2 (1): no match found, expected: "),
         ("a[b] == 1", "1:3 (2): no match found, expected: "),
-        ("a matches \"(\"", "regex parse error"),
+        ("a matches \"(\"", "missing closing ): `(`"),
     ];
     for (text, want) in cases {
         let error = Filter::parse(text).unwrap_err().to_string();

@@ -58,7 +58,8 @@ fn each_operation_of_a_transaction_needs_its_permission() {
 
 #[test]
 fn a_registration_needs_the_permissions_for_the_rows_that_it_adds_and_replaces() {
-    let rules = r#"service "web" { policy = "write" } node "n2" { policy = "write" }"#;
+    let rules = r#"service "web" { policy = "write" } node "n2" { policy = "write" }
+        service "db" { policy = "read" } node "n1" { policy = "read" }"#;
     let web = || service("web-1", "web");
     let with_check = |id, service| Registration { checks: vec![check(id, service)], ..web() };
     let (n1, db) = (r#"'node:write' on "n1""#, r#"'service:write' on "db""#);
@@ -84,13 +85,20 @@ fn removing_a_service_needs_the_permission_for_the_service_or_for_its_node() {
     let rules = r#"service "db" { policy = "write" }"#;
     assert_eq!(missing(rules, db()), "none");
     assert_eq!(missing(r#"node "n1" { policy = "write" }"#, db()), "none");
-    assert_eq!(missing("", db()), r#"'service:write' on "db""#);
-    assert_eq!(missing(rules, [node]), r#"'node:write' on "n1""#);
+    assert_eq!(missing(r#"service "db" { policy = "read" }"#, db()), r#"'service:write' on "db""#);
+    assert_eq!(missing("", db()), r#"'service:write' on "<hidden>""#);
+    assert_eq!(
+        missing(&format!(r#"{rules} node "n1" {{ policy = "read" }}"#), [node]),
+        r#"'node:write' on "n1""#
+    );
 }
 
 #[test]
 fn a_session_is_protected_by_the_name_of_its_node() {
     let destroy = || [session::Command::Destroy(SESSION)];
     assert_eq!(missing(r#"session "n1" { policy = "write" }"#, destroy()), "none");
-    assert_eq!(missing("", destroy()), r#"'session:write' on "n1""#);
+    assert_eq!(
+        missing(r#"session "n1" { policy = "read" }"#, destroy()),
+        r#"'session:write' on "n1""#
+    );
 }

@@ -6,6 +6,7 @@ mod agent;
 mod authority;
 mod catalog;
 mod client;
+mod completion;
 mod config;
 mod debug;
 mod elect;
@@ -22,11 +23,13 @@ mod kv;
 mod leave;
 mod lock;
 mod maint;
+mod manual;
 mod members;
 mod migrate;
 mod monitor;
 mod operator;
 mod pattern;
+mod ready;
 mod reload;
 mod rtt;
 mod service;
@@ -72,6 +75,7 @@ enum Command {
     /// Replace the key behind the certificates and secrets of the cluster
     #[command(subcommand)]
     ClusterKey(authority::ClusterKey),
+    Completion(completion::Completion),
     /// Manage configuration entries, and review the configuration of a Consul agent
     #[command(subcommand)]
     Config(config::Config),
@@ -101,11 +105,13 @@ enum Command {
     Login(acl::login::Login),
     Logout(acl::login::Logout),
     Maint(maint::Maint),
+    Manual(manual::Manual),
     Members(members::Members),
     Monitor(monitor::Monitor),
     /// Diagnose the cluster, and inspect and change the Raft configuration and autopilot
     #[command(subcommand)]
     Operator(operator::Operator),
+    Ready(ready::Ready),
     Reload(reload::Reload),
     Rtt(rtt::Rtt),
     /// Register and deregister services with the local agent
@@ -138,9 +144,15 @@ pub fn run() -> ExitCode {
     dispatch(&args, &mut terminal)
 }
 
-fn dispatch(args: &[String], terminal: &mut Terminal<'_>) -> ExitCode {
+/// Returns the declarations of all commands.
+fn root() -> clap::Command {
     let mut root = Cli::command();
     root.build();
+    root
+}
+
+fn dispatch(args: &[String], terminal: &mut Terminal<'_>) -> ExitCode {
+    let root = root();
     match shim::translate(&root, args) {
         Line::Version => {
             version::pretty(terminal);
@@ -183,6 +195,7 @@ impl Command {
             Self::Agent(command) => return command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
             Self::ClusterKey(command) => command.run(terminal),
+            Self::Completion(command) => command.run(terminal),
             Self::Config(command) => command.run(terminal),
             Self::Debug(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
@@ -203,9 +216,11 @@ impl Command {
             Self::Login(command) => command.run(terminal),
             Self::Logout(command) => command.run(terminal),
             Self::Maint(command) => command.run(terminal),
+            Self::Manual(command) => command.run(terminal),
             Self::Members(command) => command.run(terminal),
             Self::Monitor(command) => command.run(terminal),
             Self::Operator(command) => command.run(terminal),
+            Self::Ready(command) => command.run(terminal),
             Self::Reload(command) => command.run(terminal),
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
@@ -232,8 +247,19 @@ fn bad_flag(
 
 /// Returns the help text of the command with this path.
 fn usage(root: &clap::Command, path: &[String]) -> String {
-    let (command, name) = (command_at(root, path), full_name(path));
-    let line = match (path.is_empty(), command.has_subcommands()) {
+    let command = command_at(root, path);
+    let line = synopsis(command, path);
+    let template = "Usage: {usage}\n\n  {about}\n\n{all-args}";
+    let mut command = command.clone().override_usage(line).help_template(template);
+    // The documentation writes flags with one dash.
+    let text = command.render_help().to_string().replace(" --", " -");
+    text.trim_end().to_owned()
+}
+
+/// Returns the line that shows how to call `command`, which has this path.
+fn synopsis(command: &clap::Command, path: &[String]) -> String {
+    let name = full_name(path);
+    match (path.is_empty(), command.has_subcommands()) {
         (true, _) => format!("{name} [--version] [--help] <command> [<args>]"),
         (false, true) => format!("{name} <subcommand> [options] [args]"),
         (false, false) => {
@@ -242,12 +268,20 @@ fn usage(root: &clap::Command, path: &[String]) -> String {
             let names = names.map(|it| format!(" [{it}]")).collect::<String>();
             format!("{name} [options]{names}")
         }
-    };
-    let template = "Usage: {usage}\n\n  {about}\n\n{all-args}";
-    let mut command = command.clone().override_usage(line).help_template(template);
-    // The documentation writes flags with one dash.
-    let text = command.render_help().to_string().replace(" --", " -");
-    text.trim_end().to_owned()
+    }
+}
+
+/// Returns the documented flags of a command, with their names.
+fn flags(command: &clap::Command) -> impl Iterator<Item = (&str, &clap::Arg)> {
+    command
+        .get_arguments()
+        .filter(|it| !it.is_hide_set())
+        .filter_map(|it| Some((it.get_long()?, it)))
+}
+
+/// Returns a text of the help without styles, in one line.
+fn plain(text: Option<&clap::builder::StyledStr>) -> String {
+    text.map(|it| it.to_string().replace('\n', " ")).unwrap_or_default()
 }
 
 fn command_at<'a>(root: &'a clap::Command, path: &[String]) -> &'a clap::Command {

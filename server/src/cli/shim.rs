@@ -35,8 +35,11 @@ pub(crate) enum Line {
     },
 }
 
-/// Translates `args`, which do not include the program's name.
-pub(crate) fn translate(root: &Command, args: &[String]) -> Line {
+/// Returns the command that the first of `args` name, its path, and the other arguments.
+pub(super) fn find_command<'a>(
+    root: &'a Command,
+    args: &'a [String],
+) -> (&'a Command, Vec<String>, &'a [String]) {
     let mut command = root;
     let mut path = Vec::new();
     let mut rest = args;
@@ -46,6 +49,12 @@ pub(crate) fn translate(root: &Command, args: &[String]) -> Line {
         path.push(name.clone());
         (command, rest) = (found, tail);
     }
+    (command, path, rest)
+}
+
+/// Translates `args`, which do not include the program's name.
+pub(crate) fn translate(root: &Command, args: &[String]) -> Line {
+    let (command, path, rest) = find_command(root, args);
     if command.has_subcommands() {
         let Some(name) = rest.first() else { return Line::NoCommand(path) };
         return match name.trim_start_matches('-') {
@@ -121,7 +130,7 @@ fn flags(command: &Command, args: &[String]) -> Result<Option<Vec<String>>, Stri
 }
 
 /// Returns whether a flag needs no value.
-fn is_switch(arg: &Arg) -> bool {
+pub(super) fn is_switch(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::SetTrue)
         || arg.get_num_args().is_some_and(|it: ValueRange| it.min_values() == 0)
 }

@@ -226,3 +226,10 @@ fn the_state_of_all_servers_is_printed() {
     let outcome = agent.run(&[&line[..], &["-format=json"]].concat());
     assert!(outcome.out.contains("\"FailureTolerance\": 1,"), "{}", outcome.out);
 }
+
+#[test]
+fn an_agent_without_a_leader_is_not_ready() {
+    let outcome = Agent::new(&[("GET /v1/status/leader", 200, r#""""#)]).run(&["ready"]);
+    assert_eq!(outcome.code, ExitCode::FAILURE);
+    assert_eq!(outcome.err, "Not ready: the agent knows no leader\n");
+}

@@ -233,7 +233,7 @@ pub(super) async fn all_joined(pools: &[Pool], agent: &AgentHandle) -> Result<()
                 pool.until_joined(agent).await?;
             }
             if pool.pool == PoolKind::Lan {
-                systemd::ready();
+                tokio::spawn(systemd::ready(agent.clone()));
             }
             if joins { pool.stay_joined(agent).await } else { Ok(()) }
         }

@@ -8,17 +8,36 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use tokio::time::{sleep, timeout};
 use tracing::warn;
+use tribune_base::time::Duration;
+use tribune_io::handle::AgentHandle;
 
 /// Reports that the agent is ready, if systemd has started it as a unit with `Type=notify`.
-pub(super) fn ready() {
+///
+/// A server of a cluster first catches up with the leader, so that the next server can stop as soon as
+/// `systemctl restart` returns.
+pub(super) async fn ready(agent: AgentHandle) {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
+    if timeout(CATCH_UP_MAX, catch_up(&agent)).await.is_err() {
+        warn!("this server has not caught up with a leader yet: do not stop another server");
+    }
     if let Err(error) = send(&socket) {
         let socket = socket.to_string_lossy();
         warn!(
             "systemd does not know that this agent is ready, and may stop it: cannot write to \
              NOTIFY_SOCKET {socket}: {error}"
         );
+    }
+}
+
+async fn catch_up(agent: &AgentHandle) {
+    let is_behind = || {
+        let view = agent.view();
+        !view.peers.is_empty() && !view.freshness.leads && view.freshness.current_as_of.is_none()
+    };
+    while is_behind() {
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -29,3 +48,8 @@ fn send(socket: &OsStr) -> io::Result<()> {
     };
     UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
 }
+
+/// After an outage, the first server that starts finds no leader. Its start must succeed nevertheless.
+const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);

@@ -482,8 +482,7 @@ impl Agent {
     /// Stops without leaving, so the other agents expect a restart.
     fn stop(&mut self) {
         let now = self.cx.now();
-        let stop_max = self.cx.config().raft.election_timeout;
-        self.leave.get_or_insert_with(|| Leave::new(now)).stop_before(now + stop_max);
+        self.leave.get_or_insert_with(|| Leave::new(now));
         self.advance_leave();
     }
 

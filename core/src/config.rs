@@ -11,7 +11,7 @@ use tribune_base::coordinate::Coordinate;
 use tribune_base::id::NodeId;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, WallTime};
-use tribune_state::Autopilot;
+use tribune_state::{Autopilot, Format};
 
 use crate::rpc::Request;
 
@@ -169,7 +169,7 @@ impl Config {
     fn server_tags(&self) -> Vec<(&'static str, String)> {
         let mut tags = vec![
             ("acls", u8::from(self.context.acl.is_on()).to_string()),
-            ("format", FORMAT.to_string()),
+            ("format", Format::NEWEST.to_string()),
             ("port", self.server_port.to_string()),
             ("raft_vsn", "3".to_owned()),
         ];
@@ -221,9 +221,6 @@ const DNS_MAX: Duration = Duration::from_secs(5);
 
 /// How long a diagnosis waits for the report of a server.
 const REPORT_MAX: Duration = Duration::from_secs(3);
-
-/// The newest format of logs, snapshots and messages that this release reads.
-const FORMAT: u32 = 1;
 
 /// The member tag of a server with access control, and two of its values.
 pub(crate) const MODE_TAG: &str = "acl_mode";

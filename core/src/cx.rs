@@ -287,6 +287,16 @@ impl Cx {
         self.with_calls(|calls, now, servers| calls.on_server_joined(now, servers));
     }
 
+    /// The leader hands its leadership over.
+    pub(crate) fn on_leader_transfer(&mut self) {
+        self.calls.on_leader_transfer();
+    }
+
+    /// Whether requests are in progress that end soon, unlike blocking queries. O(requests).
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.pending.waiting(Pending::ends_soon).is_empty() || self.calls.has_client_write()
+    }
+
     /// The leader has changed, or is no longer known.
     pub(crate) fn on_leader_changed(&mut self, leader: Option<ServerId>) {
         self.with_calls(|calls, now, servers| calls.on_leader_changed(now, servers, leader));

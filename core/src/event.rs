@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_raft::{Change, Role};
+use tribune_state::Format;
 
 use crate::pool_kind::PoolKind;
 use crate::rpc::Peer;
@@ -47,6 +48,13 @@ pub enum Event {
         id: ServerId,
         /// The address of the server.
         address: String,
+    },
+    /// The pool has a server whose release is too old for the state. The leader does not add it.
+    OutdatedServer {
+        /// The name of the server.
+        name: String,
+        /// The format of the state.
+        format: Format,
     },
     /// This agent has refused a member of a pool, or was refused by it.
     Refused {

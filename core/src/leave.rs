@@ -2,6 +2,9 @@
 //!
 //! A server first leaves consensus: a leader transfers its leadership. If the server leaves permanently, the next
 //! leader removes it from the Raft configuration. Then the members of its pools learn that it has left.
+//!
+//! A server that only stops answers the requests in progress first. It refuses new ones of other agents, which
+//! then call another server. If it closed their connections instead, they could not repeat their writes.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +37,8 @@ pub(crate) struct Leave {
 enum Step {
     /// This server transfers its leadership and, if it leaves, requests its removal.
     Consensus { retry_at: Instant, removal: Removal },
+    /// This server answers its last requests. The step ends after two checks in a row have found none.
+    Drain { check_at: Instant, was_idle: bool },
     /// The members of these pools learn that this agent has left.
     Pools(BTreeSet<PoolKind>),
     /// The shell stops the agent.
@@ -66,11 +71,6 @@ impl Leave {
         cx.pending.wait(client, Pending::Leave, Instant::NEVER);
     }
 
-    /// Takes the next step at `deadline` at the latest.
-    pub(crate) fn stop_before(&mut self, deadline: Instant) {
-        self.deadline = self.deadline.min(deadline);
-    }
-
     /// Whether the agent leaves permanently.
     pub(crate) const fn is_permanent(&self) -> bool {
         self.permanent
@@ -79,6 +79,7 @@ impl Leave {
     pub(crate) fn poll_timeout(&self) -> Instant {
         match self.step {
             Step::Consensus { retry_at, .. } => retry_at.min(self.deadline),
+            Step::Drain { check_at, .. } => check_at.min(self.deadline),
             Step::Pools(_) => self.deadline,
             Step::Done => Instant::NEVER,
         }
@@ -93,9 +94,19 @@ impl Leave {
     ) {
         let now = cx.now();
         if let Step::Consensus { retry_at, removal } = &mut self.step {
-            let has_left = consensus
-                .is_none_or(|it| leave_consensus(cx, it, self.permanent, retry_at, removal));
-            if !has_left && now < self.deadline {
+            if let Some(consensus) = consensus {
+                let has_left = leave_consensus(cx, consensus, self.permanent, retry_at, removal);
+                if !has_left && now < self.deadline {
+                    return;
+                }
+                consensus.end_resignation();
+            }
+            let has_callers = cx.config().server && 1 < membership.lan().live_count();
+            self.step = Step::Drain { check_at: now, was_idle: false };
+            self.deadline = if has_callers && !self.permanent { now + DRAIN_MAX } else { now };
+        }
+        if let Step::Drain { check_at, was_idle } = &mut self.step {
+            if now < self.deadline && !is_drained(cx, check_at, was_idle) {
                 return;
             }
             let pools = if self.permanent { membership.leave(now) } else { Vec::new() };
@@ -145,18 +156,28 @@ fn leave_consensus(
     if is_alone || has_left {
         return true;
     }
+    if consensus.raft().is_leader() {
+        consensus.resign(cx);
+    }
     if cx.now() < *retry_at {
         return false;
     }
     *retry_at = cx.now() + RETRY;
-    if consensus.raft().is_leader() {
-        // This fails while no other server can lead.
-        _ = consensus.update(cx, |raft, now| raft.transfer(now, None));
-    } else if permanent && *removal == Removal::Missing && consensus.other_leader().is_some() {
+    if permanent && *removal == Removal::Missing && consensus.other_leader().is_some() {
         *removal = Removal::Requested;
         request_removal(cx);
     }
     false
+}
+
+/// Checks for requests in progress, if that is due. Returns whether this check and the previous one found none.
+fn is_drained(cx: &Cx, check_at: &mut Instant, was_idle: &mut bool) -> bool {
+    if cx.now() < *check_at {
+        return false;
+    }
+    *check_at = cx.now() + DRAIN_INTERVAL;
+    let is_idle = !cx.is_busy();
+    std::mem::replace(was_idle, is_idle) && is_idle
 }
 
 /// Asks the leader to remove this server from the Raft configuration.
@@ -176,6 +197,12 @@ fn request_removal(cx: &mut Cx) {
 
 /// How long a server may take to leave consensus. The other servers then notice that it has failed.
 const CONSENSUS_MAX: Duration = Duration::from_secs(5);
+
+/// How long a stopping server may take for the requests in progress.
+const DRAIN_MAX: Duration = Duration::from_secs(3);
+
+/// The time in which the last responses leave, and busy agents turn to other servers.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long the members of the pools may take to learn that the agent has left.
 const POOLS_MAX: Duration = Duration::from_secs(15);

@@ -61,6 +61,19 @@ pub(crate) enum Pending {
 }
 
 impl Pending {
+    /// Whether the request waits only for the servers of this datacenter, and not for a change.
+    pub(crate) const fn ends_soon(&self) -> bool {
+        !matches!(
+            self,
+            Self::Change(_)
+                | Self::LocalChange(_)
+                | Self::Lock
+                | Self::Forwarded
+                | Self::Failover(_)
+                | Self::Leave
+        )
+    }
+
     /// The result at the deadline of a request.
     pub(crate) fn expire(self, local: &LocalServices) -> Result<Response, Error> {
         match self {

@@ -441,9 +441,9 @@ impl Recipient {
             Self::Agent(name) if *name == view.context.node => Ok(()),
             Self::Agent(_) => Err(RpcError::Denied),
             _ if !view.is_server => Err(RpcError::Denied),
+            Self::AnyServer | Self::Datacenter(_) if view.is_leaving => Err(RpcError::ShuttingDown),
             Self::AnyServer => Ok(()),
             Self::Leader if view.freshness.leads => Ok(()),
-            Self::Datacenter(_) if view.is_leaving => Err(RpcError::ShuttingDown),
             Self::Datacenter(name) if *name == view.context.datacenter => Ok(()),
             Self::Leader | Self::Datacenter(_) => Err(RpcError::NotLeader),
         }
@@ -478,6 +478,17 @@ impl Reply {
 }
 
 impl Frame {
+    /// The id in an encoded request, also if this release does not know its call.
+    pub fn request_id(payload: &[u8]) -> Option<CallId> {
+        #[derive(Decode)]
+        enum Envelope {
+            #[n(1)]
+            #[cbor(map)]
+            Request(#[n(1)] CallId),
+        }
+        cbor::decode(payload).ok().map(|Envelope::Request(id)| id)
+    }
+
     /// The connection that may carry a frame from the agent that opened it. `None`: any.
     pub const fn channel(&self) -> Option<Channel> {
         match self {
@@ -517,7 +528,9 @@ impl From<RpcError> for Error {
             RpcError::DiskFull => Self::DiskFull,
             RpcError::ShuttingDown => Self::ShuttingDown,
             RpcError::Denied => Self::PermissionDenied,
-            RpcError::Unsupported => Self::bad("another server does not know this; upgrade it"),
+            RpcError::Unsupported => Self::bad(
+                "this request needs a later release: all servers must be upgraded and running",
+            ),
             RpcError::ConnectionLost => Self::ServerLost,
             RpcError::LeadershipLost => Self::LeadershipLost,
             RpcError::DeadlineExceeded => Self::Timeout,

@@ -31,7 +31,7 @@ use crate::cx::Cx;
 use crate::event::Event;
 use crate::input::Input;
 use crate::local::{LocalSync, SyncRequest};
-use crate::membership::Membership;
+use crate::membership::{Membership, ServerTags};
 use crate::message::ServerMessage;
 use crate::output::Output;
 use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
@@ -136,6 +136,9 @@ impl Server {
         let consensus = &mut self.consensus;
         match message {
             ServerMessage::Raft(cluster, message) if consensus.cluster() == Some(cluster) => {
+                if is_transfer(&message) {
+                    cx.on_leader_transfer();
+                }
                 consensus.update(cx, |raft, now| raft.step(now, from, message));
             }
             // The logs of two clusters have nothing in common. A server without a log may have lost one: it
@@ -432,6 +435,10 @@ impl Server {
     /// A member is alive, and may be a server.
     fn discover(&mut self, cx: &mut Cx, membership: &mut Membership, member: &Member) {
         if self.discovery.on_member(cx, &self.consensus, member) {
+            let format = self.replica.view().format();
+            if ServerTags::of(member).is_some_and(|it| it.format < format) {
+                cx.event(Event::OutdatedServer { name: member.name.to_string(), format });
+            }
             self.bootstrap.propose(cx, &mut self.consensus);
             self.lead(cx, membership, Leadership::update_configuration);
         }
@@ -683,4 +690,12 @@ impl Server {
         );
         debug_assert_eq!(cx.pending.count_changes(), self.reads.parked_count());
     }
+}
+
+/// Whether a message shows that the leader hands its leadership over.
+const fn is_transfer(message: &raft::Message) -> bool {
+    matches!(
+        message,
+        raft::Message::TimeoutNow { .. } | raft::Message::RequestVote { transfer: Some(_), .. }
+    )
 }

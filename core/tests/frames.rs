@@ -48,6 +48,17 @@ fn frames_keep_their_bytes() {
     assert_eq!(fs::read_to_string(path).unwrap(), text);
 }
 
+/// The file is `frames.txt` of the oldest supported build. `UPDATE_GOLDEN` does not change it.
+#[test]
+fn frames_of_the_oldest_supported_build_are_read_and_written() {
+    for line in include_str!("frames-oldest.txt").lines() {
+        let (name, hex) = line.split_once(": ").unwrap();
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        let bytes: Vec<_> = (0..hex.len()).step_by(2).map(byte).collect();
+        assert_eq!(decode::<Frame>(&bytes).map(|it| encode(&it).to_vec()), Ok(bytes), "{name}");
+    }
+}
+
 /// `UPDATE_GOLDEN=1` writes the table again.
 #[test]
 fn the_documentation_lists_the_senders_and_recipients_of_all_frames() {

@@ -40,6 +40,10 @@ fuzz_target!(|input: (u8, Vec<Edit<'_>>)| {
     let (before, id) = (store.snapshot(), Uuid(1));
     let bytes = edit(saved.to_chunks().concat(), &edits).into();
     apply(&mut store, restore::Command::Chunk { id, number: 0, bytes }.into());
+    if !store.view().format().is_supported() {
+        // A leader does not propose this chunk.
+        return;
+    }
     if !apply(&mut store, restore::Command::Commit { id, parts: Part::ALL.into() }.into()) {
         assert!(before.all().kv_list(b"").1.eq(store.view().all().kv_list(b"").1));
     }

@@ -6,7 +6,9 @@ use libfuzzer_sys::fuzz_target;
 use tribune_state::Entry;
 
 fuzz_target!(|bytes: &[u8]| {
-    if let Ok(entry) = Entry::decode(bytes) {
+    if let Ok(entry) = Entry::decode(bytes)
+        && entry.format().is_supported()
+    {
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }
 });

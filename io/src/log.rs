@@ -45,6 +45,9 @@ pub fn report(event: &Event) {
                 "{OTHER_CLUSTER}"
             );
         }
+        Event::OutdatedServer { name, format } => {
+            error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it");
+        }
         Event::Refused { name, other, reason } => {
             error!(target: TARGET, name, address = %other, "{reason}");
         }

@@ -20,6 +20,8 @@ pub struct Agent {
     tracer: Option<Child>,
     place: Place,
     dir: PathBuf,
+    /// The binary for the next start.
+    pub binary: PathBuf,
     /// The arguments for the next start.
     pub arguments: Vec<String>,
     /// The hard limit of open files, if it differs from that of the test.
@@ -126,6 +128,7 @@ impl Agent {
             child: None,
             tracer: None,
             dir,
+            binary: binary().to_owned(),
             arguments: all,
             open_files_max: None,
             _ports: ports,
@@ -155,7 +158,7 @@ impl Agent {
         let log = log.expect("the scratch directory is writable");
         let child = self
             .place
-            .command(self.open_files_max)
+            .command(&self.binary, self.open_files_max)
             .args(&self.arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the file handle can be cloned"))
@@ -384,16 +387,16 @@ impl Place {
 
     /// Returns a command that runs the binary at this place. The shell and `ip` replace themselves by the
     /// binary, so that signals reach it.
-    fn command(&self, open_files_max: Option<u32>) -> Command {
+    fn command(&self, binary: &Path, open_files_max: Option<u32>) -> Command {
         if let Some(max) = open_files_max {
             let limits = format!("ulimit -Sn {} && ulimit -Hn {max}", max / 4);
             let mut command = Command::new("sh");
-            command.args(["-c", &format!("{limits} && exec \"$0\" \"$@\"")]).arg(binary());
+            command.args(["-c", &format!("{limits} && exec \"$0\" \"$@\"")]).arg(binary);
             return command;
         }
-        let Some(namespace) = &self.namespace else { return Command::new(binary()) };
+        let Some(namespace) = &self.namespace else { return Command::new(binary) };
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", namespace]).arg(binary());
+        command.args(["netns", "exec", namespace]).arg(binary);
         command
     }
 }

@@ -19,7 +19,7 @@ use tribune_gossip::{
     EventError, ExchangeId, Identity, Member, MemberEvent, Output as PoolOutput, Pool, Query,
     Status, UserEvent,
 };
-use tribune_state::Snapshot;
+use tribune_state::{Format, Snapshot};
 
 use super::keyring::{IncomingQuery, KeyringQueries, Outcome};
 use crate::config::{Config, Encryption};
@@ -474,6 +474,8 @@ pub(crate) struct ServerTags {
     pub(crate) port: u16,
     /// The release.
     pub(crate) version: String,
+    /// The newest format that the server supports.
+    pub(crate) format: Format,
     /// How many servers bootstrap a cluster together.
     pub(crate) expect: u64,
     /// Whether the server has no log.
@@ -497,6 +499,7 @@ impl ServerTags {
             address: SocketAddr::new(member.addr.ip(), port).to_string(),
             port,
             version: build.split(':').next().unwrap_or_default().to_owned(),
+            format: tag("format").and_then(|it| it.parse().ok()).map_or(Format::FIRST, Format),
             expect: tag("expect").and_then(|it| it.parse().ok()).unwrap_or_default(),
             fresh: tag("fresh").is_some(),
             leaving: tag("leaving").is_some(),

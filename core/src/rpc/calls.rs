@@ -47,6 +47,8 @@ struct PendingCall {
     tried: BTreeSet<ServerId>,
     /// Whether a server was already retried after its connection broke.
     repeated: bool,
+    /// Whether the server that has the call responds also after it has stopped leading.
+    outlives_leader: bool,
     /// Why the last server failed.
     error: RpcError,
     deadline: Instant,
@@ -136,6 +138,7 @@ impl Calls {
             sent_to: None,
             tried: BTreeSet::new(),
             repeated: false,
+            outlives_leader: false,
             error: RpcError::Unsent,
             deadline,
             retry_at: now,
@@ -180,6 +183,18 @@ impl Calls {
         self.interrupt(now, servers, RpcError::ConnectionLost, has_it);
     }
 
+    /// The leader hands its leadership over. It is alive, so it will report whether it has executed its calls.
+    pub(crate) fn on_leader_transfer(&mut self) {
+        for pending in self.pending.values_mut() {
+            pending.outlives_leader = !pending.call.is_repeatable();
+        }
+    }
+
+    /// Whether a client waits for a call that must not be executed twice.
+    pub(crate) fn has_client_write(&self) -> bool {
+        self.of_clients.values().any(|id| !self.pending[id].call.is_repeatable())
+    }
+
     /// The leader has changed. The previous one can no longer commit its pending proposals.
     pub(crate) fn on_leader_changed(
         &mut self,
@@ -191,6 +206,7 @@ impl Calls {
             // A leader that was asked to transfer its leadership has done so, and will respond.
             it.target == Target::Leader
                 && !it.transfers_leadership()
+                && !it.outlives_leader
                 && it.sent_to.as_ref().is_some_and(|(to, _)| Some(*to) != leader)
         };
         self.interrupt(now, servers, RpcError::LeadershipLost, is_obsolete);
@@ -300,6 +316,7 @@ impl Calls {
 
     /// Sends a call to the best server that has not failed yet.
     fn send(&mut self, now: Instant, servers: &ServerDirectory, mut pending: PendingCall) {
+        pending.outlives_leader = false;
         pending.sent_to = pick(servers, now, &pending.target, &pending.tried);
         if pending.sent_to.is_none() {
             if pending.target != Target::AnyServer {

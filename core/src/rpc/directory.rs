@@ -15,6 +15,7 @@ use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::Configuration;
+use tribune_state::Format;
 
 use crate::membership::ServerTags;
 
@@ -114,6 +115,15 @@ impl ServerDirectory {
         let voters = configuration.members().filter(|it| configuration.is_voter(*it));
         self.voters =
             voters.filter_map(|it| configuration.address(it).map(str::to_owned)).collect();
+    }
+
+    /// Whether all these servers support `format`. A failed one may return with an older release.
+    pub(crate) fn all_support(
+        &self,
+        mut ids: impl Iterator<Item = ServerId>,
+        format: Format,
+    ) -> bool {
+        ids.all(|id| self.get(id).is_some_and(|it| it.is_alive() && format <= it.tags.format))
     }
 
     /// Stores which other server leads.

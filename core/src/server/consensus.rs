@@ -25,6 +25,8 @@ pub(crate) struct Consensus {
     recovering: bool,
     /// Whether the disk has no space for the log.
     disk_full: bool,
+    /// Whether this server refuses proposals, because it is about to transfer its leadership.
+    is_resigning: bool,
     /// The last entries of the two newest snapshots, older first. The log is kept from the older one on, because
     /// it replaces the newer one if that is damaged.
     snapshots: (Index, Index),
@@ -85,6 +87,7 @@ impl Consensus {
             admitted: None,
             recovering,
             disk_full: false,
+            is_resigning: false,
             snapshots: (snapshot, snapshot),
             clock: None,
             retry_at: Instant::NEVER,
@@ -160,10 +163,28 @@ impl Consensus {
 
     /// Appends an entry to the log, with the current time.
     pub(crate) fn propose(&mut self, cx: &Cx, permit: Permit<'_>) -> Result<LogId, ProposeError> {
+        if self.is_resigning {
+            return Err(ProposeError::Transferring);
+        }
         let entry = permit.into_entry();
         entry.stamp = cx.wall();
         entry.clock = self.clock.map_or(LeaderTime(0), |it| it.time(cx.now()));
         self.raft.propose(cx.now(), entry.encode())
+    }
+
+    /// Refuses further proposals, and transfers the leadership once the earlier ones are committed: their
+    /// clients would otherwise not learn the outcome. Call it until another server leads.
+    pub(crate) fn resign(&mut self, cx: &mut Cx) {
+        self.is_resigning = true;
+        if self.raft.commit() == self.raft.last().index {
+            // This fails during a transfer, and while no other server can lead.
+            _ = self.update(cx, |raft, now| raft.transfer(now, None));
+        }
+    }
+
+    /// Accepts proposals again, if this server leads.
+    pub(crate) const fn end_resignation(&mut self) {
+        self.is_resigning = false;
     }
 
     /// Proposes a change of the Raft configuration.

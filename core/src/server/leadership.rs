@@ -72,7 +72,9 @@ impl LeaderContext<'_> {
         entry: impl Into<Entry>,
         proposer: Proposer,
     ) -> Result<Index, ProposeError> {
-        self.writes.propose(self.cx, self.consensus, Permit::for_duty(&mut entry.into()), proposer)
+        let mut entry = entry.into();
+        assert!(entry.format() <= self.replica.view().format(), "a duty has used a new format");
+        self.writes.propose(self.cx, self.consensus, Permit::for_duty(&mut entry), proposer)
     }
 
     /// Changes the Raft configuration. If that is not possible now, a later comparison tries again.

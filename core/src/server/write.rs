@@ -77,6 +77,9 @@ impl Writes {
         if consensus.is_disk_full() {
             return cx.fail(id, Error::DiskFull);
         }
+        if let Err(error) = check_format(cx, consensus, replica, &write.entry) {
+            return cx.fail(id, error.into());
+        }
         let Ok(permit) = replica.authorize(cx, &mut write.entry, write.caller.token) else {
             return cx.reply(id, Restart::Refused);
         };
@@ -366,6 +369,7 @@ impl Writes {
             return Err(RpcError::DiskFull);
         }
         let mut entry = decode(&proposal.entry)?;
+        check_format(cx, consensus, replica, &entry)?;
         if let Some(caller) = proposal.sync.as_ref().filter(|_| cx.acl().is_on()) {
             // The first tokens are in the log, and an agent repeats a refused change only after a minute.
             if !replica.view().has_acl() {
@@ -411,6 +415,22 @@ impl Writes {
 /// Whether this server leads and knows all tokens. A new leader may not have applied the last revocation yet.
 fn can_authorize(cx: &Cx, consensus: &Consensus) -> bool {
     if cx.acl().is_on() && !bug!(A04) { consensus.leads() } else { consensus.raft().is_leader() }
+}
+
+/// Checks that all servers of the Raft configuration can apply an entry.
+fn check_format(
+    cx: &Cx,
+    consensus: &Consensus,
+    replica: &Replica,
+    entry: &Entry,
+) -> Result<(), RpcError> {
+    let (format, raft) = (entry.format(), consensus.raft());
+    if format <= replica.view().format() {
+        return Ok(());
+    }
+    let others = raft.configuration().members().filter(|it| *it != raft.id());
+    let is_supported = format.is_supported() && cx.directory.all_support(others, format);
+    if is_supported { Ok(()) } else { Err(RpcError::Unsupported) }
 }
 
 /// The outcome of a command that stands for a refusal.

@@ -8,6 +8,7 @@ use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::Uuid;
 use tribune_base::time::{LeaderTime, WallTime};
 
+use crate::format::Format;
 use crate::table::Command;
 
 /// A log entry: the commands of one request or of one synchronisation.
@@ -60,11 +61,16 @@ pub enum DecodeError {
 }
 
 impl Entry {
+    /// The oldest format that has all commands of the entry.
+    pub fn format(&self) -> Format {
+        self.commands.iter().map(Command::format).fold(Format::FIRST, Format::max)
+    }
+
     /// The bytes for the log: the version of the format, and the entry.
     pub fn encode(&self) -> Bytes {
         // Most entries fit without growing. The log keeps a copy without spare capacity.
         let mut buf = Vec::with_capacity(1_000);
-        cbor::encode_to(&mut buf, &VERSION);
+        cbor::encode_to(&mut buf, &self.format().0);
         cbor::encode_to(&mut buf, self);
         Bytes::copy_from_slice(&buf)
     }
@@ -76,7 +82,7 @@ impl Entry {
     /// The bytes are damaged, or a later release wrote them.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         match cbor::decode_first(bytes)? {
-            (VERSION, entry) => Ok(cbor::decode(entry)?),
+            (version, entry) if Format(version).is_supported() => Ok(cbor::decode(entry)?),
             (version, _) => Err(DecodeError::Version { version }),
         }
     }
@@ -95,9 +101,6 @@ impl From<Vec<Command>> for Entry {
         Self { stamp: WallTime(0), atomic: false, commands, clock: LeaderTime(0), author: None }
     }
 }
-
-/// The format of entries that this release writes.
-const VERSION: u64 = 1;
 
 #[cfg(test)]
 mod tests;

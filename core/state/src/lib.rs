@@ -42,6 +42,7 @@
 //! 4. For the tests, add its commands and its topic to `script.rs`, its look-ups to `reader/tests.rs`, and
 //!    new cases to `tests/formats.rs`. `UPDATE_GOLDEN=1 cargo test -p tribune-state --test formats` records
 //!    their bytes.
+//! 5. Give its commands a new [`mod@format`], so that servers can be upgraded one at a time.
 //!
 //! A table reads no configuration, because that may differ between servers. The leader commits its settings
 //! as a command, in `Leadership::begin` of `tribune-core`. For deadlines, [`table::Table::expiry`] is
@@ -56,6 +57,7 @@ pub mod change_log;
 pub mod coordinate;
 mod difference;
 pub mod entry;
+pub mod format;
 pub mod history;
 pub mod kv;
 pub mod kv_history;
@@ -83,6 +85,7 @@ pub use catalog::{
     Registration, Service, ServiceAddress, Status, Weights, aggregate,
 };
 pub use entry::{Author, DecodeError, Entry};
+pub use format::Format;
 pub use outcome::{Outcome, Reason, Refusal, Reply, combine, has_failed};
 pub use permit::Permit;
 pub use prepared_query::{PreparedQuery, ServiceQuery};

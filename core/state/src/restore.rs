@@ -29,6 +29,7 @@ use tribune_base::time::{Duration, LeaderTime};
 use tribune_base::tree::Tree;
 
 pub use self::preview::{Difference, preview};
+use crate::format::Format;
 use crate::kv_history;
 use crate::outcome::{Outcome, Reason, Refusal, Reply};
 use crate::snapshot::{Loader, RestoreError};
@@ -142,6 +143,12 @@ impl table::Table for Table {
 
     fn needs(_: &Snapshot, _: &Command, needs: &mut Needs<'_>) {
         needs.management();
+    }
+
+    /// An older server would refuse a backup that a newer one restores.
+    fn format(command: &Command) -> Format {
+        let Command::Chunk { number: 0, bytes, .. } = command else { return Format::FIRST };
+        Format::of_snapshot(bytes).unwrap_or_default()
     }
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {

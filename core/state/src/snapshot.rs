@@ -22,6 +22,7 @@ use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
+use crate::format::Format;
 use crate::store::Store;
 use crate::table::{NUMBERS, Record, Snapshot};
 
@@ -68,7 +69,7 @@ impl Snapshot {
     pub fn save<E>(&self, mut write: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let (mut chunk, mut count, mut written) = (Vec::new(), 0_u64, Ok(()));
         let Self { index, last_changes, clock, .. } = *self;
-        let header = Header { version: VERSION, index, last_changes, clock };
+        let header = Header { version: self.format.0, index, last_changes, clock };
         cbor::encode_to(&mut chunk, &header);
         self.save_records(&mut |record| {
             if written.is_err() {
@@ -169,9 +170,10 @@ impl Loader {
         }
         if !self.has_header {
             let header: Header = decode(decoder)?;
-            if header.version != VERSION {
+            if !Format(header.version).is_supported() {
                 return Err(RestoreError::Version { version: header.version });
             }
+            self.state.format = Format(header.version);
             self.state.index = header.index;
             self.state.last_changes = header.last_changes;
             self.state.clock = header.clock;
@@ -210,9 +212,6 @@ fn mix(digest: u64, bytes: &[u8]) -> u64 {
         (digest ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
     })
 }
-
-/// The format that this release writes.
-const VERSION: u64 = 1;
 
 /// A chunk of at least this many bytes is written.
 const CHUNK_LEN: usize = 64 << 10;

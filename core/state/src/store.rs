@@ -7,6 +7,7 @@ use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
 use crate::entry::Entry;
+use crate::format::Format;
 use crate::kv;
 use crate::kv_history;
 use crate::outcome::{Outcome, has_failed};
@@ -37,6 +38,7 @@ impl Store {
         let at = self.state.index_at(at);
         assert!(self.state.index < at, "applied {at} after {}", self.state.index);
         self.state.clock = self.state.clock.max(entry.clock);
+        self.state.format = self.state.format.max(entry.format());
         self.state.history.record_time(at, entry.stamp);
         let before = entry.atomic.then(|| self.state.clone());
         self.state.index = at;
@@ -88,6 +90,11 @@ impl Snapshot {
     /// [restore](crate::restore), it is greater than the position in the log.
     pub const fn index(&self) -> Index {
         self.index
+    }
+
+    /// The format that a server must support to hold this state.
+    pub const fn format(&self) -> Format {
+        self.format
     }
 
     /// The time of the last entry that was applied, for deadlines.

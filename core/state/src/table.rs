@@ -10,6 +10,7 @@ use tribune_base::tree::Key;
 
 use crate::catalog::FormerNodes;
 use crate::entry::Entry;
+use crate::format::Format;
 use crate::kv;
 use crate::outcome::Outcome;
 use crate::watch::ChangedTopic;
@@ -31,6 +32,11 @@ pub trait Table: Clone + Default + Eq {
     /// Lists the permissions that a client needs for a command. The leader checks them before it proposes the
     /// command.
     fn needs(state: &Snapshot, command: &Self::Command, needs: &mut Needs<'_>);
+
+    /// The oldest format whose servers execute a command exactly as this release does.
+    fn format(_: &Self::Command) -> Format {
+        Format::FIRST
+    }
 
     /// Executes a command at the index [`Effects::at`].
     ///
@@ -169,6 +175,7 @@ macro_rules! tables {
         pub struct Snapshot {
             pub(crate) index: Index,
             pub(crate) clock: LeaderTime,
+            pub(crate) format: Format,
             $(pub(crate) $module: crate::$module::Table,)*
             /// The index of the last touched topic of each table, by the table's number.
             pub(crate) last_changes: [Index; NUMBERS],
@@ -220,6 +227,12 @@ macro_rules! tables {
                 }
             }
         )*
+
+        impl Command {
+            pub(crate) fn format(&self) -> Format {
+                match self { $(Self::$Variant(it) => crate::$module::Table::format(it),)* }
+            }
+        }
 
         impl Snapshot {
             /// Lists the permissions that a client needs for a command.

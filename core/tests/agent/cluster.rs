@@ -324,9 +324,10 @@ fn a_leader_transfers_leadership_before_it_stops() {
     let old = world.leader().unwrap();
     world.ask_to_stop(&old);
     world.run(Duration::from_millis(100));
-    assert!(world.has_stopped(&old));
     let leader = world.leader().expect("the transfer needs no election timeout");
     assert_ne!(leader, old);
+    world.run(Duration::from_millis(200));
+    assert!(world.has_stopped(&old));
 }
 
 #[test]

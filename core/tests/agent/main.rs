@@ -15,5 +15,6 @@ mod query;
 mod replication;
 mod server;
 mod session;
+mod upgrade;
 mod wan;
 mod world;

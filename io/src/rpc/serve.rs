@@ -285,7 +285,7 @@ impl Server {
         let mut rechecked = pin!(self.rpc.rechecked(remote.clone()));
         loop {
             let before = duplex.incoming.len();
-            let frames = self.decode(&mut duplex.incoming, &remote)?;
+            let frames = self.decode(&mut duplex.incoming, &remote, &responses)?;
             if frames.iter().any(|it| self.rpc.is_outside(it, ip)) {
                 return Err(Ended::Outside);
             }
@@ -331,7 +331,12 @@ impl Server {
     }
 
     /// Removes all complete frames from `buffer`, and decodes them.
-    fn decode(&self, buffer: &mut BytesMut, remote: &Remote) -> Result<Vec<Frame>, FrameError> {
+    fn decode(
+        &self,
+        buffer: &mut BytesMut,
+        remote: &Remote,
+        responses: &Responses,
+    ) -> Result<Vec<Frame>, FrameError> {
         let (peer, len_max) = (&remote.preamble, remote.frame_len_max(&self.rpc.0.limits));
         let mut frames = Vec::new();
         while let Some(payload) = frame::take(buffer, len_max)? {
@@ -347,10 +352,13 @@ impl Server {
                 }
                 Ok(frame) => frames.push(frame),
                 Err(error) => {
+                    if let Some(id) = Frame::request_id(&payload) {
+                        responses.send(id, Err(RpcError::Unsupported));
+                    }
                     self.rpc.counts().unknown.add(1);
                     let server = tribune_base::id::NodeId::from(peer.server).0;
                     if self.rpc.0.log_throttle.is_due(&format!("of {server}")) {
-                        warn!(target: "rpc", %server, "ignored a malformed message: {error}");
+                        warn!(target: "rpc", %server, "ignored a message that is malformed or of a later release: {error}");
                     }
                 }
             }

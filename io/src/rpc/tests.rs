@@ -482,6 +482,19 @@ async fn a_connection_without_a_complete_handshake_is_closed() {
 }
 
 #[tokio::test]
+async fn a_call_of_a_later_release_is_answered_as_unsupported() {
+    let peer = Listener::start(Limits::default()).await;
+    let mut bytes = Preamble::new(ServerId(1), "dc1").encode();
+    // Request 7, with call number 200.
+    frame::put(&[0x82, 1, 0xa3, 1, 7, 2, 0, 3, 0x82, 0x18, 200, 0x80], &mut bytes);
+    let (mut stream, mut incoming) = (dial(peer.addr, &bytes).await, BytesMut::new());
+    Preamble::read(&mut stream, &mut incoming).await.unwrap();
+    let response = frame::read(&mut stream, &mut incoming, 100).await.unwrap();
+    let want = Frame::Response { id: CallId(7), result: Err(RpcError::Unsupported) };
+    assert_eq!(cbor::decode(&response), Ok(want));
+}
+
+#[tokio::test]
 async fn unknown_messages_are_skipped_but_a_damaged_frame_ends_the_connection() {
     let mut peer = Listener::start(Limits::default()).await;
     let mut bytes = Preamble::new(ServerId(1), "dc1").encode();

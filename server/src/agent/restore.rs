@@ -12,7 +12,7 @@ use tribune_io::wal::{Event, MappedWal, MemoryWal, Options};
 use tribune_io::{raft_log, snapshot};
 use tribune_local::{CheckDefinition, ServiceDefinition};
 use tribune_raft::{Payload, SnapshotMeta};
-use tribune_state::Store;
+use tribune_state::{Format, Store};
 
 use super::{Failed, identity, recovery};
 use crate::config::Config;
@@ -96,6 +96,7 @@ pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, F
         "state recovered from the data directory"
     );
     let raft = raft_log::restored(&recovered, meta, snapshot_len).map_err(|it| in_dir(&it))?;
+    check_formats(&raft.entries)?;
     let recover = recovery::read(dir, &raft, node_id)?;
     if recover.is_none() && config.join.start_join.is_empty() && config.join.retry_join.is_empty() {
         check_membership(&raft, node_id)?;
@@ -124,6 +125,21 @@ fn refuse_foreign_state(dir: &Path) -> Result<(), Failed> {
         "{} is the state of a Consul server, which Tribune cannot read. Choose an empty directory, \
          and copy the data with `tribune import`",
         foreign.display()
+    );
+    Err(Failed::new("data_dir", why))
+}
+
+/// Refuses a log that this release cannot apply, before the server votes or writes.
+fn check_formats(entries: &[tribune_raft::Entry]) -> Result<(), Failed> {
+    let formats = entries.iter().filter_map(|it| match &it.payload {
+        Payload::Command(bytes) => Format::of_entry(bytes),
+        Payload::Empty | Payload::Configuration(_) => None,
+    });
+    let Some(format) = formats.max().filter(|it| Format::NEWEST < *it) else { return Ok(()) };
+    let why = format!(
+        "the log has format {format}, and this release supports formats up to {}: the cluster has used \
+         features of a later release. Install that release again. No data is lost",
+        Format::NEWEST
     );
     Err(Failed::new("data_dir", why))
 }
@@ -178,3 +194,14 @@ pub(super) fn definitions(
 
 /// The directory of the Raft log inside the data directory.
 const LOG: &str = "raft/wal";
+
+#[test]
+fn a_log_with_an_entry_of_a_later_release_is_refused() {
+    let entry = |format: u64| tribune_raft::Entry {
+        id: Default::default(),
+        payload: Payload::Command(cbor::encode(&format)),
+    };
+    assert!(check_formats(&[entry(1), entry(Format::NEWEST.0)]).is_ok());
+    let refusal = check_formats(&[entry(1), entry(99), entry(1)]).unwrap_err().to_string();
+    assert!(refusal.contains("the log has format 99"), "{refusal}");
+}

@@ -23,5 +23,6 @@ mod replication;
 mod secure;
 mod tls;
 mod unguarded;
+mod upgrade;
 mod wan;
 mod watch;

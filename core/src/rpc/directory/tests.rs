@@ -164,3 +164,16 @@ fn a_server_that_no_pool_knows_has_the_address_of_the_raft_configuration() {
     assert_eq!(address(1), Some("10.0.0.1:8300"), "the pool knows better");
     assert_eq!(address(8), None);
 }
+
+#[test]
+fn only_a_live_server_that_announces_a_format_supports_it() {
+    let mut rng = Rng::stream(1, "test");
+    let mut directory = ServerDirectory::new("dc1", Instant::START, &mut rng);
+    for (id, format) in [(1, 1), (2, 2), (3, 3), (4, 2)] {
+        let tags = ServerTags { format: Format(format), ..at(&format!("10.0.0.{id}:8300")) };
+        directory.insert(ServerId(id), (&format!("n{id}").into(), "dc1"), tags, &mut rng);
+    }
+    directory.mark_failed(Instant::START, ServerId(4));
+    let with = |other| directory.all_support([2, other].map(ServerId).into_iter(), Format(2));
+    assert_eq!([1, 3, 4, 5].map(with), [false, true, false, false]);
+}

@@ -61,6 +61,9 @@ impl ServerChanges {
         if server.tags().leaving || is_removed || consensus.is_foreign(id, server.tags()) {
             return None;
         }
+        if server.tags().format < leader.replica.view().format() {
+            return None;
+        }
         let address = server.address().to_string();
         let configuration = consensus.raft().configuration();
         // The server that was at this address before is gone.

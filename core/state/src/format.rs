@@ -1,0 +1,80 @@
+//! Formats: which releases can apply a log entry or read a snapshot.
+//!
+//! An entry is marked with the oldest format that has all its commands, and a snapshot with the newest format
+//! among the entries that its state has applied. So a new release writes what its predecessor reads, until a
+//! client uses a new feature. The leader accepts that request only when all servers support its format.
+//!
+//! # Changing a released format
+//!
+//! A new command, field or table needs a new format. So does any other effect of an existing command: add a
+//! command for it, because old logs must give the same state as before.
+//!
+//! 1. Raise [`Format::NEWEST`], once per release.
+//! 2. Return the new number from [`Table::format`](crate::table::Table::format) for the commands concerned.
+//! 3. Save new records and fields only after such a command.
+//! 4. A duty of the leader proposes such a command only when the state already has its format.
+
+use std::fmt;
+
+use tribune_base::cbor;
+
+/// The number of a format. Each contains all earlier ones.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Format(pub u64);
+
+impl Format {
+    /// The format that all releases support.
+    pub const FIRST: Self = Self(1);
+
+    /// The newest format that this release supports.
+    pub const NEWEST: Self = Self(1);
+
+    /// The format of an encoded entry of any release. `None`: the bytes are not an entry.
+    pub fn of_entry(bytes: &[u8]) -> Option<Self> {
+        cbor::decode_first(bytes).ok().map(|(it, _)| Self(it))
+    }
+
+    /// The format of a snapshot of any release, from its first chunk. `None`: the bytes are not a snapshot.
+    pub(crate) fn of_snapshot(chunk: &[u8]) -> Option<Self> {
+        let mut header = minicbor::Decoder::new(chunk);
+        header.array().and_then(|_| header.u64()).ok().map(Self)
+    }
+
+    /// Whether this release supports the format.
+    pub fn is_supported(self) -> bool {
+        (Self::FIRST..=Self::NEWEST).contains(&self)
+    }
+}
+
+impl Default for Format {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[test]
+fn entries_and_snapshots_have_the_oldest_format_that_suffices() {
+    use tribune_base::id::{Index, Uuid};
+
+    use crate::{Command, Entry, Store, kv, restore};
+
+    let old = Command::from(kv::Command::Delete { key: "a".into() });
+    // The start of a backup in format 7.
+    let new = restore::Command::Chunk { id: Uuid(1), number: 0, bytes: vec![0x84, 7].into() };
+    let mut store = Store::default();
+    let mut formats = |at, commands: Vec<Command>| {
+        let entry = Entry::from(commands);
+        store.apply(Index(at), &entry);
+        [Format::of_entry(&entry.encode()), Format::of_snapshot(&store.view().to_chunks()[0])]
+            .map(|it| it.unwrap().0)
+    };
+    assert_eq!(formats(1, vec![old.clone()]), [1, 1]);
+    assert_eq!(formats(2, vec![old.clone(), new.into()]), [7, 7]);
+    assert_eq!(formats(3, vec![old]), [1, 7]);
+}

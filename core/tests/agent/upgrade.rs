@@ -1,0 +1,81 @@
+//! What a rolling upgrade needs: stops that fail no request, and no data that a server cannot read.
+
+use std::collections::BTreeMap;
+
+use tribune_api::http::Method::Put;
+use tribune_base::cbor;
+use tribune_base::id::{NodeId, Uuid};
+use tribune_base::time::Duration;
+use tribune_core::PoolKind;
+use tribune_gossip::message::{Alive, Message};
+use tribune_state::{Format, restore};
+
+use crate::world::{World, secs};
+
+#[test]
+fn no_write_at_another_agent_fails_while_each_server_restarts() {
+    for count in [3, 5] {
+        let mut world = World::of(count);
+        world.run(secs(4));
+        let servers = world.names();
+        let client = world.add_client(1);
+        world.join(&client, "n1");
+        world.run(secs(1));
+        for server in servers {
+            stop_under_load(&mut world, &server);
+            world.start(&server);
+            world.run(secs(2));
+        }
+    }
+}
+
+fn stop_under_load(world: &mut World, server: &str) {
+    let mut writes = Vec::new();
+    for ms in 0..20 {
+        if ms == 8 {
+            world.ask_to_stop(server);
+        }
+        for name in world.names().iter().filter(|it| *it != server) {
+            writes.push(world.ask(name, Put, "/v1/kv/a", "value"));
+        }
+        world.run(Duration::from_millis(1));
+    }
+    world.run(secs(1));
+    assert!(world.has_stopped(server));
+    world.stop(server);
+    for write in writes {
+        assert_eq!(world.reply(write.clone()).body, "true", "{write:?} while {server} stops");
+    }
+}
+
+#[test]
+fn a_command_of_an_unsupported_format_does_not_enter_the_log() {
+    let mut world = World::of(3);
+    world.run(secs(4));
+    for name in world.names() {
+        let bytes = cbor::encode(&[Format::NEWEST.0 + 1]);
+        let write =
+            world.write(&name, restore::Command::Chunk { id: Uuid(1), number: 0, bytes }.into());
+        world.run(secs(1));
+        let response = world.reply(write);
+        assert!(response.body.starts_with(b"this request needs a later release"), "{response:?}");
+        assert_eq!(world.agent(&name).store().view().format(), Format::FIRST);
+    }
+}
+
+#[test]
+fn the_leader_adds_only_servers_that_support_the_format_of_the_state() {
+    for (format, is_added) in [("0", false), ("1", true), ("2", true)] {
+        let mut world = World::of(3);
+        world.run(secs(4));
+        let tags = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("format", format)];
+        let (id, tags) = (NodeId(Uuid(9)), cbor::encode(&BTreeMap::from(tags)));
+        let addr = ([10, 0, 0, 9], 8_301).into();
+        world.forge(
+            PoolKind::Lan,
+            &Message::Alive(Alive { incarnation: 1, name: "n9".into(), id, addr, tags }),
+        );
+        world.run(Duration::from_millis(100));
+        assert_eq!(world.configuration("n1").is_member(id.into()), is_added, "format {format}");
+    }
+}

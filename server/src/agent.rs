@@ -9,7 +9,7 @@ mod backups;
 mod checks;
 mod diagnosis;
 mod edge;
-mod files;
+pub(crate) mod files;
 mod identity;
 mod join;
 mod metrics;

@@ -1,7 +1,9 @@
-//! A small HTTP client for the API of agents. Each request uses a connection of its own.
+//! A small HTTP client for the API of agents. Each request uses a connection of its own, unless it is
+//! sent through a [`connection::Connection`].
 //!
 //! The commands and the watches of an agent use it.
 
+pub(crate) mod connection;
 pub(crate) mod kv;
 pub(crate) mod own;
 pub(crate) mod session;
@@ -127,14 +129,7 @@ impl ApiClient {
         body: impl RequestBody,
     ) -> Result<Reply, RequestError> {
         let target = self.target(path, query);
-        let reply = async {
-            let response = self.send(method, &target, body).await?;
-            let status = response.status().as_u16();
-            let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
-            let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
-            let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
-            Ok(Reply { status, index, fencing_token, body: body.to_bytes() })
-        };
+        let reply = async { Reply::read(self.send(method, &target, body).await?).await };
         reply.await.map_err(|reason| self.failed(method, &target, reason))
     }
 
@@ -181,29 +176,45 @@ impl ApiClient {
         uri: &str,
         body: impl RequestBody,
     ) -> Result<Response<Incoming>, String> {
+        let request = self.build(method, uri, body)?;
+        self.open().await?.send_request(request).await.map_err(|error| error.to_string())
+    }
+
+    fn build<B>(&self, method: &Method, uri: &str, body: B) -> Result<Request<B>, String> {
         let mut request = Request::builder().method(method).uri(uri);
         request = request.header("Host", self.endpoint.host()).header("User-Agent", AGENT);
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        let request = request.body(body).map_err(|error| error.to_string())?;
+        request.body(body).map_err(|error| error.to_string())
+    }
+
+    async fn open<B: RequestBody>(&self) -> Result<http1::SendRequest<B>, String> {
         match &self.endpoint {
             Endpoint::Tcp(address) | Endpoint::Tls(address) => {
                 let tls = matches!(self.endpoint, Endpoint::Tls(_)).then_some(&self.tls);
                 let connected = self.connector.connect(address, tls).await;
                 let (stream, _) = connected.map_err(|error| error.to_string())?;
-                send(stream, request).await
+                handshake(stream).await
             }
-            Endpoint::Own => send(own::connect().await.map_err(|it| describe(&it))?, request).await,
+            Endpoint::Own => handshake(own::connect().await.map_err(|it| describe(&it))?).await,
             Endpoint::Unix(path) => {
                 let failed = |error| format!("dial unix {path}: connect: {}", describe(&error));
-                send(UnixStream::connect(path).await.map_err(failed)?, request).await
+                handshake(UnixStream::connect(path).await.map_err(failed)?).await
             }
         }
     }
 }
 
 impl Reply {
+    async fn read(response: Response<Incoming>) -> Result<Self, String> {
+        let status = response.status().as_u16();
+        let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
+        let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
+        let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
+        Ok(Self { status, index, fencing_token, body: body.to_bytes() })
+    }
+
     /// Returns the response if its status is 200, and an error otherwise.
     pub(crate) fn ok(self) -> Result<Self, RequestError> {
         if self.status == 200 {
@@ -272,18 +283,15 @@ fn with_port(address: &str, port: u16) -> String {
     if named { format!("{host}{address}") } else { format!("{address}:{port}") }
 }
 
-async fn send<S>(
-    stream: S,
-    request: Request<impl RequestBody>,
-) -> Result<Response<Incoming>, String>
+async fn handshake<S, B: RequestBody>(stream: S) -> Result<http1::SendRequest<B>, String>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
+    let (sender, connection) = handshake.map_err(|error| error.to_string())?;
     // This task transfers the data. If it fails, the response or its body has the error.
     tokio::spawn(connection);
-    sender.send_request(request).await.map_err(|error| error.to_string())
+    Ok(sender)
 }
 
 /// Encodes path and parameters. The parameters are sorted by name.

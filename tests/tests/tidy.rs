@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use tribune_tests::agent::root;
+use tribune_tests::files::files_below;
 
 /// The allowed dependencies of each package: first those inside the workspace, then external ones. A new
 /// dependency is added here in the same commit, so that a reviewer sees it.
@@ -111,6 +112,8 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "clap",
             "comfy-table",
             "flate2",
+            "hdrhistogram",
+            "hickory-proto",
             "http-body-util",
             "hyper",
             "hyper-util",
@@ -185,7 +188,7 @@ fn components_of_an_agent_call_only_those_below_them() {
     for (module, own, allowed) in COMPONENTS {
         let folder = root().join("core/src").join(module);
         let mut files = vec![folder.with_extension("rs")];
-        walk(&folder, &mut files);
+        files.extend(files_below(&folder, "rs"));
         for file in files {
             let text = fs::read_to_string(&file).unwrap();
             let imports = text.split("\nuse ").filter_map(|it| it.split(';').next());
@@ -328,7 +331,7 @@ fn sources() -> Vec<PathBuf> {
     let mut files = Vec::new();
     for (package, ..) in LAYERS {
         for folder in ["src", "tests", "benches"] {
-            walk(&root().join(package).join(folder), &mut files);
+            files.extend(files_below(&root().join(package).join(folder), "rs"));
         }
     }
     files.sort();
@@ -337,20 +340,11 @@ fn sources() -> Vec<PathBuf> {
 
 /// Returns the Markdown files of the project and of its packages.
 fn documents() -> Vec<PathBuf> {
-    let folders = LAYERS.iter().map(|(package, ..)| *package).chain([".", "docs", "fuzz"]);
+    let folders = LAYERS.iter().map(|(package, ..)| *package).chain([".", "fuzz"]);
     let entries = folders.filter_map(|it| fs::read_dir(root().join(it)).ok()).flatten();
     let paths = entries.map(|it| it.unwrap().path());
-    paths.filter(|it| it.extension().is_some_and(|it| it == "md")).collect()
-}
-
-fn walk(folder: &Path, files: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for entry in entries {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            walk(&path, files);
-        } else if path.extension().is_some_and(|it| it == "rs") {
-            files.push(path);
-        }
-    }
+    paths
+        .filter(|it| it.extension().is_some_and(|it| it == "md"))
+        .chain(files_below(&root().join("docs"), "md"))
+        .collect()
 }

@@ -5,14 +5,14 @@ use tracing::{info, warn};
 
 /// The number of files and sockets that this process may have open.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OpenFiles {
+pub(crate) struct OpenFiles {
     max: usize,
 }
 
 impl OpenFiles {
     /// Raises the soft limit to the hard limit. The usual soft limit of 1,024 exists for programs that call
     /// `select`.
-    pub(super) fn raise() -> Self {
+    pub(crate) fn raise() -> Self {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let max = match raised {

@@ -4,6 +4,7 @@ mod acl;
 mod action;
 mod agent;
 mod authority;
+mod bench;
 mod catalog;
 mod client;
 mod completion;
@@ -69,6 +70,7 @@ enum Command {
     #[command(subcommand)]
     Acl(acl::Acl),
     Agent(Box<agent::Agent>),
+    Bench(Box<bench::Bench>),
     /// List datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Catalog),
@@ -193,6 +195,7 @@ impl Command {
         match self {
             Self::Acl(command) => command.run(terminal),
             Self::Agent(command) => return command.run(terminal),
+            Self::Bench(command) => command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
             Self::ClusterKey(command) => command.run(terminal),
             Self::Completion(command) => command.run(terminal),

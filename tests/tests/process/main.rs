@@ -4,6 +4,7 @@
 
 mod acl;
 mod backup;
+mod bench;
 mod checks;
 mod cluster;
 mod dns;

@@ -1,0 +1,186 @@
+//! `tribune bench`: a load generator that uses only what Consul's API has too.
+//!
+//! `run` owns the test data, `load` and `watch` send the requests, and `report` counts and formats the results.
+
+mod dns;
+mod load;
+mod report;
+mod run;
+mod watch;
+
+use std::num::{NonZeroU16, NonZeroU32};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+use tokio::runtime::Builder;
+use tribune_base::duration;
+
+use super::client::Client;
+use super::target::Target;
+use super::terminal::{Failure, Terminal};
+use crate::agent::files::OpenFiles;
+use crate::signal::StopSignals;
+use report::Row;
+use run::Run;
+
+/// Measure the rates and latencies of an agent under load
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Bench {
+    /// Any of write, read, list, health, dns and watch. The default is all.
+    #[arg(value_name = "workload")]
+    workloads: Vec<String>,
+    /// How long each workload runs.
+    #[arg(long, value_name = "duration", default_value = "5s", value_parser = duration::parse)]
+    duration: Duration,
+    /// The number of connections or DNS sockets. Each has one request at a time.
+    #[arg(long, value_name = "int", default_value = "32")]
+    connections: NonZeroU16,
+    /// Requests per second, for all connections together. The default is as many as possible.
+    #[arg(long, value_name = "int")]
+    rate: Option<NonZeroU32>,
+    /// The number of keys to write and read.
+    #[arg(long, value_name = "int", default_value = "1000")]
+    keys: NonZeroU32,
+    /// The bytes of each value, at least 8.
+    #[arg(long, value_name = "int", default_value = "128")]
+    value_size: usize,
+    /// The number of instances of the service, for health and dns.
+    #[arg(long, value_name = "int", default_value = "10")]
+    instances: NonZeroU16,
+    /// The number of blocking queries, for watch.
+    #[arg(long, value_name = "int", default_value = "100")]
+    watchers: NonZeroU16,
+    /// Read in the consistent mode.
+    #[arg(long)]
+    consistent: bool,
+    /// The agent's DNS address. The default is port 8600 at the host of -http-addr.
+    #[arg(long, value_name = "address")]
+    dns_addr: Option<String>,
+    /// The agent's DNS domain.
+    #[arg(long, value_name = "name", default_value = "consul")]
+    domain: String,
+    /// After this time, a request counts as an error.
+    #[arg(long, value_name = "duration", default_value = "10s", value_parser = duration::parse)]
+    timeout: Duration,
+    /// The number of threads that send requests.
+    #[arg(long, value_name = "int", default_value = "1")]
+    threads: NonZeroU16,
+    /// The format of the output.
+    #[arg(long, value_name = "format", default_value = "pretty", value_parser = ["pretty", "json"])]
+    format: String,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum Workload {
+    Write,
+    Read,
+    List,
+    Health,
+    Dns,
+    Watch,
+}
+
+impl Bench {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let workloads = self.validate()?;
+        let Client { api, .. } =
+            Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+        let run = Arc::new(Run::new(api, self.clone()));
+        OpenFiles::raise();
+        let failed = |error| format!("Error starting: {error}");
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(self.threads.get().into())
+            .enable_all()
+            .build();
+        runtime.map_err(failed)?.block_on(async {
+            run.connect(1)
+                .await
+                .map_err(|error| format!("Error connecting to the agent: {error}"))?;
+            let (mut signals, shared) = (StopSignals::new().map_err(failed)?, Arc::clone(&run));
+            tokio::spawn(async move {
+                signals.next().await;
+                shared.interrupt();
+            });
+            terminal.note(format!("The key prefix, node and service of this run: {}", run.name));
+            let rows = measure(&run, &workloads, terminal).await;
+            terminal.line(if self.format == "json" {
+                report::json(&rows)
+            } else {
+                report::table(&rows)
+            });
+            run.clean_up()
+                .await
+                .map_err(|error| format!("Error removing the data of {}: {error}", run.name))?;
+            let is_complete = rows.len() == workloads.len() && !run.is_interrupted();
+            if is_complete && rows.iter().all(|it| it.errors == 0) {
+                Ok(())
+            } else {
+                Err(Failure::silent(2))
+            }
+        })
+    }
+
+    /// Checks the arguments, and returns the selected workloads.
+    fn validate(&self) -> Result<Vec<Workload>, String> {
+        let problems = [
+            (
+                self.duration.is_zero() || self.timeout.is_zero(),
+                "-duration and -timeout must be positive",
+            ),
+            (
+                !(8..=64 << 20).contains(&self.value_size),
+                "-value-size must be between 8 bytes and 64 MiB",
+            ),
+            (1_024 < self.threads.get(), "-threads must be at most 1024"),
+            (self.consistent && self.target.stale, "-consistent and -stale exclude each other"),
+        ];
+        if let Some((_, problem)) = problems.into_iter().find(|it| it.0) {
+            return Err(problem.to_owned());
+        }
+        let all = Workload::value_variants();
+        if self.workloads.is_empty() {
+            return Ok(all.to_vec());
+        }
+        let names = all.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
+        let unknown =
+            |name| format!("Unknown workload {name:?}. After the flags, name any of: {names}");
+        self.workloads
+            .iter()
+            .map(|it| Workload::from_str(it, false).map_err(|_| unknown(it)))
+            .collect()
+    }
+}
+
+impl Workload {
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+/// Runs one workload after the other. One that cannot start has no row.
+async fn measure(run: &Arc<Run>, workloads: &[Workload], terminal: &mut Terminal<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for &workload in workloads.iter().take_while(|_| !run.is_interrupted()) {
+        terminal.note(format!("Measuring {}", workload.name()));
+        let measured = if workload == Workload::Watch {
+            watch::measure(run).await
+        } else {
+            load::measure(run, workload).await
+        };
+        match measured {
+            Ok(row) => {
+                if let Some(error) = &row.first_error {
+                    terminal.note(format!("  The first of {} errors: {error}", row.errors));
+                }
+                rows.push(row);
+            }
+            Err(error) => terminal.note(format!("  Cannot start: {error}")),
+        }
+    }
+    rows
+}

@@ -17,6 +17,8 @@ pub mod config;
 pub mod log;
 pub mod pid;
 mod program;
+#[cfg(test)]
+mod reference;
 mod remote_exec;
 pub mod signal;
 mod watch;

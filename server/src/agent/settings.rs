@@ -14,7 +14,7 @@ use tribune_io::rpc::Limits;
 use tribune_state::Autopilot;
 
 use super::files::OpenFiles;
-use crate::config::{Config, Gossip};
+use crate::config::Config;
 
 /// The version of this release.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -88,34 +88,15 @@ fn gossip(config: &Config) -> tribune_gossip::Config {
     } else {
         tribune_gossip::Config::lan(config.datacenter.as_str())
     };
-    with_overrides(defaults, &config.gossip_lan, config.join.reconnect_timeout)
+    config.gossip_lan.applied_to(defaults, config.join.reconnect_timeout)
 }
 
 /// Returns the settings of this server in the WAN pool.
 fn wan(config: &Config, encryption: Encryption) -> Option<Wan> {
     let port = config.ports.serf_wan.filter(|_| config.server)?;
     let defaults = tribune_gossip::Config::wan();
-    let gossip = with_overrides(defaults, &config.gossip_wan, config.join.reconnect_timeout_wan);
+    let gossip = config.gossip_wan.applied_to(defaults, config.join.reconnect_timeout_wan);
     Some(Wan { address: config.advertise_addr_wan, port, gossip, encryption })
-}
-
-/// Returns `defaults` with the gossip settings that the configuration overrides.
-fn with_overrides(
-    defaults: tribune_gossip::Config,
-    wanted: &Gossip,
-    reconnect_timeout: Option<Duration>,
-) -> tribune_gossip::Config {
-    tribune_gossip::Config {
-        gossip_interval: wanted.gossip_interval.unwrap_or(defaults.gossip_interval),
-        gossip_nodes: wanted.gossip_nodes.map_or(defaults.gossip_nodes, |it| it as usize),
-        probe_interval: wanted.probe_interval.unwrap_or(defaults.probe_interval),
-        probe_timeout: wanted.probe_timeout.unwrap_or(defaults.probe_timeout),
-        retransmit_mult: wanted.retransmit_mult.unwrap_or(defaults.retransmit_mult),
-        suspicion_mult: wanted.suspicion_mult.unwrap_or(defaults.suspicion_mult),
-        reconnect_timeout: reconnect_timeout.unwrap_or(defaults.reconnect_timeout),
-        packet_overhead: tribune_io::gossip::OVERHEAD,
-        ..defaults
-    }
 }
 
 /// Returns the limits for RPC connections from other agents.

@@ -31,6 +31,8 @@ mod monitor;
 mod operator;
 mod pattern;
 mod ready;
+#[cfg(test)]
+mod reference;
 mod reload;
 mod rtt;
 mod service;

@@ -12,6 +12,7 @@
 //!
 //! A new setting needs a row in `key.rs`, a field in `runtime.rs`, and a line in `check.rs` that fills the
 //! field. `agent/settings.rs` passes it on to the core. A key without an effect needs a reason in `effect.rs`.
+//! Any other needs a row in `reference.txt`, for the book.
 
 mod acl;
 mod address;
@@ -24,6 +25,8 @@ mod host;
 mod key;
 mod merge;
 mod protection;
+#[cfg(test)]
+mod reference;
 mod runtime;
 mod schema;
 mod section;

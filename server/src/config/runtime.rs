@@ -299,6 +299,27 @@ pub struct Gossip {
     pub suspicion_mult: Option<u32>,
 }
 
+impl Gossip {
+    /// Returns `defaults` with the gossip settings that the configuration overrides.
+    pub(crate) fn applied_to(
+        &self,
+        defaults: tribune_gossip::Config,
+        reconnect_timeout: Option<Duration>,
+    ) -> tribune_gossip::Config {
+        tribune_gossip::Config {
+            gossip_interval: self.gossip_interval.unwrap_or(defaults.gossip_interval),
+            gossip_nodes: self.gossip_nodes.map_or(defaults.gossip_nodes, |it| it as usize),
+            probe_interval: self.probe_interval.unwrap_or(defaults.probe_interval),
+            probe_timeout: self.probe_timeout.unwrap_or(defaults.probe_timeout),
+            retransmit_mult: self.retransmit_mult.unwrap_or(defaults.retransmit_mult),
+            suspicion_mult: self.suspicion_mult.unwrap_or(defaults.suspicion_mult),
+            reconnect_timeout: reconnect_timeout.unwrap_or(defaults.reconnect_timeout),
+            packet_overhead: tribune_io::gossip::OVERHEAD,
+            ..defaults
+        }
+    }
+}
+
 /// The level, the format and the destinations of the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Log {

@@ -490,14 +490,23 @@ fn collect<'a>(agent: &Stats, process: &'a ProcessStats) -> Vec<Family<'a>> {
             interval.request_times(number),
         )
     });
-    let help = "Time to answer an HTTP request, in ms.";
-    let all = METRICS.iter().map(family).chain([Family {
-        name: "api.http",
-        help,
-        series: requests.collect(),
-    }]);
+    let [name, _, help] = REQUESTS;
+    let all = METRICS.iter().map(family).chain([Family { name, help, series: requests.collect() }]);
     all.filter(|it| !it.series.is_empty() && process.telemetry.allows(it.name)).collect()
 }
+
+/// Returns the name, the type and the explanation of each metric.
+pub fn metric_descriptions() -> impl Iterator<Item = [&'static str; 3]> {
+    let kind = |get: &Get| match get {
+        Gauge(_) | Gauges(_) => "gauge",
+        Count(_) => "counter",
+        Samples(_) => "timer",
+    };
+    METRICS.iter().map(move |it| [it.0, kind(&it.2), it.1]).chain([REQUESTS])
+}
+
+/// The description of the metric with a series for each endpoint.
+const REQUESTS: [&str; 3] = ["api.http", "timer", "Time to answer an HTTP request, in ms."];
 
 /// The length of an interval, in seconds.
 pub const INTERVAL_SECS: f64 = 10.0;

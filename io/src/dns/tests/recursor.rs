@@ -375,14 +375,15 @@ async fn agents_that_are_each_others_recursors_do_not_ask_in_a_loop() {
         servers.push(start_with(settings).await);
     }
     let addrs: Vec<_> = servers.iter().map(Server::local_addr).collect();
+    let timeout = Duration::from_secs(60);
     for settings in &settings {
-        let recursors = Recursors { addrs: addrs.clone(), ..Recursors::default() };
+        let recursors = Recursors { addrs: addrs.clone(), timeout, ..Recursors::default() };
         settings.set(Config { recursors, ..Config::new("dc1") });
     }
     let start_time = Instant::now();
     let answer = ask(&servers[0], "example.com.", RecordType::A).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-    assert!(start_time.elapsed() < Duration::from_secs(2), "an agent waited for a timeout");
+    assert!(start_time.elapsed() < timeout, "an agent waited for a timeout");
 }
 
 #[tokio::test]

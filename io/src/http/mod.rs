@@ -8,6 +8,7 @@ mod escaping;
 mod limit;
 mod pieces;
 mod receive;
+mod repoll;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,7 @@ use escaping::EscapingReader;
 use limit::Refusals;
 use pieces::LaterPieces;
 use receive::{HeadDeadline, Phase, ResponseGuard};
+use repoll::Repoll;
 
 pub use receive::Timeouts;
 
@@ -151,6 +153,7 @@ async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watc
         .max_buf_size(head_len_max)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
+    let mut repoll = Repoll::default();
     let mut watcher = stop.clone();
     let mut stopped = pin!(watcher.changed());
     let (mut is_registered, mut is_stopping) = (false, false);
@@ -163,7 +166,7 @@ async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watc
             connection.as_mut().graceful_shutdown();
         }
         is_registered = true;
-        let polled = connection.as_mut().poll(cx);
+        let polled = repoll.poll(cx, |cx| connection.as_mut().poll(cx));
         if polled.is_pending() && head.has_passed(cx) {
             debug!(%from, "closed a connection: the head of a request did not arrive in time");
             return Poll::Ready(Ok(()));

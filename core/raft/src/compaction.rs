@@ -2,9 +2,10 @@
 //!
 //! # When a snapshot is due
 //!
-//! The log since the last snapshot must be at least as large as that snapshot. Therefore the snapshots of
-//! a growing state take at most twice the space of its log, and those of a state of constant size take at
-//! most as much as the log. In addition, one of these must be true:
+//! The log since the last snapshot must be at least as large as that snapshot, so the snapshots of a state
+//! of constant size take at most as many bytes as the log. While the state grows quickly, the log must be
+//! long enough to double it, so all snapshots of a bulk load together are at most twice as large as the
+//! last one. In addition, one of these must be true:
 //!
 //! * the log has [`Config::snapshot_entries_min`] entries since the last snapshot, and that snapshot is older
 //!   than [`Config::snapshot_interval`];
@@ -12,8 +13,9 @@
 //!
 //! # How long a restart takes
 //!
-//! A restart reads the last snapshot and the log since. That log is at most as large as the snapshot, or
-//! `snapshot_bytes_max` if that is more, plus what is written while the next snapshot is being saved.
+//! A restart reads the last snapshot and the log since. That log is at most as large as the snapshot (four
+//! times as large after quick growth), or `snapshot_bytes_max` if that is more, plus what is written while
+//! the next snapshot is being saved.
 //!
 //! # Which entries are discarded
 //!
@@ -36,6 +38,8 @@ use crate::progress::{Progress, State};
 pub(crate) struct Compaction {
     /// The size of the last snapshot in bytes.
     pub(crate) snapshot_len: u64,
+    /// The bytes of the log since the last snapshot that justify another one.
+    pub(crate) log_len_min: u64,
     /// The end of the last snapshot in the log, as [`Log::end`](crate::log::Log::end) counts.
     pub(crate) snapshot_end: u64,
     /// When the last snapshot was saved, or when this server started.
@@ -69,8 +73,12 @@ impl Node {
 
     /// Records the last durable snapshot.
     pub(crate) fn set_snapshot(&mut self, meta: SnapshotMeta, len: u64) {
+        let end = self.log.end(meta.last.index);
+        let growth = len.saturating_sub(self.compaction.snapshot_len);
+        let logged = end.saturating_sub(self.compaction.snapshot_end);
+        self.compaction.log_len_min = log_len_min(len, growth, logged);
         self.compaction.snapshot_len = len;
-        self.compaction.snapshot_end = self.log.end(meta.last.index);
+        self.compaction.snapshot_end = end;
         self.compaction.saved_at = self.now;
         self.snapshot = meta;
     }
@@ -86,14 +94,15 @@ impl Node {
     /// When the next snapshot is due. [`Instant::NEVER`] if the log has to grow first.
     pub(crate) fn snapshot_due_at(&self) -> Instant {
         let Config { snapshot_entries_min, snapshot_bytes_max, .. } = self.config;
-        let Compaction { snapshot_len, snapshot_end, saved_at, .. } = self.compaction;
+        let Compaction { snapshot_len, log_len_min, snapshot_end, saved_at, .. } = self.compaction;
         // A follower that receives the last snapshot would have to start again with a newer one. So the
         // next one waits until the log is four times as long as usual.
         let factor = if self.is_sending_snapshot() { 4 } else { 1 };
         let entries = (self.commit.0 - self.snapshot.last.index.0) / factor;
         let bytes = (self.log.end(self.commit) - snapshot_end) / factor;
 
-        let is_worthwhile = snapshot_len <= bytes.max(self.config.small_snapshot_len_max);
+        let is_worthwhile =
+            log_len_min <= bytes || snapshot_len <= self.config.small_snapshot_len_max;
         if !is_worthwhile || !self.can_take_snapshot() {
             Instant::NEVER
         } else if snapshot_bytes_max <= bytes {
@@ -188,6 +197,17 @@ impl Node {
         })
     }
 }
+
+/// The bytes of log that justify a snapshot after one of `len` bytes. The last `logged` bytes of the log have
+/// added `growth` bytes to the state.
+fn log_len_min(len: u64, growth: u64, logged: u64) -> u64 {
+    let until_doubled = (u128::from(len) * u128::from(logged)).checked_div(growth.into());
+    let until_doubled = until_doubled.and_then(|it| u64::try_from(it).ok());
+    until_doubled.filter(|it| it / QUICK_GROWTH <= len).map_or(len, |it| it.max(len))
+}
+
+/// A state grows quickly if at most this many bytes of the log add one byte to it.
+const QUICK_GROWTH: u64 = 4;
 
 /// How much more than usual the log keeps for slow followers.
 const SLOW_FOLLOWERS: u64 = 4;

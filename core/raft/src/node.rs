@@ -104,6 +104,7 @@ impl Node {
         assert!(log.last().term <= hard_state.term, "the log has a newer term than the hard state");
         let compaction = Compaction {
             snapshot_len,
+            log_len_min: snapshot_len,
             snapshot_end: log.end(snapshot.last.index),
             saved_at: now,
             taking: None,

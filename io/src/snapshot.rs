@@ -319,15 +319,40 @@ impl<R: Read> Chunks<R> {
     }
 }
 
+/// Writes a file, and flushes it in steps. The log uses the same disk, so its flushes would
+/// wait for one long flush at the end.
+struct Flushing<'a> {
+    file: &'a File,
+    unflushed_len: u64,
+}
+
+impl io::Write for Flushing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if FLUSH_STEP <= self.unflushed_len {
+            self.flush()?;
+        }
+        let written = self.file.write(bytes)?;
+        self.unflushed_len += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.unflushed_len = 0;
+        self.file.sync_data()
+    }
+}
+
 fn write_file(
     path: &Path,
     meta: &[u8],
     last: LogId,
     state: impl FnOnce(WriteChunk<'_>) -> io::Result<()>,
 ) -> io::Result<u64> {
-    let mut file = BufWriter::with_capacity(BUFFER_LEN, private::create(path)?);
-    write(&mut file, meta, last, state)?;
-    let file = file.into_inner()?;
+    let file = private::create(path)?;
+    let mut buffered =
+        BufWriter::with_capacity(BUFFER_LEN, Flushing { file: &file, unflushed_len: 0 });
+    write(&mut buffered, meta, last, state)?;
+    buffered.into_inner().map_err(io::IntoInnerError::into_error)?;
     file.sync_all()?;
     Ok(file.metadata()?.len())
 }
@@ -404,6 +429,8 @@ const RECEIVED: &str = "received.tmp";
 /// The number of snapshots that are kept. The second one is used if the newest is damaged.
 const KEPT: usize = 2;
 const BUFFER_LEN: usize = 128 << 10;
+/// The number of bytes between two flushes of a new snapshot.
+const FLUSH_STEP: u64 = 1 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -5,6 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 use tribune_wal::{Position, SegmentId};
 
 use crate::private;
@@ -13,7 +15,7 @@ use crate::private;
 pub(super) trait Device: Send + Sync + 'static {
     /// Creates segment `id` with `len` zero bytes, and replaces an existing file. The segment is durable when
     /// this returns.
-    fn create(&self, id: SegmentId, len: u64) -> io::Result<Box<dyn Segment>>;
+    fn create(&self, id: SegmentId, len: u64, pause: Pause<'_>) -> io::Result<Box<dyn Segment>>;
 
     /// Opens segment `id` for writing.
     fn open(&self, id: SegmentId) -> io::Result<Box<dyn Segment>>;
@@ -21,6 +23,10 @@ pub(super) trait Device: Send + Sync + 'static {
     /// Removes segment `id`. The removal is durable when this returns.
     fn remove(&self, id: SegmentId) -> io::Result<()>;
 }
+
+/// Waits between two steps of creating a segment. It gets the number of bytes that are complete, and returns
+/// how many should be. Its error cancels the creation.
+pub(super) type Pause<'a> = &'a dyn Fn(u64) -> io::Result<u64>;
 
 /// An open segment.
 pub(super) trait Segment: Send {
@@ -49,10 +55,10 @@ struct SegmentFile {
 
 impl Device for Directory {
     /// Renames the file when it is complete, so that no incomplete segment exists.
-    fn create(&self, id: SegmentId, len: u64) -> io::Result<Box<dyn Segment>> {
+    fn create(&self, id: SegmentId, len: u64, pause: Pause<'_>) -> io::Result<Box<dyn Segment>> {
         let path = self.path.join(id.to_string());
         let unfinished = path.with_extension(UNFINISHED);
-        let file = zeros(&unfinished, len).inspect_err(|_| {
+        let file = zeros(&unfinished, len, pause).inspect_err(|_| {
             // The disk may be full, so free the space.
             _ = fs::remove_file(&unfinished);
         })?;
@@ -139,19 +145,22 @@ impl Segment for SegmentFile {
 
 /// Creates a durable file of `len` zeros. This allocates all its blocks, so that later writes cannot fail
 /// because of a full disk.
-fn zeros(path: &Path, len: u64) -> io::Result<File> {
+fn zeros(path: &Path, len: u64, pause: Pause<'_>) -> io::Result<File> {
     let mut file = private::create(path)?;
-    let mut left = usize::try_from(len).map_err(io::Error::other)?;
-    let mut unsynced = 0;
-    while 0 < left {
-        let part_len = left.min(ZEROS.len());
-        file.write_all(&ZEROS[..part_len])?;
-        left -= part_len;
-        unsynced += part_len;
-        if SYNC_EVERY <= unsynced {
+    // Reserve the space at once, if the file system can. The zeros are still necessary: a flush takes twice as
+    // long if it is the first one for a reserved block.
+    if let Err(error @ (Errno::NOSPC | Errno::DQUOT)) =
+        fallocate(&file, FallocateFlags::empty(), 0, len)
+    {
+        return Err(error.into());
+    }
+    let mut next_pause = STEP_LEN;
+    for done in (0..len).step_by(ZEROS.len()) {
+        if next_pause <= done {
             file.sync_data()?;
-            unsynced = 0;
+            next_pause = pause(done)?.clamp(done + STEP_LEN, done + STEP_LEN_MAX);
         }
+        file.write_all(&ZEROS[..(len - done).min(ZEROS.len() as u64) as usize])?;
     }
     file.sync_all()?;
     Ok(file)
@@ -166,4 +175,6 @@ const UNFINISHED: &str = "tmp";
 static ZEROS: [u8; 4096] = [0; 4096];
 /// The number of zeros between two flushes of a new file. The writer uses the same disk, so its flushes would
 /// have to wait for a longer one.
-const SYNC_EVERY: usize = 4 << 20;
+const STEP_LEN: u64 = 128 << 10;
+/// The same number if the log is idle, or grows faster than the new file.
+const STEP_LEN_MAX: u64 = 4 << 20;

@@ -13,7 +13,7 @@
 //!   `pwrite` per segment, flushes them with one `fdatasync` and reports once.
 //! * The **segment allocator** creates the next segment before the writer needs it, and allocates all its
 //!   blocks. So a full disk affects only the allocator, not the writer. It also removes the segments that a
-//!   snapshot has replaced.
+//!   snapshot has replaced. It fills a segment in small steps, at the pace of the writer.
 //!
 //! # Decisions
 //!
@@ -27,6 +27,8 @@
 //!   simulator runs destructors when it simulates a crash, so a flush in `drop` would hide missing flushes.
 //! * **The log is written with `pwrite` and read through a memory mapping.** Only recovery maps the segments.
 //!   [`MappedWal::open`] unmaps them before it returns, so that old segments use no memory.
+//! * **Old segments are not reused.** Recovery searches the bytes after the end of the log for commits. A
+//!   client could store a value that looks like one there, and recovery would report damage.
 //! * **An idle writer confirms the last flush.** One second after the flush, it appends an empty batch
 //!   without flushing it. If the flushed data is damaged later, this batch proves that the damage is not a
 //!   torn tail (see `tribune_wal`). Opening a log also appends an empty batch, and flushes it.
@@ -34,6 +36,7 @@
 mod device;
 mod mapped;
 mod memory;
+mod pace;
 mod segment;
 mod segment_allocator;
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tribune_base::id::Index;
 use tribune_wal::SegmentId;
 
 use super::device::{Device, Segment};
+use super::pace::Pace;
 use super::{Batch, Event};
 
 /// The state that the two threads and the owner of the log share.
@@ -36,8 +37,18 @@ pub(super) struct State {
     pub(super) segments: VecDeque<(SegmentId, Index)>,
     /// For the allocator: the last entry in a durable snapshot.
     pub(super) forget: Index,
+    /// For the allocator: how fast to create a segment.
+    pub(super) pace: Pace,
     /// For both: whether to stop.
     pub(super) closed: bool,
+}
+
+impl State {
+    /// Takes the oldest segment, if a snapshot has all its entries.
+    fn pop_obsolete(&mut self) -> Option<(SegmentId, Index)> {
+        self.segments.get(1).filter(|(_, first)| *first <= self.forget.next())?;
+        self.segments.pop_front()
+    }
 }
 
 impl Shared {
@@ -50,6 +61,14 @@ impl Shared {
     /// change is complete before any code that can panic.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the allocator how many bytes the writer can append without the next segment. With zero, the
+    /// allocator makes no pauses.
+    pub(super) fn set_room(&self, room: u64) {
+        if self.lock().pace.set_room(room) {
+            self.allocator.notify_one();
+        }
     }
 
     /// Stops both threads.
@@ -105,10 +124,7 @@ impl SegmentAllocator {
                 return Task::Stop;
             }
             // Remove segments before creating one, because that frees space.
-            if let Some(&(_, first)) = state.segments.get(1)
-                && first <= state.forget.next()
-                && let Some((id, first)) = state.segments.pop_front()
-            {
+            if let Some((id, first)) = state.pop_obsolete() {
                 return Task::Remove(id, first);
             }
             match state.wanted {
@@ -140,8 +156,35 @@ impl SegmentAllocator {
         }
     }
 
+    /// Waits until more than `done` of the `len` bytes of a new segment are due, and returns how many. This can
+    /// take hours, so it removes obsolete segments in the meantime.
+    fn pause(&self, done: u64, len: u64) -> io::Result<u64> {
+        loop {
+            let mut state = self.shared.lock();
+            if state.closed {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            // After a full disk, writes are refused until the segment is complete.
+            if self.full {
+                return Ok(len);
+            }
+            if let Some(due) = state.pace.poll(done) {
+                return Ok(due);
+            }
+            if let Some((id, first)) = state.pop_obsolete() {
+                drop(state);
+                // A failed removal is final. Its kind must not make it look like a lack of space.
+                self.remove(id, first).map_err(io::Error::other)?;
+            } else {
+                drop(self.shared.allocator.wait(state));
+            }
+        }
+    }
+
     fn create(&mut self, id: SegmentId, len: u64) -> io::Result<()> {
-        match self.device.create(id, len) {
+        self.shared.lock().pace.start(len);
+        match self.device.create(id, len, &|done| self.pause(done, len)) {
+            Err(_) if self.shared.lock().closed => Ok(()),
             Ok(segment) => {
                 if std::mem::take(&mut self.full) {
                     _ = self.events.send(Event::Space);

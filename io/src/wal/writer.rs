@@ -85,6 +85,7 @@ impl Writer {
         self.append_empty_batch()?;
         self.segment.as_ref().map_or(Ok(()), |it| it.sync())?;
         self.tail.synced();
+        self.shared.set_room(self.room());
         Ok(())
     }
 
@@ -93,7 +94,7 @@ impl Writer {
         loop {
             let result = match self.wait() {
                 Task::Flush => self.flush(),
-                Task::Confirm => self.append_empty_batch(),
+                Task::Confirm => self.append_empty_batch().map(|()| self.shared.set_room(0)),
                 Task::Stop => return self.stop(),
             };
             if let Err(error) = result {
@@ -147,6 +148,7 @@ impl Writer {
                 self.write_and_sync()?;
                 if !self.rotate(batch_len) {
                     self.needs_segment = true;
+                    self.shared.set_room(0);
                     return Ok(());
                 }
             }
@@ -181,6 +183,7 @@ impl Writer {
             // This fails only while the agent stops.
             _ = self.events.send(Event::Persisted(seq));
         }
+        self.shared.set_room(self.room());
         if let Some(new_segment) = self.new_segment.take() {
             self.shared.lock().segments.push_back(new_segment);
             self.shared.allocator.notify_one();
@@ -218,6 +221,7 @@ impl Writer {
             (None, Some((_, len))) if needed <= len => return false,
             (None, _) => Some((id, needed.next_multiple_of(PAGE_LEN).max(self.segment_len))),
         };
+        state.pace.set_room(prepared.as_ref().map_or(0, |it| it.len()));
         drop(state);
         self.shared.allocator.notify_one();
         let Some(segment) = prepared else { return false };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tribune_wal::SegmentId;
 
-use crate::wal::device::{Device, Directory, Segment};
+use crate::wal::device::{Device, Directory, Pause, Segment};
 
 /// An operation on the device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,9 +37,9 @@ impl HookedDevice {
 }
 
 impl Device for HookedDevice {
-    fn create(&self, id: SegmentId, len: u64) -> io::Result<Box<dyn Segment>> {
+    fn create(&self, id: SegmentId, len: u64, pause: Pause<'_>) -> io::Result<Box<dyn Segment>> {
         (self.hook)(Op::Create)?;
-        self.directory.create(id, len).map(|it| self.wrap(it))
+        self.directory.create(id, len, pause).map(|it| self.wrap(it))
     }
 
     fn open(&self, id: SegmentId) -> io::Result<Box<dyn Segment>> {

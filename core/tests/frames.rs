@@ -239,7 +239,7 @@ fn consensus() -> impl Iterator<Item = (&'static str, Message)> {
     let entries = vec![
         entry(301, Payload::Empty),
         entry(302, Payload::Command(Bytes::from_static(b"x"))),
-        entry(303, Payload::Configuration(configuration.clone())),
+        entry(303, Payload::Configuration(Box::new(configuration.clone()))),
     ];
     let append = Message::AppendEntries { term, prev_log: last_log, entries, leader_commit: index };
     let conflict = Appended::Conflict { prev: index, hint: last_log };

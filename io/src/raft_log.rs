@@ -3,9 +3,10 @@
 //! A record holds the term and the index of an entry, and its payload in the format that
 //! [`tribune_raft::Payload`] derives. The version at the start of each segment covers both.
 
+use bytes::Bytes;
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::LogId;
-use tribune_raft::{Entry, HardState, Persist, SnapshotMeta};
+use tribune_raft::{Entry, HardState, Payload, Persist, SnapshotMeta};
 use tribune_wal::{Record, Recovered};
 
 use crate::wal::Batch;
@@ -41,24 +42,34 @@ pub fn restored(
     snapshot_len: u64,
 ) -> Result<tribune_raft::Restored, Malformed> {
     let tribune_wal::HardState { term, vote } = recovered.hard_state;
-    let entries = recovered.entries.iter().map(|it| {
-        let id = LogId::new(it.term, it.index);
-        Ok(Entry { id, payload: cbor::decode(&it.payload)? })
-    });
+    let mut entries = Vec::with_capacity(recovered.entries.len());
+    for it in &recovered.entries {
+        entries.push(Entry { id: LogId::new(it.term, it.index), payload: payload(&it.payload)? });
+    }
     Ok(tribune_raft::Restored {
         hard_state: HardState { term, vote },
         snapshot,
         snapshot_len,
-        entries: entries.collect::<Result<_, _>>()?,
+        entries,
     })
+}
+
+/// Decodes a payload. A command shares the memory of `bytes`, so that a restart holds the log only once.
+fn payload(bytes: &Bytes) -> Result<Payload, Malformed> {
+    let mut payload = cbor::decode(bytes)?;
+    if let Payload::Command(command) = &mut payload
+        && bytes.ends_with(command)
+    {
+        *command = bytes.slice(bytes.len() - command.len()..);
+    }
+    Ok(payload)
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use tribune_base::id::{Index, ServerId, Term};
     use tribune_base::time::Instant;
-    use tribune_raft::{Appended, Config, Configuration, Message, Node, Output, Payload, Restored};
+    use tribune_raft::{Appended, Config, Configuration, Message, Node, Output, Restored};
     use tribune_wal::{SegmentId, Tail};
 
     use super::*;

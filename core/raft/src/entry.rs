@@ -29,9 +29,9 @@ pub enum Payload {
     /// A command for the replicated state. Raft does not interpret it.
     #[n(2)]
     Command(#[cbor(n(0), with = "cbor::bytes")] Bytes),
-    /// The members of the group, from this entry on.
+    /// The members of the group, from this entry on. The box keeps all other entries small.
     #[n(3)]
-    Configuration(#[n(0)] Configuration),
+    Configuration(#[n(0)] Box<Configuration>),
 }
 
 impl Entry {

@@ -49,6 +49,7 @@ impl Log {
     pub(crate) fn overlapping(snapshot: &SnapshotMeta, entries: Vec<Entry>) -> Self {
         let mut entries = entries.into_iter().peekable();
         let mut this = Self::after(snapshot);
+        this.slots.reserve(entries.len());
         // An append names the term of the entry before it, so the first entry becomes the base.
         if let Some(first) = entries.next_if(|it| it.id.index <= snapshot.last.index) {
             this.base = first.id;
@@ -71,7 +72,7 @@ impl Log {
         assert_eq!(entry.id.index, last.index.next(), "the log has a gap");
         assert!(last.term <= entry.id.term, "{} has an older term than {last}", entry.id);
         if let Payload::Configuration(configuration) = &entry.payload {
-            self.configurations.push((entry.id.index, configuration.clone()));
+            self.configurations.push((entry.id.index, Configuration::clone(configuration)));
         }
         let end = self.end(last.index) + entry.cost() as u64;
         self.slots.push_back(Slot { entry, end });
@@ -92,6 +93,10 @@ impl Log {
         }
         let (Some(term), end) = (self.term(through), self.end(through)) else { return };
         self.slots.drain(..(through.0 - self.base.index.0) as usize);
+        // The log is much longer after a restart than later.
+        if self.slots.len().max(SLOTS_KEPT) < self.slots.capacity() / 4 {
+            self.slots.shrink_to(SLOTS_KEPT);
+        }
         self.base = LogId::new(term, through);
         self.base_end = end;
         let later = self.configurations.partition_point(|(at, _)| *at <= through);
@@ -231,6 +236,9 @@ impl Log {
     }
 }
 
+/// The capacity that the log keeps when it releases memory.
+const SLOTS_KEPT: usize = 1 << 15;
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -302,12 +310,12 @@ mod tests {
         let mut log = log(&[1, 1]);
         let three = Configuration::of_voters([(ServerId(3), String::new())]);
         let id = LogId::new(Term(1), Index(3));
-        log.append(Entry { id, payload: Payload::Configuration(three.clone()) });
+        log.append(Entry { id, payload: Payload::Configuration(Box::new(three.clone())) });
         assert_eq!(log.configuration(), &three);
         assert_eq!(log.configuration_at(Index(2)), &Configuration::default());
         log.truncate(Index(3));
         assert_eq!(log.configuration(), &Configuration::default());
-        log.append(Entry { id, payload: Payload::Configuration(three.clone()) });
+        log.append(Entry { id, payload: Payload::Configuration(Box::new(three.clone())) });
         log.discard(Index(3));
         assert_eq!(log.configuration(), &three);
     }

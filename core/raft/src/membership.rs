@@ -46,7 +46,7 @@ impl Node {
         self.advance(now);
         self.check_change_allowed().or_else(planted::allow_change)?;
         let next = changed(self.configuration(), change)?;
-        let id = self.append_as_leader(Payload::Configuration(next));
+        let id = self.append_as_leader(Payload::Configuration(Box::new(next)));
         self.update_peers();
         self.check_invariants();
         Ok(id)
@@ -79,7 +79,7 @@ impl Node {
         let configuration = self.configuration();
         if configuration.is_joint() {
             let last = Configuration { outgoing: Default::default(), ..configuration.clone() };
-            self.append_as_leader(Payload::Configuration(last));
+            self.append_as_leader(Payload::Configuration(Box::new(last)));
             self.update_peers();
         } else if !configuration.voters.contains_key(&self.id) {
             self.step_down_after_removal();

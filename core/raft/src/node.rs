@@ -160,7 +160,7 @@ impl Node {
             return Err(BootstrapError::Invalid);
         }
         let id = LogId::new(Term(1), Index(1));
-        self.log.append(Entry { id, payload: Payload::Configuration(configuration) });
+        self.log.append(Entry { id, payload: Payload::Configuration(Box::new(configuration)) });
         self.become_follower(Term(1), None);
         if self.configuration().is_lone_voter(self.id) {
             self.start_election(None);

@@ -61,7 +61,9 @@ impl Node {
         // first own entry commits them too. This entry is empty, except after a recovery: then it has the
         // new configuration of the group.
         let forced = self.log.forced().cloned();
-        self.append_as_leader(forced.map_or(Payload::Empty, Payload::Configuration));
+        self.append_as_leader(
+            forced.map_or(Payload::Empty, |it| Payload::Configuration(Box::new(it))),
+        );
         self.update_peers();
         self.broadcast_heartbeat();
     }

@@ -111,6 +111,8 @@ pub struct Recovery {
     /// The end of the last valid batch.
     tail: Tail,
     first: Index,
+    /// Entries before this one are checked, but not returned.
+    needed: Index,
     /// Invariant: `first`, `first + 1`, … without gaps, up to `tail.next()`.
     entries: Vec<Entry>,
     /// The first `detached` entries have their own copies of their payloads.
@@ -136,6 +138,7 @@ impl Default for Recovery {
         Self {
             tail,
             first: tail.next(),
+            needed: Index(0),
             entries: Vec::new(),
             detached: 0,
             segments: Vec::new(),
@@ -151,6 +154,11 @@ impl Default for Recovery {
 }
 
 impl Recovery {
+    /// A recovery that checks the whole log, but returns no entry before `needed`.
+    pub fn starting_at(needed: Index) -> Self {
+        Self { needed, ..Self::default() }
+    }
+
     /// Reads the next segment. Ignores a segment whose number is not larger than the last one.
     pub fn segment(&mut self, id: SegmentId, bytes: &Bytes) {
         if id <= self.last_passed || self.damage.is_some() {
@@ -181,10 +189,15 @@ impl Recovery {
         }
     }
 
-    /// Copies the payloads out of the segments, so that the caller can unmap them.
+    /// Copies the payloads out of the segments, so that the caller can unmap them. Consecutive entries
+    /// share an allocation.
     pub fn detach(&mut self) {
-        for entry in self.entries.iter_mut().skip(self.detached) {
-            entry.payload = Bytes::copy_from_slice(&entry.payload);
+        for entries in self.entries[self.detached..].chunks_mut(ENTRIES_PER_ALLOCATION) {
+            let payloads: Vec<_> = entries.iter().map(|it| &it.payload[..]).collect();
+            let mut copy = Bytes::from(payloads.concat());
+            for entry in entries {
+                entry.payload = copy.split_to(entry.payload.len());
+            }
         }
         self.detached = self.entries.len();
     }
@@ -256,6 +269,9 @@ impl Recovery {
         }
         for record in batch.drain(..) {
             match record {
+                Record::Entry(entry) if entry.index < self.needed => {
+                    self.first = entry.index.next();
+                }
                 Record::Entry(entry) => self.entries.push(entry),
                 Record::HardState(_) => (),
                 Record::Truncate { from } => self.truncate(from),
@@ -281,7 +297,10 @@ impl Recovery {
         let end = self.tail.position();
         let from = if end.segment == id { end.offset } else { 0 };
         let from = usize::try_from(from).unwrap_or(usize::MAX).min(bytes.len());
-        let (words, rest) = bytes[from..].as_chunks::<8>();
+        // Whole pages of zeros are much faster to compare than their words.
+        let last_used = bytes[from..].chunks(ZEROS.len()).rposition(|it| *it != ZEROS[..it.len()]);
+        let to = last_used.map_or(from, |it| bytes.len().min(from + (it + 1) * ZEROS.len()));
+        let (words, rest) = bytes[from..to].as_chunks::<8>();
         self.torn |= rest.iter().any(|it| *it != 0);
         for (n, word) in words.iter().enumerate() {
             // Most words are zeros, and no commit starts with zeros.
@@ -317,3 +336,7 @@ impl Recovery {
         }
     }
 }
+
+/// More entries in one allocation would keep more memory in use until the last of them is discarded.
+const ENTRIES_PER_ALLOCATION: usize = 4096;
+const ZEROS: [u8; 4096] = [0; 4096];

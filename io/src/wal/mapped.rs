@@ -25,16 +25,18 @@ pub struct MappedWal {
     _lock: Lock,
 }
 
-/// The layout of the log.
+/// How to open a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The length of a segment in bytes. A batch that does not fit gets a longer segment.
     pub segment_len: u64,
+    /// The first entry that the caller needs. Earlier ones are checked, but not returned.
+    pub needed: Index,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { segment_len: 64 << 20 }
+        Self { segment_len: 64 << 20, needed: Index(0) }
     }
 }
 
@@ -95,7 +97,7 @@ impl MappedWal {
         };
         make_durable(dir).map_err(failed(dir))?;
         let ids = files.list().map_err(failed(dir))?;
-        let mut recovered = read(&files, &ids)?;
+        let mut recovered = read(&files, &ids, options.needed)?;
         if let Some(damage) = recovered.damage {
             return Err(OpenError::Damaged { dir: dir.to_owned(), damage });
         }
@@ -183,8 +185,8 @@ fn make_durable(dir: &Path) -> io::Result<()> {
 }
 
 /// Recovers the log from the segments `ids`. None of them is still mapped afterwards.
-fn read(files: &Directory, ids: &[SegmentId]) -> Result<Recovered, OpenError> {
-    let mut recovery = Recovery::default();
+fn read(files: &Directory, ids: &[SegmentId], needed: Index) -> Result<Recovered, OpenError> {
+    let mut recovery = Recovery::starting_at(needed);
     for &id in ids {
         let bytes = files.file(id).and_then(|it| segment::map(&it));
         let bytes = bytes.map_err(|error| {

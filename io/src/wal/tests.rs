@@ -32,8 +32,12 @@ impl Dir {
     }
 
     fn open(&self) -> Result<Log, OpenError> {
+        self.open_with(OPTIONS)
+    }
+
+    fn open_with(&self, options: Options) -> Result<Log, OpenError> {
         let (events, receiver) = unbounded_channel();
-        let (wal, recovered) = MappedWal::open(&self.0, OPTIONS, events)?;
+        let (wal, recovered) = MappedWal::open(&self.0, options, events)?;
         Ok(Log { wal, events: receiver, recovered, seq: 0 })
     }
 
@@ -137,4 +141,4 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-const OPTIONS: Options = Options { segment_len: 1024 };
+const OPTIONS: Options = Options { segment_len: 1024, needed: Index(0) };

@@ -1,18 +1,19 @@
 //! Restores the state of an agent from its data directory.
 
 use std::path::Path;
+use std::{panic, thread};
 
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 use tribune_base::cbor;
-use tribune_base::id::NodeId;
+use tribune_base::id::{Index, NodeId};
 use tribune_io::lock::Lock;
 use tribune_io::storage::{FileStorage, SNAPSHOTS};
 use tribune_io::wal::{Event, MappedWal, MemoryWal, Options};
 use tribune_io::{raft_log, snapshot};
 use tribune_local::{CheckDefinition, ServiceDefinition};
 use tribune_raft::{Payload, SnapshotMeta};
-use tribune_state::{Format, Store};
+use tribune_state::Format;
 
 use super::{Failed, identity, recovery};
 use crate::config::Config;
@@ -70,11 +71,48 @@ pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, F
     let storage = FileStorage::new(dir);
     storage.prepare().map_err(|it| in_dir(&it))?;
 
-    let (meta, snapshot_len, store) = newest_snapshot(&dir.join(SNAPSHOTS))?;
+    let snapshots = dir.join(SNAPSHOTS);
+    let (meta, snapshot_len, chunks) = newest_snapshot(&snapshots)?;
     let (events, wal_events) = mpsc::unbounded_channel();
-    let (wal, recovered) =
-        MappedWal::open(&dir.join(LOG), Options::default(), events).map_err(|it| in_dir(&it))?;
+    // The snapshot and the log take about equally long, so each gets a thread.
+    let restore = move || chunks.map(snapshot::restore).transpose();
+    let store = thread::Builder::new().name("restore".into()).spawn(restore);
+    let store = store.map_err(|it| Failed::new("threads cannot be started", it))?;
+    let (wal, raft) = open_log(dir, config, meta, snapshot_len, events)?;
+    let store = store.join().unwrap_or_else(|it| panic::resume_unwind(it));
+    let store = store.map_err(|it| Failed::new(snapshots.display(), it))?.unwrap_or_default();
+    let recover = recovery::read(dir, &raft, node_id)?;
+    if recover.is_none() && config.join.start_join.is_empty() && config.join.retry_join.is_empty() {
+        check_membership(&raft, node_id)?;
+    }
+    let files = storage.load(&["services", "checks", "checks/state"]);
+    let (services, checks) = definitions(config)?;
+    let core = tribune_core::Restored {
+        store,
+        raft,
+        recover,
+        files: files.map_err(|it| in_dir(&it))?,
+        services,
+        checks,
+    };
+    Ok(Restored { node_id, core, wal, wal_events, _lock: Some(lock) })
+}
+
+/// Opens the log, and checks that it continues the snapshot `meta`.
+fn open_log(
+    dir: &Path,
+    config: &Config,
+    meta: Option<SnapshotMeta>,
+    snapshot_len: u64,
+    events: mpsc::UnboundedSender<Event>,
+) -> Result<(MappedWal, tribune_raft::Restored), Failed> {
+    let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
     let covered = meta.as_ref().map_or(0, |it| it.last.index.0);
+    // Raft compares the last entry of the snapshot with the log. Only followers that lag need earlier ones.
+    let needed = Index(covered.saturating_sub(config.raft.trailing_logs));
+    let options = Options { needed, ..Options::default() };
+    let (wal, recovered) =
+        MappedWal::open(&dir.join(LOG), options, events).map_err(|it| in_dir(&it))?;
     if covered + 1 < recovered.first.0 {
         return Err(in_dir(&format!(
             "the log begins at entry {}, and the newest snapshot ends at {covered}: the entries \
@@ -97,21 +135,7 @@ pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, F
     );
     let raft = raft_log::restored(&recovered, meta, snapshot_len).map_err(|it| in_dir(&it))?;
     check_formats(&raft.entries)?;
-    let recover = recovery::read(dir, &raft, node_id)?;
-    if recover.is_none() && config.join.start_join.is_empty() && config.join.retry_join.is_empty() {
-        check_membership(&raft, node_id)?;
-    }
-    let files = storage.load(&["services", "checks", "checks/state"]);
-    let (services, checks) = definitions(config)?;
-    let core = tribune_core::Restored {
-        store,
-        raft,
-        recover,
-        files: files.map_err(|it| in_dir(&it))?,
-        services,
-        checks,
-    };
-    Ok(Restored { node_id, core, wal, wal_events, _lock: Some(lock) })
+    Ok((wal, raft))
 }
 
 /// Refuses a data directory that belongs to a server of the original. The agent would otherwise start with
@@ -148,7 +172,7 @@ fn check_formats(entries: &[tribune_raft::Entry]) -> Result<(), Failed> {
 /// forever.
 fn check_membership(raft: &tribune_raft::Restored, id: NodeId) -> Result<(), Failed> {
     let appended = raft.entries.iter().rev().find_map(|it| match &it.payload {
-        Payload::Configuration(configuration) => Some(configuration),
+        Payload::Configuration(configuration) => Some(&**configuration),
         Payload::Empty | Payload::Command(_) => None,
     });
     let newest = appended.or_else(|| raft.snapshot.as_ref().map(|it| &it.configuration));
@@ -162,18 +186,19 @@ fn check_membership(raft: &tribune_raft::Restored, id: NodeId) -> Result<(), Fai
     Err(Failed::new("data_dir", why))
 }
 
-fn newest_snapshot(dir: &Path) -> Result<(Option<SnapshotMeta>, u64, Store), Failed> {
+fn newest_snapshot(
+    dir: &Path,
+) -> Result<(Option<SnapshotMeta>, u64, Option<snapshot::Chunks>), Failed> {
     let failed = |why: &dyn std::fmt::Display| Failed::new(dir.display(), why);
     let Some(loaded) = snapshot::load_newest(dir).map_err(|it| failed(&it))? else {
-        return Ok((None, 0, Store::default()));
+        return Ok((None, 0, None));
     };
     for warning in &loaded.warnings {
         warn!("{warning}. The agent uses an older snapshot and the log instead. Check the disk");
     }
     let configuration = cbor::decode(&loaded.meta);
     let configuration = configuration.map_err(|it| failed(&it))?;
-    let store = snapshot::restore(loaded.chunks).map_err(|it| failed(&it))?;
-    Ok((Some(SnapshotMeta { last: loaded.last, configuration }), loaded.len, store))
+    Ok((Some(SnapshotMeta { last: loaded.last, configuration }), loaded.len, Some(loaded.chunks)))
 }
 
 /// Returns the services and checks that the configuration files define.

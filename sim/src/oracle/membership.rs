@@ -37,7 +37,7 @@ pub(crate) fn check_leader(report: &mut Report, it: &After<'_>) {
         || raft.commit() < at && {
             let mut before = (raft.base().index.0 + 1..at.0).rev().map(Index);
             let before = before.find_map(|it| match raft.entry(it).map(|it| &it.payload) {
-                Some(Payload::Configuration(group)) => Some(group),
+                Some(Payload::Configuration(group)) => Some(&**group),
                 Some(Payload::Command(_) | Payload::Empty) | None => None,
             });
             before.is_none_or(|group| group.is_voter(it.id()))

@@ -94,7 +94,7 @@ impl Truth {
         let mut applied = Applied::default();
         let content = match &entry.payload {
             Payload::Empty => Content::Empty,
-            Payload::Configuration(it) => Content::Configuration(it.clone()),
+            Payload::Configuration(it) => Content::Configuration((**it).clone()),
             Payload::Command(bytes) => {
                 let commands = Entry::decode(bytes).expect("a committed command can be decoded");
                 applied = self.store.apply(entry.id.index, &commands);

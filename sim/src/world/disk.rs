@@ -125,7 +125,7 @@ impl Disk {
     /// Returns all configurations in the log and in the newest snapshot.
     pub(crate) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         let log = self.entries.iter().filter_map(|it| match &it.payload {
-            Payload::Configuration(it) => Some(it),
+            Payload::Configuration(it) => Some(&**it),
             Payload::Command(_) | Payload::Empty => None,
         });
         log.chain(self.snapshots.last().map(|it| &it.meta.configuration))

@@ -35,7 +35,7 @@ fn entry() -> impl Strategy<Value = Entry> {
     let payload = prop_oneof![
         Just(Payload::Empty),
         data().prop_map(Payload::Command),
-        configuration().prop_map(Payload::Configuration),
+        configuration().prop_map(|it| Payload::Configuration(Box::new(it))),
     ];
     (number(), number(), payload).prop_map(|(term, index, payload)| Entry {
         id: LogId::new(Term(term), Index(index)),
@@ -110,7 +110,8 @@ fn messages_keep_their_bytes() {
     let matched = Appended::Matched(Index(300));
     let conflict = Appended::Conflict { prev: Index(301), hint: last };
     let meta = SnapshotMeta { last, configuration: joint() };
-    let payloads = [Payload::Empty, Payload::Command("a".into()), Payload::Configuration(joint())];
+    let payloads =
+        [Payload::Empty, Payload::Command("a".into()), Payload::Configuration(Box::new(joint()))];
     let entries = payloads.map(|payload| Entry { id: last, payload }).to_vec();
     let index = Index(300);
     let data = Bytes::from_static(b"a");

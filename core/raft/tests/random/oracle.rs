@@ -192,7 +192,7 @@ impl Oracle {
     /// Checks that the last configuration in the log is in force.
     pub(crate) fn on_configuration(&self, id: ServerId, node: &Node, log: &Restored) {
         let last = log.entries.iter().rev().find_map(|it| match &it.payload {
-            Payload::Configuration(it) => Some(it),
+            Payload::Configuration(it) => Some(&**it),
             Payload::Empty | Payload::Command(_) => None,
         });
         let last = last.or_else(|| log.snapshot.as_ref().map(|it| &it.configuration));

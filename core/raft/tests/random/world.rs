@@ -459,7 +459,7 @@ impl World {
             // A configuration is committed by its own majorities. For other entries, another one
             // may be in force by now.
             let in_force = match &entry.payload {
-                Payload::Configuration(it) => Some(it),
+                Payload::Configuration(it) => Some(&**it),
                 Payload::Empty | Payload::Command(_) if self.faults.changes => None,
                 Payload::Empty | Payload::Command(_) => {
                     self.servers[&id].node.as_ref().map(Node::configuration)

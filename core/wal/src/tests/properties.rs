@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use tribune_base::id::{Index, ServerId, Term};
 
 use crate::frame::{self, Kind};
-use crate::{Entry, HardState, Position, Record, SegmentId, Tail, recover};
+use crate::{Entry, HardState, Position, Record, Recovery, SegmentId, Tail, recover};
 
 /// The steps of a writer. The test gives the entries their indexes.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ fn forged() -> impl Strategy<Value = Vec<(u8, Vec<u8>)>> {
 
 proptest! {
     #[test]
-    fn recovery_returns_what_was_written(steps in prop::collection::vec(step(), 0..60)) {
+    fn recovery_returns_what_was_written(steps in prop::collection::vec(step(), 0..60), needed in 0_u64..30) {
         let mut tail = Tail::default();
         let mut files = vec![(SegmentId(1), Vec::new())];
         tail.begin(SegmentId(1), &mut files[0].1);
@@ -93,7 +93,17 @@ proptest! {
         prop_assert_eq!(recovered.tail.position(), tail.position());
         prop_assert_eq!(recovered.hard_state, tail.hard_state());
         prop_assert_eq!(recovered.tail.next(), Index(next));
-        prop_assert_eq!(recovered.entries, log);
+        prop_assert_eq!(&recovered.entries, &log);
+
+        let mut recovery = Recovery::starting_at(Index(needed));
+        for (id, bytes) in &files {
+            recovery.segment(*id, bytes);
+            recovery.detach();
+        }
+        let part = recovery.finish();
+        log.retain(|it| needed <= it.index.0);
+        prop_assert_eq!(part.first, log.first().map_or(Index(next), |it| it.index));
+        prop_assert_eq!((part.entries, part.tail, part.segments), (log, recovered.tail, recovered.segments));
     }
 
     #[test]
@@ -123,5 +133,20 @@ proptest! {
             prop_assert_eq!(entry.index, next);
             next = next.next();
         }
+    }
+}
+
+#[test]
+fn one_byte_among_pages_of_zeros_is_a_torn_tail() {
+    let (mut tail, mut bytes) = (Tail::default(), Vec::new());
+    tail.begin(SegmentId(1), &mut bytes);
+    tail.append(&[], &mut bytes);
+    let end = bytes.len();
+    bytes.resize(20_001, 0);
+    assert!(!recover(&[(SegmentId(1), bytes.clone().into())]).torn);
+    for at in [end, end + 4_095, end + 4_096, 20_000] {
+        let mut bytes = bytes.clone();
+        bytes[at] = 1;
+        assert!(recover(&[(SegmentId(1), bytes.into())]).torn, "{at}");
     }
 }

@@ -181,3 +181,37 @@ fn a_log_cannot_be_opened_twice() {
     assert!(matches!(error, OpenError::Lock(_)));
     assert!(error.to_string().contains(&dir.0.display().to_string()), "{error}");
 }
+
+/// Segments of this length are created in several steps.
+#[test]
+fn a_paused_allocator_blocks_neither_writes_nor_removals_nor_the_stop() {
+    let dir = Dir::new("paced");
+    let options = Options { segment_len: 512 << 10, ..OPTIONS };
+    let sized = |index, kib: usize| Entry { payload: vec![7; kib << 10].into(), ..plain(index) };
+    let entries: Vec<_> =
+        (1..).zip([1, 900, 200, 200, 100, 20]).map(|(index, kib)| sized(index, kib)).collect();
+    let mut log = dir.open_with(options).unwrap();
+    for entry in &entries {
+        log.write(vec![Record::Entry(entry.clone())]);
+    }
+    drop(log);
+
+    // Without its next segment and without a write, this log keeps its allocator paused.
+    _ = fs::remove_file(dir.0.join("0000000000000005.wal"));
+    let mut log = dir.open_with(options).unwrap();
+    assert_eq!(log.recovered.entries, entries);
+    let unfinished = dir.0.join("0000000000000005.tmp");
+    wait_until(|| unfinished.exists());
+    log.wal.forget(Index(5));
+    wait_until(|| dir.names() == ["0000000000000004.wal"]);
+    drop(log.wal);
+    assert!(log.events.blocking_recv().is_none(), "the stop was reported as a failure");
+    assert!(!unfinished.exists());
+    assert_eq!(dir.open().unwrap().recovered.entries, entries[5..]);
+}
+
+#[track_caller]
+fn wait_until(holds: impl Fn() -> bool) {
+    let mut attempts = (0..60_000).map(|_| std::thread::sleep(std::time::Duration::from_millis(1)));
+    assert!(attempts.any(|()| holds()), "the condition did not hold within a minute");
+}

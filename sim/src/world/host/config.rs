@@ -71,7 +71,7 @@ pub(crate) fn first_disk(n: usize, plan: &Plan) -> Disk {
 /// Returns a disk with the first configuration of a cluster of these servers.
 pub(crate) fn founding_disk(servers: Range<usize>) -> Disk {
     let voters = servers.map(|it| (server_id(it), server_address(it)));
-    let payload = Payload::Configuration(Configuration::of_voters(voters));
+    let payload = Payload::Configuration(Box::new(Configuration::of_voters(voters)));
     Disk::beginning(Entry { id: LogId::new(Term(1), Index(1)), payload })
 }
 

@@ -130,6 +130,7 @@ impl Agent {
             | Input::SnapshotRead { .. }
             | Input::SnapshotWritten { .. }
             | Input::SnapshotInstalled { .. }
+            | Input::Probed(..)
             | Input::SnapshotDamaged { .. }
             | Input::Persisted(_)
             | Input::NoSpace(_)

@@ -21,6 +21,8 @@ pub enum Event {
         /// The leader, if it is known.
         leader: Option<ServerId>,
     },
+    /// The leader is silent, and this server cannot connect to it.
+    LeaderUnreachable(ServerId),
     /// This server is the leader and has applied all entries of earlier terms. It answers requests from now
     /// on.
     Established {

@@ -7,7 +7,7 @@ use tribune_api::keyring::KeyringResult;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
-use tribune_raft::{PersistSeq, SnapshotMeta};
+use tribune_raft::{PersistSeq, ProbeId, ProbeResult, SnapshotMeta};
 use tribune_state::Store;
 
 use crate::call::Call;
@@ -93,6 +93,8 @@ pub enum Input {
         /// The connection, as in [`IncomingId`].
         connection: u64,
     },
+    /// The result of [`Probe`](crate::Output::Probe).
+    Probed(ProbeId, ProbeResult),
     /// The result of [`ReadSnapshot`](crate::Output::ReadSnapshot).
     SnapshotRead {
         /// The server that needs the piece.

@@ -9,7 +9,7 @@ use tribune_api::keyring::KeyringOperation;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
 use tribune_local::{ChangeSeq, CheckSpec, RunId};
-use tribune_raft::{Persist, SnapshotMeta};
+use tribune_raft::{Persist, ProbeId, SnapshotMeta};
 use tribune_state::Snapshot;
 
 use crate::event::Event;
@@ -33,6 +33,15 @@ pub enum Output {
         to: Arc<str>,
         /// The message.
         message: ServerMessage,
+    },
+    /// Open a TCP connection to a server, close it, and report [`Probed`](crate::Input::Probed).
+    Probe {
+        /// The address of the server, as `host:port`.
+        to: Arc<str>,
+        /// Identifies the result.
+        id: ProbeId,
+        /// How long to wait for the connection.
+        timeout: Duration,
     },
     /// Call another agent, and report the result as a [`Response`](crate::Input::Response). A connection that
     /// breaks or cannot be opened is a result, too.

@@ -41,7 +41,7 @@ pub(crate) enum Pending {
     /// The shutdown of this agent.
     Leave,
     /// The confirmation by a quorum that the leader still leads.
-    Confirmation(PendingRead),
+    Confirmation(ServerRequest),
     /// The state after the entry at `index`.
     Apply { index: Index, read: PendingRead },
     /// A change of the state.

@@ -98,6 +98,7 @@ impl Server {
             Input::CallCancelled(id) => writes.cancel(id),
             Input::ConnectionClosed { connection } => writes.on_connection_closed(connection),
             Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
+            Input::Probed(id, result) => consensus.on_probed(cx, id, result),
             Input::SnapshotRead { to, last, offset, piece } => {
                 consensus.update(cx, |raft, now| raft.snapshot_read(now, to, last, offset, piece));
             }
@@ -458,7 +459,7 @@ impl Server {
         local: &mut LocalSync,
         output: raft::Output,
     ) {
-        let Self { consensus, replica, reads, .. } = self;
+        let Self { consensus, replica, .. } = self;
         let output = match output {
             raft::Output::Commit(entries) => return self.apply(cx, membership, local, entries),
             raft::Output::RoleChanged { role, term, leader } => {
@@ -469,11 +470,15 @@ impl Server {
                 let cluster = consensus.cluster().unwrap_or_default();
                 return cx.send(to, ServerMessage::Raft(cluster, message));
             }
+            raft::Output::Probe { to, id, timeout } => {
+                let Some(to) = cx.directory.address(to).cloned() else { return };
+                Output::Probe { to, id, timeout }
+            }
             raft::Output::ReadReady { id, index } => {
-                return reads.on_confirmed(cx, consensus, replica, RequestId(id.0), index);
+                return self.on_confirmation(cx, membership, RequestId(id.0), Some(index));
             }
             raft::Output::ReadFailed { id } => {
-                return Reads::on_unconfirmed(cx, consensus, RequestId(id.0));
+                return self.on_confirmation(cx, membership, RequestId(id.0), None);
             }
             raft::Output::Persist(batch) => Output::Persist(batch),
             raft::Output::TakeSnapshot(meta) => {
@@ -491,6 +496,27 @@ impl Server {
             raft::Output::InstallSnapshot(meta) => Output::InstallSnapshot(meta),
         };
         cx.push(output);
+    }
+
+    /// Continues a request that has waited for a quorum. `index` is `None` if none has confirmed the leader.
+    fn on_confirmation(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        id: RequestId,
+        index: Option<Index>,
+    ) {
+        let Self { consensus, replica, reads, .. } = self;
+        let Some(Pending::Confirmation(request)) = cx.pending.take(id) else { return };
+        match (request, index) {
+            (ServerRequest::Read(read), Some(index)) => {
+                reads.on_confirmed(cx, consensus, replica, id, read, index);
+            }
+            (ServerRequest::OperatorCall(call), Some(_)) if consensus.leads() => {
+                self.execute(cx, membership, id, call.call, call.pretty);
+            }
+            (request, _) => consensus.hold(cx, id, request),
+        }
     }
 
     /// Applies committed entries, in order.

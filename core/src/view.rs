@@ -85,13 +85,20 @@ impl Freshness {
         let holds_lease = self.lease_until.is_some_and(|it| now < it);
         match consistency {
             Consistency::Stale => {
-                let behind = self.current_as_of.map(|at| now.since(at));
-                self.leads || behind.is_some_and(|it| max_stale.is_none_or(|max| it <= max))
+                self.age(now).is_some_and(|it| max_stale.is_none_or(|max| it <= max))
             }
             Consistency::Default => holds_lease,
             // A lone voter has a lease without an end, because no other server can be elected.
             Consistency::Consistent => self.lease_until == Some(Instant::NEVER),
         }
+    }
+
+    /// For how long the state may have missed commits. A leader may be replaced as soon as its lease ends,
+    /// long before it steps down.
+    fn age(&self, now: Instant) -> Option<Duration> {
+        let current_as_of =
+            if self.leads { self.lease_until.or(Some(now)) } else { self.current_as_of };
+        current_as_of.map(|at| now.since(at))
     }
 
     /// The metadata for a response at `now`, which tell the client how fresh it is.
@@ -102,11 +109,7 @@ impl Freshness {
         consistency: Consistency,
         known_leader: bool,
     ) -> ReadMeta {
-        let last_contact = match self.current_as_of {
-            _ if self.leads || bug!(K13) => Duration::ZERO,
-            Some(at) => now.since(at),
-            None => Duration::ZERO,
-        };
+        let last_contact = self.age(now).filter(|_| !bug!(K13)).unwrap_or_default();
         let effective = match consistency {
             Consistency::Default => Effective::Leader,
             Consistency::Consistent => Effective::Consistent,
@@ -159,4 +162,14 @@ impl View {
     pub fn meta(&self, now: Instant, index: Index, consistency: Consistency) -> ReadMeta {
         self.freshness.meta(now, index, consistency, self.leader_addr.is_some())
     }
+}
+
+#[test]
+fn the_state_of_a_leader_ages_after_its_lease() {
+    let (second, end) = (Duration::from_secs(1), Instant::START + Duration::from_secs(5));
+    let leader = Freshness { leads: true, lease_until: Some(end), current_as_of: None };
+    let contact = |now| leader.meta(now, Index(1), Consistency::Stale, true).last_contact;
+    assert_eq!([end - second, end + second].map(contact), [Duration::ZERO, second]);
+    assert!(leader.satisfies(end + second, Consistency::Stale, Some(second)));
+    assert!(!leader.satisfies(end + second * 2, Consistency::Stale, Some(second)));
 }

@@ -259,7 +259,14 @@ fn consensus() -> impl Iterator<Item = (&'static str, Message)> {
         ("conflict", Message::AppendEntriesResponse { term, result: conflict }),
         (
             "heartbeat",
-            Message::Heartbeat { term, round, commit: index, horizon: Index(301), abandoned: 1 },
+            Message::Heartbeat {
+                term,
+                round,
+                commit: index,
+                horizon: Index(301),
+                abandoned: 1,
+                lease_ms: None,
+            },
         ),
         (
             "heartbeat answered",

@@ -211,6 +211,7 @@ impl Cluster {
                     unreachable!("there are no reads")
                 }
                 Output::TakeSnapshot(_)
+                | Output::Probe { .. }
                 | Output::ForgetLog { .. }
                 | Output::ReadSnapshot { .. }
                 | Output::WriteSnapshot { .. }

@@ -552,6 +552,11 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Output::Send { to, message } => {
                 self.send(&to, message.channel(), &Frame::Message(message));
             }
+            Output::Probe { to, id, timeout } => {
+                let messages = self.messages();
+                let report = move |it| _ = messages.send(ToAgent::Report(Input::Probed(id, it)));
+                self.pool.probe(to, timeout, report);
+            }
             Output::Call { to, id, wait, call } => self.call(&to, id, wait, call),
             Output::CancelCall { to, channel, id } => {
                 self.send(&to, channel, &Frame::Cancel(id));

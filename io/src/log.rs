@@ -22,6 +22,9 @@ pub fn report(event: &Event) {
             Some(leader) => info!(target: TARGET, %term, %leader, "this server follows the leader"),
             None => info!(target: TARGET, %term, "no leader is known: an election follows"),
         },
+        Event::LeaderUnreachable(leader) => {
+            warn!(target: TARGET, %leader, "the leader is unreachable");
+        }
         Event::Established { term } => {
             info!(
                 target: TARGET, %term,

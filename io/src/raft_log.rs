@@ -133,6 +133,7 @@ mod tests {
                 | Output::ReadFailed { .. }
                 | Output::RoleChanged { .. }
                 | Output::TakeSnapshot(_)
+                | Output::Probe { .. }
                 | Output::ForgetLog { .. }
                 | Output::ReadSnapshot { .. }
                 | Output::WriteSnapshot { .. }

@@ -47,6 +47,8 @@ pub struct Knobs {
     pub raft: Config,
     /// How many of a thousand messages are lost.
     pub loss: u64,
+    /// How many of a thousand probes are refused in any case, as by a firewall.
+    pub false_refusal: u64,
     /// How many of a thousand messages arrive twice.
     pub duplicate: u64,
     /// The maximum delay between the two copies.
@@ -244,6 +246,11 @@ impl Plan {
         let renders = &mut Rng::stream(seed, "renders");
         knobs.render_max = millis(renders, &[2, 2, 30]);
         knobs.history = draw_history(&mut Rng::stream(seed, "history"));
+        let failover = &mut Rng::stream(seed, "failover");
+        if failover.chance(1, 3) {
+            knobs.raft = knobs.raft.with_fast_failover();
+            knobs.false_refusal = pick(failover, &[0, 100, 1_000]);
+        }
         let mut items = Vec::new();
         draw_network(rng, servers, heal_at, &mut items);
         draw_process(rng, servers, heal_at, &mut items);
@@ -283,6 +290,7 @@ impl Knobs {
         Self {
             raft: Config::lan(1),
             loss: 0,
+            false_refusal: 0,
             duplicate: 0,
             duplicate_delay_max: Duration::ZERO,
             latency_max: Duration::from_millis(2),
@@ -310,6 +318,7 @@ impl Knobs {
         Self {
             raft: draw_raft(rng),
             loss: pick(rng, &[0, 0, 20, 100, 300]),
+            false_refusal: 0,
             duplicate: pick(rng, &[0, 0, 10, 100, 300]),
             duplicate_delay_max: pick(rng, &[millis(10), millis(500), millis(20_000)]),
             latency_max: pick(rng, &[millis(1), millis(20), millis(20), millis(100)]),
@@ -362,7 +371,7 @@ fn draw_history(rng: &mut Rng) -> Option<Rule> {
 /// Draws the speeds of the clocks, and the limit for later changes.
 fn draw_rates(rng: &mut Rng, servers: usize) -> (Vec<u64>, u32) {
     match rng.below(8) {
-        // A lease lasts half an election timeout, so no clock may run twice as fast as another.
+        // A lease lasts half as long as the promises of the followers, so no clock may run twice as fast as another.
         0 => ((0..servers).map(|_| 800 + rng.below(500)).collect(), 1_300),
         // The largest difference that leases allow for, such as a slow leader and fast followers.
         1 => ((0..servers).map(|_| pick(rng, &[800, 1_299])).collect(), 1_300),

@@ -144,6 +144,32 @@ fn a_session_without_renewals_ends_although_no_leader_lasts_half_its_ttl() {
     }
 }
 
+#[test]
+fn a_leader_is_replaced_early_after_a_crash_or_a_partition_but_not_during_a_pause() {
+    let (target, length) = (Target::Leader(0), Duration::from_millis(900));
+    let cases = [
+        (Fault::Crash { target, down: length }, Some(300)),
+        (Fault::Isolate { target, direction: Direction::Both, length }, Some(850)),
+        (Fault::Pause { target, length }, None),
+        (Fault::Stall { target, length }, None),
+    ];
+    for (fault, limit) in cases {
+        for seed in 0..4 {
+            let mut plan = Plan::calm(seed, [3, 5][seed as usize % 2], SECONDS * 5);
+            plan.knobs.raft = plan.knobs.raft.with_fast_failover();
+            plan.items = vec![item(3_000, fault)];
+            let (failed, lines) = (plan.items[0].at, play(plan).lines);
+            let next =
+                lines.iter().filter(|it| it.kind == "role" && it.text.starts_with('L')).nth(1);
+            let took = next.map(|it| it.at.since(failed).as_millis());
+            assert!(
+                took.is_some() == limit.is_some() && took <= limit,
+                "{fault:?}, seed {seed}: {took:?}"
+            );
+        }
+    }
+}
+
 /// Runs a plan, and checks that no invariant broke and that clients got writes acknowledged.
 #[track_caller]
 fn play(plan: Plan) -> Outcome {

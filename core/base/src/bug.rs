@@ -181,6 +181,11 @@ catalogue! {
     R44 "logs are compared by length before they are compared by term" Planted;
     R45 "a rejected heartbeat of an earlier leadership counts as a response in this one" Planted;
     R46 "a follower counts as up to date before it has committed the leader's entries" Planted;
+    R47 "a follower votes during the lease of a leader that it cannot reach" Planted;
+    R48 "a follower starts an election during the lease of a leader that it cannot reach" Planted;
+    R49 "a follower assumes that the leader's lease is as long as its own" Planted;
+    R50 "a follower assumes a short lease if the leader announces none" Planted;
+    R51 "a restart ends the promise to the leader" Planted;
 
     M01 "the group is changed before the term is established" Planted;
     M02 "the group is changed while another change is uncommitted" Planted;
@@ -277,6 +282,7 @@ catalogue! {
     L18 "an ended session stays in the queue" Planted;
     L19 "the request of a client that has disconnected is not withdrawn" Planted;
     L20 "a new leader counts a session down only when it is late" Planted;
+    L21 "a leader without a lease renews a session without a quorum" Planted;
 
     T01 "the log entry of a transaction is not atomic" Planted;
     T02 "`check-session` accepts any session" Planted;

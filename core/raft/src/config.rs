@@ -15,6 +15,11 @@ pub struct Config {
     /// How long a leader may answer reads on its own, from the start of a round of heartbeats that
     /// a quorum has answered. Less than `election_timeout`.
     pub lease: Duration,
+    /// How long a leader may be silent before a follower probes its host. If that is unreachable, an
+    /// election starts before the election timeout. `None`: followers do not probe.
+    pub probe_delay: Option<Duration>,
+    /// How long a probe waits for an answer.
+    pub probe_timeout: Duration,
     /// How long a write to the leader's disk may take before the leader transfers its leadership.
     pub disk_stall_timeout: Duration,
     /// How long a new commit index may wait for the next append before a heartbeat sends it.
@@ -76,11 +81,14 @@ pub enum ConfigError {
 
 impl Config {
     /// For servers in one datacenter, with an election timeout of one second times `multiplier`.
+    /// The lease does not grow with it, because other servers may have a lower one.
     pub fn lan(multiplier: u32) -> Self {
         Self {
-            heartbeat_interval: Duration::from_millis(100) * multiplier,
+            heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_millis(1_000) * multiplier,
-            lease: Duration::from_millis(500) * multiplier,
+            lease: Duration::from_millis(500),
+            probe_delay: None,
+            probe_timeout: Duration::from_millis(200),
             disk_stall_timeout: Duration::from_millis(1_000) * multiplier,
             commit_broadcast_delay: Duration::from_millis(50),
             append_bytes_max: 1 << 20,
@@ -114,6 +122,22 @@ impl Config {
         }
     }
 
+    /// Adds probes, and a lease so short that an election can start 200 milliseconds after a crash.
+    #[must_use]
+    pub const fn with_fast_failover(self) -> Self {
+        Self {
+            heartbeat_interval: Duration::from_millis(50),
+            lease: Duration::from_millis(100),
+            probe_delay: Some(Duration::from_millis(100)),
+            ..self
+        }
+    }
+
+    /// The lease as heartbeats announce it, rounded up.
+    pub(crate) fn lease_ms(&self) -> u32 {
+        self.lease.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u32::MAX)
+    }
+
     /// Checks the values.
     ///
     /// # Errors
@@ -140,7 +164,9 @@ impl Config {
             self.chunk_window_max,
             u64::try_from(self.disk_stall_timeout.as_nanos()).unwrap_or(u64::MAX),
         ];
-        if limits.contains(&0) { Err(ConfigError::Limit) } else { Ok(()) }
+        let has_zero_time =
+            self.probe_timeout.is_zero() || self.probe_delay == Some(Duration::ZERO);
+        if limits.contains(&0) || has_zero_time { Err(ConfigError::Limit) } else { Ok(()) }
     }
 }
 
@@ -150,6 +176,7 @@ fn the_check_accepts_the_presets_and_rejects_invalid_values() {
     let cases = [
         ("the preset for a datacenter", lan.clone(), Ok(())),
         ("the same with a multiplier", Config::lan(5), Ok(())),
+        ("the same with fast failover", Config::lan(5).with_fast_failover(), Ok(())),
         ("the preset for one machine", Config::dev(), Ok(())),
         ("a multiplier of zero", Config::lan(0), Err(ConfigError::Lease)),
         (
@@ -167,4 +194,9 @@ fn the_check_accepts_the_presets_and_rejects_invalid_values() {
     for (name, config, want) in cases {
         assert_eq!(config.check(), want, "{name}");
     }
+}
+
+#[test]
+fn the_shortest_election_timeout_is_at_least_twice_the_longest_lease() {
+    assert!(Config::lan(10).lease * 2 <= Config::lan(1).election_timeout);
 }

@@ -13,7 +13,7 @@ use crate::planted;
 use crate::quorum::Tally;
 
 /// The last contact with a leader. For an election timeout after it, this server does not vote against
-/// that leader. The leader's lease relies on this.
+/// that leader, unless the leader is unreachable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderContact {
     /// When this server last received a message from the leader.
@@ -133,6 +133,7 @@ impl Node {
         }
         self.fail_reads();
         self.restart_election_timer();
+        self.shorten_election_timer();
         self.role = RoleState::PreCandidate { votes: BTreeMap::new() };
         self.report_role();
         let (term, last_log) = (self.hard_state.term, self.log.last());
@@ -150,7 +151,9 @@ impl Node {
         self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(self.id) };
         self.agreed = Index(0);
         // `persisted` counts this server's own vote when it is durable.
-        self.role = RoleState::Candidate { votes: BTreeMap::new() };
+        // An unreachable leader counts as a refusal, so that a split vote ends without a timeout.
+        let votes = self.unreachable_leader().map(|it| (it, false)).into_iter().collect();
+        self.role = RoleState::Candidate { votes };
         self.report_role();
         let (term, last_log) = (self.hard_state.term, self.log.last());
         for to in self.other_voters() {
@@ -181,7 +184,7 @@ impl Node {
         match self.log.configuration().tally(votes) {
             Tally::Won => self.start_election(None),
             // The other servers follow a leader, or have more complete logs. Wait for a leader.
-            Tally::Lost => self.become_follower(term, None),
+            Tally::Lost => self.on_election_lost(),
             Tally::Open => {}
         }
     }
@@ -217,14 +220,18 @@ impl Node {
 
     pub(crate) fn on_vote(&mut self, from: ServerId, granted: bool) {
         planted::on_vote(self, from, granted);
-        let term = self.hard_state.term;
         let RoleState::Candidate { votes } = &mut self.role else { return };
         votes.insert(from, granted);
         match self.log.configuration().tally(votes) {
             Tally::Won => self.become_leader(),
-            Tally::Lost => self.become_follower(term, None),
+            Tally::Lost => self.on_election_lost(),
             Tally::Open => {}
         }
+    }
+
+    fn on_election_lost(&mut self) {
+        self.become_follower(self.hard_state.term, None);
+        self.shorten_election_timer();
     }
 
     /// Whether `message` starts an election that this server must ignore, because it has recently heard from
@@ -251,10 +258,11 @@ impl Node {
         };
         let Some(contact) = contact else { return false };
         let is_recent = self.now.since(contact.at) < self.config.election_timeout;
+        let is_bound = self.has_promised() || is_recent && self.unreachable_leader().is_none();
         // The leader itself may have requested this election, to transfer its leadership. If it has
         // abandoned the transfer since, it relies on its lease again.
         let is_abandoned = |it| contact.term.next() == term && it < contact.abandoned;
-        is_recent && transfer.is_none_or(is_abandoned)
+        is_bound && transfer.is_none_or(is_abandoned)
     }
 
     /// Responds to a message of an older term with the current term.
@@ -292,7 +300,7 @@ impl Node {
         self.send(from, planted::rejection(response, message));
     }
 
-    /// Waits for a leader for one to one and a half election timeouts.
+    /// Waits for a leader for one to one and a half election timeouts, and longer if the promise requires it.
     ///
     /// Random timeouts let one server win before the others start (paper, section 5.2). Half a timeout is
     /// enough for that: in a datacenter, an election takes a hundredth of it. If two servers do start
@@ -300,9 +308,10 @@ impl Node {
     /// a leader has failed.
     pub(crate) fn restart_election_timer(&mut self) {
         let timeout = self.config.election_timeout;
-        self.election_deadline = self.now + timeout + self.rng.up_to(timeout / 2);
+        let earliest = self.promised_until.max(self.now + timeout);
+        self.election_deadline = earliest + self.rng.up_to(timeout / 2);
         if bug!(R27) {
-            self.election_deadline = self.now + timeout;
+            self.election_deadline = earliest;
         }
     }
 

@@ -19,6 +19,7 @@ impl Node {
         self.last_contact = Some(self.now);
         let contact = LeaderContact::renewed(self.leader_contact, self.now, term, abandoned);
         self.leader_contact = Some(contact);
+        self.reset_probes();
         if !bug!(R25) {
             self.restart_election_timer();
         }

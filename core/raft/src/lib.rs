@@ -10,6 +10,7 @@
 //!   propose(now, payload) ────┼─> [ raft::Node ] ───┼─> Output::Commit
 //!   read_index(now, id) ──────┤                     ├─> Output::ReadReady, Output::ReadFailed
 //!   persisted(now, seq) ──────┤                     ├─> Output::RoleChanged
+//!   probed(now, id, result) ──┤                     ├─> Output::Probe     (then: probed)
 //!   snapshot_saved(now, ..) ──┘                     └─> Output::TakeSnapshot, Output::ForgetLog
 //! ```
 //!
@@ -28,11 +29,39 @@
 //! combines all new entries into one [`Persist`] batch and one message per peer. So a caller that proposes 64
 //! entries and then drains the outputs pays for one write. The next batch grows while this one is written.
 //!
+//! # The lease
+//!
+//! A leader answers reads on its own until [`Node::lease_until`]. This is safe because no other server is
+//! elected before, provided that no clock runs more than twice as fast as the leader's:
+//!
+//! 1. Each heartbeat announces the length of the lease. Its recipient *promises* for twice that time, from
+//!    the arrival, neither to vote nor to start an election.
+//! 2. The lease begins when the leader *sent* a round of heartbeats that a quorum has answered. So it begins
+//!    and ends before each promise of that quorum does, however long messages or processes are delayed.
+//! 3. A new leader needs the vote of a member of that quorum. A follower gives it after its promise, and the
+//!    old leader after it has stepped down.
+//! 4. A later heartbeat replaces the promise. If it is from the same leader, the promise grows. If it is from
+//!    a newer one, the old lease has ended by 3.
+//! 5. A restarted server has forgotten its promise, and makes one for an election timeout. With
+//!    [`Config::lan`], the shortest election timeout is twice the longest lease, so servers may have different
+//!    settings.
+//! 6. Only the leader can release its followers, by a transfer of leadership. It gives up its lease first.
+//!    If it abandons the transfer, it counts only heartbeats that have told the followers so.
+//!
+//! Probes have no part in this argument. They decide whether a follower keeps waiting for the election
+//! timeout *after* its promise. A wrong result, such as a reset from a firewall, costs at most an election.
+//! Commits and [`Node::read_index`] do not depend on clocks at all.
+//!
+//! Earlier releases announce no lease. As followers, they promise an election timeout, which is enough by 5.
+//! As leaders, they have a lease of half their election timeout, at most 5 seconds, and get a promise of an
+//! election timeout, at least 5.5 seconds. If the follower has the lower multiplier, this leaves less margin
+//! for clocks, and 5 does not hold. So multipliers may be lowered only after all servers are upgraded.
+//!
 //! # Where to start reading
 //!
 //! [`Node::step`] processes all messages. `election` has the votes, `replication` the leader's side of the
-//! log, and `follower` the other side. `disk` has the order between flushes and messages. `planted` has bugs
-//! that tests switch on; skip it.
+//! log, and `follower` the other side. `disk` has the order between flushes and messages. `probe` detects a
+//! failed leader before the election timeout. `planted` has bugs that tests switch on; skip it.
 
 #![forbid(unsafe_code)]
 
@@ -46,12 +75,14 @@ mod entry;
 mod error;
 mod follower;
 mod freshness;
+mod lease;
 mod log;
 mod membership;
 mod message;
 mod node;
 mod output;
 mod planted;
+mod probe;
 mod progress;
 pub mod quorum;
 mod read;
@@ -69,4 +100,5 @@ pub use membership::Change;
 pub use message::{Appended, Message, Round};
 pub use node::{Node, Restored};
 pub use output::{HardState, Output, Persist, PersistSeq, ReadId, Role, SnapshotMeta};
+pub use probe::{ProbeId, ProbeResult};
 pub use status::{PeerState, PeerStatus};

@@ -20,6 +20,7 @@ use crate::log::Log;
 use crate::message::Message;
 use crate::output::{HardState, Output, PersistSeq, Role, SnapshotMeta};
 use crate::planted;
+use crate::probe::{ProbeId, Probing};
 use crate::read::Reads;
 use crate::replication::Leader;
 use crate::snapshot::IncomingSnapshot;
@@ -43,8 +44,12 @@ pub struct Node {
     pub(crate) election_deadline: Instant,
     /// When this server last received a message from a leader.
     pub(crate) last_contact: Option<Instant>,
-    /// The last contact with a leader, which may rely on this server not to elect another one.
+    /// The last contact with a leader, also one that this server assumes after a restart.
     pub(crate) leader_contact: Option<LeaderContact>,
+    /// Until then, the lease of a leader may rely on this server not to elect another one.
+    pub(crate) promised_until: Instant,
+    pub(crate) probing: Probing,
+    pub(crate) last_probe: ProbeId,
     pub(crate) commit_freshness: CommitFreshness,
     /// The log in memory agrees with the leader's up to here.
     pub(crate) agreed: Index,
@@ -124,6 +129,9 @@ impl Node {
             election_deadline: now,
             last_contact: None,
             leader_contact: (!is_new).then_some(LeaderContact::unknown(now, hard_state.term)),
+            promised_until: now,
+            probing: Probing::Due(Instant::NEVER),
+            last_probe: ProbeId::default(),
             commit_freshness: CommitFreshness::default(),
             agreed: Index(0),
             disk,
@@ -134,6 +142,9 @@ impl Node {
             reported_role: (Role::Follower, hard_state.term, None),
             outputs: VecDeque::new(),
         };
+        if !is_new {
+            this.promise_after_restart();
+        }
         if !this.can_start_election_at_once() {
             this.restart_election_timer();
         }
@@ -218,7 +229,8 @@ impl Node {
                 self.on_append(from, prev_log, entries, leader_commit);
             }
             Message::AppendEntriesResponse { result, .. } => self.on_appended(from, result),
-            Message::Heartbeat { round, commit, horizon, abandoned, .. } => {
+            Message::Heartbeat { round, commit, horizon, abandoned, lease_ms, .. } => {
+                self.promise(lease_ms);
                 self.follow(from, Some(abandoned));
                 self.on_heartbeat(from, round, commit, horizon);
             }
@@ -298,6 +310,7 @@ impl Node {
                 if self.election_deadline <= now && self.can_start_election() {
                     self.on_election_timeout();
                 }
+                self.probe_if_due();
             }
         }
         self.take_snapshot_if_due();
@@ -318,7 +331,7 @@ impl Node {
                 }
             }
         };
-        deadline.min(self.reads.deadline()).min(self.snapshot_due_at())
+        deadline.min(self.probe_deadline()).min(self.reads.deadline()).min(self.snapshot_due_at())
     }
 
     /// The next action for the caller. `None` until the next input.

@@ -3,10 +3,12 @@
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use tribune_base::id::{Index, LogId, ServerId, Term};
+use tribune_base::time::Duration;
 
 use crate::configuration::Configuration;
 use crate::entry::Entry;
 use crate::message::Message;
+use crate::probe::ProbeId;
 
 /// An action for the caller.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -18,6 +20,10 @@ pub enum Output {
 
     /// Deliver a message. The protocol tolerates loss, duplication and reordering.
     Send { to: ServerId, message: Message },
+
+    /// Try to connect to the server within `timeout`, in a way that succeeds even while its process is
+    /// suspended. Then call [`Node::probed`](crate::Node::probed).
+    Probe { to: ServerId, id: ProbeId, timeout: Duration },
 
     /// Apply these entries to the replicated state, in order.
     Commit(Vec<Entry>),

@@ -56,6 +56,7 @@ impl Node {
             disk_transfer_at: Instant::START,
             lease_floor: 0,
         }));
+        self.reset_probes();
         self.report_role();
         // A leader cannot commit entries of earlier terms by counting replicas (paper, section 5.4.2). Its
         // first own entry commits them too. This entry is empty, except after a recovery: then it has the
@@ -129,10 +130,11 @@ impl Node {
         let (term, round, abandoned) = (self.hard_state.term, leader.round, leader.abandoned);
         // Until its first entry is committed, a leader does not know how much of its log is.
         let horizon = self.commit.max(leader.term_start);
+        let lease_ms = Some(self.config.lease_ms());
         for (&to, progress) in &mut leader.progress {
             let commit = self.commit.min(progress.matched);
             progress.commit_sent = progress.commit_sent.max(commit);
-            let message = Message::Heartbeat { term, round, commit, horizon, abandoned };
+            let message = Message::Heartbeat { term, round, commit, horizon, abandoned, lease_ms };
             self.outputs.push_back(Output::Send { to, message });
         }
         if !leader.progress.is_empty() {

@@ -1,8 +1,7 @@
 //! The state of a node as seen from outside.
 
-use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId, Term};
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::Instant;
 
 use crate::config::Config;
 use crate::configuration::Configuration;
@@ -128,28 +127,6 @@ impl Node {
         let is_forced = self.log.forced().is_some();
         let is_committed = self.log.configuration_index() <= self.commit;
         !is_forced && is_committed && !self.configuration().is_joint()
-    }
-
-    /// The end of this leader's lease. Until then no other server can lead, so the replicated state answers
-    /// reads as soon as it has applied [`Self::commit`]. May be in the past.
-    ///
-    /// `None` if this server does not lead, has not committed an entry in its term, or is transferring its
-    /// leadership. [`Instant::NEVER`] for a lone voter.
-    pub fn lease_until(&self) -> Option<Instant> {
-        let RoleState::Leader(leader) = &self.role else { return None };
-        let is_transferring = leader.transfer.is_some() && !bug!(R38);
-        if self.commit < leader.term_start || is_transferring {
-            return None;
-        }
-        if self.configuration().is_lone_voter(self.id) {
-            return Some(Instant::NEVER);
-        }
-        let round = self.quorum_round(leader);
-        (leader.lease_floor < round.serial).then(|| round.sent + self.lease())
-    }
-
-    fn lease(&self) -> Duration {
-        if bug!(R39) { self.config.election_timeout } else { self.config.lease }
     }
 
     /// The term of the entry at `index`, if the entry is in memory or is [`Self::base`].

@@ -16,7 +16,7 @@ use tribune_base::id::{Index, LogId, ServerId, Term};
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::{
     Appended, Change, Config, Configuration, Entry, HardState, Message, Node, Output, Payload,
-    Persist, ReadId, Restored, Role, SnapshotMeta,
+    Persist, ProbeId, ProbeResult, ReadId, Restored, Role, SnapshotMeta,
 };
 
 #[test]
@@ -93,6 +93,7 @@ impl Cluster {
     /// * `deliver ID [COUNT]`, `lose ID`, `duplicate ID`: the next message. `drop ID`: all messages.
     /// * `settle [ID..]`: persists and delivers everything, at all servers or at these.
     /// * `forge TO FROM RequestVote TERM`: delivers a message that no server has sent.
+    /// * `probed ID N refused|timed-out|inconclusive`: ends a probe.
     /// * `heartbeats on|off`: shows heartbeats or hides them.
     ///
     /// Time:
@@ -178,6 +179,15 @@ impl Cluster {
                 let to = words.get(2).map(|it| id(it));
                 node.transfer(now, to).err().map(|it| it.to_string())
             }
+            "probed" => {
+                let result = match words[3] {
+                    "refused" => ProbeResult::Refused,
+                    "timed-out" => ProbeResult::TimedOut,
+                    _ => ProbeResult::Inconclusive,
+                };
+                node.probed(now, ProbeId(words[2].parse().unwrap()), result);
+                None
+            }
             "recover" => {
                 let members = words[2..].iter().map(|it| (id(it), format!("server-{it}")));
                 let configuration = Configuration::of_voters(members);
@@ -239,6 +249,7 @@ impl Cluster {
             let (name, value) = setting.split_once('=').unwrap();
             let value: u64 = value.parse().unwrap();
             match name {
+                "fast_failover" => config = config.with_fast_failover(),
                 "append_entries_max" => config.append_entries_max = value as usize,
                 "window_messages_max" => config.window_messages_max = value as usize,
                 "uncommitted_entries_max" => config.uncommitted_entries_max = value,
@@ -420,6 +431,7 @@ impl Cluster {
                 | Output::ReadFailed { .. }
                 | Output::RoleChanged { .. }
                 | Output::TakeSnapshot(_)
+                | Output::Probe { .. }
                 | Output::ForgetLog { .. }
                 | Output::ReadSnapshot { .. }
                 | Output::WriteSnapshot { .. }
@@ -529,6 +541,7 @@ fn describe(output: &Output) -> String {
             format!("persist #{}{hard_state}{truncate} {}", seq.0, list(entries))
         }
         Output::Send { to, message } => format!("-> {to} {}", describe_message(message)),
+        Output::Probe { to, id, .. } => format!("probe #{} of {to}", id.0),
         Output::Commit(entries) => format!("commit {}", list(entries)),
         Output::ReadReady { id, index } => format!("read {} sees {index}", id.0),
         Output::ReadFailed { id } => format!("read {} failed", id.0),

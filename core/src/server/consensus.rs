@@ -112,6 +112,13 @@ impl Consensus {
         result
     }
 
+    /// A probe of the leader has ended.
+    pub(crate) fn on_probed(&mut self, cx: &mut Cx, id: raft::ProbeId, result: raft::ProbeResult) {
+        if let Some(leader) = self.update(cx, |raft, now| raft.probed(now, id, result)) {
+            cx.event(Event::LeaderUnreachable(leader));
+        }
+    }
+
     /// The next output of Raft.
     pub(crate) fn poll_output(&mut self) -> Option<raft::Output> {
         self.raft.poll_output()

@@ -91,13 +91,13 @@ impl Leadership {
         clock: LeaderClock,
     ) -> Self {
         let now = cx.now();
-        let heartbeat_interval = consensus.raft().config().heartbeat_interval;
+        let silence_allowance = consensus.raft().config().election_timeout / 10;
         Self {
             expiry: Expiry::new(replica.view(), clock, now),
             health: Health::new(cx, consensus.raft().term()),
             acl: AclDuties::default(),
             tombstones: Tombstones::new(now),
-            autopilot: Autopilot::new(now, heartbeat_interval),
+            autopilot: Autopilot::new(now, silence_allowance),
             configuration: ServerChanges::new(now),
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),

@@ -10,9 +10,10 @@ use tribune_api::operator::{
 };
 use tribune_api::session::unknown;
 use tribune_api::ui::{LeaderPage, LeaderView, RaftLog};
+use tribune_base::bug;
 use tribune_base::id::{LogId, ServerId, SessionId};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_raft::{Change, Role};
+use tribune_raft::{Change, ReadId, Role};
 
 use super::Server;
 use super::consensus::Consensus;
@@ -36,10 +37,15 @@ impl Server {
         call: PendingOperatorCall,
     ) {
         let needs = &call.call;
-        let is_able =
-            self.consensus.leads() && (!needs.needs_lease() || self.consensus.has_lease(cx.now()));
+        let is_confirmed = !needs.needs_lease() || self.consensus.has_lease(cx.now()) || bug!(L21);
+        let is_able = self.consensus.leads() && is_confirmed;
         if !needs.needs_leader() || is_able {
             self.execute(cx, membership, id, call.call, call.pretty);
+        } else if self.consensus.leads() {
+            // Waiting for a lease is not enough: there is none while round trips take longer than it lasts.
+            let deadline = call.leader_deadline;
+            cx.pending.wait(id, Pending::Confirmation(ServerRequest::OperatorCall(call)), deadline);
+            self.consensus.update(cx, |raft, now| raft.read_index(now, ReadId(id.0)));
         } else if self.consensus.other_leader().is_some() {
             forward(cx, id, call);
         } else {
@@ -47,7 +53,7 @@ impl Server {
         }
     }
 
-    fn execute(
+    pub(super) fn execute(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,

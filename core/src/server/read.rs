@@ -91,7 +91,7 @@ impl Reads {
             return consensus.hold(cx, id, ServerRequest::Read(pending));
         }
         // A follower asks the leader which entries the answer must include.
-        cx.pending.wait(id, Pending::Confirmation(pending), deadline);
+        cx.pending.wait(id, Pending::Confirmation(ServerRequest::Read(pending)), deadline);
         consensus.update(cx, |raft, now| match consistency {
             Consistency::Default => raft.read_leased(now, ReadId(id.0)),
             Consistency::Consistent | Consistency::Stale => raft.read_index(now, ReadId(id.0)),
@@ -105,21 +105,15 @@ impl Reads {
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
+        read: PendingRead,
         index: Index,
     ) {
-        let Some(Pending::Confirmation(read)) = cx.pending.take(id) else { return };
         if index <= replica.applied() {
             self.evaluate_or_park(cx, consensus, replica, id, read);
         } else {
             let deadline = read.leader_deadline;
             cx.pending.wait(id, Pending::Apply { index, read }, deadline);
         }
-    }
-
-    /// No quorum has confirmed the leader.
-    pub(crate) fn on_unconfirmed(cx: &mut Cx, consensus: &mut Consensus, id: RequestId) {
-        let Some(Pending::Confirmation(read)) = cx.pending.take(id) else { return };
-        consensus.hold(cx, id, ServerRequest::Read(read));
     }
 
     /// A snapshot of the leader or a backup has replaced the state, so every answer may be different.

@@ -22,8 +22,14 @@ fn receive(input: impl FnOnce(&Agent) -> Input) -> (Agent, Vec<Output>) {
 
 fn follows_heartbeat_of(role: Role) -> bool {
     let (term, round) = (Term(9), Round { serial: 1, sent: Instant::START });
-    let message =
-        Message::Heartbeat { term, round, commit: Index(0), horizon: Index(0), abandoned: 0 };
+    let message = Message::Heartbeat {
+        term,
+        round,
+        commit: Index(0),
+        horizon: Index(0),
+        abandoned: 0,
+        lease_ms: None,
+    };
     let (agent, _) = receive(|agent| {
         let message = ServerMessage::Raft(agent.clusters()[0], message);
         Input::Message { from: ServerId(2), peer: Peer { role, node: None }, message }

@@ -106,6 +106,7 @@ impl Server {
                 | Output::CancelCall { .. }
                 | Output::Respond { .. }
                 | Output::SaveSnapshot { .. }
+                | Output::Probe { .. }
                 | Output::ForgetLog { .. }
                 | Output::RunCheck { .. }
                 | Output::StopCheck { .. }

@@ -177,3 +177,31 @@ fn a_key_with_a_ttl_is_deleted_on_all_servers() {
     world.run(Duration::from_secs(3));
     assert!(["n1", "n2", "n3"].iter().all(|it| !has_key(&world, it)));
 }
+
+/// Whether a leader whose lease has ended renews a session within a few round trips.
+fn renews_without_a_lease(has_quorum: bool) -> bool {
+    let mut world = cluster();
+    let (id, leader) = (create(&mut world, r#""TTL":"10s""#), world.leader().unwrap());
+    let renew = format!("/v1/session/renew/{id}");
+    // Only the first renewal needs a log entry.
+    assert_eq!(world.put(&leader, &renew, "").0, 200);
+    world.losses.messages = Some(|_, _| true);
+    world.run(Duration::from_millis(600));
+    world.losses.messages.take_if(|_| has_quorum);
+    let renewal = world.ask(&leader, Method::Put, &renew, "");
+    world.run(Duration::from_millis(20));
+    world.is_answered(&renewal) && world.reply(renewal).status == 200
+}
+
+#[test]
+fn a_leader_without_a_lease_asks_a_quorum_before_it_renews_a_session() {
+    assert!(renews_without_a_lease(true));
+    assert!(!renews_without_a_lease(false));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_renews_without_a_quorum_is_detected() {
+    use tribune_base::bug::{Bug, with};
+    assert!(with(Bug::L21, || renews_without_a_lease(false)));
+}

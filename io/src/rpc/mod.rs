@@ -63,6 +63,7 @@ mod handshake;
 mod log_throttle;
 mod pool;
 pub mod preamble;
+mod probe;
 mod refusal;
 mod serve;
 mod strangers;

@@ -13,9 +13,10 @@ use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Group, Reply, RpcError};
+use tribune_raft::ProbeResult;
 
 use super::conn::Conn;
-use super::{Limits, Rpc};
+use super::{Limits, Rpc, probe};
 use crate::net::Net;
 
 /// Sends frames to other agents. No method waits for a peer.
@@ -79,6 +80,17 @@ impl<N: Net> Pool<N> {
             // This fails only while the agent stops.
             let _ = self.results.send((id, Err(error)));
         }
+    }
+
+    /// Probes the server at address `to` in a new task, which passes the result to `report`.
+    pub(crate) fn probe(
+        &self,
+        to: Arc<str>,
+        timeout: Duration,
+        report: impl FnOnce(ProbeResult) + Send + 'static,
+    ) {
+        let net = self.net.clone();
+        tokio::spawn(async move { report(probe::run(net, &to, timeout).await) });
     }
 
     fn enqueue(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) -> Result<(), RpcError> {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tracing::{error, info};
-use tribune_api::plan::Consistency;
 use tribune_io::backup::archive::Backup;
 use tribune_io::backup::file::Schedule;
 use tribune_io::backup::in_background;
@@ -15,7 +14,8 @@ use tribune_io::handle::AgentHandle;
 pub(super) async fn run(schedule: Schedule, agent: AgentHandle) {
     loop {
         let mut pause = LEADER_POLL;
-        if agent.view().satisfies(agent.now(), Consistency::Default, None) {
+        // On a slow network, each lease has ended before the leader gets it.
+        if agent.view().freshness.lease_until.is_some_and(|it| agent.now() < it + LEADER_POLL) {
             let (backup, schedule) = (Backup::of(&agent.view(), agent.now()), schedule.clone());
             let agent = agent.clone();
             let (done, next) = oneshot::channel();

@@ -71,6 +71,8 @@ fn autopilot(config: &Config) -> Autopilot {
 fn raft(config: &Config) -> tribune_raft::Config {
     let timing = if config.dev {
         tribune_raft::Config::dev()
+    } else if config.raft.fast_failover {
+        tribune_raft::Config::lan(config.raft.multiplier).with_fast_failover()
     } else {
         tribune_raft::Config::lan(config.raft.multiplier)
     };

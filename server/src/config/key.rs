@@ -188,6 +188,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("leave_on_terminate", Bool),
     honoured("skip_leave_on_interrupt", Bool),
     unneeded("performance.leave_drain_time", Duration),
+    honoured("performance.fast_failover", Bool),
     honoured("performance.raft_multiplier", Int),
     honoured("performance.rpc_hold_timeout", Duration),
     ignored("performance.grpc_keepalive_interval", Duration),

@@ -257,8 +257,10 @@ pub struct Leave {
 /// Timing of Raft and the size of its log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Raft {
-    /// A factor for all Raft timeouts, from 1 to 10.
+    /// The election timeout in seconds, from 1 to 10.
     pub multiplier: u32,
+    /// Whether an unreachable leader is replaced before the election timeout.
+    pub fast_failover: bool,
     /// The number of log entries after which a snapshot is taken.
     pub snapshot_threshold: u64,
     /// The interval between checks whether a snapshot is due.

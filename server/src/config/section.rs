@@ -87,6 +87,7 @@ impl Checker<'_> {
         let interval = self.span("raft_snapshot_interval", "30s");
         Raft {
             multiplier: u32::try_from(multiplier).unwrap_or(5),
+            fast_failover: self.flag("performance.fast_failover", true),
             snapshot_threshold: positive("raft_snapshot_threshold", 16_384),
             snapshot_interval: if interval.is_zero() { Duration::from_secs(30) } else { interval },
             trailing_logs: positive("raft_trailing_logs", 10_240),

@@ -1,7 +1,8 @@
 //! RI-11, pre-vote: a server that had contact with a leader within the last election timeout does not
-//! increase the term, unless the leader requested that with `TimeoutNow`.
+//! increase the term, unless the leader requested that with `TimeoutNow`, or a probe has failed since.
 
 use tribune_base::id::Term;
+use tribune_base::time::Instant;
 use tribune_raft::{Message, Persist};
 
 use super::{After, Report};
@@ -10,19 +11,29 @@ use super::{After, Report};
 pub(crate) struct Disruption {
     /// The last term in which each server received `TimeoutNow`.
     timeout_now: Vec<Term>,
+    /// The last contact with a leader after which a probe of each server has failed.
+    probed_contact: Vec<Option<Instant>>,
     /// The newest term of the run.
     newest: Term,
 }
 
 impl Disruption {
     pub(crate) fn new(servers: usize) -> Self {
-        Self { timeout_now: vec![Term(0); servers], newest: Term(1) }
+        Self {
+            timeout_now: vec![Term(0); servers],
+            probed_contact: vec![None; servers],
+            newest: Term(1),
+        }
     }
 
     pub(crate) fn on_receive(&mut self, server: usize, message: &Message) {
         if let Message::TimeoutNow { term, .. } = message {
             self.timeout_now[server] = self.timeout_now[server].max(*term);
         }
+    }
+
+    pub(crate) fn on_probe_failed(&mut self, it: &After<'_>) {
+        self.probed_contact[it.server] = it.agent.raft().leader_contact();
     }
 
     pub(crate) fn on_persist(&mut self, report: &mut Report, it: &After<'_>, batch: &Persist) {
@@ -33,7 +44,8 @@ impl Disruption {
         self.newest = new.term;
         let raft = it.agent.raft();
         let timeout = raft.config().election_timeout;
-        let no_leader = raft.leader_contact().is_none_or(|at| timeout <= it.local.since(at));
+        let no_leader = raft.leader_contact().is_none_or(|at| timeout <= it.local.since(at))
+            || raft.leader_contact() == self.probed_contact[it.server];
         let requested = self.timeout_now[it.server].next() == new.term;
         report.require(new.vote == Some(it.id()) && (no_leader || requested), "RI-11", || {
             format!(

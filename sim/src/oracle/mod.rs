@@ -213,6 +213,11 @@ impl Oracle {
         self.last_contact.on_receive(server, message, local);
     }
 
+    /// Records that a server could not connect to its leader.
+    pub(crate) fn on_probe_failed(&mut self, it: &After<'_>) {
+        self.disruption.on_probe_failed(it);
+    }
+
     /// Checks a server after a step. `disks` are the disks of all servers.
     pub(crate) fn on_step(&mut self, it: &After<'_>, before: &Before, disks: &[Disk]) {
         let report = &mut self.report;

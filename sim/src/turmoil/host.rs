@@ -211,7 +211,7 @@ impl Host {
             append_bytes_max: 32 << 10,
             chunk_len_max: 1 << 10,
             chunk_window_max: 4 << 10,
-            ..tribune_raft::Config::lan(1)
+            ..tribune_raft::Config::lan(1).with_fast_failover()
         };
         let ip = turmoil::lookup(self.name.as_str());
         let wan = self.is_in_wan().then(|| Wan {

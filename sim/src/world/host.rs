@@ -5,6 +5,7 @@
 //! | this one | start, crash and pause; the loop that passes inputs and executes outputs; the timer |
 //! | `transport` | Raft messages and gossip packets |
 //! | `call` | calls between agents |
+//! | `probe` | probes of a silent leader |
 //! | `edge` | requests of clients, also those that other agents forward |
 //! | `attempt` | requests that start again after their token was confirmed or has changed |
 //! | `log` | writes and flushes of the log |
@@ -17,6 +18,7 @@ pub(super) mod config;
 mod edge;
 mod join;
 mod log;
+mod probe;
 mod task;
 mod transport;
 
@@ -27,7 +29,7 @@ use std::sync::Arc;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::{Agent, Input, Output, RequestId, View, ViewVersion};
 use tribune_io::cache::AnswerCache;
-use tribune_raft::Role;
+use tribune_raft::{ProbeResult, Role};
 
 use self::attempt::InProgress;
 pub(super) use self::edge::Sender;
@@ -284,6 +286,9 @@ impl World {
             if let Input::ConnectionClosed { connection } = input {
                 world.hosts[n].cancel_forwarded(|it| it.connection == connection);
             }
+            if let Input::Probed(_, ProbeResult::Refused | ProbeResult::TimedOut) = input {
+                world.oracle.on_probe_failed(&world.hosts[n].after(n));
+            }
             world.hosts[n].handle(input);
         });
     }
@@ -351,6 +356,7 @@ impl World {
             Output::StopCheck { .. } | Output::Event(_) | Output::Stop => {}
             _ if !self.hosts[n].is_server => panic!("a client agent has the output {output:?}"),
             Output::Send { to, message } => self.send_message(n, &to, message),
+            Output::Probe { to, id, timeout } => self.probe_leader(n, &to, id, timeout),
             Output::Render(job) => {
                 let (view, at) = (self.hosts[n].view(), self.hosts[n].shell.now);
                 self.start_task(n, Task::Render { view, at, job });

@@ -149,6 +149,7 @@ enum Subject {
     BrokenCall,
     Retry,
     Access,
+    Probe,
 }
 
 impl World {

@@ -86,6 +86,11 @@ impl Network {
         link.cuts == 0
     }
 
+    /// Whether no fault cuts a link between the two agents.
+    pub(crate) fn connects(&self, a: usize, b: usize) -> bool {
+        [a * self.agents + b, b * self.agents + a].iter().all(|it| self.links[*it].cuts == 0)
+    }
+
     /// Cancels the duplicate of the last message.
     pub(crate) fn withdraw(&mut self, from: usize, to: usize) {
         self.link(from, to).in_flight -= 1;

@@ -28,6 +28,17 @@ fn a_write_at_any_server_is_read_at_any_other() {
 }
 
 #[test]
+fn followers_find_a_killed_leader_unreachable_and_replace_it() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    cluster.servers[leader].kill();
+    cluster.wait_until_ready();
+    eventually("a follower reports the failed probe", || {
+        cluster.servers.iter().any(|it| it.log().contains("the leader is unreachable"))
+    });
+}
+
+#[test]
 fn a_service_registered_at_a_follower_is_found_at_every_server() {
     let cluster = Cluster::start(3);
     let follower = &cluster.servers[cluster.follower()];

@@ -47,7 +47,7 @@ impl Journal {
             "The leader has changed {count} times in ten minutes. Requests wait during each election."
         );
         let advice = "Look for servers that lack CPU time or lose packets. If that cannot be changed, raise \
-                      performance.raft_multiplier.";
+                      performance.raft_multiplier, or turn off performance.fast_failover.";
         (ELECTIONS_MIN <= count).then(|| Warning.finding("leader_unstable", "", problem, advice))
     }
 

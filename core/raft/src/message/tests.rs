@@ -60,7 +60,14 @@ fn message() -> impl Strategy<Value = Message> {
             4 => Message::AppendEntries { term, prev_log: log, entries, leader_commit: index },
             5 => Message::AppendEntriesResponse { term, result: Appended::Matched(index) },
             6 => Message::AppendEntriesResponse { term, result: conflict },
-            7 => Message::Heartbeat { term, round, commit: index, horizon: index, abandoned: c },
+            7 => Message::Heartbeat {
+                term,
+                round,
+                commit: index,
+                horizon: index,
+                abandoned: c,
+                lease_ms: flag.then_some(b as u32),
+            },
             8 => Message::HeartbeatResponse { term, round, matched: index, agreed: Index(c) },
             9 => Message::TimeoutNow { term, abandoned: c },
             10 => Message::ReadIndex { term, batch: b, leased: flag },
@@ -115,6 +122,15 @@ fn messages_keep_their_bytes() {
     let entries = payloads.map(|payload| Entry { id: last, payload }).to_vec();
     let index = Index(300);
     let data = Bytes::from_static(b"a");
+    let horizon = Index(301);
+    let heartbeat = |lease_ms| Message::Heartbeat {
+        term,
+        round,
+        commit: index,
+        horizon,
+        abandoned: 1,
+        lease_ms,
+    };
     let cases = [
         (Message::RequestPreVote { term, last_log: last }, "83 01 03 82 02 19012c"),
         (
@@ -136,10 +152,8 @@ fn messages_keep_their_bytes() {
             Message::AppendEntriesResponse { term, result: conflict },
             "83 06 03 83 02 19012d 82 02 19012c",
         ),
-        (
-            Message::Heartbeat { term, round, commit: index, horizon: Index(301), abandoned: 1 },
-            "86 07 03 82 05 1903e8 19012c 19012d 01",
-        ),
+        (heartbeat(None), "86 07 03 82 05 1903e8 19012c 19012d 01"),
+        (heartbeat(Some(100)), "87 07 03 82 05 1903e8 19012c 19012d 01 1864"),
         (
             Message::HeartbeatResponse { term, round, matched: index, agreed: Index(301) },
             "85 08 03 82 05 1903e8 19012c 19012d",

@@ -12,7 +12,8 @@ use tribune_base::bug::{self, Bug, BugStatus};
 
 use crate::world::Faults;
 use crate::{
-    equal_timers, isolation, late_response, missing_entries, rejected_heartbeat, run, stale_log,
+    equal_timers, forgotten_promise, isolation, late_response, missing_entries, rejected_heartbeat,
+    run, stale_log,
 };
 
 /// A name, and a test that takes a seed.
@@ -24,6 +25,8 @@ const SCENARIOS: &[Scenario] = &[
     ("contested", |seed| run(seed, Faults::contested())),
     ("handovers", |seed| run(seed, Faults::handovers())),
     ("pauses", |seed| run(seed, Faults::pauses())),
+    ("firewalls", |seed| run(seed, Faults::firewalls(seed))),
+    ("forgotten promise", |_| forgotten_promise()),
     ("isolation", isolation),
     ("equal timers", equal_timers),
     ("late response", |_| late_response()),

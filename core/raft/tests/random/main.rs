@@ -14,6 +14,7 @@
 mod bugs;
 mod oracle;
 mod server;
+mod timing;
 mod world;
 
 use std::env;
@@ -22,8 +23,8 @@ use bytes::Bytes;
 use tribune_base::id::{Index, LogId, ServerId, Term};
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::{
-    Appended, Config, Configuration, Entry, HardState, Message, Node, Output, Payload, Restored,
-    Role, Round, SnapshotMeta,
+    Appended, Config, Configuration, Entry, HardState, Message, Node, Output, Payload, ProbeId,
+    ProbeResult, Restored, Role, Round, SnapshotMeta,
 };
 use world::{Faults, World};
 
@@ -50,6 +51,38 @@ fn a_contested_election_has_one_winner() {
         run(seed, Faults::contested());
         run(seed, Faults::handovers());
         run(seed, Faults::pauses());
+    }
+}
+
+#[test]
+fn leases_hold_with_different_timings_and_falsely_failed_probes() {
+    for seed in seeds(5) {
+        run(seed, Faults::mixed(seed));
+        run(seed, Faults::firewalls(seed));
+    }
+}
+
+/// The random clusters rarely show this, because an append must arrive without a heartbeat.
+#[test]
+fn a_restarted_follower_keeps_its_promise_to_an_unreachable_leader() {
+    forgotten_promise();
+}
+
+fn forgotten_promise() {
+    let (term, last_log) = (Term(2), LogId::default());
+    let restored = Restored { hard_state: HardState { term, vote: None }, ..Restored::default() };
+    let config = Config::lan(2).with_fast_failover();
+    let at = |ms| Instant::from_start(Duration::from_millis(ms));
+    let mut node = Node::new(ServerId(1), config, restored, 1, at(0));
+    let (entries, leader_commit) = (Vec::new(), Index(0));
+    let append = Message::AppendEntries { term, prev_log: last_log, entries, leader_commit };
+    node.step(at(10), ServerId(2), append);
+    node.handle_timeout(at(110));
+    assert_eq!(node.probed(at(110), ProbeId(1), ProbeResult::Refused), Some(ServerId(2)));
+    for (ms, vote) in [(1_999, None), (2_000, Some(ServerId(3)))] {
+        let request = Message::RequestVote { term: term.next(), last_log, transfer: None };
+        node.step(at(ms), ServerId(3), request);
+        assert_eq!(node.hard_state().vote, vote, "the vote {ms} ms after a restart");
     }
 }
 
@@ -136,7 +169,11 @@ fn missing_entries() {
     let mut node = Node::new(one, Config::lan(1), Restored::default(), 1, now);
     let (term, round, nothing) = (Term(1), Round { serial: 1, sent: now }, Index(0));
     let (commit, horizon) = (nothing, Index(1));
-    node.step(now, two, Message::Heartbeat { term, round, commit, horizon, abandoned: 0 });
+    node.step(
+        now,
+        two,
+        Message::Heartbeat { term, round, commit, horizon, abandoned: 0, lease_ms: None },
+    );
     assert_eq!(node.current_as_of(), None, "the follower lacks the entry");
     let entries = vec![Entry { id: LogId::new(term, horizon), payload: Payload::Empty }];
     let prev_log = LogId::default();
@@ -165,6 +202,7 @@ fn rejected_heartbeat() {
         commit: nothing,
         horizon: nothing,
         abandoned: 0,
+        lease_ms: None,
     };
     node.step(now, two, heartbeat);
     let answer = node.poll_output();

@@ -84,7 +84,7 @@ impl Oracle {
         self.waits_since.insert(id, now);
     }
 
-    /// `id` may start an election at once: the leader has requested it, or `id` has restarted.
+    /// `id` may start an election at once: the leader has requested it or is unreachable, or `id` has restarted.
     pub(crate) fn on_timeout_now(&mut self, id: ServerId) {
         self.waits_since.remove(&id);
     }
@@ -223,9 +223,11 @@ impl Oracle {
         }
     }
 
-    /// Checks that a leader with a lease has committed everything that any server has.
+    /// Checks that a leader with a lease is the newest, and has committed everything that any server has.
     pub(crate) fn on_lease(&self, now: Instant, id: ServerId, node: &Node) {
         if node.lease_until().is_some_and(|it| now < it) {
+            let newest = self.leaders.keys().next_back();
+            assert_eq!(newest, Some(&node.term()), "{id} has a lease after another election");
             let committed = self.history.len() as u64;
             assert_eq!(node.commit().0, committed, "{id} has a lease but lacks a committed entry");
         }

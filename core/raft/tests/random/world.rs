@@ -8,12 +8,13 @@ use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::{
-    Change, Config, Configuration, Entry, Message, Node, Output, Payload, ReadId, Restored, Role,
-    SnapshotMeta,
+    Change, Config, Configuration, Entry, Message, Node, Output, Payload, ProbeId, ProbeResult,
+    ReadId, Restored, Role, SnapshotMeta,
 };
 
 use crate::oracle::Oracle;
 use crate::server::Server;
+use crate::timing::Timing;
 
 /// The probability of each fault in thousandths, and other options.
 pub(crate) struct Faults {
@@ -27,6 +28,9 @@ pub(crate) struct Faults {
     pub(crate) pause: u64,
     pub(crate) partition: u64,
     pub(crate) transfer: u64,
+    /// Probes that are refused in any case, as by a firewall.
+    pub(crate) false_refusal: u64,
+    pub(crate) timings: [Timing; 5],
     pub(crate) changes: bool,
     /// Whether clients send proposals and reads.
     pub(crate) clients: bool,
@@ -46,6 +50,8 @@ impl Faults {
             pause: 0,
             partition: 0,
             transfer: 0,
+            false_refusal: 0,
+            timings: [Timing::Plain; 5],
             changes: false,
             clients: true,
             voters: None,
@@ -97,8 +103,27 @@ impl Faults {
             partition: pick(&[0, 10, 50]),
             transfer: pick(&[0, 0, 30]),
             changes: pick(&[0, 1]) == 1,
-            clients: true,
-            voters: None,
+            ..Self::none()
+        }
+    }
+
+    /// The faults of [`Self::swarm`], for servers with different timings whose probes may fail falsely.
+    pub(crate) fn mixed(seed: u64) -> Self {
+        let mut rng = Rng::stream(seed, "timings");
+        let timings = std::array::from_fn(|_| Timing::draw(&mut rng));
+        Self { timings, false_refusal: rng.below(3) * 500, ..Self::swarm(seed) }
+    }
+
+    /// Servers with different timings, behind firewalls that drop many messages and refuse all probes.
+    pub(crate) fn firewalls(seed: u64) -> Self {
+        let timings = Self::mixed(seed).timings;
+        Self {
+            timings,
+            false_refusal: 1_000,
+            drop: 300,
+            crash: 5,
+            clients: false,
+            ..Self::pauses()
         }
     }
 }
@@ -107,6 +132,7 @@ impl Faults {
 enum Event {
     Deliver { from: ServerId, bytes: Bytes },
     Timeout,
+    Probed(ProbeId, ProbeResult),
     Read(ReadId),
     Written,
     SnapshotSaved(SnapshotMeta, Bytes),
@@ -210,7 +236,7 @@ impl World {
 
     /// Ends all faults, and starts all servers.
     pub(crate) fn heal(&mut self) {
-        self.faults = Faults::none();
+        self.faults = Faults { timings: self.faults.timings, ..Faults::none() };
         self.partitioned.clear();
         for id in self.ids() {
             if self.servers[&id].node.is_none() && !self.lost.contains(&id) {
@@ -278,6 +304,10 @@ impl World {
         server.node.as_mut()
     }
 
+    const fn timing(&self, id: ServerId) -> Timing {
+        self.faults.timings[id.0 as usize - 1]
+    }
+
     fn role(&self, id: ServerId) -> Option<Role> {
         self.servers[&id].node.as_ref().map(Node::role)
     }
@@ -294,8 +324,9 @@ impl World {
         }
         let (seed, now) = (self.rng.draw(), self.now);
         self.oracle.on_timeout_now(id);
+        let config = self.timing(id).apply(self.config.clone());
         let server = self.servers.get_mut(&id).unwrap();
-        server.start(&self.config, seed, now);
+        server.start(&config, seed, now);
         // A new voter has not sent any message yet.
         if server.disk == Restored::default() && self.first.is_voter(id) {
             server.node.as_mut().unwrap().bootstrap(now, self.first.clone()).unwrap();
@@ -342,6 +373,12 @@ impl World {
             Event::Timeout => {
                 server.timer = Instant::NEVER;
                 node.handle_timeout(now);
+            }
+            Event::Probed(probe, result) => {
+                if node.probed(now, probe, result).is_some() && result != ProbeResult::Inconclusive
+                {
+                    self.oracle.on_timeout_now(id);
+                }
             }
             // All clocks run at the same rate here, so a lease is as good as a quorum.
             Event::Read(read) if read.0 % 2 == 0 => node.read_leased(now, read),
@@ -411,7 +448,8 @@ impl World {
                 }
                 self.schedule(delay, id, Event::Written);
             }
-            Output::Send { to, message } => self.send(id, to, &message),
+            Output::Send { to, message } => self.send(id, to, message),
+            Output::Probe { to, id: probe, timeout } => self.probe(id, to, probe, timeout),
             Output::Commit(entries) => {
                 self.oracle.on_commits(id, server.node.as_ref().unwrap(), &entries);
                 for entry in entries {
@@ -473,13 +511,32 @@ impl World {
         self.servers.get_mut(&id).unwrap().apply(entry);
     }
 
-    fn send(&mut self, from: ServerId, to: ServerId, message: &Message) {
-        self.oracle.on_send(from, message, &self.servers[&from].disk);
+    /// Draws whether the network loses a packet.
+    fn loses(&mut self, from: ServerId, to: ServerId) -> bool {
         let cut = self.partitioned.contains(&from) != self.partitioned.contains(&to);
-        if cut || self.rng.chance(self.faults.drop, 1_000) {
+        cut || self.rng.chance(self.faults.drop, 1_000)
+    }
+
+    /// The host of a suspended server accepts a probe.
+    fn probe(&mut self, from: ServerId, to: ServerId, id: ProbeId, timeout: Duration) {
+        let latency = self.rng.up_to(self.faults.latency_max * 2);
+        let (result, delay) = match self.role(to) {
+            _ if self.rng.chance(self.faults.false_refusal, 1_000) => {
+                (ProbeResult::Refused, latency)
+            }
+            _ if self.loses(from, to) || timeout < latency => (ProbeResult::TimedOut, timeout),
+            None => (ProbeResult::Refused, latency),
+            Some(_) => (ProbeResult::Inconclusive, latency),
+        };
+        self.schedule(delay, from, Event::Probed(id, result));
+    }
+
+    fn send(&mut self, from: ServerId, to: ServerId, message: Message) {
+        self.oracle.on_send(from, &message, &self.servers[&from].disk);
+        if self.loses(from, to) {
             return;
         }
-        let bytes = cbor::encode(message);
+        let bytes = cbor::encode(&self.timing(from).translate(self.timing(to), message));
         let copies = 1 + u64::from(self.rng.chance(self.faults.duplicate, 1_000));
         for _ in 0..copies {
             let late = self.rng.chance(self.faults.late, 1_000);

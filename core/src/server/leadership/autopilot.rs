@@ -52,8 +52,8 @@ pub(in crate::server) struct Health {
 /// The health of all servers. A new leader starts without any.
 #[derive(Debug)]
 pub(in crate::server) struct Autopilot {
-    /// The time between two heartbeats of the leader. A healthy server may be silent for that long.
-    heartbeat_interval: Duration,
+    /// A healthy server may be silent for this long beyond the threshold: at least between two heartbeats.
+    silence_allowance: Duration,
     servers: BTreeMap<ServerId, Health>,
     healthy: bool,
     failure_tolerance: usize,
@@ -65,9 +65,9 @@ pub(in crate::server) struct Autopilot {
 
 impl Autopilot {
     /// The state of a new leader. The first check is due at `now`.
-    pub(in crate::server) fn new(now: Instant, heartbeat_interval: Duration) -> Self {
+    pub(in crate::server) fn new(now: Instant, silence_allowance: Duration) -> Self {
         Self {
-            heartbeat_interval,
+            silence_allowance,
             servers: BTreeMap::new(),
             healthy: false,
             failure_tolerance: 0,
@@ -129,7 +129,7 @@ impl Autopilot {
         leader: LogId,
         server: &ServerObservation,
     ) -> bool {
-        let silence_max = settings.last_contact_threshold.saturating_add(self.heartbeat_interval);
+        let silence_max = settings.last_contact_threshold.saturating_add(self.silence_allowance);
         let expected = self.expected.unwrap_or(leader.index).min(leader.index);
         let enough = expected.0.saturating_sub(settings.max_trailing_logs);
         server.alive

@@ -184,8 +184,8 @@ impl Expiry {
         self.clock.time(now)
     }
 
-    /// Renews a session for a client. The caller has checked the lease: the countdowns of a later leader begin
-    /// after this renewal.
+    /// Renews a session for a client. The lease or a quorum has confirmed this leader, so the countdowns of a
+    /// later one begin after the request has arrived.
     pub(crate) fn renew(
         &mut self,
         leader: &mut LeaderContext<'_>,

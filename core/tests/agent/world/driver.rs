@@ -112,7 +112,7 @@ impl World {
                     net.send(now, id, address, Sent::Response { id: to, result });
                 }
                 Output::Packet { pool, to, bytes } => net.send_packet(now, (pool, from), to, bytes),
-                Output::Keyring { .. } => {} // Gossip is not encrypted here.
+                Output::Keyring { .. } | Output::Probe { .. } => {} // Both are turned off here.
                 Output::Reply { id, result } => {
                     if let Ok(Reply::NeedsRejoin(needs_rejoin)) = result {
                         self.needs_rejoin = needs_rejoin;

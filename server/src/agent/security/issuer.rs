@@ -152,7 +152,8 @@ impl Credentials {
         let current = || {
             let (view, state) = (agent.view(), self.state());
             let keys = view.snapshot.all().cluster_keys()?;
-            let is_current = view.freshness.leads || Some(asked) <= view.freshness.current_as_of;
+            let is_current =
+                Some(asked) <= view.freshness.lease_until.max(view.freshness.current_as_of);
             let has_keys = keys.version == state.key_version && keys.ids == state.authorities.ids;
             (is_current && has_keys).then(|| state.clone())
         };

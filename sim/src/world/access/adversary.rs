@@ -66,8 +66,14 @@ impl World {
         self.note(Place::Host(n), "attack", 1, || format!("a heartbeat of {peer}"));
         let (agent, now) = self.hosts[n].stepping();
         let (term, round) = (Term(1_000), Round { serial: 1, sent: now });
-        let message =
-            Message::Heartbeat { term, round, commit: Index(0), horizon: Index(0), abandoned: 0 };
+        let message = Message::Heartbeat {
+            term,
+            round,
+            commit: Index(0),
+            horizon: Index(0),
+            abandoned: 0,
+            lease_ms: None,
+        };
         let message =
             ServerMessage::Raft(agent.clusters().last().copied().unwrap_or_default(), message);
         agent.handle(now, Input::Message { from: server_id(n ^ 1), peer: peer.clone(), message });

@@ -1,0 +1,58 @@
+//! The lease of a leader, and the promises of its followers. The [crate documentation](crate#the-lease)
+//! explains why they are safe.
+
+use tribune_base::bug;
+use tribune_base::time::{Duration, Instant};
+
+use crate::node::{Node, RoleState};
+use crate::planted;
+
+impl Node {
+    /// The end of this leader's lease. Until then no other server can lead, so the replicated state answers
+    /// reads as soon as it has applied [`Self::commit`]. May be in the past.
+    ///
+    /// `None` if this server does not lead, has not committed an entry in its term, or is transferring its
+    /// leadership. [`Instant::NEVER`] for a lone voter.
+    pub fn lease_until(&self) -> Option<Instant> {
+        let RoleState::Leader(leader) = &self.role else { return None };
+        let is_transferring = leader.transfer.is_some() && !bug!(R38);
+        if self.commit < leader.term_start || is_transferring {
+            return None;
+        }
+        if self.configuration().is_lone_voter(self.id) {
+            return Some(Instant::NEVER);
+        }
+        let round = self.quorum_round(leader);
+        (leader.lease_floor < round.serial).then(|| round.sent + self.lease())
+    }
+
+    fn lease(&self) -> Duration {
+        self.config.lease * if bug!(R39) { CLOCK_RATIO_MAX } else { 1 }
+    }
+
+    /// Promises not to elect another leader during the lease that a heartbeat has announced.
+    pub(crate) fn promise(&mut self, lease_ms: Option<u32>) {
+        let lease =
+            planted::announced_lease(self, lease_ms).map(|it| Duration::from_millis(it.into()));
+        let unannounced = UNANNOUNCED_PROMISE_MIN.max(self.config.election_timeout);
+        self.promised_until = self.now + lease.map_or(unannounced, |it| it * CLOCK_RATIO_MAX);
+    }
+
+    /// Replaces the promise that a restart has lost.
+    pub(crate) fn promise_after_restart(&mut self) {
+        if !bug!(R51) {
+            self.promised_until = self.now + self.config.election_timeout;
+        }
+    }
+
+    /// Whether a leader may have a lease that relies on this server.
+    pub(crate) fn has_promised(&self) -> bool {
+        self.now < self.promised_until && !bug!(R47)
+    }
+}
+
+/// How many times as fast as the leader's clock a follower's may run.
+const CLOCK_RATIO_MAX: u32 = 2;
+
+/// The promise to a leader of a release that does not announce its lease, which is at most five seconds.
+const UNANNOUNCED_PROMISE_MIN: Duration = Duration::from_millis(5_500);

@@ -145,7 +145,7 @@ fn target(ask: &Ask<'_>, kind: Kind) -> Result<Target, Error> {
 
 fn parse_id(kind: Kind, text: &str) -> Result<Uuid, Error> {
     text.parse().map_err(|why| {
-        Error::Refused(format!(
+        Error::bad(format!(
             "failed acl {} lookup: index error: {}",
             kind.name(),
             uuid_error_text(text, why)

@@ -12,7 +12,7 @@ use tribune_state::mesh::{self, Command, ConfigEntry, PROXY_DEFAULTS};
 use crate::ask::Ask;
 use crate::body;
 use crate::endpoint::Endpoint;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Document, Filter, Rows};
 use crate::http::Method::{Delete, Get, Put};
@@ -87,7 +87,17 @@ fn write(ask: &Ask<'_>) -> Result<Plan, Error> {
         }
         _ => error,
     })?;
+    check_subset(&document(&entry))?;
     ask.commit(Command::SetEntry { entry: entry.into(), cas: ask.number("cas")?.map(Index) })
+}
+
+fn check_subset(entry: &Value) -> Result<(), Error> {
+    match entry["DefaultSubset"].as_str() {
+        Some(name) if entry["Subsets"].get(name).is_none() => {
+            Err(Error::bad(format!("DefaultSubset {name:?} is not a valid subset")))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn delete(ask: &Ask<'_>) -> Result<Plan, Error> {
@@ -130,7 +140,7 @@ pub fn parse(value: &Value) -> Result<ConfigEntry, Error> {
             let DecodeError::UnknownField(name) = error else {
                 return Error::bad(error.to_string());
             };
-            Error::bad(format!("invalid config key {name:?}"))
+            Error::bad(error::list(&[format!("invalid config key {name:?}")]))
         })?;
     entry["Kind"] = kind.into();
     if kind == PROXY_DEFAULTS {

@@ -13,12 +13,13 @@ use crate::ask::Ask;
 use crate::body::Field;
 use crate::config::limited_body;
 use crate::endpoint::Endpoint;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Filter, Rows};
 use crate::http::Method::{Delete, Get, Post, Put};
 use crate::json::{Base64, Json, object};
 use crate::plan::{Context, Plan, WriteAnswer};
+use crate::query::uuid_error_text;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/connect/intentions", |ask| ask.read(Query::List(ask.filter(Rows::Intentions)?))),
@@ -170,9 +171,11 @@ fn matching(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 fn id(ask: &Ask<'_>) -> Result<Uuid, Error> {
-    ask.rest_text()
-        .parse()
-        .map_err(|it| Error::bad(format!("Bad request: the ID is not a UUID: {it}")))
+    let text = ask.rest_text();
+    text.parse().map_err(|why| {
+        let why = uuid_error_text(&text, why);
+        Error::bad(format!("Bad request: failed intention lookup: index error: {why}"))
+    })
 }
 
 /// The source and the destination in the parameters.
@@ -217,7 +220,7 @@ fn decode(ask: &Ask<'_>) -> Result<Intention, Error> {
     }
     match action.as_str() {
         "allow" | "deny" => Ok(Intention { allows: action == "allow", ..it }),
-        _ => Err(Error::bad("Action must be set to 'allow' or 'deny'")),
+        _ => Err(invalid("Action must be set to 'allow' or 'deny'".to_owned())),
     }
 }
 
@@ -225,14 +228,18 @@ fn validated(it: Intention) -> Result<Box<Intention>, Error> {
     for (field, name) in [("SourceName", &it.source), ("DestinationName", &it.destination)] {
         let [namespace, name] = split_name(name);
         if name.is_empty() {
-            return Err(Error::bad(format!("{field} must be set")));
+            return Err(invalid(format!("{field} must be set")));
         }
         if name != WILDCARD && name.contains(WILDCARD)
             || namespace.contains(WILDCARD) && [namespace, name] != [WILDCARD; 2]
         {
             let problem = "wildcard character '*' cannot be used with partial values";
-            return Err(Error::bad(format!("{field}: {problem}")));
+            return Err(invalid(format!("{field}: {problem}")));
         }
     }
     Ok(it.into())
+}
+
+fn invalid(reason: String) -> Error {
+    Error::bad(error::list(&[reason]))
 }

@@ -77,6 +77,7 @@ modules! {
     history History,
     operator Operator,
     acl Acl,
+    internal Internal,
     agent,
     event,
     snapshot,

@@ -18,6 +18,8 @@
 //! | catalog/register that conflicts with the state | 500 | 500 | clients retry it |
 //! | an invalid prepared query | 500 | 400 | the request is invalid |
 //! | a prepared query that conflicts with the state | 500 | 500 | as catalog/register |
+//! | a session with a TTL out of range | 500 | 500 | clients recognise it and adjust their TTL |
+//! | an invalid token, policy, role, auth method or binding rule | 500 | 400 | the request is invalid |
 //! | a policy with an unknown block | 200 | 400 | a misspelt `deny` would permit access |
 //! | endpoints that only the original has, such as peering | 200 | 501 | clients need the result |
 //! | `/v1/changes` after an index that is too old | – | 410 | the client has to list the rows again |
@@ -437,4 +439,10 @@ impl From<MaintenanceError> for Error {
             MaintenanceError::UnknownService(_) => Self::not_found(error.to_string()),
         }
     }
+}
+
+/// One text for several errors, in the format of the original.
+pub(crate) fn list(errors: &[String]) -> String {
+    let (count, plural) = (errors.len(), if errors.len() == 1 { "" } else { "s" });
+    format!("{count} error{plural} occurred:\n\t* {}\n\n", errors.join("\n\t* "))
 }

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
 use crate::filter::Rows;
 use crate::http::Method::Get;
-use crate::json::{Or, object};
+use crate::json::{Json, Object, Or, Render, fields, object};
 use crate::plan::Plan;
 use crate::wan::Translated;
 
@@ -132,20 +132,29 @@ impl Evaluate for Query {
 
 object! { HealthInstance<'_>, it => "Node": it.node, "Service": it.service, "Checks": it.checks }
 
-object! { Check, it =>
-    "Node": it.node,
-    "CheckID": it.id,
-    "Name": it.name,
-    "Status": it.status.as_str(),
-    "Notes": it.notes,
-    "Output": it.output,
-    "ServiceID": it.service_id,
-    "ServiceName": it.service_name,
-    "ServiceTags": it.service_tags,
-    "Type": it.kind,
-    "Definition": Or(it.definition.as_deref(), "{}"),
-    "CreateIndex": it.create,
-    "ModifyIndex": it.modify,
+impl Render for Check {
+    fn render(&self, json: &mut Json) {
+        let definition = Or(self.definition.as_deref(), "{}");
+        Object(|json: &mut Json| check_fields(self, &self.kind, &definition, json)).render(json);
+    }
+}
+
+pub(crate) fn check_fields(it: &Check, kind: &str, definition: &impl Render, json: &mut Json) {
+    fields! { json,
+        "Node": it.node,
+        "CheckID": it.id,
+        "Name": it.name,
+        "Status": it.status.as_str(),
+        "Notes": it.notes,
+        "Output": it.output,
+        "ServiceID": it.service_id,
+        "ServiceName": it.service_name,
+        "ServiceTags": it.service_tags,
+        "Type": kind,
+        "Definition": definition,
+        "CreateIndex": it.create,
+        "ModifyIndex": it.modify,
+    }
 }
 
 fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {

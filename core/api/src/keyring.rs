@@ -1,13 +1,12 @@
 //! `/v1/operator/keyring`: the encryption keys of the gossip pools.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use minicbor::{Decode, Encode};
 
 use crate::ask::{Ask, parse_bool};
 use crate::body::{self, Field};
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::http::Response;
 use crate::json::{Json, object};
 use crate::plan::{Plan, PoolCall};
@@ -103,7 +102,7 @@ impl KeyringCall {
     pub fn answer(&self, pools: &[PoolKeys]) -> Response {
         let errors: Vec<_> = pools.iter().flat_map(PoolKeys::errors).collect();
         if !errors.is_empty() {
-            return Error::Keyring(join(&errors)).into();
+            return Error::Keyring(error::list(&errors)).into();
         }
         if self.operation != KeyringOperation::List {
             return Response::empty(200);
@@ -115,18 +114,8 @@ impl KeyringCall {
     pub fn refuse(&self, pools: &[PoolKeys], reason: &str) -> Response {
         let errors: Vec<_> =
             pools.iter().map(|it| format!("{} error: {reason}", it.name())).collect();
-        Error::Keyring(join(&errors)).into()
+        Error::Keyring(error::list(&errors)).into()
     }
-}
-
-/// Joins errors in the format of the original, for clients that search its text.
-fn join(errors: &[String]) -> String {
-    let count = errors.len();
-    let mut text = format!("{count} error{} occurred:", if count == 1 { "" } else { "s" });
-    for it in errors {
-        write!(text, "\n\t* {it}").expect("writing to a string does not fail");
-    }
-    text + "\n\n"
 }
 
 impl PoolKeys {

@@ -81,6 +81,7 @@ pub mod filter;
 pub mod health;
 pub mod history;
 pub mod http;
+pub mod internal;
 mod json;
 pub mod keyring;
 pub mod kv;

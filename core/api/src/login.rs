@@ -168,13 +168,12 @@ impl Server<'_> {
         let mut config = Value::Object(serde_json::from_str(&method.config).unwrap_or_default());
         if let Some(sealed) = &method.credential {
             let secret = self.context.cluster_keys.open(&id.0.to_be_bytes(), sealed);
-            require(
-                secret.is_some(),
-                format!(
+            let secret = secret.ok_or_else(|| {
+                Error::Refused(format!(
                     "This server cannot decrypt the {CREDENTIAL} of the auth method; set it again"
-                ),
-            )?;
-            config[CREDENTIAL] = secret.map(|it| it.0).into();
+                ))
+            })?;
+            config[CREDENTIAL] = secret.0.into();
         }
         Config::parse(&method.kind, &config)
     }

@@ -354,7 +354,7 @@ impl WriteAnswer {
     /// The response after the commands were applied at `index` with these outcomes.
     pub fn response(self, index: Index, outcomes: Vec<Outcome>, pretty: bool) -> Response {
         if self == Self::Txn {
-            return txn::response(&outcomes, pretty);
+            return txn::response(&outcomes, false, pretty);
         }
         let done = match combine(outcomes) {
             Ok(Reply::Acl(row)) if let Self::Acl(written) = self => {

@@ -246,7 +246,8 @@ fn check_ttl(session: &Session, min: Duration) -> Result<(), Error> {
     if ttl.is_zero() || (min..=TTL_MAX).contains(&ttl) {
         return Ok(());
     }
-    Err(Error::bad(format!(
+    // Patroni recognises this text only with the status 500, and then raises its TTL.
+    Err(Error::Refused(format!(
         "Invalid Session TTL '{}', must be between [{}={}]",
         ttl.as_nanos(),
         duration::format(min),

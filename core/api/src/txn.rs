@@ -17,7 +17,7 @@ use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::http::{Method, Response};
-use crate::json::{Json, Render, object};
+use crate::json::{Json, Object, Render, fields, object};
 use crate::kv::needs_list;
 use crate::plan::{Context, Plan, WriteAnswer};
 
@@ -47,7 +47,7 @@ impl Evaluate for Query {
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let outcomes: Vec<_> = self.0.iter().map(|it| cx.snapshot.read(it)).collect();
-        let (status, json) = results(&outcomes);
+        let (status, json) = results(&outcomes, true);
         Ok(Answer::from(json).with_status(status))
     }
 
@@ -100,27 +100,33 @@ impl Render for Row {
 }
 
 /// The response to a transaction that was applied with these outcomes, one for each operation.
-pub(crate) fn response(outcomes: &[Outcome], pretty: bool) -> Response {
-    let (status, json) = results(outcomes);
+pub(crate) fn response(outcomes: &[Outcome], only_reads: bool, pretty: bool) -> Response {
+    let (status, json) = results(outcomes, only_reads);
     Response { status, ..json.response(pretty) }
 }
 
-fn results(outcomes: &[Outcome]) -> (u16, Json) {
+fn results(outcomes: &[Outcome], only_reads: bool) -> (u16, Json) {
     let failures = outcomes.iter().enumerate().filter_map(|(index, outcome)| match outcome {
         Ok(Reply::Done | Reply::Rows(_) | Reply::Acl(_)) => None,
         Ok(Reply::Unmet) => Some(Failure { index, text: "the condition does not hold" }),
         Err(refusal) => Some(Failure { index, text: &refusal.text }),
     });
     let failures: Vec<_> = failures.collect();
-    if !failures.is_empty() {
-        return (409, Json::of(&object! { "Results": None::<&Row>, "Errors": failures }));
-    }
     let rows = outcomes.iter().flat_map(|it| match it {
         Ok(Reply::Rows(rows)) => rows.as_slice(),
         Ok(Reply::Done | Reply::Unmet | Reply::Acl(_)) | Err(_) => &[],
     });
     let rows: Vec<_> = rows.collect();
-    (200, Json::of(&object! { "Results": rows, "Errors": None::<&Row> }))
+    let (status, rows, failures) =
+        if failures.is_empty() { (200, Some(rows), None) } else { (409, None, Some(failures)) };
+    let document = Object(|json: &mut Json| {
+        fields!(json, "Results": rows, "Errors": failures);
+        // As for prepared queries, only the headers say how fresh the answer really is.
+        if only_reads {
+            fields!(json, "Index": 0_u64, "LastContact": 0_u64, "KnownLeader": true, "ConsistencyLevel": "");
+        }
+    });
+    (status, Json::of(&document))
 }
 
 fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {
@@ -139,7 +145,8 @@ fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {
         })
         .collect();
     if refused.iter().any(Result::is_err) {
-        return Ok(Plan::Answer(response(&refused, ask.pretty())));
+        let only_reads = !operation::has_writing_verb(&ask.request.body);
+        return Ok(Plan::Answer(response(&refused, only_reads, ask.pretty())));
     }
     let mut commands: Vec<Command> = operations.into_iter().flatten().collect();
     for command in &mut commands {

@@ -201,7 +201,7 @@ async fn forward<S: Source>(source: &Arc<S>, question: &ReceivedQuestion) -> Byt
         question.refuse(Rcode::Refused)
     } else {
         let answered = ask(agent, question, &**source, Recipient::AnyServer).await;
-        answered.unwrap_or_else(|_| question.refuse(Rcode::ServFail))
+        answered.unwrap_or_else(|_| recursor::failure(&**source, question))
     };
     recursor::complete(source, question, response).await
 }
@@ -268,7 +268,7 @@ async fn ask_outside<S: Source>(
             match ask(agent, question, &**source, recipient).await {
                 Ok(response) => response,
                 Err(Error::NoPathToDatacenter) => fallback,
-                Err(_) => question.refuse(Rcode::ServFail),
+                Err(_) => recursor::failure(&**source, question),
             }
         }
         (Elsewhere::Query(execution), Some(agent)) => {

@@ -89,6 +89,18 @@ pub(super) async fn complete<S: Source>(
     response.into()
 }
 
+/// Returns the response to `question` if no server has answered it. The response is authoritative unless
+/// recursors may know the name.
+pub(super) fn failure(source: &impl Source, question: &ReceivedQuestion) -> Bytes {
+    let mut response = question.refuse(Rcode::ServFail).to_vec();
+    if let (Ok(request), Some(flags)) = (Message::from_vec(&question.packet), response.get_mut(2))
+        && !is_for_recursors(&request, true, &source.config())
+    {
+        *flags |= AUTHORITATIVE;
+    }
+    response.into()
+}
+
 /// Returns whether `request` is a question for recursors: it is about another zone, or about an address that
 /// is `unknown` in the catalog.
 fn is_for_recursors(request: &Message, unknown: bool, config: &Config) -> bool {

@@ -210,9 +210,10 @@ impl Server<'_> {
         // A clone has another accessor.
         token.spelling.take_if(|it| it.parse().ok() != Some(row.id));
         let secret = secret.unwrap_or_else(|| Secret((self.new_id)().to_string()));
-        let as_id = secret.0.parse().map_err(|_| {
-            Error::Refused("Invalid Token: SecretID is not a valid UUID".to_owned())
-        })?;
+        let as_id = secret
+            .0
+            .parse()
+            .map_err(|_| Error::bad("Invalid Token: SecretID is not a valid UUID"))?;
         // Accessors are public, so none may be a secret.
         require(
             as_id != row.id && self.state.all().acl_row((Kind::Token, as_id)).is_none(),
@@ -263,10 +264,10 @@ impl Server<'_> {
         if let (Body::AuthMethod(method), Some(credential)) = (&mut row.body, credential) {
             method.credential =
                 self.context.cluster_keys.seal(&row.id.0.to_be_bytes(), credential.borrowed());
-            require(
-                method.credential.is_some(),
-                "This server does not have the cluster key yet; try again",
-            )?;
+            if method.credential.is_none() {
+                let text = "This server does not have the cluster key yet; try again";
+                return Err(Error::Refused(text.to_owned()));
+            }
         }
         Ok(())
     }

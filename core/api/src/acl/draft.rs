@@ -2,7 +2,7 @@
 
 use chrono::DateTime;
 use serde_json::Value;
-use tribune_acl::{PolicyError, Rules, Template};
+use tribune_acl::{Rules, Template};
 use tribune_base::id::Uuid;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, WallTime};
@@ -81,7 +81,9 @@ impl Draft {
             | ("id", Body::Token(_)) => {}
             ("namespace" | "partition", _) if field.string()? == "default" => {}
             ("accessorid", Body::Token(it)) => {
-                row.id = id(kind, field)?;
+                row.id = id(kind, field).map_err(|it| {
+                    Error::bad(format!("Failed acl token lookup by accessor: {it}"))
+                })?;
                 it.spelling = Some(field.string()?).filter(|it| it.contains(char::is_uppercase));
             }
             ("id" | "accessorid", _) => row.id = id(kind, field)?,
@@ -215,14 +217,7 @@ fn validate(row: &Row) -> Result<(), Error> {
     }
     match &row.body {
         Body::Policy(policy) => {
-            Rules::parse(&policy.rules).map(drop).map_err(|error| match error {
-                PolicyError::Syntax(_) | PolicyError::Access { .. } => {
-                    Error::Refused(error.to_string())
-                }
-                PolicyError::Unknown(_) | PolicyError::Enterprise(_) | PolicyError::Block(_) => {
-                    Error::bad(error.to_string())
-                }
-            })
+            Rules::parse(&policy.rules).map(drop).map_err(|it| Error::bad(it.to_string()))
         }
         Body::Role(grants) | Body::Token(Token { grants, .. }) => validate_grants(grants),
         Body::AuthMethod(it) => {
@@ -253,7 +248,7 @@ pub(crate) fn validate_grants(grants: &Grants) -> Result<(), Error> {
     }
     for (name, variable) in &grants.templates {
         let template = Template::find(name).ok_or_else(|| {
-            Error::Refused(format!("no such ACL templated policy with Name {name:?}"))
+            Error::bad(format!("no such ACL templated policy with Name {name:?}"))
         })?;
         require(
             template.text_for(&variable.name).is_some(),
@@ -270,7 +265,7 @@ pub(crate) fn is_name(text: &str) -> bool {
 
 /// Refuses the request with this text unless the condition holds.
 pub(crate) fn require(holds: bool, text: impl Into<String>) -> Result<(), Error> {
-    if holds { Ok(()) } else { Err(Error::Refused(text.into())) }
+    if holds { Ok(()) } else { Err(Error::bad(text.into())) }
 }
 
 /// The setting of an auth method that is secret.

@@ -1,11 +1,12 @@
 //! `/v1/agent/health/service/*`: the health of local services as a status code, for load balancers.
 
 use tribune_local::{LocalServices, ServiceHealth};
-use tribune_state::Status;
+use tribune_state::{Check, Status};
 
 use super::render::AgentService;
+use crate::health::check_fields;
 use crate::http::Response;
-use crate::json::{Json, Render, object};
+use crate::json::{Json, Object, Raw, Render, object};
 
 pub(super) fn by_id(local: &LocalServices, id: &str, text: bool, pretty: bool) -> Response {
     let Some(health) = local.health_of_service(id) else {
@@ -48,5 +49,19 @@ const fn code(status: Status) -> u16 {
 object! { ServiceHealth<'_>, it =>
     "AggregatedStatus": it.status.as_str(),
     "Service": AgentService::of(it.service),
-    "Checks": it.checks,
+    "Checks": it.checks.iter().map(|it| LocalCheck(it)).collect::<Vec<_>>(),
 }
+
+/// The original shows no type here, and a definition whose fields are all present and empty.
+struct LocalCheck<'a>(&'a Check);
+
+impl Render for LocalCheck<'_> {
+    fn render(&self, json: &mut Json) {
+        Object(|json: &mut Json| check_fields(self.0, "", &Raw(NO_DEFINITION), json)).render(json);
+    }
+}
+
+const NO_DEFINITION: &str = concat!(
+    r#"{"Interval":"0s","Timeout":"0s","DeregisterCriticalServiceAfter":"0s","HTTP":"","#,
+    r#""Header":null,"Method":"","Body":"","TLSSkipVerify":false,"TCP":""}"#
+);

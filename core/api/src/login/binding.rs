@@ -29,7 +29,7 @@ impl Config {
             other => other.map_err(|it| format!("Selector is invalid: {it}")),
         };
         let checked = checked.and_then(|_| sample.bind(rule, "x", &mut Grants::default()));
-        checked.map_err(|it| Error::Refused(format!("Invalid Binding Rule: {it}")))
+        checked.map_err(|it| Error::bad(format!("Invalid Binding Rule: {it}")))
     }
 }
 

@@ -66,7 +66,7 @@ impl Config {
             "kubernetes" => kubernetes(&Field::body(config)),
             _ => Err(Error::bad("Type should be one of: [jwt kubernetes]")),
         };
-        parsed.map_err(|it| Error::Refused(format!("Invalid Auth Method: {}", body::reason(&it))))
+        parsed.map_err(|it| Error::bad(format!("Invalid Auth Method: {}", body::reason(&it))))
     }
 }
 

@@ -115,7 +115,8 @@ impl Plan {
                 Err(denied) => Err(Refusal::new(Error::Denied(caller.lacks(&denied)).to_string())),
             }
         });
-        Some(txn::response(&outcomes.collect::<Vec<_>>(), context.pretty_always))
+        let only_reads = matches!(self, Self::Read(_));
+        Some(txn::response(&outcomes.collect::<Vec<_>>(), only_reads, context.pretty_always))
     }
 }
 

@@ -54,6 +54,16 @@ pub(super) fn parse(text: &[u8], context: &Context) -> Result<Vec<Operation>, Er
     Ok(operations)
 }
 
+/// Whether a transaction tries to write, even if its operations are invalid.
+pub(super) fn has_writing_verb(text: &[u8]) -> bool {
+    let value = body::parse(text).unwrap_or_default();
+    let operations = value.as_array().into_iter().flatten().filter_map(Value::as_object);
+    let mut fields = operations.flatten().filter_map(|it| it.1.as_object()).flatten();
+    let verbs = ["set", "cas", "lock", "unlock", "delete", "delete-cas", "delete-tree"];
+    fields
+        .any(|(name, it)| name.eq_ignore_ascii_case("verb") && verbs.iter().any(|verb| it == verb))
+}
+
 /// Parses all operations, and omits those without content. The positions in errors do not count them.
 fn operations(value: &Value, context: &Context) -> Result<Vec<Operation>, Error> {
     let mut operations = Vec::new();

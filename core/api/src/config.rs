@@ -1,6 +1,6 @@
 //! `/v1/config/*`: configuration entries, which Tribune stores for its clients and does not act on.
 
-mod kind;
+pub(crate) mod kind;
 
 use serde_json::Value;
 use tribune_acl::{Needs, Resource};

@@ -80,6 +80,7 @@ modules! {
     internal Internal,
     agent,
     event,
+    openapi,
     snapshot,
     status,
     txn Txn,
@@ -100,7 +101,7 @@ pub(crate) fn plan(
         Found::Route(route, rest) => (route, rest),
         Found::Moved(path) => return Ok(Plan::Answer(redirect(path, request.query))),
     };
-    if !context.acl.is_on() && ACL.iter().any(|it| route.path.starts_with(it)) {
+    if !context.acl.is_on() && needs_acl(route.path) {
         return Err(Error::NoAcl);
     }
     let Some(endpoint) = route.endpoint(request.method) else {
@@ -259,8 +260,10 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/debug/pprof", "profiles in the format of Go are"),
 ];
 
-/// The endpoints of access control, which the original answers differently while it is disabled.
-const ACL: &[&str] = &["/v1/acl", "/v1/agent/token"];
+/// Whether `path` is an endpoint of access control, which refuses all requests while that is disabled.
+pub(crate) fn needs_acl(path: &str) -> bool {
+    ["/v1/acl", "/v1/agent/token"].iter().any(|it| path.starts_with(it))
+}
 
 /// The error for a path without an endpoint.
 fn unsupported(path: &str) -> Error {

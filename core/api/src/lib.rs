@@ -22,6 +22,7 @@
 //!    `is_discovery` for other data, and from `is_cacheable` for single rows.
 //! 3. Add requests to `tests/testdata`. `UPDATE_GOLDEN=1 cargo test -p tribune-api` writes their
 //!    responses. A new file there needs a test in `tests/http/golden.rs`.
+//! 4. Describe it in `openapi/operations.txt`, and call it in the workspace's `tests/vectors/tribune/tour.txt`.
 //!
 //! Add the request to the matrix in `core/tests/agent/acl/matrix.txt`, with the permissions that it needs. Rows
 //! are filtered for each caller. A query that refuses callers instead says so in `Evaluate::needs`.
@@ -86,6 +87,7 @@ mod json;
 pub mod keyring;
 pub mod kv;
 pub mod login;
+pub mod openapi;
 pub mod operator;
 pub mod page;
 pub mod plan;

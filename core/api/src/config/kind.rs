@@ -12,20 +12,22 @@ use crate::error::Error;
 
 /// The fields of the entries of a kind.
 pub(super) fn shape(kind: &str) -> Result<Shape, Error> {
-    Ok(match kind {
-        "service-defaults" => SERVICE_DEFAULTS,
-        "service-resolver" => RESOLVER,
-        "service-router" => ROUTER,
-        "service-splitter" => SPLITTER,
-        PROXY_DEFAULTS => ALL_PROXIES,
-        INGRESS_GATEWAY => INGRESS,
-        TERMINATING_GATEWAY => TERMINATING,
-        _ if UNSUPPORTED.contains(&kind) => {
-            return Err(Error::Unsupported("configuration entries of this kind are"));
-        }
-        _ => return Err(Error::bad(format!("invalid config entry kind: {kind}"))),
-    })
+    if UNSUPPORTED.contains(&kind) {
+        return Err(Error::Unsupported("configuration entries of this kind are"));
+    }
+    let shape = ALL.iter().find(|it| it.0 == kind).map(|it| it.1);
+    shape.ok_or_else(|| Error::bad(format!("invalid config entry kind: {kind}")))
 }
+
+pub(crate) const ALL: &[(&str, Shape)] = &[
+    ("service-defaults", SERVICE_DEFAULTS),
+    ("service-resolver", RESOLVER),
+    ("service-router", ROUTER),
+    ("service-splitter", SPLITTER),
+    (PROXY_DEFAULTS, ALL_PROXIES),
+    (INGRESS_GATEWAY, INGRESS),
+    (TERMINATING_GATEWAY, TERMINATING),
+];
 
 /// The kinds that only newer releases of the original have.
 const UNSUPPORTED: &[&str] = &[

@@ -4,5 +4,6 @@
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm)]
 
 mod golden;
+mod openapi;
 mod properties;
 mod server;

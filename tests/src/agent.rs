@@ -473,7 +473,8 @@ pub fn scratch() -> PathBuf {
     dir
 }
 
-fn parse(response: &[u8]) -> Option<Response> {
+/// Parses a complete HTTP response whose body is not chunked.
+pub fn parse(response: &[u8]) -> Option<Response> {
     let end = response.windows(4).position(|it| it == b"\r\n\r\n")?;
     let head = str::from_utf8(&response[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -486,7 +487,7 @@ fn parse(response: &[u8]) -> Option<Response> {
 }
 
 /// The timeout for all operations. It is long, because test machines can be slow.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The interval between checks of a condition.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);

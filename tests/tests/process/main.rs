@@ -7,6 +7,7 @@ mod backup;
 mod bench;
 mod checks;
 mod cluster;
+mod compat;
 mod dns;
 mod durability;
 mod first_steps;

@@ -1,0 +1,122 @@
+//! The differences that concern many vectors. Each rule undoes one of them in Tribune's answer.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde_json::Value;
+
+use super::normal;
+use super::recorder::{RETURNS_UNCHANGED, WAITS};
+
+/// The names of the rules that turn Tribune's answer into Consul's. `None` if a difference remains.
+pub(super) fn explain(consul: &str, own: &str) -> Option<Vec<&'static str>> {
+    let (mut own, mut names) = (own.to_owned(), Vec::new());
+    for (name, rule) in ALL {
+        if own != consul
+            && let Some(undone) = rule(consul, &own).filter(|it| *it != own)
+        {
+            own = undone;
+            names.push(*name);
+        }
+    }
+    (own == consul).then_some(names)
+}
+
+/// Takes Consul's answer and Tribune's. Returns `None` if it does not apply.
+type Rule = fn(&str, &str) -> Option<String>;
+
+pub(super) const ALL: &[(&str, Rule)] = &[
+    (ADDITIONS, additions),
+    ("Status 400", |consul, own| {
+        consul.starts_with("500").then_some(format!("500{}", own.strip_prefix("400")?))
+    }),
+    ("Reasons for denials", denial),
+    ("Errors without an index", read_headers),
+    ("No needless responses", |_, own| (own == WAITS).then(|| RETURNS_UNCHANGED.to_owned())),
+];
+
+pub(super) const ADDITIONS: &str = "Additions";
+
+pub(super) const ADDED_HEADERS: &[&str] = &[
+    "Vary",
+    "X-Consul-Default-ACL-Policy",
+    "X-Consul-Effective-Consistency",
+    "X-Consul-Index",
+    "X-Consul-KnownLeader",
+    "X-Consul-LastContact",
+    "X-Consul-Results-Filtered-By-ACLs",
+    "X-Fencing-Token",
+];
+
+pub(super) const ADDED_FIELDS: &[&str] = &["LastIndex", "TTLRemaining"];
+
+fn additions(consul: &str, own: &str) -> Option<String> {
+    let is_added = |name: &str| {
+        ADDED_HEADERS.iter().any(|it| it.eq_ignore_ascii_case(name)) && !consul.contains(name)
+    };
+    let is_empty = consul.starts_with("NOERROR")
+        && !consul.contains("\nanswer ")
+        && !consul.contains("\nauthority ");
+    let lines = own.lines().filter_map(|line| match line.split_once([':', ' ']) {
+        Some((name, _)) if is_added(name) => None,
+        Some(("authority", record)) if is_empty && record.contains(" SOA ") => None,
+        Some(("content-type", _)) if !consul.contains("charset") => {
+            Some(line.replace("; charset=utf-8", ""))
+        }
+        Some(("json", _)) => {
+            let mut json = normal::json(own)?;
+            remove_added(&normal::json(consul).unwrap_or_default(), &mut json);
+            Some(format!("json {json}"))
+        }
+        _ => Some(line.to_owned()),
+    });
+    Some(lines.collect::<Vec<_>>().join("\n"))
+}
+
+fn remove_added(consul: &Value, own: &mut Value) {
+    if let Value::Object(fields) = own {
+        fields
+            .retain(|name, _| consul.get(name).is_some() || !ADDED_FIELDS.contains(&name.as_str()));
+        fields.iter_mut().for_each(|(name, it)| remove_added(&consul[name], it));
+    }
+    for (n, it) in own.as_array_mut().into_iter().flatten().enumerate() {
+        remove_added(&consul[n], it);
+    }
+}
+
+/// If Consul names the missing permission too, it has to be the same.
+fn denial(consul: &str, own: &str) -> Option<String> {
+    static REASON: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#": token with AccessorID '.+?' lacks permission '(.+?)'(?: on \\"(.*?)\\")?"#)
+            .unwrap()
+    });
+    let reason = if consul.contains("denied: Missing") { ": Missing $1 on $2" } else { "" };
+    Some(REASON.replace_all(own, reason).into_owned())
+}
+
+/// Not for the status 404, because clients wait for absent rows with its index.
+fn read_headers(consul: &str, own: &str) -> Option<String> {
+    let names = ["x-consul-index", "x-consul-knownleader", "x-consul-lastcontact"];
+    let rest = consul.lines().filter(|line| !names.iter().any(|it| line.starts_with(it)));
+    let is_error = ["403", "409", "500"].iter().any(|it| consul.starts_with(it));
+    (is_error && rest.eq(own.lines())).then(|| consul.to_owned())
+}
+
+#[test]
+fn no_rule_hides_a_difference_that_breaks_clients() {
+    let cases = [
+        ("200\njson {\"A\":1}", "200\njson {\"A\":1,\"B\":1}"),
+        ("200\njson {\"LastIndex\":1}", "200\njson {}"),
+        ("200\njson {\"LastIndex\":1}", "200\njson {\"LastIndex\":0}"),
+        ("200\nx-consul-index: 1", "200"),
+        ("404\nx-consul-index: 1", "404"),
+        ("500\ntext \"a\"", "400\ntext \"b\""),
+        ("400", "500"),
+        ("200", "400"),
+        ("returns the new answer", WAITS),
+        (WAITS, RETURNS_UNCHANGED),
+    ];
+    for (consul, own) in cases {
+        assert_eq!(explain(consul, own), None, "{consul} and {own}");
+    }
+}

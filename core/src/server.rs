@@ -513,7 +513,7 @@ impl Server {
                 reads.on_confirmed(cx, consensus, replica, id, read, index);
             }
             (ServerRequest::OperatorCall(call), Some(_)) if consensus.leads() => {
-                self.execute(cx, membership, id, call.call, call.pretty);
+                self.execute_or_hold(cx, membership, id, call);
             }
             (request, _) => consensus.hold(cx, id, request),
         }

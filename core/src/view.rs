@@ -96,9 +96,7 @@ impl Freshness {
     /// For how long the state may have missed commits. A leader may be replaced as soon as its lease ends,
     /// long before it steps down.
     fn age(&self, now: Instant) -> Option<Duration> {
-        let current_as_of =
-            if self.leads { self.lease_until.or(Some(now)) } else { self.current_as_of };
-        current_as_of.map(|at| now.since(at))
+        self.lease_until.or(self.current_as_of).map(|at| now.since(at))
     }
 
     /// The metadata for a response at `now`, which tell the client how fresh it is.
@@ -109,7 +107,9 @@ impl Freshness {
         consistency: Consistency,
         known_leader: bool,
     ) -> ReadMeta {
-        let last_contact = self.age(now).filter(|_| !bug!(K13)).unwrap_or_default();
+        let is_confirmed = self.leads && consistency != Consistency::Stale;
+        let last_contact =
+            self.age(now).filter(|_| !is_confirmed && !bug!(K13)).unwrap_or_default();
         let effective = match consistency {
             Consistency::Default => Effective::Leader,
             Consistency::Consistent => Effective::Consistent,
@@ -170,6 +170,8 @@ fn the_state_of_a_leader_ages_after_its_lease() {
     let leader = Freshness { leads: true, lease_until: Some(end), current_as_of: None };
     let contact = |now| leader.meta(now, Index(1), Consistency::Stale, true).last_contact;
     assert_eq!([end - second, end + second].map(contact), [Duration::ZERO, second]);
+    let confirmed = leader.meta(end + second, Index(1), Consistency::Consistent, true);
+    assert_eq!(confirmed.last_contact, Duration::ZERO);
     assert!(leader.satisfies(end + second, Consistency::Stale, Some(second)));
     assert!(!leader.satisfies(end + second * 2, Consistency::Stale, Some(second)));
 }

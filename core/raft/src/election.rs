@@ -151,14 +151,20 @@ impl Node {
         self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(self.id) };
         self.agreed = Index(0);
         // `persisted` counts this server's own vote when it is durable.
-        // An unreachable leader counts as a refusal, so that a split vote ends without a timeout.
-        let votes = self.unreachable_leader().map(|it| (it, false)).into_iter().collect();
+        let votes = self.absent_voter().map(|it| (it, false)).into_iter().collect();
         self.role = RoleState::Candidate { votes };
         self.report_role();
         let (term, last_log) = (self.hard_state.term, self.log.last());
         for to in self.other_voters() {
             self.send(to, Message::RequestVote { term, last_log, transfer });
         }
+    }
+
+    /// An unreachable leader that has not answered the pre-vote. It counts as a refusal, so that a split vote ends
+    /// without a timeout. The pre-vote has shown that a quorum exists without it.
+    fn absent_voter(&self) -> Option<ServerId> {
+        let RoleState::PreCandidate { votes } = &self.role else { return None };
+        self.unreachable_leader().filter(|it| !votes.contains_key(it))
     }
 
     pub(crate) fn on_request_pre_vote(

@@ -139,10 +139,16 @@ impl Node {
         self.last_contact
     }
 
-    /// The latest time at which this follower had committed everything that was committed in the group, by
+    /// The latest time at which this server had committed everything that was committed in the group, by
     /// its own clock. Messages that are still on their way do not count. `None` if never since the start.
-    /// Has no meaning on a leader.
-    pub const fn current_as_of(&self) -> Option<Instant> {
+    /// Has no meaning while there is a [lease](Self::lease_until).
+    pub fn current_as_of(&self) -> Option<Instant> {
+        if let RoleState::Leader(leader) = &self.role
+            && leader.term_start <= self.commit
+            && self.lease_until().is_none()
+        {
+            return Some(self.quorum_round(leader).sent.max(leader.elected_at));
+        }
         self.commit_freshness.current_as_of()
     }
 

@@ -189,6 +189,11 @@ impl Consensus {
         }
     }
 
+    /// Whether this leader refuses proposals, because it transfers its leadership or is about to.
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.is_resigning || self.raft.transferring_to().is_some()
+    }
+
     /// Accepts proposals again, if this server leads.
     pub(crate) const fn end_resignation(&mut self) {
         self.is_resigning = false;

@@ -40,7 +40,7 @@ impl Server {
         let is_confirmed = !needs.needs_lease() || self.consensus.has_lease(cx.now()) || bug!(L21);
         let is_able = self.consensus.leads() && is_confirmed;
         if !needs.needs_leader() || is_able {
-            self.execute(cx, membership, id, call.call, call.pretty);
+            self.execute_or_hold(cx, membership, id, call);
         } else if self.consensus.leads() {
             // Waiting for a lease is not enough: there is none while round trips take longer than it lasts.
             let deadline = call.leader_deadline;
@@ -53,7 +53,22 @@ impl Server {
         }
     }
 
-    pub(super) fn execute(
+    /// A renewal may need a log entry, so it waits for the end of a leadership transfer.
+    pub(super) fn execute_or_hold(
+        &mut self,
+        cx: &mut Cx,
+        membership: &mut Membership,
+        id: RequestId,
+        call: PendingOperatorCall,
+    ) {
+        if call.call.needs_lease() && self.consensus.is_transferring() {
+            self.consensus.hold(cx, id, ServerRequest::OperatorCall(call));
+        } else {
+            self.execute(cx, membership, id, call.call, call.pretty);
+        }
+    }
+
+    fn execute(
         &mut self,
         cx: &mut Cx,
         membership: &mut Membership,

@@ -2,6 +2,7 @@
 
 use tribune_api::agent::AgentCall;
 use tribune_api::http::Method;
+use tribune_api::plan::Consistency;
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
 use tribune_core::ServerMessage;
@@ -435,6 +436,21 @@ fn every_server_accepts_a_request_to_transfer_leadership() {
     let answer = world.reply(answer);
     let text = "there is no such other voter to transfer leadership to";
     assert_eq!((answer.status, &answer.body[..]), (500, text.as_bytes()));
+}
+
+#[test]
+fn the_state_of_an_isolated_leader_also_ages_during_a_transfer() {
+    let mut world = World::of(3);
+    world.run(Duration::from_secs(4));
+    let leader = world.leader().unwrap();
+    world.losses.messages = Some(|_, _| true);
+    world.ask(&leader, Method::Put, "/v1/operator/raft/transfer-leader", "");
+    world.run(Duration::from_millis(800));
+    let freshness = world.agent(&leader).view().freshness;
+    assert_eq!((freshness.leads, freshness.lease_until), (true, None));
+    let accepts =
+        |ms| freshness.satisfies(world.now, Consistency::Stale, Some(Duration::from_millis(ms)));
+    assert_eq!([200, 1_000].map(accepts), [false, true]);
 }
 
 #[test]

@@ -2,8 +2,10 @@
 
 use tribune_api::http::Method;
 use tribune_base::time::Duration;
+use tribune_core::ServerMessage;
+use tribune_raft::Message;
 
-use crate::world::World;
+use crate::world::{Sent, World};
 
 /// Three servers with a leader.
 pub fn cluster() -> World {
@@ -176,6 +178,19 @@ fn a_key_with_a_ttl_is_deleted_on_all_servers() {
     replace_leader(&mut world);
     world.run(Duration::from_secs(3));
     assert!(["n1", "n2", "n3"].iter().all(|it| !has_key(&world, it)));
+}
+
+#[test]
+fn a_renewal_waits_for_the_end_of_a_leadership_transfer() {
+    let mut world = cluster();
+    let (id, leader) = (create(&mut world, r#""TTL":"10s""#), world.leader().unwrap());
+    world.losses.messages = Some(|_, it| {
+        matches!(it, Sent::Message(ServerMessage::Raft(_, Message::TimeoutNow { .. })))
+    });
+    world.ask(&leader, Method::Put, "/v1/operator/raft/transfer-leader", "");
+    let renewal = world.ask(&leader, Method::Put, &format!("/v1/session/renew/{id}"), "");
+    world.run(Duration::from_secs(3));
+    assert_eq!(world.reply(renewal).status, 200);
 }
 
 /// Whether a leader whose lease has ended renews a session within a few round trips.

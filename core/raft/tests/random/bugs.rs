@@ -12,8 +12,8 @@ use tribune_base::bug::{self, Bug, BugStatus};
 
 use crate::world::Faults;
 use crate::{
-    equal_timers, forgotten_promise, isolation, late_response, missing_entries, rejected_heartbeat,
-    run, stale_log,
+    early_election, equal_timers, forgotten_promise, isolation, late_response, missing_entries,
+    rejected_heartbeat, run, stale_log,
 };
 
 /// A name, and a test that takes a seed.
@@ -27,6 +27,7 @@ const SCENARIOS: &[Scenario] = &[
     ("pauses", |seed| run(seed, Faults::pauses())),
     ("firewalls", |seed| run(seed, Faults::firewalls(seed))),
     ("forgotten promise", |_| forgotten_promise()),
+    ("early election", |_| early_election()),
     ("isolation", isolation),
     ("equal timers", equal_timers),
     ("late response", |_| late_response()),

@@ -87,6 +87,31 @@ fn forgotten_promise() {
 }
 
 #[test]
+fn a_follower_of_an_unreachable_leader_starts_an_election_soon_after_its_promise() {
+    early_election();
+}
+
+fn early_election() {
+    let at = |ms| Instant::from_start(Duration::from_millis(ms));
+    for (lease_ms, promise) in [(Some(100), 200), (Some(500), 1_000), (None, 5_500)] {
+        let config = Config::lan(5).with_fast_failover();
+        let mut node = Node::new(ServerId(1), config, Restored::default(), 1, at(0));
+        let voters = (1..=3).map(|it| (ServerId(it), it.to_string()));
+        node.bootstrap(at(0), Configuration::of_voters(voters)).unwrap();
+        let (term, round, commit) = (Term(2), Round { serial: 1, sent: at(0) }, Index(0));
+        let heartbeat =
+            Message::Heartbeat { term, round, commit, horizon: commit, abandoned: 0, lease_ms };
+        node.step(at(0), ServerId(2), heartbeat);
+        node.handle_timeout(at(100));
+        node.probed(at(100), ProbeId(1), ProbeResult::Refused);
+        for (ms, role) in [(promise - 1, Role::Follower), (promise + 25, Role::Candidate)] {
+            node.handle_timeout(at(ms));
+            assert_eq!(node.role(), role, "{ms} ms after a heartbeat with the lease {lease_ms:?}");
+        }
+    }
+}
+
+#[test]
 fn a_recovered_minority_keeps_its_committed_entries() {
     for (voters, survivors) in [(3, 1), (5, 2)] {
         for seed in seeds(10) {

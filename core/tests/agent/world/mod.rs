@@ -36,7 +36,7 @@ pub use request::Ticket;
 /// Agents, and the messages in flight between them.
 pub struct World {
     hosts: BTreeMap<String, Host>,
-    now: Instant,
+    pub now: Instant,
     /// Messages in flight: arrival time, destination address, sender.
     messages: VecDeque<(Instant, String, ServerId, Sent)>,
     /// The name and incarnation of each agent that makes calls, indexed by connection id.

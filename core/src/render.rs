@@ -106,13 +106,17 @@ pub(crate) fn answer(
     question: Question<'_>,
     consistency: Consistency,
 ) -> Answer {
-    let (query, ..) = question;
+    let (query, visibility, _) = question;
     let mut meta = view.meta(now, evaluation.index, consistency);
     if !query.is_discovery() {
         meta.effective = None;
     }
     let Evaluation { status, content, mut body, next, rest, header, hidden, .. } = evaluation;
-    let headers = header.into_iter().chain(hidden.map(|_| &(FILTERED, "true")));
+    // For a part of a list, the header depends only on the rules. A caller could otherwise search for the names of
+    // hidden rows with `?after=`.
+    let is_part = rest.is_some() || matches!(query, Query::Page(_));
+    let is_filtered = hidden.is_some() || is_part && *visibility != Visibility::All;
+    let headers = header.into_iter().chain(is_filtered.then_some(&(FILTERED, "true")));
     let mut headers: Vec<_> = headers.map(|(name, value)| (*name, (*value).to_owned())).collect();
     let mut pieces = None;
     match rest {

@@ -30,7 +30,7 @@ struct Cached {
     coordinates: Arc<Coordinates>,
     /// For each visibility, the compact answers and then the indented ones.
     answers: BTreeMap<Visibility, [BTreeMap<Query, Answer>; 2]>,
-    /// The size of all answers in bytes, with [`OVERHEAD_LEN`] for each.
+    /// The size of all answers and their queries, in bytes.
     len: usize,
 }
 
@@ -97,7 +97,8 @@ impl Cached {
 
     fn insert(&mut self, view: &View, question: Question<'_>, evaluation: &Evaluation) {
         let (query, visibility, pretty) = question;
-        let len = evaluation.body.len() + OVERHEAD_LEN;
+        let query_len = query.memory_len();
+        let len = evaluation.body.len() + query_len;
         // The caller may hold an older view.
         if view.snapshot.index() < self.index || LEN_MAX < len {
             return;
@@ -110,7 +111,7 @@ impl Cached {
         let answers = self.answers.entry(visibility.clone()).or_default();
         let old = answers[usize::from(pretty)].insert(query.clone(), answer);
         self.len += len;
-        self.len -= old.map_or(0, |it| it.evaluation.body.len() + OVERHEAD_LEN);
+        self.len -= old.map_or(0, |it| it.evaluation.body.len() + query_len);
     }
 
     /// Whether answers of the same kind as `query` can still be right for this view.
@@ -137,17 +138,15 @@ impl Answer {
 /// The maximum size of each half of the cache in bytes. An answer that would exceed it empties that half first.
 const LEN_MAX: usize = 4 << 20;
 
-/// The approximate size of an entry without the body, in bytes.
-const OVERHEAD_LEN: usize = 256;
-
 #[cfg(test)]
 mod tests {
     use std::sync::LazyLock;
 
     use super::*;
     use bytes::Bytes;
-    use tribune_acl::{Access, Permissions, Resource, Rules, Scope};
-    use tribune_api::plan::Context;
+    use tribune_acl::{Access, Caller, Permissions, Resource, Rules, Scope};
+    use tribune_api::http::{Method, Request};
+    use tribune_api::plan::{Context, Plan, plan};
     use tribune_state::{Command, Store, kv};
 
     #[test]
@@ -249,6 +248,51 @@ mod tests {
             assert!(cache.lock(&query).len <= LEN_MAX);
         }
         assert!(!cache.others.lock().unwrap().answers.is_empty(), "the cache is empty");
+    }
+
+    #[test]
+    fn large_queries_count_towards_the_size_of_the_cache() {
+        let view = set(&mut Store::default(), "a");
+        for large in [&*format!("tag={}", "a".repeat(30_000)), "filter=Service.ID+matches+a"] {
+            let cache = AnswerCache::default();
+            for n in 0..20 {
+                cache.evaluate(&view, all(&query(&format!("/v1/health/service/{n}"), large)));
+            }
+            assert!(cache.by_topic.lock().unwrap().answers[&Visibility::All][0].len() < 20);
+        }
+    }
+
+    #[test]
+    fn a_cached_list_follows_the_metadata_of_nodes() {
+        let (cache, mut store) = (AnswerCache::default(), Store::default());
+        set(&mut store, "a");
+        for zone in ["a", "b"] {
+            let body = format!(
+                r#"{{"Node":"n","Address":"x","NodeMeta":{{"zone":"{zone}"}},"Service":{{"Service":"s"}},
+                    "Check":{{"Name":"c","ServiceID":"s"}}}}"#
+            );
+            let request = Request::new(Method::Put, "/v1/catalog/register", "", body.into());
+            let Plan::Write(write) = plan_of(&request) else { panic!("no write") };
+            store.apply(store.index().next(), &write.entry);
+            let view = set(&mut store, "a");
+            let lists = "catalog/nodes catalog/services catalog/service/s catalog/node/n \
+                         health/service/s health/checks/s health/state/any health/node/n";
+            for list in lists.split(' ') {
+                let query = query(&format!("/v1/{list}"), "node-meta=zone:a");
+                let want = Uncached.evaluate(&view, all(&query));
+                assert_eq!(cache.evaluate(&view, all(&query)), want, "{list}");
+            }
+        }
+    }
+
+    fn plan_of(request: &Request<'_>) -> Plan {
+        plan(request, &Caller::UNRESTRICTED, &Context::new("dc1", "n1"))
+    }
+
+    fn query(path: &str, parameters: &str) -> Query {
+        let request = Request::new(Method::Get, path, parameters, Bytes::new());
+        let Plan::Read(read) = plan_of(&request) else { panic!("{path} is no read") };
+        read.query
     }
 
     /// The coordinates of all views, except where a test replaces them.

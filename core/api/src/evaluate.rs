@@ -16,7 +16,7 @@ use crate::http::{Content, MASS_FAILURE, Response};
 use crate::json::Json;
 use crate::page::Page;
 use crate::plan::Context;
-use crate::pretty;
+use crate::{pretty, regexp};
 
 /// The functions that each module implements for its queries. The defaults suit most of them.
 pub(crate) trait Evaluate {
@@ -222,6 +222,13 @@ impl Query {
     /// Whether the answer is worth caching until the state changes.
     pub fn is_cacheable(&self) -> bool {
         self.module().is_cacheable()
+    }
+
+    /// An estimate of the memory that this query takes, in bytes. It is derived from the debug output, which covers
+    /// the fields of all modules.
+    pub fn memory_len(&self) -> usize {
+        let text = format!("{self:?}");
+        8 * text.len() + regexp::SIZE_MAX * text.matches("Regex(").count()
     }
 
     /// Whether the answer stays the same while its index and the coordinates do, so that a cache may keep it across

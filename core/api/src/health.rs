@@ -81,7 +81,7 @@ impl Evaluate for Query {
             Self::OfService { service, selection } => {
                 selection.topic(catalog::Topic::service_checks(service))
             }
-            Self::OfNode { node, .. } => catalog::Topic::node_checks(node).into(),
+            Self::OfNode { node, selection } => selection.topic(catalog::Topic::node_checks(node)),
             Self::InState { state, selection } => {
                 selection.topic(catalog::Topic::Status(state.parse().ok()))
             }

@@ -54,7 +54,7 @@ impl Evaluate for Query {
             Self::Services(selection) => {
                 let summaries = rows.services().1.into_keys().filter_map(|name| {
                     let (_, mut instances) = rows.health_service(name);
-                    instances.retain(|it| selection.accepts(it));
+                    instances.retain(|it| it.service.name == name && selection.accepts(it));
                     (!instances.is_empty()).then_some(ServiceSummary(instances))
                 });
                 Json::of(&summaries.collect::<Vec<_>>())

@@ -44,7 +44,7 @@ impl<'a> Page<'a> {
 
     /// A later piece of a long list.
     pub(crate) const fn piece(after: &'a [u8]) -> Self {
-        Self { after, limit: usize::MAX, len_max: 128 << 10 }
+        Self { after, limit: usize::MAX, len_max: 64 << 10 }
     }
 
     /// Where to start reading a list of the catalog.

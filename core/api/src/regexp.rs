@@ -119,7 +119,7 @@ fn between(text: &str, open: char, close: char) -> Option<&str> {
 }
 
 /// The memory that a compiled expression may take, in bytes.
-const SIZE_MAX: usize = 256 << 10;
+pub(crate) const SIZE_MAX: usize = 256 << 10;
 
 const COST_MAX: usize = 64;
 

@@ -100,4 +100,4 @@ impl Drop for Piece {
 }
 
 /// A longer piece is sent in several steps, between which other tasks can run.
-const SEND_LEN_MAX: usize = 160 << 10;
+const SEND_LEN_MAX: usize = 80 << 10;

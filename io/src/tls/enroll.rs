@@ -2,7 +2,7 @@
 //!
 //! The agent opens a TLS connection to any TCP port for agents of a server. It checks that the other side is a
 //! server of the expected authority before it sends a secret. Then each side sends one
-//! [frame](crate::rpc::frame): a [`Request`], and a [`Grant`] or the text of a refusal.
+//! [frame]: a [`Request`], and a [`Grant`] or the text of a refusal.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

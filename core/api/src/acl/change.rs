@@ -89,10 +89,10 @@ impl Server<'_> {
             Change::Update(target, draft) => self.update(&target, draft)?,
             Change::Clone(id, description) => self.clone_token(id, description)?,
             Change::Delete(target) => {
-                require(
-                    target != own,
-                    "Deletion of the request's authorization token is not permitted",
-                )?;
+                if target == own {
+                    let text = "Deletion of the request's authorization token is not permitted";
+                    return Err(Error::Refused(text.to_owned()));
+                }
                 let id = target.find(self.state.all()).map_or(Uuid(0), |it| it.id);
                 (Command::Delete((target.kind(), id)), WriteAnswer::Bool)
             }

@@ -166,6 +166,15 @@ fn only_a_caller_with_a_token_learns_that_rows_are_hidden() {
 }
 
 #[test]
+fn pages_do_not_reveal_where_the_hidden_rows_are() {
+    let mut world = cluster();
+    let token = world.token(APP).secret;
+    let [before, after] =
+        ["a", "z"].map(|it| world.get("c9", &token, &format!("catalog/nodes?after={it}")).headers);
+    assert_eq!(before, after);
+}
+
+#[test]
 fn a_prepared_query_runs_with_its_own_token_and_the_state_has_no_secret() {
     let mut world = cluster();
     let token =

@@ -10,7 +10,7 @@ use tribune_base::cbor;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::codec::VERSION;
-use tribune_gossip::{Config, ExchangeId, Identity, Output, Pool, MemberTable, Tags};
+use tribune_gossip::{Config, ExchangeId, Identity, MemberTable, Output, Pool, Tags};
 
 fuzz_target!(|bytes: &[u8]| {
     let identity = |number: u8| {

@@ -8,7 +8,8 @@ use tribune_base::time::WallTime;
 use tribune_io::login::{Jwt, PublicKey};
 
 /// The public key of RFC 8037, appendix A.2.
-const KEY: &str = r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#;
+const KEY: &str =
+    r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#;
 
 /// `{"alg":"EdDSA"}`.
 const HEADER: &str = "eyJhbGciOiJFZERTQSJ9.";
@@ -26,7 +27,8 @@ fuzz_target!(|data: &[u8]| {
     };
     let _ = rules.check(&payload, WallTime(1_000_000));
     let trusted = [PublicKey::from_jwk(&KEY.parse().unwrap()).unwrap()];
-    let others: Vec<_> = PublicKey::from_jwk(&jwk).into_iter().chain(PublicKey::from_der(data)).collect();
+    let others: Vec<_> =
+        PublicKey::from_jwk(&jwk).into_iter().chain(PublicKey::from_der(data)).collect();
     for token in [token, &format!("{HEADER}{token}")] {
         if let Ok(jwt) = Jwt::parse(token, &rules) {
             assert_eq!(jwt.verify(&trusted), None);

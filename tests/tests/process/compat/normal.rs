@@ -22,6 +22,8 @@ pub(super) fn http(response: &Response, is_sorted: bool, variables: &Variables) 
             rows.sort_by_key(Value::to_string);
         }
         lines.push(format!("json {json}"));
+    } else if response.body.starts_with(b"# HELP ") {
+        lines.push("text \"<metrics>\"".to_owned());
     } else if !response.body.is_empty() {
         let body = text(&String::from_utf8_lossy(&response.body), variables);
         lines.push(format!("text {}", Value::from(body)));

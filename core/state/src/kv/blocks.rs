@@ -51,7 +51,13 @@ impl Blocks {
     }
 
     fn of(&mut self, key: &[u8]) -> (usize, &mut Summary) {
-        let block = self.starts[1..].partition_point(|it| **it <= *key);
+        // The keys of a snapshot come in order, so they all belong to the last block.
+        let (last, is_before) = (self.starts.len() - 1, |start: &Key| **start <= *key);
+        let block = if is_before(&self.starts[last]) {
+            last
+        } else {
+            self.starts[1..].partition_point(is_before)
+        };
         (block, &mut Arc::make_mut(&mut self.summaries)[block])
     }
 }

@@ -132,6 +132,11 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "tracing-subscriber",
         ],
     ),
+    (
+        "fuzz",
+        &["acl", "api", "base", "core", "gossip", "io", "raft", "state", "wal"],
+        &["bytes", "flate2", "libfuzzer-sys", "tokio"],
+    ),
     ("tests", &[], &[]),
 ];
 
@@ -340,7 +345,7 @@ fn sources() -> Vec<PathBuf> {
 
 /// Returns the Markdown files of the project and of its packages.
 fn documents() -> Vec<PathBuf> {
-    let folders = LAYERS.iter().map(|(package, ..)| *package).chain([".", "fuzz"]);
+    let folders = LAYERS.iter().map(|(package, ..)| *package).chain(["."]);
     let entries = folders.filter_map(|it| fs::read_dir(root().join(it)).ok()).flatten();
     let paths = entries.map(|it| it.unwrap().path());
     paths

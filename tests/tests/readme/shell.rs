@@ -38,11 +38,12 @@ pub(crate) fn run(page: &Page) {
     fs::remove_dir_all(dir).unwrap();
 }
 
-/// Creates a directory that looks like the repository after a release build, with the binary under test.
+/// Creates a directory that looks like the repository after a build, with the binary under test.
 fn checkout() -> PathBuf {
     let dir = scratch();
     fs::create_dir_all(dir.join("target/release")).unwrap();
     symlink(binary(), dir.join("target/release/tribune")).unwrap();
+    symlink("release", dir.join("target/debug")).unwrap();
     fs::write(dir.join("required.hcl"), r#"data_dir = "data" bind_addr = "127.0.0.1""#).unwrap();
     fs::create_dir(dir.join("bin")).unwrap();
     let cargo = dir.join("bin/cargo");
@@ -70,7 +71,7 @@ fn isolated(program: &str) -> Command {
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
 'build --release -p tribune-server') ;;
-'run --release -p tribune-server -- '*) shift 5; exec tribune "$@" ;;
+'run -p tribune-server -- '*) shift 4; exec tribune "$@" ;;
 'run --profile sim -p tribune-sim -- '*) shift 6; exec "$TRIBUNE_SIMULATOR" "$@" ;;
 *) exit 64 ;;
 esac

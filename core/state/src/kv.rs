@@ -317,7 +317,7 @@ impl table::Table for Table {
     }
 
     fn save(&self, out: &mut dyn FnMut(Record)) {
-        if self.newest == Index(0) && self.queues == Queues::default() {
+        if *self == Self::default() {
             return;
         }
         out(Record::Table { newest: self.newest, reaped: self.reaped });

@@ -197,15 +197,31 @@ fn the_history_refuses_the_indexes_of_a_lost_cluster() {
     assert_eq!(store.view().restored_at(), Index(501));
 }
 
+/// A state in which a session with a lock delay of 15 seconds holds the key `a`.
+fn with_delayed_lock(delete_keys: bool) -> Store {
+    let [node, _, acquire] = lock(1, "a", delete_keys);
+    let (id, lock_delay) = (SessionId(Uuid(1)), Duration::from_secs(15));
+    let row = Session { id, node: "n1".into(), lock_delay, delete_keys, ..Session::default() };
+    store([node, session::Command::Create(row.into()).into(), acquire])
+}
+
 #[test]
 fn a_lock_that_is_held_in_the_backup_gets_its_delay() {
-    let [node, _, acquire] = lock(1, "a", false);
-    let (id, lock_delay) = (SessionId(Uuid(1)), Duration::from_secs(15));
-    let row = Session { id, node: "n1".into(), lock_delay, ..Session::default() };
-    let backup = store([node, session::Command::Create(row.into()).into(), acquire]);
     let mut store = Store::default();
-    restore(&mut store, &backup);
+    restore(&mut store, &with_delayed_lock(false));
     assert_eq!(store.view().lock_availability(b"a"), kv::Availability::Delayed(LeaderTime(15_000)));
+}
+
+#[test]
+fn a_restored_lock_delay_survives_a_restart_of_a_server_that_never_had_a_key() {
+    let mut store = Store::default();
+    restore(&mut store, &with_delayed_lock(true));
+    let restarted = Store::restore(store.view().to_chunks()).unwrap();
+    assert_eq!(restarted.view().key_count(), 0);
+    assert_eq!(
+        restarted.view().lock_availability(b"a"),
+        kv::Availability::Delayed(LeaderTime(15_000))
+    );
 }
 
 #[test]

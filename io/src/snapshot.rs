@@ -7,12 +7,15 @@
 //! from the one before, and the log since then.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write as _};
+use std::io::{self, BufWriter, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
 
 use bytes::Bytes;
 use tribune_base::id::{Index, LogId, Term};
 use tribune_state::Store;
+use tribune_state::snapshot::{DecodedChunk, Loader, RestoreError};
 use tribune_wal::{Piece, SnapshotReader, SnapshotWriter};
 
 use crate::private;
@@ -34,7 +37,7 @@ pub struct Loaded {
 
 /// The chunks of a snapshot file, read one at a time.
 #[derive(Debug)]
-pub struct Chunks<R = BufReader<File>> {
+pub struct Chunks<R = File> {
     file: R,
     path: PathBuf,
     reader: SnapshotReader,
@@ -173,19 +176,38 @@ pub fn install(dir: &Path, last: LogId) -> io::Result<Store> {
     Ok(store)
 }
 
-/// Decodes the state from `chunks`.
+/// Builds the state from `chunks`, while a second thread reads and decodes the next ones.
 ///
 /// # Errors
 ///
 /// The file cannot be read. [`io::ErrorKind::InvalidData`]: the chunks are not a valid state.
-pub fn restore(chunks: impl Iterator<Item = io::Result<Bytes>>) -> io::Result<Store> {
-    let mut failure = None;
-    let store =
-        Store::restore(chunks.map_while(|it| it.map_err(|error| failure = Some(error)).ok()));
-    match (failure, store) {
-        (Some(error), _) => Err(error),
-        (None, store) => store.map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it)),
-    }
+pub fn restore(chunks: impl Iterator<Item = io::Result<Bytes>> + Send) -> io::Result<Store> {
+    let mut chunks =
+        chunks.enumerate().map(|(n, it)| DecodedChunk::new(&it?, n == 0).map_err(invalid));
+    thread::scope(|scope| {
+        // After an error, the receiver is dropped, which ends the thread.
+        let (sender, decoded) = mpsc::sync_channel(DECODED_MAX);
+        let decode = move || _ = chunks.try_for_each(|it| sender.send(it));
+        thread::Builder::new().name("decode".into()).spawn_scoped(scope, decode)?;
+        let mut loader = Loader::default();
+        for chunk in decoded {
+            loader.add_decoded(chunk?).map_err(invalid)?;
+        }
+        loader.finish().map(Store::from).map_err(invalid)
+    })
+}
+
+/// Builds the state from chunks in memory, on this thread.
+///
+/// # Errors
+///
+/// [`io::ErrorKind::InvalidData`]: the chunks are not a valid state.
+pub fn restore_from_memory(chunks: &[Bytes]) -> io::Result<Store> {
+    Store::restore(chunks.iter().cloned()).map_err(invalid)
+}
+
+fn invalid(error: RestoreError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 /// Returns the content of a snapshot file.
@@ -236,7 +258,7 @@ pub fn load_newest(dir: &Path) -> Result<Option<Loaded>, LoadError> {
     for (last, path) in files {
         match verify(&path, last) {
             Ok((meta, chunks)) => {
-                let len = chunks.file.get_ref().metadata().map_or(0, |it| it.len());
+                let len = chunks.file.metadata().map_or(0, |it| it.len());
                 return Ok(Some(Loaded { meta, last, len, chunks, warnings: problems }));
             }
             // This error already names the file.
@@ -280,7 +302,6 @@ impl Chunks {
     fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
         let left = file.metadata()?.len();
-        let file = BufReader::with_capacity(BUFFER_LEN, file);
         let reader = SnapshotReader::default();
         Ok(Self { file, path: path.to_owned(), reader, left, done: false })
     }
@@ -429,6 +450,8 @@ const RECEIVED: &str = "received.tmp";
 /// The number of snapshots that are kept. The second one is used if the newest is damaged.
 const KEPT: usize = 2;
 const BUFFER_LEN: usize = 128 << 10;
+/// The maximum number of chunks that are decoded in advance.
+const DECODED_MAX: usize = 16;
 /// The number of bytes between two flushes of a new snapshot.
 const FLUSH_STEP: u64 = 1 << 20;
 
@@ -600,11 +623,21 @@ mod tests {
         assert_eq!(to_bytes(b"meta", last(9), |write| store.view().save(write)), file);
         let (meta, chunks) = from_bytes(file.clone(), last(9)).unwrap();
         assert_eq!(&meta[..], b"meta");
-        assert_eq!(restore(chunks.into_iter().map(Ok)).unwrap(), store);
+        assert_eq!(restore_from_memory(&chunks).unwrap(), store);
         assert_eq!(piece(&file, 3, 4), (file.slice(3..7), false));
         assert_eq!(piece(&file, 3, u64::MAX), (file.slice(3..), true));
         assert_eq!(piece(&file, u64::MAX, 4), (Bytes::new(), true));
         fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_restore_stops_reading_at_the_first_error() {
+        let empty = Store::default().view().to_chunks().into_iter();
+        for (byte, want) in [(0, "values after the end"), (0xff, "damaged")] {
+            let endless = empty.clone().chain(std::iter::repeat(vec![byte].into()));
+            let error = restore(endless.map(Ok)).unwrap_err();
+            assert!(error.to_string().contains(want), "{error}");
+        }
     }
 
     #[test]

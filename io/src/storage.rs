@@ -183,7 +183,7 @@ impl Storage for NoStorage {
     async fn install_snapshot(&self, meta: SnapshotMeta) -> io::Result<Store> {
         let bytes = std::mem::take(&mut self.lock().received).freeze();
         let (_, chunks) = snapshot::from_bytes(bytes.clone(), meta.last)?;
-        let store = snapshot::restore(chunks.into_iter().map(Ok))?;
+        let store = snapshot::restore_from_memory(&chunks)?;
         let state = store.snapshot();
         self.lock().saved = Some(Saved { meta, state, bytes: Some(bytes) });
         Ok(store)

@@ -346,7 +346,7 @@ impl table::Table for Table {
             }
             Record::Entry(entry) => {
                 self.reindex(None, Some(entry.parts()));
-                self.insert_row(&entry)
+                self.insert_row(entry)
             }
             Record::LockDelay { key, until } => self.delay_lock(&key, until),
             Record::Withdrawn(id, tickets) => self.queues.withdrawn.insert(id, tickets).is_none(),
@@ -526,13 +526,14 @@ impl Table {
         } else if new.modify == effects.at {
             effects.amend_key(&entry);
         }
-        self.insert_row(&entry);
+        self.insert_row(entry);
     }
 
     /// Returns whether the key is new.
-    fn insert_row(&mut self, entry: &Entry) -> bool {
-        let is_new = self.rows.insert(Row::new(entry.clone()), ()).is_none();
-        if let Some(block) = self.blocks.put(entry.key(), entry.modify(), is_new) {
+    fn insert_row(&mut self, entry: Entry) -> bool {
+        let (block, modify) = (self.blocks.of(entry.key()), entry.modify());
+        let is_new = self.rows.insert(Row::new(entry), ()).is_none();
+        if self.blocks.put(block, modify, is_new) {
             self.split_block(block);
         }
         is_new

@@ -14,6 +14,7 @@
 //! of the bytes identifies the state.
 
 use std::convert::Infallible;
+use std::{iter, mem};
 
 use bytes::Bytes;
 use minicbor::data::Type;
@@ -38,6 +39,18 @@ struct Header {
     #[n(3)]
     clock: LeaderTime,
 }
+
+/// One value of the sequence.
+#[allow(clippy::large_enum_variant)] // Almost all values are records.
+enum Value {
+    Header(Header),
+    Record(Record),
+    Count(u64),
+}
+
+/// The values of a chunk. Decoding takes about half of the time of a restore, and needs no [`Loader`], so
+/// another thread can do it.
+pub struct DecodedChunk(Vec<Value>);
 
 /// Why chunks are not a snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -121,6 +134,17 @@ impl Store {
     }
 }
 
+impl DecodedChunk {
+    /// Decodes a chunk. Only the first one of a snapshot has the header.
+    ///
+    /// # Errors
+    ///
+    /// The chunk is damaged, or a later release wrote it.
+    pub fn new(chunk: &[u8], is_first: bool) -> Result<Self, RestoreError> {
+        values(chunk, is_first).collect::<Result<_, _>>().map(Self)
+    }
+}
+
 /// Builds a state from the chunks of a snapshot.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Loader {
@@ -143,11 +167,16 @@ impl Loader {
     ///
     /// The chunk is damaged, or a later release wrote it. Discard the loader.
     pub fn add(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
-        let mut decoder = Decoder::new(chunk);
-        while decoder.position() < chunk.len() {
-            self.value(&mut decoder)?;
-        }
-        Ok(())
+        values(chunk, !self.has_header).try_for_each(|it| self.add_value(it?))
+    }
+
+    /// Adds the next chunk, which is already decoded.
+    ///
+    /// # Errors
+    ///
+    /// Its records contradict earlier ones. Discard the loader.
+    pub fn add_decoded(&mut self, chunk: DecodedChunk) -> Result<(), RestoreError> {
+        chunk.0.into_iter().try_for_each(|it| self.add_value(it))
     }
 
     /// Checks and returns the state. O(size).
@@ -163,38 +192,53 @@ impl Loader {
         Ok(self.state)
     }
 
-    /// Reads the next value of the sequence.
-    fn value(&mut self, decoder: &mut Decoder<'_>) -> Result<(), RestoreError> {
-        if self.is_complete {
-            return Err(RestoreError::Inconsistent("values after the end"));
-        }
-        if !self.has_header {
-            let header: Header = decode(decoder)?;
-            if !Format(header.version).is_supported() {
-                return Err(RestoreError::Version { version: header.version });
+    fn add_value(&mut self, value: Value) -> Result<(), RestoreError> {
+        let inconsistent = |problem| Err(RestoreError::Inconsistent(problem));
+        match value {
+            _ if self.is_complete => return inconsistent("values after the end"),
+            Value::Header(header) => {
+                self.state.format = Format(header.version);
+                self.state.index = header.index;
+                self.state.last_changes = header.last_changes;
+                self.state.clock = header.clock;
+                self.has_header = true;
             }
-            self.state.format = Format(header.version);
-            self.state.index = header.index;
-            self.state.last_changes = header.last_changes;
-            self.state.clock = header.clock;
-            self.has_header = true;
-        } else if matches!(decoder.datatype(), Ok(Type::Array)) {
-            let record = decode(decoder)?;
+            _ if !self.has_header => return inconsistent("the header is missing"),
             // Backups inside of backups could exhaust the stack.
-            if self.is_backup && matches!(record, Record::Restore(_)) {
-                return Err(RestoreError::Inconsistent("a backup contains an upload"));
+            Value::Record(Record::Restore(_)) if self.is_backup => {
+                return inconsistent("a backup contains an upload");
             }
-            self.state.restore_record(record).map_err(RestoreError::Inconsistent)?;
-            self.count += 1;
-        } else {
-            let count: u64 = decode(decoder)?;
-            if count != self.count {
-                return Err(RestoreError::Inconsistent("records are missing"));
+            Value::Record(record) => {
+                self.state.restore_record(record).map_err(RestoreError::Inconsistent)?;
+                self.count += 1;
             }
-            self.is_complete = true;
+            Value::Count(count) if count == self.count => self.is_complete = true,
+            Value::Count(_) => return inconsistent("records are missing"),
         }
         Ok(())
     }
+}
+
+/// Decodes the values of a chunk. The caller must stop at the first error.
+fn values(chunk: &[u8], mut is_first: bool) -> impl Iterator<Item = Result<Value, RestoreError>> {
+    let mut decoder = Decoder::new(chunk);
+    iter::from_fn(move || {
+        (decoder.position() < chunk.len()).then(|| value(&mut decoder, mem::take(&mut is_first)))
+    })
+}
+
+fn value(decoder: &mut Decoder<'_>, is_first: bool) -> Result<Value, RestoreError> {
+    Ok(if is_first {
+        let header: Header = decode(decoder)?;
+        if !Format(header.version).is_supported() {
+            return Err(RestoreError::Version { version: header.version });
+        }
+        Value::Header(header)
+    } else if matches!(decoder.datatype(), Ok(Type::Array)) {
+        Value::Record(decode(decoder)?)
+    } else {
+        Value::Count(decode(decoder)?)
+    })
 }
 
 fn decode<'b, T: Decode<'b, ()>>(decoder: &mut Decoder<'b>) -> Result<T, Malformed> {

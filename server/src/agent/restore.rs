@@ -74,7 +74,7 @@ pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, F
     let snapshots = dir.join(SNAPSHOTS);
     let (meta, snapshot_len, chunks) = newest_snapshot(&snapshots)?;
     let (events, wal_events) = mpsc::unbounded_channel();
-    // The snapshot and the log take about equally long, so each gets a thread.
+    // The snapshot and the log are read at the same time.
     let restore = move || chunks.map(snapshot::restore).transpose();
     let store = thread::Builder::new().name("restore".into()).spawn(restore);
     let store = store.map_err(|it| Failed::new("threads cannot be started", it))?;

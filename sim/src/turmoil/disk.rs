@@ -361,7 +361,7 @@ impl Storage for SimStorage {
         let mut state = self.disk.lock();
         let bytes = Bytes::from(std::mem::take(&mut state.received));
         let (_, chunks) = snapshot::from_bytes(bytes, meta.last)?;
-        let store = snapshot::restore(chunks.iter().cloned().map(Ok))?;
+        let store = snapshot::restore_from_memory(&chunks)?;
         if state.life == self.life {
             state.snapshot = Some((meta, chunks));
             state.installed += 1;

@@ -33,16 +33,17 @@ impl Default for Blocks {
 }
 
 impl Blocks {
-    /// Counts a row that was written. Returns its block, if that is now too long.
-    pub(super) fn put(&mut self, key: &[u8], modify: Index, is_new: bool) -> Option<usize> {
-        let (block, summary) = self.of(key);
+    /// Counts a row that was written. Returns whether its block is now too long.
+    pub(super) fn put(&mut self, block: usize, modify: Index, is_new: bool) -> bool {
+        let summary = &mut Arc::make_mut(&mut self.summaries)[block];
         summary.len += usize::from(is_new);
         summary.newest = summary.newest.max(modify);
-        (LEN_MAX < summary.len).then_some(block)
+        LEN_MAX < summary.len
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        let (block, summary) = self.of(key);
+        let block = self.of(key);
+        let summary = &mut Arc::make_mut(&mut self.summaries)[block];
         summary.len -= 1;
         if summary.len == 0 && block != 0 {
             Arc::make_mut(&mut self.starts).remove(block);
@@ -50,15 +51,15 @@ impl Blocks {
         }
     }
 
-    fn of(&mut self, key: &[u8]) -> (usize, &mut Summary) {
+    /// The block to which a key belongs.
+    pub(super) fn of(&self, key: &[u8]) -> usize {
         // The keys of a snapshot come in order, so they all belong to the last block.
         let (last, is_before) = (self.starts.len() - 1, |start: &Key| **start <= *key);
-        let block = if is_before(&self.starts[last]) {
+        if is_before(&self.starts[last]) {
             last
         } else {
             self.starts[1..].partition_point(is_before)
-        };
-        (block, &mut Arc::make_mut(&mut self.summaries)[block])
+        }
     }
 }
 

@@ -4,8 +4,8 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::fmt;
 use std::sync::Arc;
+use std::{fmt, iter};
 
 use bytes::BufMut;
 use minicbor::decode::{Decoder, Error as DecodeError};
@@ -106,22 +106,12 @@ const LOCK_INDEX: u8 = 2;
 const LOCK: u8 = 4;
 const EXPIRY: u8 = 8;
 
-/// Entries up to this length are assembled on the stack.
-const SMALL_LEN: usize = 1024;
-
 impl Entry {
     pub(super) fn new(parts: &Parts<'_>) -> Self {
-        let len = FIXED_LEN + 56 + parts.key.len() + parts.value.len();
-        if len <= SMALL_LEN {
-            let mut buf = [0; SMALL_LEN];
-            let mut rest = &mut buf[..];
-            write(&mut rest, parts);
-            let written = SMALL_LEN - rest.len();
-            return Self(buf[..written].into());
-        }
-        let mut buf = Vec::with_capacity(len);
-        write(&mut buf, parts);
-        Self(buf.into())
+        let len = key_start(parts.present()) + parts.key.len() + parts.value.len();
+        let mut bytes: Arc<[u8]> = iter::repeat_n(0, len).collect();
+        write(Arc::get_mut(&mut bytes).expect("new bytes are not shared"), parts);
+        Self(bytes)
     }
 
     /// An empty row for a key that does not exist.
@@ -208,9 +198,7 @@ impl Entry {
     }
 
     fn key_start(&self) -> usize {
-        let present = self.0[PRESENT];
-        let len = |bit, len| if present & bit != 0 { len } else { 0 };
-        FIXED_LEN + len(FLAGS, 8) + len(LOCK_INDEX, 8) + len(LOCK, 24) + len(EXPIRY, 16)
+        key_start(self.0[PRESENT])
     }
 
     fn key_len(&self) -> usize {
@@ -224,20 +212,21 @@ impl Entry {
     }
 }
 
-fn write(buf: &mut impl BufMut, parts: &Parts<'_>) {
-    let present = |there, bit| if there { bit } else { 0 };
-    let flags = present(parts.flags != 0, FLAGS);
-    let lock_index = present(parts.lock_index != 0, LOCK_INDEX);
-    let lock = present(parts.lock.is_some(), LOCK);
-    let expiry = present(parts.expiry.is_some(), EXPIRY);
+/// The position of the key after the optional fields that are `present`.
+fn key_start(present: u8) -> usize {
+    let len = |bit, len| if present & bit != 0 { len } else { 0 };
+    FIXED_LEN + len(FLAGS, 8) + len(LOCK_INDEX, 8) + len(LOCK, 24) + len(EXPIRY, 16)
+}
+
+fn write(mut buf: &mut [u8], parts: &Parts<'_>) {
     buf.put_u64_le(parts.create.0);
     buf.put_u64_le(parts.modify.0);
     buf.put_u32_le(u32::try_from(parts.key.len()).expect("a key is shorter than a log entry"));
-    buf.put_u8(flags | lock_index | lock | expiry);
-    if flags != 0 {
+    buf.put_u8(parts.present());
+    if parts.flags != 0 {
         buf.put_u64_le(parts.flags);
     }
-    if lock_index != 0 {
+    if parts.lock_index != 0 {
         buf.put_u64_le(parts.lock_index);
     }
     if let Some(lock) = parts.lock {
@@ -280,6 +269,15 @@ impl<'a> Parts<'a> {
         let (create, modify) = (Index(0), Index(0));
         let (lock, expiry) = (None, None);
         Self { key, value: &[], flags: 0, create, modify, lock_index: 0, lock, expiry }
+    }
+
+    /// The bits of the optional fields that an entry with these parts has.
+    fn present(&self) -> u8 {
+        let bit = |is_present, bit| if is_present { bit } else { 0 };
+        bit(self.flags != 0, FLAGS)
+            | bit(self.lock_index != 0, LOCK_INDEX)
+            | bit(self.lock.is_some(), LOCK)
+            | bit(self.expiry.is_some(), EXPIRY)
     }
 
     /// The parts whose changes wake blocking queries.
@@ -388,7 +386,7 @@ impl Eq for Row {}
 fn an_entry_has_the_parts_that_it_was_created_from() {
     let lock = Lock { session: SessionId(Uuid(u128::MAX / 3)), acquired: Index(5) };
     let expiry = Expiry { due: LeaderTime(u64::MAX), at: WallTime(9) };
-    let long = [7; 2 * SMALL_LEN];
+    let long = [7; 2_048];
     for present in 0..32_u64 {
         let parts = Parts {
             key: b"key",

@@ -505,18 +505,17 @@ impl Agent {
     /// A snapshot of the agent, from which other threads answer requests.
     pub fn view(&self) -> View {
         let config = self.cx.config();
-        let mut view = View {
-            is_server: config.server,
+        let view = match &self.server {
+            Some(server) => server.view(&self.cx),
+            None => View::new(Arc::clone(&config.context)),
+        };
+        View {
             is_leaving: self.leave.is_some(),
             started: config.started,
             tls: self.cx.security().tls,
             coordinates: Arc::clone(self.cx.directory.coordinates()),
-            ..View::new(Arc::clone(&config.context))
-        };
-        if let Some(server) = &self.server {
-            server.show(&self.cx, &mut view);
+            ..view
         }
-        view
     }
 
     /// The ids that this server's cluster has had, the current one last. Client agents call the servers of

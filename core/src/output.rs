@@ -23,7 +23,6 @@ use crate::rpc::{self, Call, CallId, Channel, IncomingId, RpcError};
 /// An action for the shell. Actions are independent of each other. Before the shell replies or renders, it
 /// publishes the view.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant)] // A snapshot is only a few pointers.
 pub enum Output {
     /// Make a batch of the log durable, and then report [`Persisted`](crate::Input::Persisted).
     Persist(Persist),
@@ -129,7 +128,7 @@ pub enum Output {
         /// The last entry in the snapshot, and the configuration there.
         meta: SnapshotMeta,
         /// The state.
-        snapshot: Snapshot,
+        snapshot: Box<Snapshot>,
     },
     /// Remove the beginning of the log, which is in a durable snapshot.
     ForgetLog {

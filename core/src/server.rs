@@ -17,6 +17,8 @@ mod read;
 mod replica;
 mod write;
 
+use std::sync::Arc;
+
 use tribune_acl::{Access, Caller, Resource, Visibility};
 use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorReply;
@@ -482,7 +484,7 @@ impl Server {
             }
             raft::Output::Persist(batch) => Output::Persist(batch),
             raft::Output::TakeSnapshot(meta) => {
-                Output::SaveSnapshot { meta, snapshot: replica.snapshot() }
+                Output::SaveSnapshot { meta, snapshot: replica.snapshot().into() }
             }
             raft::Output::ForgetLog { through } => {
                 Output::ForgetLog { through: consensus.discardable(through) }
@@ -681,7 +683,7 @@ impl Server {
         self.replica.store()
     }
 
-    /// The version of what [`show`](Self::show) stores.
+    /// The version of the [view](Self::view).
     pub(crate) fn version(&self) -> ViewVersion {
         let raft = self.consensus.raft();
         ViewVersion {
@@ -695,14 +697,17 @@ impl Server {
         }
     }
 
-    /// Stores the state of this server in a view.
-    pub(crate) fn show(&self, cx: &Cx, view: &mut View) {
-        let leader = self.consensus.raft().leader();
-        view.snapshot = self.replica.snapshot();
-        view.term = self.consensus.raft().term();
-        view.freshness = self.consensus.freshness();
-        view.leader_addr = leader.and_then(|it| cx.directory.member_address(it));
-        view.peers = cx.directory.voter_addresses();
+    /// The part of the agent's view that only a server has.
+    pub(crate) fn view(&self, cx: &Cx) -> View {
+        let raft = self.consensus.raft();
+        View {
+            is_server: true,
+            term: raft.term(),
+            freshness: self.consensus.freshness(),
+            leader_addr: raft.leader().and_then(|it| cx.directory.member_address(it)),
+            peers: cx.directory.voter_addresses(),
+            ..View::of(Arc::clone(&cx.config().context), self.replica.snapshot())
+        }
     }
 
     pub(crate) fn check_invariants(&self, cx: &Cx) {

@@ -123,12 +123,17 @@ impl Freshness {
 impl View {
     /// The view of an agent without replicated state.
     pub fn new(context: Arc<Context>) -> Self {
+        Self::of(context, Snapshot::default())
+    }
+
+    /// The same view with a state.
+    pub(crate) fn of(context: Arc<Context>, snapshot: Snapshot) -> Self {
         Self {
             context,
             is_server: false,
             is_leaving: false,
             started: WallTime::default(),
-            snapshot: Snapshot::default(),
+            snapshot,
             freshness: Freshness::default(),
             tls: TlsStatus::default(),
             term: Term(0),

@@ -578,7 +578,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Output::InstallSnapshot(meta) => self.snapshots.add(SnapshotTask::Install(meta)),
             Output::Reply { id, result } => self.reply(id, result),
             Output::Render(job) => self.render(job),
-            Output::SaveSnapshot { meta, snapshot } => self.save_snapshot(meta, snapshot),
+            Output::SaveSnapshot { meta, snapshot } => self.save_snapshot(meta, *snapshot),
             Output::ForgetLog { through } => self.wal.forget(through),
             Output::RunCheck { run, spec, timeout } => self.run_check(run, spec, timeout),
             // The run continues, and the agent ignores its outcome.

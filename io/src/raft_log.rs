@@ -20,13 +20,10 @@ pub fn batch(persist: &Persist) -> Batch {
     if let Some(from) = persist.truncate_from {
         records.push(Record::Truncate { from });
     }
-    records.extend(persist.entries.iter().map(|entry| {
-        Record::Entry(tribune_wal::Entry {
-            index: entry.id.index,
-            term: entry.id.term,
-            payload: cbor::encode(&entry.payload),
-        })
-    }));
+    for Entry { id, payload } in &persist.entries {
+        let payload = encode(payload);
+        records.push(Record::Entry(tribune_wal::Entry { index: id.index, term: id.term, payload }));
+    }
     Batch { seq: persist.seq.0, records }
 }
 
@@ -44,7 +41,7 @@ pub fn restored(
     let tribune_wal::HardState { term, vote } = recovered.hard_state;
     let mut entries = Vec::with_capacity(recovered.entries.len());
     for it in &recovered.entries {
-        entries.push(Entry { id: LogId::new(it.term, it.index), payload: payload(&it.payload)? });
+        entries.push(Entry { id: LogId::new(it.term, it.index), payload: decode(&it.payload)? });
     }
     Ok(tribune_raft::Restored {
         hard_state: HardState { term, vote },
@@ -54,8 +51,16 @@ pub fn restored(
     })
 }
 
+/// Encodes a payload. The buffer of a command does not have to grow.
+fn encode(payload: &Payload) -> Bytes {
+    let len = if let Payload::Command(command) = payload { command.len() } else { 0 };
+    let mut buffer = Vec::with_capacity(PREFIX_LEN_MAX + len);
+    cbor::encode_to(&mut buffer, payload);
+    buffer.into()
+}
+
 /// Decodes a payload. A command shares the memory of `bytes`, so that a restart holds the log only once.
-fn payload(bytes: &Bytes) -> Result<Payload, Malformed> {
+fn decode(bytes: &Bytes) -> Result<Payload, Malformed> {
     let mut payload = cbor::decode(bytes)?;
     if let Payload::Command(command) = &mut payload
         && bytes.ends_with(command)
@@ -64,6 +69,9 @@ fn payload(bytes: &Bytes) -> Result<Payload, Malformed> {
     }
     Ok(payload)
 }
+
+/// The maximum number of bytes before the command in a payload.
+const PREFIX_LEN_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -90,7 +90,7 @@ impl RenderJob {
         let question = (&self.query, &self.visibility, self.pretty);
         let evaluation = answers.evaluate(view, question);
         // The hash of a long list covers only its first piece.
-        let is_whole = evaluation.rest.is_none() || matches!(self.query, Query::Page(_));
+        let is_whole = evaluation.rest.is_none() || self.query.is_page();
         if is_whole && self.seen.is_some_and(|it| it == digest(&evaluation)) {
             return Rendered::Unchanged(evaluation.index.max(Index(1)));
         }
@@ -114,13 +114,13 @@ pub(crate) fn answer(
     let Evaluation { status, content, mut body, next, rest, header, hidden, .. } = evaluation;
     // For a part of a list, the header depends only on the rules. A caller could otherwise search for the names of
     // hidden rows with `?after=`.
-    let is_part = rest.is_some() || matches!(query, Query::Page(_));
+    let is_part = rest.is_some() || query.is_page();
     let is_filtered = hidden.is_some() || is_part && *visibility != Visibility::All;
     let headers = header.into_iter().chain(is_filtered.then_some(&(FILTERED, "true")));
     let mut headers: Vec<_> = headers.map(|(name, value)| (*name, (*value).to_owned())).collect();
     let mut pieces = None;
     match rest {
-        Some(rest) if matches!(query, Query::Page(_)) => headers.push(page::header(&rest)),
+        Some(rest) if query.is_page() => headers.push(page::header(&rest)),
         Some(rest) => pieces = Some(Pieces::new(view, question, std::mem::take(&mut body), rest)),
         None => {}
     }

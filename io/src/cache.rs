@@ -13,6 +13,8 @@ use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_core::{Answers, Question, Uncached, View, digest};
 
+use crate::workers::wake_idle_worker;
+
 /// The rendered answers of one server.
 #[derive(Debug, Default)]
 pub struct AnswerCache {
@@ -47,13 +49,17 @@ impl Answers for AnswerCache {
     fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
         let (query, ..) = question;
         if !query.is_cacheable() {
+            if query.is_page() {
+                wake_idle_worker();
+            }
             return Uncached.evaluate(view, question);
         }
         if let Some(found) = self.lock(question.0).find(view, question) {
             return found.evaluation.clone();
         }
-        let evaluation = Uncached.evaluate(view, question);
-        self.lock(question.0).insert(view, question, &evaluation);
+        wake_idle_worker();
+        let (evaluation, query_len) = (Uncached.evaluate(view, question), query.memory_len());
+        self.lock(question.0).insert(view, question, query_len, &evaluation);
         evaluation
     }
 
@@ -95,9 +101,14 @@ impl Cached {
         answer.confirm(view, query).then_some(answer)
     }
 
-    fn insert(&mut self, view: &View, question: Question<'_>, evaluation: &Evaluation) {
+    fn insert(
+        &mut self,
+        view: &View,
+        question: Question<'_>,
+        query_len: usize,
+        evaluation: &Evaluation,
+    ) {
         let (query, visibility, pretty) = question;
-        let query_len = query.memory_len();
         let len = evaluation.body.len() + query_len;
         // The caller may hold an older view.
         if view.snapshot.index() < self.index || LEN_MAX < len {

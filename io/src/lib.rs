@@ -50,3 +50,4 @@ pub mod storage;
 pub mod tail;
 pub mod tls;
 pub mod wal;
+mod workers;

@@ -159,6 +159,18 @@ impl Evaluate for Query {
     }
 }
 
+impl endpoint::Query {
+    /// Whether the client has asked for one page of a list.
+    pub const fn is_page(&self) -> bool {
+        matches!(self, Self::Page(_))
+    }
+
+    /// The query without `?limit=` and `?after=`.
+    pub fn unpaged(&self) -> &Self {
+        if let Self::Page(page) = self { &page.list } else { self }
+    }
+}
+
 impl From<Query> for endpoint::Query {
     fn from(query: Query) -> Self {
         Self::Page(query)

@@ -301,7 +301,8 @@ impl<'a> Versions<'a> {
 
     /// The same as [`Read::waits`].
     fn waits(&mut self, read: &Read) -> bool {
-        let Query::Kv(kv::Query::Prefix { prefix } | kv::Query::Names { prefix, .. }) = &read.query
+        let Query::Kv(kv::Query::Prefix { prefix } | kv::Query::Names { prefix, .. }) =
+            read.query.unpaged()
         else {
             return read.waits(self.snapshot);
         };

@@ -202,8 +202,8 @@ pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -
     }
     // The client has this server's answer only if both have the same index. Otherwise the client may have
     // asked a server that was ahead, and the answer of this server may be a change for the client.
-    let is_known = read.query.index(&view.snapshot).max(Index(1)) == read.min_index;
-    let seen = (is_known && read.may_hide_changes()).then(|| answers.digest(view, question));
+    let is_known = || read.query.index(&view.snapshot).max(Index(1)) == read.min_index;
+    let seen = (read.may_hide_changes() && is_known()).then(|| answers.digest(view, question));
     Step::Submit(Call::Read { read, seen })
 }
 

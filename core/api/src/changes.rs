@@ -32,7 +32,7 @@ use tribune_state::{HealthInstance, Instance, Node, Reader, Snapshot, Topic, kv}
 
 use crate::ask::Ask;
 use crate::catalog::has_tags;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{self, Endpoint};
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
 use crate::filter::Rows;
@@ -111,6 +111,10 @@ impl Evaluate for Query {
             piece.compacted(&error, now);
             return Ok(self.answer(piece, now, false));
         }
+        // If the topic has not changed, the log has nothing for this client, and needs no scan.
+        if snapshot.index_of(&self.topic()) <= after {
+            return Ok(self.answer(piece, now, snapshot.index() < after));
+        }
         let rows = &self.rows;
         if let Followed::Keys { .. } = rows {
             piece.fill(snapshot.kv_changes(), |it, out| rows.in_kv(reader, it, out));
@@ -175,6 +179,19 @@ impl Query {
         let next = format!("index={index}&wait={QUIET_MAX}&{stream}");
         let body = piece.json.into_bytes().into();
         Answer::new(Content::Events, body).at(index).followed_by(next)
+    }
+}
+
+impl Read {
+    /// Records that none of the changes up to `index` is for this client. They are not examined again, and
+    /// clients that began at different indexes now have equal queries. Does nothing for other kinds of queries.
+    pub fn skip_changes(&mut self, snapshot: &Snapshot, index: Index) {
+        // A client from before a restore must learn that it has to list the rows again.
+        if let endpoint::Query::Changes(Query { after: Some(after), .. }) = &mut self.query
+            && (snapshot.restored_at()..index).contains(after)
+        {
+            (*after, self.min_index) = (index, index);
+        }
     }
 }
 

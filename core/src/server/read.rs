@@ -26,6 +26,18 @@ use crate::reply::Restart;
 pub(crate) struct Reads {
     /// Invariant: the requests that are [`Pending::Change`].
     watches: Watches,
+    versions: Versions,
+}
+
+/// Why parked reads are examined.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Cause {
+    /// The last applied entry has changed their topic.
+    Change,
+    /// Their wait time has passed.
+    Timeout,
+    /// The state was replaced.
+    Restore,
 }
 
 /// Clients whose values are equal get the same rendering.
@@ -119,7 +131,7 @@ impl Reads {
     /// A snapshot of the leader or a backup has replaced the state, so every answer may be different.
     pub(crate) fn recheck_parked(&mut self, cx: &mut Cx, replica: &Replica) {
         let woken = self.watches.restored();
-        self.wake(cx, replica, woken, false);
+        self.wake(cx, replica, woken, Cause::Restore);
     }
 
     /// Restarts the parked reads whose permissions have changed.
@@ -167,7 +179,7 @@ impl Reads {
             cx.reply(id, Restart::Confirmed);
         } else if pending.is_outdated(cx, replica) {
             cx.reply(id, Restart::Outdated);
-        } else if pending.read.waits(replica.view()) {
+        } else if self.versions.waits(replica.view(), &pending.read) {
             self.park(cx, id, pending);
         } else if let Some(failover) = failover::of_read(cx, replica, &pending.read) {
             failover::call_next(cx, consensus, id, failover);
@@ -181,14 +193,14 @@ impl Reads {
     pub(crate) fn on_change(&mut self, cx: &mut Cx, replica: &Replica, changed: &ChangedTopic) {
         let woken = self.watches.touch(changed);
         if !woken.is_empty() {
-            self.wake(cx, replica, woken, false);
+            self.wake(cx, replica, woken, Cause::Change);
         }
     }
 
     /// Answers the clients whose wait time has passed.
     pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, replica: &Replica) {
         let expired = self.watches.expire(cx.now());
-        self.wake(cx, replica, expired, true);
+        self.wake(cx, replica, expired, Cause::Timeout);
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
@@ -200,21 +212,29 @@ impl Reads {
         self.watches.len()
     }
 
-    fn wake(&mut self, cx: &mut Cx, replica: &Replica, ids: Vec<WatchId>, expired: bool) {
+    fn wake(&mut self, cx: &mut Cx, replica: &Replica, ids: Vec<WatchId>, cause: Cause) {
+        let state = replica.view();
+        // An earlier change would have woken these reads, unless it is hidden in a new state.
+        let unchanged_through = match cause {
+            Cause::Change => Index(state.index().0 - 1),
+            Cause::Timeout => state.index(),
+            Cause::Restore => Index(0),
+        };
         let mut woken = Vec::with_capacity(ids.len());
-        let mut versions = Versions::new(replica.view());
         for WatchId(id) in ids {
             let id = RequestId(id);
-            match cx.pending.take(id) {
-                // This server catches up with changes that the client has already seen at another one.
-                Some(Pending::Change(pending)) if !expired && versions.waits(&pending.read) => {
-                    self.park(cx, id, pending);
-                }
-                Some(Pending::Change(pending)) => woken.push((id, pending)),
-                other => unreachable!("{id:?} was woken, but waits for {other:?}"),
+            let Some(Pending::Change(mut pending)) = cx.pending.take(id) else {
+                unreachable!("{id:?} was woken, but waits for no change")
+            };
+            pending.read.skip_changes(state, unchanged_through);
+            // The client may filter the change out, or have seen it at another server.
+            if cause != Cause::Timeout && self.versions.waits(state, &pending.read) {
+                self.park(cx, id, pending);
+            } else {
+                woken.push((id, pending));
             }
         }
-        render(cx, woken, expired);
+        render(cx, woken, cause == Cause::Timeout);
     }
 
     fn park(&mut self, cx: &mut Cx, id: RequestId, mut pending: PendingRead) {
@@ -234,7 +254,6 @@ impl Reads {
         ids: Vec<RequestId>,
         index: Index,
     ) {
-        let mut versions = Versions::new(replica.view());
         let (mut changed, mut expired) = (Vec::new(), Vec::new());
         for id in ids {
             let Some(Pending::Rendering(mut pending)) = cx.pending.take(id) else { continue };
@@ -243,7 +262,7 @@ impl Reads {
                 cx.reply(id, Restart::Outdated);
             } else if pending.deadline <= cx.now() {
                 expired.push((id, pending));
-            } else if versions.waits(&pending.read) {
+            } else if self.versions.waits(replica.view(), &pending.read) {
                 self.park(cx, id, pending);
             } else {
                 changed.push((id, pending));
@@ -288,50 +307,57 @@ fn render(
 
 /// The versions of answers in one state. That of a list of keys needs a scan of many keys, so it is
 /// determined once for all clients that wait for the list.
-struct Versions<'a> {
-    snapshot: &'a Snapshot,
+#[derive(Debug, Default)]
+struct Versions {
+    /// The index of the state.
+    index: Index,
     /// By prefix.
     lists: BTreeMap<Bytes, Index>,
 }
 
-impl<'a> Versions<'a> {
-    const fn new(snapshot: &'a Snapshot) -> Self {
-        Self { snapshot, lists: BTreeMap::new() }
-    }
-
+impl Versions {
     /// The same as [`Read::waits`].
-    fn waits(&mut self, read: &Read) -> bool {
+    fn waits(&mut self, state: &Snapshot, read: &Read) -> bool {
         let Query::Kv(kv::Query::Prefix { prefix } | kv::Query::Names { prefix, .. }) =
             read.query.unpaged()
         else {
-            return read.waits(self.snapshot);
+            return read.waits(state);
         };
+        if self.index != state.index() || LISTS_MAX <= self.lists.len() {
+            *self = Self { index: state.index(), lists: BTreeMap::new() };
+        }
         let version = self.lists.entry(prefix.clone());
-        let version = *version.or_insert_with(|| read.query.index(self.snapshot));
-        read.min_index != Index(0) && version <= read.min_index
+        read.min_index != Index(0)
+            && *version.or_insert_with(|| read.query.index(state)) <= read.min_index
     }
 }
+
+/// The maximum number of lists in [`Versions`].
+const LISTS_MAX: usize = 64;
 
 #[test]
 fn cached_versions_agree_with_the_read_on_whether_it_blocks() {
     use tribune_state::kv::Command::Set;
     use tribune_state::{Command, Store};
 
-    let mut store = Store::default();
-    for (n, key) in ["a/1", "b/1"].into_iter().enumerate() {
-        let command = Set { key: key.into(), value: Bytes::new(), flags: 0 };
-        store.apply(Index(n as u64 + 5), &Command::Kv(command).into());
-    }
-    let mut versions = Versions::new(store.view());
+    let (mut store, mut versions) = (Store::default(), Versions::default());
     let queries = ["a/", "b/", "c/"].map(Bytes::from).into_iter().flat_map(|prefix| {
         let names = kv::Query::Names { prefix: prefix.clone(), separator: Bytes::new() };
         let one = kv::Query::One { key: prefix.clone(), raw: false };
         [one, kv::Query::Prefix { prefix }, names].map(Query::from)
     });
-    for query in queries {
-        for min_index in (0..8).map(Index) {
-            let read = Read { min_index, ..Read::new(query.clone()) };
-            assert_eq!(versions.waits(&read), read.waits(store.view()), "{read:?}");
+    for (n, key) in ["a/1", "b/1"].into_iter().enumerate() {
+        let command = Set { key: key.into(), value: Bytes::new(), flags: 0 };
+        store.apply(Index(n as u64 + 5), &Command::Kv(command).into());
+        for query in queries.clone() {
+            for min_index in (0..8).map(Index) {
+                let read = Read { min_index, ..Read::new(query.clone()) };
+                assert_eq!(
+                    versions.waits(store.view(), &read),
+                    read.waits(store.view()),
+                    "{read:?}"
+                );
+            }
         }
     }
 }

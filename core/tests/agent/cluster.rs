@@ -2,6 +2,7 @@
 
 use tribune_api::agent::AgentCall;
 use tribune_api::http::Method;
+use tribune_api::http::Method::Get;
 use tribune_api::plan::Consistency;
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
@@ -309,6 +310,7 @@ fn a_server_that_is_far_behind_installs_a_snapshot() {
     }
     world.start(&follower);
     let watch = world.watch(&follower, kv_get("k99"), index);
+    let changes = world.ask(&follower, Get, &format!("/v1/changes/kv/k5?stale&index={index}"), "");
     world.run(Duration::from_secs(3));
     assert_eq!(world.snapshots_installed(&follower), 1, "the missing entries were compacted");
     assert_eq!(
@@ -316,6 +318,7 @@ fn a_server_that_is_far_behind_installs_a_snapshot() {
         Some("v".into()),
         "the snapshot wakes blocking queries"
     );
+    assert_eq!(world.reply(changes).status, 410, "the changes in the snapshot are unknown");
 }
 
 #[test]
@@ -460,7 +463,7 @@ fn a_request_for_the_raft_configuration_is_retried_at_the_next_leader() {
     let follower = world.follower();
     world.stop(&world.leader().unwrap());
     // The follower has not noticed the failure, and forwards the request to the old leader.
-    let answer = world.ask(&follower, Method::Get, "/v1/operator/raft/configuration", "");
+    let answer = world.ask(&follower, Get, "/v1/operator/raft/configuration", "");
     world.run(Duration::from_secs(4));
     let answer = world.reply(answer);
     assert_eq!(answer.status, 200);

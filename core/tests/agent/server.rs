@@ -7,12 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use tribune_acl::{Access, Permissions, Resource, Rules, Scope, Visibility};
 use tribune_api::agent::{AgentCall, ServiceRead};
+use tribune_api::changes::{self, Followed, Form};
 use tribune_api::http::Response;
 use tribune_api::plan::Read;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::{Agent, Answer, Call, Input, Output, RenderJob, RequestId, Restored};
+use tribune_core::{
+    Agent, Answer, Call, Input, Output, RenderJob, Rendered, RequestId, Restored, Uncached,
+};
 use tribune_raft::PersistSeq;
+use tribune_state::restore::{self, Part};
 
 use crate::world::{kv_get, kv_set, register_call, server_config, write_call};
 
@@ -153,6 +157,25 @@ impl Server {
         self.ask(Call::Read { read, seen: None })
     }
 
+    /// Waits for the next changes under a prefix.
+    fn follow(&mut self, prefix: &'static str) -> RequestId {
+        let min_index = self.agent.view().snapshot.index();
+        let rows = Followed::Keys { prefix: prefix.into(), exact: false };
+        let query =
+            changes::Query { rows, after: Some(min_index), form: Form::List, may_lag: false };
+        let read = Read { min_index, wait: Duration::from_secs(60), ..Read::new(query) };
+        self.ask(Call::Read { read, seen: None })
+    }
+
+    /// Runs the only pending render job. Returns its request ids and its response.
+    fn render(&mut self) -> (Vec<RequestId>, Response) {
+        let [job] = std::mem::take(&mut self.jobs).try_into().expect("there is one job");
+        match job.run(&self.agent.view(), self.now, &Uncached) {
+            Rendered::Answer(answer) => (job.ids, answer.into()),
+            Rendered::Unchanged(_) => panic!("the answer has not changed"),
+        }
+    }
+
     fn register(&mut self, json: &str) -> RequestId {
         self.ask(register_call(json))
     }
@@ -192,6 +215,38 @@ fn writes_that_arrive_together_share_a_batch() {
     assert_eq!(server.writes.len(), 1);
     server.flush();
     assert_eq!(server.replies.len(), 64);
+}
+
+#[test]
+fn clients_that_follow_changes_from_different_indexes_share_an_answer() {
+    let mut server = Server::leader();
+    let [first, second] = ["1", "2"].map(|value| {
+        server.put("other", value);
+        server.flush();
+        (server.follow("busy/"), server.follow("quiet/"))
+    });
+    server.put("busy/a", "1");
+    server.flush();
+    let (ids, response) = server.render();
+    assert_eq!(ids, [first.0, second.0]);
+    assert!(String::from_utf8_lossy(&response.body).contains("busy/a"));
+
+    server.wait(Duration::from_secs(70));
+    let (ids, response) = server.render();
+    assert_eq!((ids.len(), &response.body[..]), (2, &b"[]"[..]));
+}
+
+#[test]
+fn a_client_that_follows_changes_learns_of_a_restore_right_before_a_change() {
+    let (mut server, _) = Server::with_key();
+    server.follow("b");
+    let (id, bytes) = (Uuid(7), server.agent.view().snapshot.to_chunks().remove(0));
+    server.ask(write_call(restore::Command::Chunk { id, number: 0, bytes }.into()));
+    server.ask(write_call(restore::Command::Commit { id, parts: vec![Part::Kv] }.into()));
+    server.put("b", "1");
+    let last = server.writes.pop_back().unwrap();
+    server.input(Input::Persisted(last));
+    assert_eq!(server.render().1.status, 410);
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod difference;
 mod entry;
 mod lock;
 mod queue;
+mod tombstones;
 
 use std::cmp;
 use std::ops::Bound;
@@ -36,6 +37,7 @@ pub(crate) use self::lock::end_locks;
 use self::queue::Queues;
 pub(crate) use self::queue::grant_freed_locks;
 pub use self::queue::{LockRequest, Progress, Ticket, Waiter};
+use self::tombstones::Tombstones;
 use crate::change_log::{BeforeAfter, Change as RowChange, ChangeLog};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
@@ -219,9 +221,9 @@ pub(crate) struct Table {
     rows: Tree<Row, ()>,
     /// When a key was deleted. Invariants: newer than the prefix tombstones that cover it, and no
     /// such key exists.
-    tombstones: Tree<Key, Index>,
+    tombstones: Tombstones,
     /// When all keys under a prefix were deleted.
-    prefix_tombstones: Tree<Key, Index>,
+    prefix_tombstones: Tombstones,
     /// The newest change to any key.
     newest: Index,
     /// The newest tombstone that was reaped. Invariant: `reaped <= newest`.
@@ -354,10 +356,8 @@ impl table::Table for Table {
             Record::Ticket { key, ticket } => {
                 self.queues.tickets.insert((*key).into(), ticket).is_none()
             }
-            Record::Tombstone { key, at } => self.tombstones.insert((*key).into(), at).is_none(),
-            Record::PrefixTombstone { prefix, at } => {
-                self.prefix_tombstones.insert((*prefix).into(), at).is_none()
-            }
+            Record::Tombstone { key, at } => self.tombstones.insert(&key, at),
+            Record::PrefixTombstone { prefix, at } => self.prefix_tombstones.insert(&prefix, at),
         };
         if is_new { Ok(()) } else { Err("a key has two records") }
     }
@@ -388,9 +388,18 @@ impl Snapshot {
         self.kv.rows.len()
     }
 
-    /// The number of tombstones. If it is zero, there is nothing to reap.
+    /// The number of tombstones.
     pub fn tombstone_count(&self) -> usize {
         self.kv.tombstones.len() + self.kv.prefix_tombstones.len()
+    }
+
+    /// The index up to which to reap next, at most `through`. It covers `count` tombstones of each kind, and all
+    /// others with the same index. `None`: no tombstone is old enough.
+    pub fn reapable(&self, through: Index, count: usize) -> Option<Index> {
+        let kinds = [&self.kv.tombstones, &self.kv.prefix_tombstones];
+        let oldest = kinds.iter().filter_map(|it| it.indexes().next()).min()?;
+        let limits = kinds.iter().filter_map(|it| it.indexes().nth(count.saturating_sub(1)));
+        (oldest <= through).then(|| limits.fold(through, Index::min))
     }
 }
 
@@ -459,10 +468,11 @@ impl Table {
         if prefix.is_empty() {
             return cmp::max(self.newest, Index(1));
         }
-        let live = self.newest_write(prefix);
-        let deleted = self.tombstones.prefix(prefix).map(|(_, at)| *at).max();
-        let inner = self.prefix_tombstones.prefix(prefix).map(|(_, at)| *at).max();
-        let known = live.max(deleted).max(inner).or_else(|| self.prefix_tombstone(prefix));
+        let known = self.tombstones.newest_under(prefix, self.newest_write(prefix));
+        let known = self
+            .prefix_tombstones
+            .newest_under(prefix, known)
+            .or_else(|| self.prefix_tombstone(prefix));
         // A reaped tombstone may have been under `prefix`, and newer than all rows and tombstones there.
         let index = known.map_or(self.newest, |it| it.max(self.reaped));
         cmp::max(index, Index(1))
@@ -491,11 +501,8 @@ impl Table {
     /// Removes the tombstones up to and including `through`.
     fn reap(&mut self, through: Index) {
         for tombstones in [&mut self.tombstones, &mut self.prefix_tombstones] {
-            let old = tombstones.iter().filter(|(_, at)| **at <= through);
-            let old: Vec<_> = old.map(|(key, at)| (key.clone(), *at)).collect();
-            for (key, at) in old {
+            while let Some(at) = tombstones.pop_oldest(through) {
                 self.reaped = self.reaped.max(at);
-                tombstones.remove(&key);
             }
         }
     }
@@ -552,7 +559,7 @@ impl Table {
         let Some(entry) = self.get(key).cloned() else { return };
         self.remove_row(&entry, effects);
         if !bug!(K10) {
-            self.tombstones.insert(key.into(), effects.at);
+            self.tombstones.insert(key, effects.at);
         }
         effects.change_key(Some(entry), None);
         self.newest = effects.at;
@@ -575,7 +582,7 @@ impl Table {
                 tombstones.remove(&key);
             }
         }
-        self.prefix_tombstones.insert(prefix.into(), effects.at);
+        self.prefix_tombstones.insert(prefix, effects.at);
         self.newest = effects.at;
     }
 }

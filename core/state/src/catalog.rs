@@ -5,7 +5,9 @@
 //! newest changes, which are the indexes of the queries for them.
 
 mod changes;
+mod checks;
 mod definition;
+mod derived;
 mod health;
 mod instance;
 mod integrity;
@@ -15,7 +17,6 @@ mod read;
 mod register;
 mod restore;
 mod row;
-mod statuses;
 mod write;
 
 use std::collections::BTreeMap;
@@ -242,7 +243,7 @@ struct Entry {
     /// By their ids.
     services: Tree<Name, Arc<Service>>,
     /// By their ids. Invariant: the service of a check is in `services`.
-    checks: Tree<Name, Arc<Check>>,
+    checks: checks::Checks,
     /// The newest change to the node's row or its services.
     newest: Index,
     /// The newest change to the checks. Zero: the node never had one.
@@ -261,7 +262,9 @@ struct Group {
     /// The newest change to a check of an instance.
     newest_check: Index,
     /// Emptied with each change of `newest_health`.
-    statuses: statuses::Statuses,
+    statuses: derived::Derived<derived::StatusRow>,
+    /// Emptied with each change of `newest`.
+    tag_samples: derived::Derived<Arc<Service>>,
 }
 
 /// The newest changes in the whole catalog.

@@ -126,8 +126,12 @@ pub(crate) struct Table {
 
     // Indexes over the rows and the countdowns.
     by_node: Tree<(Name, SessionId), ()>,
+    by_check: Tree<(CheckKey, SessionId), ()>,
     by_due: Tree<(LeaderTime, SessionId), ()>,
 }
+
+/// The name of a node in lower case, and the id of one of its checks.
+type CheckKey = (Name, Name);
 
 impl Session {
     /// How long the session exists without a renewal. `None`: it needs none.
@@ -147,8 +151,10 @@ impl Session {
         duration::parse(&self.ttl).ok().filter(|it| !it.is_zero())
     }
 
-    fn depends_on(&self, check: &str) -> bool {
-        self.node_checks.iter().chain(&self.service_checks).any(|it| it == check) && !bug!(L04)
+    /// The checks whose failure ends the session.
+    fn checks(&self) -> impl Iterator<Item = CheckKey> {
+        let ids = self.node_checks.iter().chain(&self.service_checks);
+        ids.map(|id| (fold(&self.node), id.as_str().into()))
     }
 }
 
@@ -215,9 +221,10 @@ impl table::Table for Table {
         if check.is_some_and(|it| tx.state.catalog.is_healthy(node, it)) {
             return;
         }
-        let ended = tx.state.session.on_node(node);
-        let ended = ended.filter(|it| check.is_none_or(|check| it.depends_on(check)));
-        let ended: Vec<_> = ended.map(|it| it.id).collect();
+        let ended: Vec<_> = match check {
+            Some(check) => tx.state.session.depending_on((node.clone(), check.clone())).collect(),
+            None => tx.state.session.on_node(node).map(|it| it.id).collect(),
+        };
         ended.into_iter().for_each(|it| end(tx, it));
     }
 
@@ -322,6 +329,11 @@ impl Table {
         Err(Refusal::new(format!("invalid session \"{id}\"")))
     }
 
+    fn depending_on(&self, check: CheckKey) -> impl Iterator<Item = SessionId> {
+        let keys = self.by_check.iter_from(&(check.clone(), SessionId(Uuid(0)))).map(|it| it.0);
+        keys.take_while(move |it| it.0 == check && !bug!(L04)).map(|it| it.1)
+    }
+
     fn on_node(&self, node: &Name) -> impl Iterator<Item = &Session> {
         let from = (Name::clone(node), SessionId(Uuid(0)));
         let ids = self.by_node.range(from..).map(|(key, ())| key);
@@ -332,6 +344,7 @@ impl Table {
     /// Returns whether the id is new.
     fn insert(&mut self, session: Arc<Session>) -> bool {
         self.by_node.insert((fold(&session.node), session.id), ());
+        session.checks().for_each(|it| _ = self.by_check.insert((it, session.id), ()));
         self.rows.insert(session.id, session).is_none()
     }
 
@@ -382,6 +395,7 @@ fn end(tx: &mut Tx<'_>, id: SessionId) {
     let table = &mut tx.state.session;
     let Some(session) = table.rows.remove(&id) else { return };
     table.by_node.remove(&(fold(&session.node), id));
+    session.checks().for_each(|it| _ = table.by_check.remove(&(it, id)));
     table.end_countdown(&id);
     if !bug!(K05) {
         kv::end_locks(tx, &session);

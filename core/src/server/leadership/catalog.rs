@@ -191,15 +191,9 @@ impl CatalogSync {
     fn compare_unknown(&mut self, leader: &mut LeaderContext<'_>) {
         let now = leader.cx.now();
         let reconnect = leader.cx.config().gossip.reconnect_timeout;
-        let rows = leader.replica.view().all();
-        let unknown =
-            rows.nodes().1.filter(|it| leader.membership.lan().member(&it.name).is_none());
-        let unknown: BTreeMap<_, _> = unknown
-            .filter_map(|it| {
-                let check = serf_health_of(rows, &it.name)?;
-                Some((it.name.clone(), check.status))
-            })
-            .collect();
+        let agents = leader.replica.view().all().checks_with_id(SERF_HEALTH);
+        let unknown = agents.filter(|it| leader.membership.lan().member(&it.node).is_none());
+        let unknown: BTreeMap<_, _> = unknown.map(|it| (it.node.clone(), it.status)).collect();
         self.unknown.retain(|name, _| unknown.contains_key(name));
         for (name, status) in unknown {
             let since = *self.unknown.entry(name.clone()).or_insert(now);

@@ -85,8 +85,8 @@ impl<'a> Reader<'a> {
     /// [`Topic::Services`].
     pub fn services(self) -> (Index, BTreeMap<&'a str, BTreeSet<&'a str>>) {
         let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        let nodes = self.state.catalog.nodes.values();
-        for service in nodes.flat_map(|it| it.services.values()) {
+        let catalog = &self.state.catalog;
+        for service in catalog.groups.values().flat_map(|it| catalog.tag_samples(it)) {
             if self.sees(Resource::Service, &service.name) {
                 let tags = services.entry(&service.name).or_default();
                 tags.extend(service.tags.iter().map(String::as_str));
@@ -165,6 +165,12 @@ impl<'a> Reader<'a> {
         (self.state.index_of(&Topic::node_checks(name).into()), self.visible(checks))
     }
 
+    /// The check with this id on each node that has one.
+    pub fn checks_with_id(self, id: &str) -> impl Iterator<Item = &'a Check> {
+        let checks = self.state.catalog.nodes.values().filter_map(move |it| it.checks.get(id));
+        checks.map(|it| &**it).filter(move |it| self.sees_check(it))
+    }
+
     /// The checks of the instances of a service. Their topic is [`Topic::ServiceChecks`].
     pub fn service_checks(self, name: &str) -> (Index, Vec<&'a Check>) {
         let checks = self.service_checks_from(name, Position::default()).collect();
@@ -177,9 +183,8 @@ impl<'a> Reader<'a> {
         name: &str,
         from: Position,
     ) -> impl Iterator<Item = &'a Check> {
-        self.instances_from(name, from).flat_map(|(entry, service)| {
-            entry.checks.values().map(|it| &**it).filter(|it| it.service_id == service.id)
-        })
+        self.instances_from(name, from)
+            .flat_map(|(entry, service)| entry.checks.of_service(&service.id))
     }
 
     /// The checks with one status, or all checks, by node and id. Their topic is [`Topic::Status`].
@@ -244,12 +249,11 @@ impl<'a> Reader<'a> {
     ) -> impl Iterator<Item = (&'a Entry, &'a Service)> {
         let catalog = &self.state.catalog;
         let keys = catalog.groups.get(&fold(name)).map(|it| it.instances.range(from..));
-        keys.into_iter().flatten().filter_map(move |((node, id), ())| {
-            let entry = catalog.nodes.get(node)?;
-            let service = entry.services.get(id)?;
+        keys.into_iter().flatten().filter_map(move |(key, ())| {
+            let (entry, service) = catalog.instance(key)?;
             let visible = self.sees(Resource::Service, &service.name)
                 && self.sees(Resource::Node, &entry.node.name);
-            visible.then_some((&**entry, &**service))
+            visible.then_some((entry, &**service))
         })
     }
 
@@ -276,6 +280,11 @@ impl Table {
             Topic::Status(None) => newest.checks,
             Topic::Status(Some(status)) => newest.status[*status as usize],
         }
+    }
+
+    pub(super) fn instance(&self, (node, id): &Position) -> Option<(&Entry, &Arc<Service>)> {
+        let entry = self.nodes.get(node)?;
+        Some((entry, entry.services.get(id)?))
     }
 
     /// The status of a check on the node with this name in lower case.
@@ -311,10 +320,8 @@ impl Table {
 impl Entry {
     /// A service of this node with its health.
     pub(super) fn health<'a>(&'a self, service: &'a Service) -> HealthInstance<'a> {
-        let checks = self.checks.values().map(|it| &**it);
-        let checks = checks.filter(|it| it.is_of_node() || it.service_id == service.id);
-        let mut checks: Vec<_> = checks.collect();
-        checks.sort_by_key(|it| !it.is_of_node());
+        let mut checks: Vec<_> = self.checks.of_service("").collect();
+        checks.extend(self.checks.of_service(&service.id).filter(|it| !it.is_of_node()));
         HealthInstance { node: &self.node, service, checks }
     }
 }

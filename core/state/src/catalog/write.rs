@@ -52,7 +52,8 @@ impl Table {
         }
         if renamed {
             // Each check contains the name of its node, in the same spelling.
-            for check in self.checks_on(&key, |_| true) {
+            let checks = self.nodes.get(&key).map(|it| it.checks.clone()).unwrap_or_default();
+            for check in checks.values().map(|it| Check::clone(it)) {
                 self.put_check(&key, Check { node: node.name.clone(), ..check }, effects);
             }
         }
@@ -102,10 +103,8 @@ impl Table {
 
         let Some(old) = old else { return };
         if old.name != service.name || old.tags != service.tags {
-            let is_outdated = |it: &Check| {
-                it.service_id == service.id && rewritten.iter().all(|other| other.id != it.id)
-            };
-            for check in self.checks_on(key, is_outdated) {
+            let is_outdated = |it: &Check| rewritten.iter().all(|other| other.id != it.id);
+            for check in self.checks_of(key, &id, is_outdated) {
                 let (service_name, service_tags) = (service.name.clone(), service.tags.clone());
                 self.put_check(key, Check { service_name, service_tags, ..check }, effects);
             }
@@ -118,7 +117,7 @@ impl Table {
             return;
         };
         effects.former_nodes.add(key, self);
-        for check in self.checks_on(key, |it| it.service_id == old.id && !bug!(C02)) {
+        for check in self.checks_of(key, id, |_| !bug!(C02)) {
             self.remove_check(key, &check.id.into(), effects);
         }
         self.index_service(key, id, Some(&old), None);
@@ -167,9 +166,10 @@ impl Table {
         self.nodes.get_mut(key).map(Arc::make_mut)
     }
 
-    fn checks_on(&self, key: &Name, which: impl Fn(&Check) -> bool) -> Vec<Check> {
-        let checks = self.nodes.get(key).into_iter().flat_map(|it| it.checks.values());
-        checks.filter(|it| which(it)).map(|it| Check::clone(it)).collect()
+    /// Copies of some checks of the service `id`.
+    fn checks_of(&self, key: &Name, id: &str, which: impl Fn(&Check) -> bool) -> Vec<Check> {
+        let checks = self.nodes.get(key).into_iter().flat_map(|it| it.checks.of_service(id));
+        checks.filter(|it| which(it)).cloned().collect()
     }
 
     /// The names of the services on a node.
@@ -262,7 +262,7 @@ impl Table {
             group.newest_health = at;
             group.statuses = Default::default();
             match aspect {
-                Aspect::Rows => group.newest = at,
+                Aspect::Rows => (group.newest, group.tag_samples) = (at, Default::default()),
                 Aspect::Check => group.newest_check = at,
                 Aspect::NodeCheck => {}
             }

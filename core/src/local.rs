@@ -106,12 +106,11 @@ impl LocalSync {
         {
             self.services.lend_token(service.to_owned(), secret);
         }
-        let facts = facts(cx, &self.services);
         let (response, change) = tribune_api::agent::perform(
             call,
             &caller.visibility(),
             &mut self.services,
-            &facts,
+            |it| facts(cx, it),
             now,
         );
         match change {

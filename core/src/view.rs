@@ -126,7 +126,7 @@ impl View {
         Self::of(context, Snapshot::default())
     }
 
-    /// The same view with a state.
+    /// Like [`new`](Self::new), with this state.
     pub(crate) fn of(context: Arc<Context>, snapshot: Snapshot) -> Self {
         Self {
             context,

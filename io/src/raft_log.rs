@@ -51,7 +51,7 @@ pub fn restored(
     })
 }
 
-/// Encodes a payload. The buffer of a command does not have to grow.
+/// Encodes a payload. A command needs only one allocation.
 fn encode(payload: &Payload) -> Bytes {
     let len = if let Payload::Command(command) = payload { command.len() } else { 0 };
     let mut buffer = Vec::with_capacity(PREFIX_LEN_MAX + len);

@@ -8,7 +8,7 @@ use tribune_base::id::NodeId;
 
 use super::Stats;
 
-/// Facts about an agent. The core collects them for each [`AgentCall`](super::AgentCall).
+/// Facts about an agent. They list all members, so the core collects them only for calls that show them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeFacts {
     /// The name of the node.

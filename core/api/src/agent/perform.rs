@@ -17,7 +17,7 @@ pub fn perform(
     call: AgentCall,
     visibility: &Visibility,
     local: &mut LocalServices,
-    facts: &NodeFacts,
+    facts: impl FnOnce(&LocalServices) -> NodeFacts,
     now: Instant,
 ) -> (Response, Option<ChangeSeq>) {
     let read = |response| (response, None);
@@ -26,10 +26,11 @@ pub fn perform(
     };
     match call {
         AgentCall::Itself { pretty, runtime } => {
-            read(itself::itself(facts, &runtime).response(pretty))
+            read(itself::itself(&facts(local), &runtime).response(pretty))
         }
-        AgentCall::Version { pretty } => read(itself::version(facts).response(pretty)),
+        AgentCall::Version { pretty } => read(itself::version(&facts(local)).response(pretty)),
         AgentCall::Members { wan, filter, pretty } => {
+            let facts = facts(local);
             let members = if wan { &facts.members_wan } else { &facts.members };
             read(render::members(members, filter.as_ref(), visibility).response(pretty))
         }

@@ -82,8 +82,13 @@ impl Server {
             Plan::Read(read) => self.read(&read),
             Plan::Agent(AgentCall::Metrics(call)) => call.response(&self.facts.stats, &process()),
             Plan::Agent(call) => {
-                let (response, _) =
-                    agent::perform(call, &Visibility::All, &mut self.local, &self.facts, self.now);
+                let (response, _) = agent::perform(
+                    call,
+                    &Visibility::All,
+                    &mut self.local,
+                    |_| self.facts.clone(),
+                    self.now,
+                );
                 self.sync();
                 response
             }

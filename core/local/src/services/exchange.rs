@@ -91,31 +91,29 @@ impl LocalServices {
         if !self.sync.owns_name() {
             return vec![(Command::from(self.registration()), vec![Key::Node])];
         }
-        let mut commands = Vec::new();
-        if dirty.contains_key(&Key::Node) {
-            commands.push((Command::from(self.registration()), vec![Key::Node]));
-        }
-        for service in self.dirty_services() {
-            commands.push(self.register(&service));
-        }
+        let node =
+            dirty.contains_key(&Key::Node).then(|| (self.registration().into(), vec![Key::Node]));
+        let services = self.dirty_services().into_iter().map(|it| self.register(it));
         // Registrations come before deregistrations, so that a service which gets another id is always in
         // the catalog.
-        let deregistrations = dirty.keys().filter_map(|key| Some((self.deregistration(key)?, key)));
-        for (deregistration, key) in deregistrations {
-            commands.push((Command::from(deregistration), vec![key.clone()]));
-        }
-        commands.truncate(self.config.sync_batch_max);
-        commands
+        let deregistrations = dirty
+            .keys()
+            .filter_map(|key| Some((self.deregistration(key)?.into(), vec![key.clone()])));
+        node.into_iter()
+            .chain(services)
+            .chain(deregistrations)
+            .take(self.config.sync_batch_max)
+            .collect()
     }
 
     /// The ids of the services with rows to register. The empty id stands for the node.
-    fn dirty_services(&self) -> BTreeSet<String> {
-        let about = |key: &Key| match key {
+    fn dirty_services(&self) -> BTreeSet<&str> {
+        let services = self.sync.dirty().keys().filter_map(|key| match key {
             Key::Node => None,
-            Key::Service(id) => self.tables.services.contains_key(id).then(|| id.clone()),
-            Key::Check(id) => self.tables.checks.get(id).map(|it| it.row.service_id.clone()),
-        };
-        self.sync.dirty().keys().filter_map(about).collect()
+            Key::Service(id) => self.tables.services.contains_key(id).then_some(id.as_str()),
+            Key::Check(id) => self.tables.checks.get(id).map(|it| it.row.service_id.as_str()),
+        });
+        services.collect()
     }
 
     /// The registration of a service and its changed checks, or of the node's checks if `service` is empty.

@@ -259,26 +259,25 @@ impl Stream {
 
 /// The first changes that make the keys below `prefix` here equal to those at the source.
 fn differences(source: &Listing, prefix: &[u8], local: &Snapshot) -> Vec<kv::Command> {
-    let mut commands = Vec::new();
-    let mut len = 0;
-    let (_, here) = local.all().kv_list(prefix);
-    let surplus = here.filter(|(key, _)| !source.entries.contains_key(*key));
-    for (key, _) in surplus.take(BATCH_MAX) {
-        commands.push(kv::Command::Delete { key: Bytes::copy_from_slice(key) });
-    }
-    for (key, (value, flags)) in &source.entries {
-        if BATCH_MAX <= commands.len() || BATCH_LEN_MAX <= len {
-            break;
-        }
-        let here = local.all().kv_get(key).1;
-        if here.is_some_and(|it| it.value() == value && it.flags() == *flags) {
+    let (mut deletions, mut writes, mut len) = (Vec::new(), Vec::new(), 0);
+    // Both lists are in the order of their keys, so one pass compares them.
+    let mut local = local.all().kv_list(prefix).1.peekable();
+    let mut source = source.entries.iter().peekable();
+    while deletions.len() < BATCH_MAX {
+        if let Some((key, _)) = local.next_if(|(key, _)| source.peek().is_none_or(|it| key < it.0))
+        {
+            deletions.push(kv::Command::Delete { key: Bytes::copy_from_slice(key) });
             continue;
         }
-        len += key.len() + value.len();
-        let (key, value) = (key.clone(), value.clone());
-        commands.push(kv::Command::Set { key, value, flags: *flags });
+        let Some((key, (value, flags))) = source.next() else { break };
+        let here = local.next_if(|it| it.0 == key);
+        let has_room = writes.len() < BATCH_MAX && len < BATCH_LEN_MAX;
+        if has_room && here.is_none_or(|(_, it)| it.value() != value || it.flags() != *flags) {
+            len += key.len() + value.len();
+            writes.push(kv::Command::Set { key: key.clone(), value: value.clone(), flags: *flags });
+        }
     }
-    commands
+    deletions.into_iter().chain(writes).take(BATCH_MAX).collect()
 }
 
 /// The number of keys that an entry writes, and of those that it removes.

@@ -75,6 +75,8 @@ pub struct Pool {
     pub(crate) conflicts: BTreeMap<(Arc<str>, SocketAddr), Instant>,
     pub(crate) exchanges: BTreeMap<ExchangeId, Purpose>,
     pub(crate) exchange_serial: u64,
+    /// The partner of the last periodic push/pull.
+    pub(crate) last_compared: Option<SocketAddr>,
 }
 
 /// The network coordinate of a member that has responded to this one. Stored in single precision,
@@ -135,6 +137,7 @@ impl Pool {
             broadcasts: Broadcasts::default(),
             exchanges: BTreeMap::new(),
             exchange_serial: 0,
+            last_compared: None,
             vivaldi: Vivaldi::default(),
             peer_coordinates: BTreeMap::new(),
             clock: Clock::default(),

@@ -29,13 +29,21 @@ use crate::state::{Intent, alive};
 use crate::stream::{Entry, StreamMessage, Sync, SyncResponse};
 
 impl Pool {
-    /// Starts a push/pull with a random member.
+    /// Starts a push/pull with a random member, if possible with another one than the last time.
+    ///
+    /// A member whose name is taken gets no updates from the pool. Repeated comparisons with it would hide that
+    /// the other members have restarted and forgotten this one.
     pub(crate) fn begin_push_pull(&mut self) {
         if self.leaving.has_begun() {
             return;
         }
-        let targets = self.pick(1, |_, it| it.state == State::Alive);
-        targets.into_iter().for_each(|addr| self.compare_with(addr));
+        let last = self.last_compared;
+        let other =
+            self.pick(1, |_, it| it.state == State::Alive && Some(it.member.addr) != last).pop();
+        self.last_compared = other.or_else(|| self.pick(1, |_, it| it.state == State::Alive).pop());
+        if let Some(addr) = self.last_compared {
+            self.compare_with(addr);
+        }
     }
 
     pub(crate) fn compare_with(&mut self, addr: SocketAddr) {

@@ -131,6 +131,26 @@ fn an_ack_of_an_earlier_probe_does_not_end_the_current_one() {
 }
 
 #[test]
+fn each_push_pull_has_another_partner_than_the_one_before() {
+    let (mut pool, mut partners) = (pool(), Vec::new());
+    while partners.len() < 20 {
+        let now = step(&mut pool);
+        let (outputs, messages) = drain(&mut pool);
+        for (to, message) in messages {
+            if let Message::Ping { seq, .. } = message {
+                pool.handle_packet(now, to, ack(seq));
+            }
+        }
+        for output in outputs {
+            if let Output::Exchange { to, .. } = output {
+                partners.push(to);
+            }
+        }
+    }
+    assert!(partners.windows(2).all(|it| it[0] != it[1]), "{partners:?}");
+}
+
+#[test]
 fn a_query_is_repeated_to_the_members_that_have_not_answered() {
     let mut pool = pool();
     let now = Instant::START;

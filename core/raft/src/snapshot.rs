@@ -5,7 +5,7 @@
 //! not send confirmed pieces again when another one is lost. A new leader starts from the first piece,
 //! because its snapshot file may have other bytes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tribune_base::bug;
@@ -27,6 +27,9 @@ pub(crate) struct IncomingSnapshot {
     received: u64,
     /// The caller has written all bytes before this one.
     written: u64,
+    /// The pieces that have overtaken an earlier one, by offset, and whether each is the last. The leader would
+    /// send them again only after an election timeout.
+    early: BTreeMap<u64, (Bytes, bool)>,
     /// The writes in progress: the snapshot, and the end of the piece.
     writes: VecDeque<(LogId, u64)>,
     /// How many of `writes` belong to an earlier snapshot, which was abandoned.
@@ -196,13 +199,21 @@ impl Node {
             return self.send(from, Message::InstallSnapshotResponse { term, last, offset: 0 });
         };
         if offset != incoming.received || incoming.done {
+            if incoming.received < offset && incoming.early.len() < EARLY_MAX {
+                incoming.early.insert(offset, (data, done));
+            }
             let offset = incoming.written;
             return self.send(from, Message::InstallSnapshotResponse { term, last, offset });
         }
-        incoming.received += data.len() as u64;
-        incoming.done = done;
-        incoming.writes.push_back((last, incoming.received));
-        self.outputs.push_back(Output::WriteSnapshot { last, offset, data });
+        incoming.early.insert(offset, (data, done));
+        while !incoming.done
+            && let Some((offset, (data, done))) = incoming.early.remove_entry(&incoming.received)
+        {
+            incoming.received += data.len() as u64;
+            incoming.done = done;
+            incoming.writes.push_back((last, incoming.received));
+            self.outputs.push_back(Output::WriteSnapshot { last, offset, data });
+        }
     }
 
     /// Whether the state has all entries up to `last` without the snapshot.
@@ -217,6 +228,7 @@ impl Node {
             meta,
             received: 0,
             written: 0,
+            early: BTreeMap::new(),
             obsolete_writes: writes.len(),
             writes,
             done: false,
@@ -330,6 +342,9 @@ impl Node {
     }
 }
 
+/// The maximum number of pieces that a follower keeps until the ones before them arrive.
+const EARLY_MAX: usize = 8;
+
 #[cfg(test)]
 mod tests {
     use tribune_base::id::{Index, Term};
@@ -345,10 +360,14 @@ mod tests {
     }
 
     fn whole_snapshot() -> Message {
+        piece(0, true)
+    }
+
+    fn piece(offset: u64, done: bool) -> Message {
         let configuration = Configuration::of_voters([(LEADER, String::new())]);
         let meta = SnapshotMeta { last: LAST, configuration };
         let data = Bytes::from_static(b"state");
-        Message::InstallSnapshot { term: Term(6), meta, offset: 0, data, done: true }
+        Message::InstallSnapshot { term: Term(6), meta, offset, data, done }
     }
 
     /// A follower that has written a whole snapshot. The term of its leader is not durable yet.
@@ -367,6 +386,19 @@ mod tests {
         assert_eq!(outputs(&mut node), []);
         node.persisted(Instant::START, PersistSeq(1));
         assert!(outputs(&mut node).iter().any(|it| matches!(it, Output::InstallSnapshot(_))));
+    }
+
+    #[test]
+    fn pieces_that_overtake_others_are_written_in_order_without_being_sent_again() {
+        let mut node =
+            Node::new(ServerId(2), Config::lan(1), Restored::default(), 7, Instant::START);
+        for offset in [0, 15, 10, 5] {
+            node.step(Instant::START, LEADER, piece(offset, offset == 15));
+        }
+        let written = outputs(&mut node).into_iter().filter_map(|it| {
+            if let Output::WriteSnapshot { offset, .. } = it { Some(offset) } else { None }
+        });
+        assert_eq!(written.collect::<Vec<_>>(), [0, 5, 10, 15]);
     }
 
     #[test]

@@ -24,8 +24,8 @@ pub struct Agent {
     pub binary: PathBuf,
     /// The arguments for the next start.
     pub arguments: Vec<String>,
-    /// The hard limit of open files, if it differs from that of the test.
-    open_files_max: Option<u32>,
+    /// The options of `prlimit` for the next start.
+    limits: Vec<String>,
     /// Reserves the ports until the agent has stopped.
     _ports: Ports,
     /// The address for HTTP.
@@ -130,7 +130,7 @@ impl Agent {
             dir,
             binary: binary().to_owned(),
             arguments: all,
-            open_files_max: None,
+            limits: Vec::new(),
             _ports: ports,
             http: at(http),
             dns: at(dns),
@@ -149,7 +149,12 @@ impl Agent {
     /// Sets the hard limit of open files for the next start to `max`, and the soft limit to a quarter of
     /// it.
     pub fn limit_open_files(&mut self, max: u32) {
-        self.open_files_max = Some(max);
+        self.limits.push(format!("--nofile={}:{max}", max / 4));
+    }
+
+    /// Limits the heap and the stacks of the next start to `bytes`. An allocation beyond that ends the process.
+    pub fn limit_memory(&mut self, bytes: u64) {
+        self.limits.push(format!("--data={bytes}"));
     }
 
     /// Starts the process, also after it was killed. Does not wait until it is ready.
@@ -158,7 +163,7 @@ impl Agent {
         let log = log.expect("the scratch directory is writable");
         let child = self
             .place
-            .command(&self.binary, self.open_files_max)
+            .command(&self.binary, &self.limits)
             .args(&self.arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the file handle can be cloned"))
@@ -385,13 +390,12 @@ impl Place {
         Self { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), namespace: None }
     }
 
-    /// Returns a command that runs the binary at this place. The shell and `ip` replace themselves by the
+    /// Returns a command that runs the binary at this place. `prlimit` and `ip` replace themselves by the
     /// binary, so that signals reach it.
-    fn command(&self, binary: &Path, open_files_max: Option<u32>) -> Command {
-        if let Some(max) = open_files_max {
-            let limits = format!("ulimit -Sn {} && ulimit -Hn {max}", max / 4);
-            let mut command = Command::new("sh");
-            command.args(["-c", &format!("{limits} && exec \"$0\" \"$@\"")]).arg(binary);
+    fn command(&self, binary: &Path, limits: &[String]) -> Command {
+        if !limits.is_empty() {
+            let mut command = Command::new("prlimit");
+            command.args(limits).arg(binary);
             return command;
         }
         let Some(namespace) = &self.namespace else { return Command::new(binary) };

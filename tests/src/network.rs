@@ -1,42 +1,62 @@
 //! Creates a network for tests: one namespace per server, and links that can be cut.
 
+use std::env;
+use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd as _;
 use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::agent::Place;
 
 /// Network namespaces that are connected by a bridge. They are deleted when the value is dropped.
 ///
-/// This process is connected to the bridge, too, and reaches all servers regardless of cut links. Tests can
-/// thus send requests to a server that is partitioned from the others.
+/// The bridge has a namespace of its own, where no firewall of the machine applies: Docker's drops the traffic
+/// of bridges. The creating thread enters that namespace, together with the threads and processes that it starts.
+/// It reaches all servers regardless of cut links, so tests can send requests to a partitioned server.
 #[derive(Debug)]
 pub struct Network {
-    bridge: String,
+    /// The name of the bridge's namespace.
+    hub: String,
+    /// The namespace to which the thread returns.
+    home: File,
     /// The places at which servers can run.
     pub places: Vec<Place>,
 }
 
 impl Network {
     /// Creates a network with `count` places. Returns `None` without the necessary privileges.
+    ///
+    /// # Panics
+    ///
+    /// If the privileges are missing and `CI` is set.
     pub fn create(count: u8) -> Option<Self> {
-        // The tests of one process run at the same time, and each needs its own names and addresses.
+        let network = Self::try_create(count);
+        assert!(network.is_some() || env::var_os("CI").is_none(), "`ip netns` needs root");
+        network
+    }
+
+    fn try_create(count: u8) -> Option<Self> {
+        // The tests of one process run at the same time, and each needs its own names.
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let id = process::id() * 4 + COUNT.fetch_add(1, Ordering::Relaxed);
-        let bridge = format!("tb{id}");
-        let ip = |host| Ipv4Addr::new(10, 128 + (id >> 8 & 127) as u8, (id & 255) as u8, host);
-        ip_command(&format!("link add {bridge} type bridge")).then_some(())?;
-        let mut network = Self { bridge: bridge.clone(), places: Vec::new() };
-        let up = ip_command(&format!("addr add {}/24 dev {bridge}", ip(254)))
-            && ip_command(&format!("link set {bridge} up"));
-        up.then_some(())?;
+        let hub = format!("tb{}-{}", process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let ip = |host| Ipv4Addr::new(10, 128, 0, host);
+        let home = File::open("/proc/thread-self/ns/net").ok()?;
+        ip_command(&format!("netns add {hub}")).then_some(())?;
+        let mut network = Self { hub: hub.clone(), home, places: Vec::new() };
+        enter(&File::open(format!("/var/run/netns/{hub}")).ok()?).then_some(())?;
+        let address = format!("addr add {}/24 dev hub", ip(254));
+        let bridged = ["link set lo up", "link add hub type bridge", &address, "link set hub up"];
+        bridged.into_iter().all(ip_command).then_some(())?;
         for n in 1..=count {
-            let (name, port) = (format!("{bridge}-{n}"), format!("{bridge}.{n}"));
+            let name = format!("{hub}-{n}");
             ip_command(&format!("netns add {name}")).then_some(())?;
             network.places.push(Place { ip: ip(n).into(), namespace: Some(name.clone()) });
             let linked = [
-                format!("link add {port} type veth peer name eth0 netns {name}"),
-                format!("link set {port} master {bridge} up"),
+                format!("link add port{n} type veth peer name eth0 netns {name}"),
+                format!("link set port{n} master hub up"),
                 format!("-n {name} addr add {}/24 dev eth0", ip(n)),
                 format!("-n {name} link set eth0 up"),
                 format!("-n {name} link set lo up"),
@@ -82,8 +102,14 @@ impl Drop for Network {
         for place in 0..self.places.len() {
             ip_command(&format!("netns del {}", self.namespace(place)));
         }
-        ip_command(&format!("link del {}", self.bridge));
+        enter(&self.home);
+        ip_command(&format!("netns del {}", self.hub));
     }
+}
+
+/// Moves this thread into a network namespace, and returns whether that succeeded.
+fn enter(namespace: &File) -> bool {
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).is_ok()
 }
 
 /// Runs `ip` and returns whether it succeeded.

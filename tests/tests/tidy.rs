@@ -137,7 +137,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &["acl", "api", "base", "core", "gossip", "io", "raft", "state", "wal"],
         &["bytes", "flate2", "libfuzzer-sys", "tokio"],
     ),
-    ("tests", &[], &[]),
+    ("tests", &[], &["rustix"]),
 ];
 
 /// Packages that the table must not allow in `core/`, because they do I/O or are not deterministic.

@@ -80,7 +80,7 @@ fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
 
 /// Starts a browser whose pages have axe-core.
 pub(crate) fn with_axe(agent: &Agent) -> Option<Browser> {
-    let axe = fs::read_to_string(root().join("target/axe/node_modules/axe-core/axe.min.js"));
+    let axe = fs::read_to_string(root().join("target/axe/axe.min.js"));
     let axe = axe.inspect_err(|_| skip("axe-core")).ok()?;
     let browser = Browser::start(agent, true)?;
     browser.devtools("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": axe }));

@@ -13,6 +13,7 @@ pub(crate) mod files;
 mod identity;
 mod join;
 mod metrics;
+mod policies;
 mod readiness;
 mod recovery;
 mod rejoin;
@@ -397,6 +398,9 @@ fn spawn_tasks(
         tasks.spawn(stored.keep_updated(agent.clone()));
     }
     tasks.spawn(Readiness::new(config, agent.clone()).report());
+    if config.server {
+        tasks.spawn(policies::report(agent.clone()));
+    }
     if let Some(schedule) = &config.backup {
         tasks.spawn(backups::run(schedule.clone(), agent.clone()));
     }
@@ -488,7 +492,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Reads a small file. Returns `None` if it does not exist.
 pub(crate) fn read_optional(path: &std::path::Path) -> io::Result<Option<String>> {
-    match std::fs::read_to_string(path) {
+    match crate::text::read(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),

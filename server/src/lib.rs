@@ -21,4 +21,5 @@ mod program;
 mod reference;
 mod remote_exec;
 pub mod signal;
+mod text;
 mod watch;

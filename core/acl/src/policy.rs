@@ -46,22 +46,30 @@ impl Rules {
     ///
     /// The text is malformed, or contains a rule that this release does not know.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
+        Self::read(&hcl::parse(text, Format::Hcl)?)
+    }
+
+    /// Whether the first releases accepted `text` with other rules, because it repeats a name.
+    pub fn had_other_meaning(text: &str) -> bool {
+        let before = hcl::parse_replacing(text).ok().and_then(|it| Self::read(&it).ok());
+        before.is_some() && before != Self::parse(text).ok()
+    }
+
+    fn read(document: &Value) -> Result<Self, PolicyError> {
         let mut rules = Self::default();
-        let Value::Object(document) = hcl::parse(text, Format::Hcl)? else {
-            return Ok(rules);
-        };
-        for (block, value) in &document {
-            let (resource, scope) = target(block)?;
+        for (block, value) in document.as_object().into_iter().flatten() {
+            let (resource, scope) = target(&block.to_ascii_lowercase())?;
+            if is_unset(value) {
+                continue;
+            }
             if !resource.is_named() {
                 rules.add(resource, b"", scope, access(value, resource, block, "")?);
                 continue;
             }
             for (name, body) in labels(value).ok_or_else(|| PolicyError::Block(block.clone()))? {
-                let granted = read_body(body, resource, block, name)?;
+                let (granted, intentions) = read_body(body, resource, block, name)?;
                 if resource == Resource::Service {
-                    let intentions =
-                        body.get("intentions").map(|it| access(it, resource, "intentions", name));
-                    rules.add_service(name.as_bytes(), scope, granted, intentions.transpose()?);
+                    rules.add_service(name.as_bytes(), scope, granted, intentions);
                 } else {
                     rules.add(resource, name.as_bytes(), scope, granted);
                 }
@@ -69,6 +77,11 @@ impl Rules {
         }
         Ok(rules)
     }
+}
+
+/// Generated policies have these values in place of a missing rule.
+fn is_unset(value: &Value) -> bool {
+    value.is_null() || value == ""
 }
 
 /// The resource and the scope that the name of a block stands for.
@@ -107,22 +120,26 @@ fn objects(value: &Value) -> Option<&[Value]> {
     found.iter().all(Value::is_object).then_some(found)
 }
 
-/// The access that the body of a block gives.
+/// The access that the body of a block gives, and that to intentions.
 fn read_body(
     body: &Value,
     resource: Resource,
     block: &str,
     name: &str,
-) -> Result<Access, PolicyError> {
-    for (field, _) in body.as_object().into_iter().flatten() {
-        match field.as_str() {
-            "policy" => {}
-            "intentions" if resource == Resource::Service => {}
+) -> Result<(Access, Option<Access>), PolicyError> {
+    let (mut policy, mut intentions) = (&Value::Null, None);
+    for (field, value) in body.as_object().into_iter().flatten() {
+        match field.to_ascii_lowercase().as_str() {
+            "policy" => policy = value,
+            "intentions" if resource == Resource::Service => {
+                intentions = Some(value).filter(|it| !is_unset(it));
+            }
             "sentinel" => return Err(PolicyError::Enterprise(field.clone())),
             _ => return Err(PolicyError::Unknown(field.clone())),
         }
     }
-    access(&body["policy"], resource, block, name)
+    let granted = access(policy, resource, block, name)?;
+    Ok((granted, intentions.map(|it| access(it, resource, "intentions", name)).transpose()?))
 }
 
 fn access(

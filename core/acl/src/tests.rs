@@ -13,6 +13,33 @@ fn permissions(policy: &str, default: Access) -> Permissions {
     Permissions::new(&Rules::parse(policy).unwrap(), default)
 }
 
+#[test]
+fn a_repeated_name_keeps_all_its_rules() {
+    let clean = r#"key_prefix "b" { policy = "deny" } key_prefix "" { policy = "write" }"#;
+    let repeated = [
+        r#"key_prefix = { "b" = { policy = "deny" } } key_prefix = { "" = { policy = "write" } }"#,
+        r#"key_prefix "b" { policy = "deny" } key_prefix { "" { policy = "write" } }"#,
+        r#"{"key_prefix": {"b": {"policy": "deny"}}, "key_prefix": {"": {"policy": "write"}}}"#,
+        r#"{"key_prefix": {"b": {"policy": "deny"}, "b": {"policy": "write"}, "": {"policy": "write"}}}"#,
+    ];
+    for text in repeated {
+        assert_eq!(Rules::parse(text), Rules::parse(clean), "{text}");
+        assert!(Rules::had_other_meaning(text), "{text}");
+    }
+    assert!(!Rules::had_other_meaning(clean));
+}
+
+#[test]
+fn case_empty_rules_and_last_commas_do_not_matter() {
+    let clean = Rules::parse(r#"service "a" { policy = "write" }"#).unwrap();
+    for text in [
+        r#"Service "a" { Policy = "write" intentions = "" } operator = """#,
+        r#"{"service": {"a": {"policy": "write",},}, "key": null}"#,
+    ] {
+        assert_eq!(Rules::parse(text), Ok(clean.clone()), "{text}");
+    }
+}
+
 /// Decisions of the original for a policy, with access denied by default.
 #[test]
 fn the_most_specific_rule_decides() {

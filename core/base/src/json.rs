@@ -26,12 +26,15 @@ pub fn base64(bytes: &[u8]) -> String {
 #[error("illegal base64 data at input byte {0}")]
 pub struct IllegalBase64(usize);
 
-/// Decodes base64.
+/// Decodes base64. Line breaks are skipped, because tools wrap long lines.
 ///
 /// # Errors
 ///
 /// The text is not base64.
 pub fn base64_decode(text: &str) -> Result<Vec<u8>, IllegalBase64> {
+    if text.contains(['\r', '\n']) {
+        return base64_decode(&text.replace(['\r', '\n'], ""));
+    }
     // If the text ends too early, the error is in its last group of four characters.
     let last_group = text.len() / 4 * 4;
     STANDARD.decode(text).map_err(|error| match error {
@@ -50,6 +53,7 @@ fn errors_in_base64_have_a_position() {
         assert_eq!(base64_decode(text), Err(IllegalBase64(at)), "{text}");
     }
     assert_eq!(base64_decode("aGk="), Ok(b"hi".to_vec()));
+    assert_eq!(base64_decode("aG\r\nk=\n"), Ok(b"hi".to_vec()));
 }
 
 /// Appends `text` to `out` as a JSON string with quotes.

@@ -17,5 +17,6 @@ pub mod id;
 pub mod json;
 pub mod rng;
 pub mod secret;
+pub mod text;
 pub mod time;
 pub mod tree;

@@ -6,6 +6,7 @@
 
 mod check;
 mod decode;
+pub mod file;
 pub mod mesh;
 mod shape;
 mod write;

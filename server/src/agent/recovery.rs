@@ -10,6 +10,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use tracing::warn;
+use tribune_base::hcl::{self, Format};
 use tribune_base::id::{NodeId, ServerId};
 use tribune_io::driver::PEERS;
 use tribune_raft::Configuration;
@@ -43,9 +44,10 @@ pub(super) fn read(
 }
 
 fn parse(text: &str) -> Result<Configuration, String> {
-    let rows: Value = serde_json::from_str(text).map_err(|it| it.to_string())?;
+    let rows: Value = hcl::parse(text, Format::Json).map_err(|it| it.to_string())?;
     let rows = rows.as_array().ok_or("a list of servers is expected")?;
-    let (mut voters, mut non_voters) = (BTreeMap::new(), BTreeMap::new());
+    let (mut voters, mut non_voters) =
+        (BTreeMap::<ServerId, _>::new(), BTreeMap::<ServerId, _>::new());
     for row in rows {
         let field = |name: &str| row.get(name).and_then(Value::as_str);
         let id = field("id").ok_or("a server without \"id\"")?;
@@ -54,6 +56,9 @@ fn parse(text: &str) -> Result<Configuration, String> {
         })?);
         let address = field("address").ok_or("a server without \"address\"")?.to_owned();
         let non_voter = row.get("non_voter").and_then(Value::as_bool).unwrap_or(false);
+        if voters.contains_key(&id.into()) || non_voters.contains_key(&id.into()) {
+            return Err(format!("two servers have the id {id}"));
+        }
         let group = if non_voter { &mut non_voters } else { &mut voters };
         group.insert(ServerId::from(id), address);
     }
@@ -68,6 +73,8 @@ fn peers_json_is_parsed_and_invalid_files_are_rejected() {
     let id = "01010101-0101-0101-0101-010101010101";
     let good = format!(r#"[{{"id": "{id}", "address": "10.0.0.1:8300", "non_voter": false}}]"#);
     assert_eq!(parse(&good).map(|it| it.voters.len()), Ok(1));
+    let twice = good.replace('[', &good.replace(']', ","));
+    assert_eq!(parse(&twice), Err(format!("two servers have the id {id}")));
     let cases = [
         ("{}", "a list of servers is expected"),
         ("[]", "no server is a voter"),

@@ -1,6 +1,5 @@
 //! The HTTP client of the commands. Each call sends one request and blocks until the response.
 
-use std::fs;
 use std::io;
 use std::path::PathBuf;
 
@@ -161,7 +160,7 @@ fn token(target: &Target, terminal: &Terminal<'_>) -> Result<Option<String>, Tar
     let Some(path) = file else {
         return Ok(terminal.env("CONSUL_HTTP_TOKEN").map(str::to_owned));
     };
-    let text = fs::read_to_string(path).map_err(|error| TargetError::TokenFile {
+    let text = crate::text::read(path).map_err(|error| TargetError::TokenFile {
         path: path.to_owned(),
         reason: describe(&error),
     })?;

@@ -172,7 +172,6 @@ pub(super) fn open(target: &Target, terminal: &Terminal<'_>) -> Result<Client, S
 
 /// Parses a file in HCL or JSON, or the standard input for `-`.
 pub(super) fn read_file(file: &str, terminal: &mut Terminal<'_>) -> Result<Value, String> {
-    let data = terminal.data(&if file == "-" { file.to_owned() } else { format!("@{file}") })?;
-    hcl::parse(&String::from_utf8_lossy(&data), Format::Hcl)
-        .map_err(|error| format!("Failed to parse {file}: {error}"))
+    let text = terminal.text(&if file == "-" { file.to_owned() } else { format!("@{file}") })?;
+    hcl::parse(&text, Format::Hcl).map_err(|error| format!("Failed to parse {file}: {error}"))
 }

@@ -4,12 +4,13 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
-use tribune_base::hcl::{self, Format};
+use tribune_base::hcl::Format;
 
 use super::assignment;
 use super::client::Client;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
+use crate::config;
 
 /// Register and deregister services with the local agent
 #[derive(Debug, Subcommand)]
@@ -73,7 +74,7 @@ impl Register {
                 return Err(Failure::new(message));
             }
             (true, true) => vec![self.definition()?],
-            (false, false) => read(&self.args)?,
+            (false, false) => read(&self.args, terminal)?,
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
@@ -146,7 +147,7 @@ impl Deregister {
                 return Err(Failure::new(message));
             }
             (Some(id), true) => vec![json!({ "ID": id })],
-            (None, false) => read(&self.args)?,
+            (None, false) => read(&self.args, terminal)?,
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
@@ -164,24 +165,22 @@ impl Deregister {
 }
 
 /// Reads the services that the files define, in the order of the files.
-fn read(paths: &[String]) -> Result<Vec<Value>, Failure> {
+fn read(paths: &[String], terminal: &mut Terminal<'_>) -> Result<Vec<Value>, Failure> {
     let mut services = Vec::new();
     for path in paths {
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        let text = crate::text::read(path).map_err(|error| {
             let reason = describe(&error);
             format!("Error: config: Open failed on {path}. open {path}: {reason}")
         })?;
         let json = Path::new(path).extension().is_some_and(|it| it == "json");
         let format = if json { Format::Json } else { Format::Hcl };
-        let mut value = hcl::parse(&text, format)
+        let (found, warnings) = config::services_in(path, &text, format)
             .map_err(|error| format!("Error: failed to parse {path}: {error}"))?;
-        for key in ["services", "service"] {
-            match value.get_mut(key).map(Value::take) {
-                None => {}
-                Some(Value::Array(more)) => services.extend(more),
-                Some(one) => services.push(one),
-            }
-        }
+        warnings.iter().for_each(|it| terminal.note(format!("Warning: {it}")));
+        services.extend(found);
+    }
+    if services.is_empty() {
+        return Err(format!("Error: no `service` or `services` in {}", paths.join(", ")).into());
     }
     Ok(services)
 }

@@ -49,6 +49,13 @@ impl Terminal<'_> {
             Err(error) => Err(format!("Failed to read stdin: {}", describe(&error))),
         }
     }
+
+    /// Like [`data`](Self::data), for a text in any encoding that editors save.
+    pub(crate) fn text(&mut self, argument: &str) -> Result<String, String> {
+        let data = self.data(argument)?;
+        let text = tribune_base::text::decode(&data);
+        text.map(Into::into).map_err(|it| format!("{}: {it}", argument.trim_start_matches('@')))
+    }
 }
 
 /// The error message and the exit code of a failed command.

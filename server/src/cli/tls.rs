@@ -1,6 +1,6 @@
 //! `tribune tls`: creates a certificate authority and certificates, as files in the current directory.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -143,7 +143,7 @@ impl CreateCert {
 
         let [ca, ca_key] = [&self.ca, &self.key].map(|it| it.replace("#DOMAIN#", domain));
         let read = |what, path| {
-            fs::read_to_string(path)
+            crate::text::read(path)
                 .map_err(|it| format!("Error reading {what}: open {path}: {}", describe(&it)))
         };
         let authority = Authority::from_pem(&read("CA", &ca)?, Secret(&read("CA key", &ca_key)?));

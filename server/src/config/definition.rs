@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use tribune_base::hcl::{self, Format};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::Instant;
 use tribune_local::definition::{CheckDefinition, DecodeError, ServiceDefinition, UnknownFields};
@@ -10,7 +11,37 @@ use tribune_local::{LocalServices, Origin, RegisterError};
 
 use super::check::Checker;
 use super::runtime::{Config, Definition};
+use super::schema::{self, Setting};
+use super::source::replaced_values;
 use crate::watch::Configured;
+
+/// Reads the services of a configuration file as the agent does. Returns them as request bodies, and warnings
+/// about the rest of the file.
+pub(crate) fn services_in(
+    origin: &str,
+    text: &str,
+    format: Format,
+) -> Result<(Vec<Value>, Vec<String>), String> {
+    let (settings, problems) = schema::read(hcl::parse(text, format).map_err(|it| it.to_string())?);
+    let (mut services, mut warnings) = (Vec::new(), replaced_values(origin, text));
+    for (key, setting) in settings {
+        match (key.path, setting) {
+            ("services", Setting::Blocks(more)) => _ = services.splice(..0, more),
+            ("service", Setting::Blocks(more)) => services.extend(more),
+            (path @ ("check" | "checks"), _) => {
+                warnings.push(format!("{origin}: `{path}` outside of a service is ignored"));
+            }
+            _ => {}
+        }
+    }
+    for (path, problem) in problems {
+        if services.is_empty() || matches!(&*path, "service" | "services") {
+            return Err(problem);
+        }
+        warnings.push(format!("{origin}: {problem}"));
+    }
+    Ok((services, warnings))
+}
 
 impl Checker<'_> {
     /// Registers all services and checks like the agent does at its start, and reports those that it would
@@ -58,7 +89,9 @@ impl Checker<'_> {
             for definition in settings.definitions(path) {
                 match register(&definition.value) {
                     Ok(warning) => warning.into_iter().for_each(|it| self.warn(it)),
-                    Err(error) => self.report_at(&definition.origin, error.explain(path)),
+                    Err(error) => {
+                        self.report_at(&definition.origin, error.explain(path, &definition.value));
+                    }
                 }
             }
         }
@@ -91,6 +124,17 @@ impl Checker<'_> {
     }
 }
 
+/// Returns the path of the outermost field `name` in `value`, such as `.checks[0].script`.
+fn path_to(name: &str, value: &Value) -> Option<String> {
+    if value.get(name).is_some() {
+        return Some(format!(".{name}"));
+    }
+    let fields = value.as_object().into_iter().flatten().map(|(name, it)| (format!(".{name}"), it));
+    let items = value.as_array().into_iter().flatten().enumerate();
+    let mut inside = fields.chain(items.map(|(n, it)| (format!("[{n}]"), it)));
+    inside.find_map(|(step, it)| Some(step + &path_to(name, it)?))
+}
+
 /// The reason why a definition is invalid.
 enum InvalidDefinition {
     /// The definition cannot be decoded.
@@ -107,11 +151,12 @@ impl From<DecodeError> for InvalidDefinition {
 
 impl InvalidDefinition {
     /// Formats the error like other problems in a configuration.
-    fn explain(self, path: &str) -> String {
+    fn explain(self, path: &str, definition: &Value) -> String {
         match self {
             Self::Refused(text) => format!("{path} {text}"),
             Self::Malformed(DecodeError::UnknownField(name)) => {
-                format!("invalid config key {path}.{name}")
+                let inner = path_to(&name, definition).unwrap_or_else(|| format!(".{name}"));
+                format!("invalid config key {path}{inner}")
             }
             Self::Malformed(DecodeError::Type { found, at, expected }) => {
                 let field = at.split_once('.').map_or("", |it| it.1);

@@ -35,6 +35,7 @@ mod telemetry;
 mod tls;
 
 pub use catalog::Catalog;
+pub(crate) use definition::services_in;
 pub(crate) use effect::KeyUse;
 pub use host::Host;
 pub(crate) use key::{Kind, has_effect, kind_of};

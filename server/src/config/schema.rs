@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use tribune_base::duration;
+use tribune_base::hcl::{Nesting, one_block};
+use tribune_local::definition::file;
 
 use super::key::{self, Key, Kind};
 
@@ -35,6 +37,17 @@ pub(crate) fn read(value: Value) -> (Vec<(&'static Key, Setting)>, Vec<KeyProble
         reader.problems.push((String::new(), not_a_map("", &value)));
     }
     (reader.settings, reader.problems)
+}
+
+/// Says how the objects at `path` combine.
+pub(crate) fn nesting(path: &str) -> Nesting {
+    match key::find(path).map(|it| it.kind) {
+        Some(Kind::TextMap | Kind::DurationMap) => Nesting::Map,
+        Some(Kind::Raw) => Nesting::Group,
+        Some(_) => Nesting::Element,
+        None if key::is_group(path) => Nesting::Group,
+        None => file::nesting(path.rsplit('.').next().unwrap_or(path)),
+    }
 }
 
 #[derive(Default)]
@@ -103,7 +116,7 @@ fn convert(key: &Key, value: Value) -> Result<Setting, String> {
             .and_then(|it| spans(path, it))
             .map(Setting::DurationMap),
         Kind::Blocks => blocks(path, value).map(Setting::Blocks),
-        Kind::Raw => Ok(Setting::Raw(value)),
+        Kind::Raw => Ok(Setting::Raw(one_block(value))),
     }
 }
 
@@ -148,7 +161,7 @@ fn map<T>(
     value: Value,
     item: impl Fn(&str, Value) -> Result<T, String>,
 ) -> Result<BTreeMap<String, T>, String> {
-    let value = single(value);
+    let value = one_block(single(value));
     let Value::Object(fields) = value else { return Err(not_a_map(path, &value)) };
     let field = |(name, it)| {
         let value = item(&format!("{path}[{name}]"), it)?;
@@ -158,10 +171,15 @@ fn map<T>(
 }
 
 fn blocks(path: &str, value: Value) -> Result<Vec<Value>, String> {
-    let items = if let Value::Array(items) = value { items } else { vec![value] };
+    let mut items = if let Value::Array(items) = value { items } else { vec![value] };
     let stray = items.iter().enumerate().find(|(_, it)| !it.is_object());
     if let Some((n, it)) = stray {
         return Err(not_a_map(&format!("{path}[{n}]"), it));
+    }
+    match path {
+        "service" | "services" => items.iter_mut().for_each(file::service),
+        "check" | "checks" => items.iter_mut().for_each(file::check),
+        _ => {}
     }
     Ok(items)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tribune_base::hash::fnv1a;
-use tribune_base::hcl::{self, Format, Outline};
+use tribune_base::hcl::{self, Format, Outline, Replaced};
 
 use super::check;
 use super::effect::KeyUse;
@@ -128,6 +128,9 @@ impl Sources {
             return Err(BuildError::Unreadable(problems, others));
         }
         let mut config = built.map_err(BuildError::Invalid)?;
+        config
+            .warnings
+            .extend(self.texts.iter().flat_map(|it| replaced_values(&it.origin, &it.text)));
         config.auto_reload =
             settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
         Ok(config)
@@ -174,7 +177,7 @@ impl Sources {
             let message = "file must have a .hcl or .json extension, or config-format must be set";
             return self.problems.push(Problem::new(&path.to_string_lossy(), message));
         };
-        match fs::read_to_string(path) {
+        match crate::text::read(path) {
             Ok(text) => self.texts.push(Text {
                 origin: path.to_string_lossy().into(),
                 format,
@@ -217,12 +220,25 @@ impl Text {
         let outline = if self.is_file { Outline::new(&self.text) } else { Outline::default() };
         settings.add(&self.origin, &outline, valid);
         for (path, message) in invalid {
-            let line =
-                outline.name_line(&path).map(|it| format!("line {it}: ")).unwrap_or_default();
+            let line = match outline.name_lines(&path)[..] {
+                [] => String::new(),
+                [line] => format!("line {line}: "),
+                [first, .., last] => format!("lines {first} and {last}: "),
+            };
             problems.push(Problem::new(&self.origin, line + &message));
         }
         Ok(())
     }
+}
+
+/// Returns a warning for each value in `text` that a later one replaces.
+pub(crate) fn replaced_values(origin: &str, text: &str) -> Vec<String> {
+    let warning = |Replaced { path, lines: [lost, kept] }| {
+        format!(
+            "{origin}: {path} is set in line {lost} and again in line {kept}. Only the last value counts"
+        )
+    };
+    Outline::new(text).replaced(schema::nesting).into_iter().map(warning).collect()
 }
 
 impl Problem {

@@ -110,21 +110,23 @@ impl<'a> Lexer<'a> {
     fn string(&mut self) -> Result<String, SyntaxError> {
         let start = self.at;
         let open = || SyntaxError::new(start, "expected a closing `\"` on the line of the string");
-        let mut out = String::new();
+        let mut out = Vec::new();
         self.at += 1;
         loop {
-            out.push_str(self.take(|it| !matches!(it, '"' | '\\' | '$' | '\n')));
+            out.extend(self.take(|it| !matches!(it, '"' | '\\' | '$' | '\n')).bytes());
             if self.rest().starts_with("${") {
-                out.push_str(self.interpolation()?);
+                out.extend(self.interpolation()?.bytes());
                 continue;
             }
             match self.char().ok_or_else(open)? {
-                '"' => return Ok(out),
+                '"' => break,
                 '\n' => return Err(open()),
-                '\\' => out.push(self.escaped()?),
-                it => out.push(it),
+                '\\' => self.escaped(&mut out)?,
+                _ => out.push(b'$'),
             }
         }
+        String::from_utf8(out)
+            .map_err(|_| SyntaxError::new(start, "expected escapes that form UTF-8"))
     }
 
     /// Reads `${…}` up to the closing brace, including nested braces.
@@ -142,29 +144,44 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Reads the rest of an escape sequence after the backslash. Returns its character.
-    fn escaped(&mut self) -> Result<char, SyntaxError> {
+    /// Reads the rest of an escape sequence after the backslash, and appends its bytes to `out`.
+    fn escaped(&mut self, out: &mut Vec<u8>) -> Result<(), SyntaxError> {
         let start = self.at - 1;
-        let digits = match self.char() {
-            Some(it @ ('"' | '\\')) => return Ok(it),
-            Some('n') => return Ok('\n'),
-            Some('r') => return Ok('\r'),
-            Some('t') => return Ok('\t'),
-            Some('u') => 4,
-            Some('U') => 8,
+        let letter = self.char().unwrap_or_default();
+        if let Some(n) = "\"\\/nrtabfv".find(letter) {
+            out.push(b"\"\\/\n\r\t\x07\x08\x0c\x0b"[n]);
+            return Ok(());
+        }
+        let (digits, radix, kind) = match letter {
+            '0'..='3' => {
+                self.at -= 1;
+                (3, 8, "octal")
+            }
+            'x' => (2, 16, "hex"),
+            'u' => (4, 16, "hex"),
+            'U' => (8, 16, "hex"),
             _ => {
-                let what = "expected one of `\\\"`, `\\\\`, `\\n`, `\\r`, `\\t`, `\\u`, `\\U`";
+                let what =
+                    "expected one of `\\\"`, `\\\\`, `\\n`, `\\r`, `\\t`, `\\x`, `\\u`, `\\U`";
                 return Err(SyntaxError::new(start, what));
             }
         };
-        let code =
-            self.rest().get(..digits).filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
-        let code = code.and_then(|it| u32::from_str_radix(it, 16).ok()).and_then(char::from_u32);
+        let code = self.rest().get(..digits).filter(|it| it.chars().all(|it| it.is_digit(radix)));
+        let code = code.and_then(|it| u32::from_str_radix(it, radix).ok()).and_then(char::from_u32);
         let code = code.ok_or_else(|| {
-            SyntaxError::new(start, format!("expected a character's number in {digits} hex digits"))
+            SyntaxError::new(
+                start,
+                format!("expected a character's number in {digits} {kind} digits"),
+            )
         })?;
         self.at += digits;
-        Ok(code)
+        // The short forms stand for one byte.
+        if digits < 4 {
+            out.push(code as u8);
+        } else {
+            out.extend(code.encode_utf8(&mut [0; 4]).bytes());
+        }
+        Ok(())
     }
 
     /// Reads the lines between `<<MARK` and `MARK`. Line ends become `\n`.

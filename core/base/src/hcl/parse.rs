@@ -13,19 +13,19 @@
 use serde_json::Value;
 
 use super::SyntaxError;
-use super::body::Body;
+use super::body::{Body, Repeats};
 use super::lex::{Lexer, Token};
 
 /// The maximum depth of lists, objects and labels, so that a hostile file cannot exhaust the stack.
 const DEPTH_MAX: usize = 64;
 
-pub(super) fn document(text: &str) -> Result<Value, SyntaxError> {
+pub(super) fn document(text: &str, repeats: Repeats) -> Result<Value, SyntaxError> {
     let mut lexer = Lexer::new(text);
     let (at, token) = lexer.next()?;
-    let mut parser = Parser { lexer, at, token };
+    let mut parser = Parser { lexer, at, token, repeats };
     let body = parser.items(0)?;
     if parser.token == Token::End {
-        Ok(body.into_value())
+        Ok(body.into_value(repeats))
     } else {
         Err(parser.expected("a name or the end of the text"))
     }
@@ -36,6 +36,7 @@ struct Parser<'a> {
     /// The next token. It starts at `at`.
     token: Token<'a>,
     at: usize,
+    repeats: Repeats,
 }
 
 impl<'a> Parser<'a> {
@@ -62,7 +63,7 @@ impl<'a> Parser<'a> {
             return Err(self.expected(if labels.is_empty() { "`=` or `{`" } else { "`{`" }));
         }
         let block = self.object(depth + labels.len())?;
-        body.add(name, labels.into_iter(), block);
+        body.add(name, labels, block);
         Ok(())
     }
 
@@ -109,7 +110,11 @@ impl<'a> Parser<'a> {
     fn object(&mut self, depth: usize) -> Result<Value, SyntaxError> {
         self.open(depth)?;
         let body = self.items(depth + 1)?;
-        if self.eat('}')? { Ok(body.into_value()) } else { Err(self.expected("a name or `}`")) }
+        if self.eat('}')? {
+            Ok(body.into_value(self.repeats))
+        } else {
+            Err(self.expected("a name or `}`"))
+        }
     }
 
     /// Skips the bracket that opens a list or an object inside `depth` others.

@@ -68,14 +68,36 @@ fn blocks_with_the_same_name_become_a_list() {
             r#"a b "c" { d = 1 } a b e { f = 2 }"#,
             json!({ "a": { "b": { "c": { "d": 1 }, "e": { "f": 2 } } } }),
         ),
-        // The last member of a name replaces those of another kind.
-        ("a = 1 b = 2 a = 3", json!({ "a": 3, "b": 2 })),
-        ("a = { x = 1 } a = { x = 2 }", json!({ "a": { "x": 2 } })),
-        ("a = 1 a { x = 1 }", json!({ "a": { "x": 1 } })),
-        ("a { x = 1 } a = 1", json!({ "a": 1 })),
-        ("a { x = 1 } a b { x = 2 }", json!({ "a": { "b": { "x": 2 } } })),
-        ("a b { x = 2 } a { x = 1 }", json!({ "a": { "x": 1 } })),
     ]);
+}
+
+/// Each case has the text, its value, and the value that the first releases gave it.
+#[test]
+fn a_repeated_name_loses_no_object_and_no_element() {
+    let cases = [
+        ("a = 1 a = 3", json!(3), json!(3)),
+        ("a = [1] a = [2, 3]", json!([1, 2, 3]), json!([2, 3])),
+        ("a = [1] a = null", json!([1]), json!(null)),
+        ("a = { x = 1 } a = { x = 2 }", json!([{ "x": 1 }, { "x": 2 }]), json!({ "x": 2 })),
+        ("a = [{}] a {} a {}", json!([{}, {}, {}]), json!([{}, {}])),
+        ("a = 1 a { x = 1 }", json!([1, { "x": 1 }]), json!({ "x": 1 })),
+        ("a { x = 1 } a = 1", json!([{ "x": 1 }, 1]), json!(1)),
+        ("a { x = 1 } a b {}", json!([{ "x": 1 }, { "b": {} }]), json!({ "b": {} })),
+        ("a b {} a { x = 1 }", json!([{ "b": {} }, { "x": 1 }]), json!({ "x": 1 })),
+        (r#"{"a": [1], "a": [2]}"#, json!([1, 2]), json!([2])),
+        (r#"{"a": {"b": {}, "b": {}}}"#, json!({ "b": [{}, {}] }), json!({ "b": {} })),
+    ];
+    for (text, now, before) in cases {
+        assert_eq!(parse(text, Format::Hcl), Ok(json!({ "a": now })), "{text}");
+        assert_eq!(parse_replacing(text), Ok(json!({ "a": before })), "{text}");
+    }
+}
+
+#[test]
+fn json_in_place_of_hcl_may_have_a_last_comma() {
+    let text = r#"{"a": ["\\", "\",]", ], }"#;
+    assert_eq!(parse(text, Format::Hcl), Ok(json!({ "a": ["\\", "\",]"] })));
+    assert!(parse(text, Format::Json).is_err());
 }
 
 #[test]
@@ -102,6 +124,7 @@ fn strings_and_heredocs_are_parsed() {
     check(&[
         (r#"a = "" b = "ü # // /* {""#, json!({ "a": "", "b": "ü # // /* {" })),
         (r#"a = "\"\\\n\r\t" b = "\u00fc\U0001F600""#, json!({ "a": "\"\\\n\r\t", "b": "ü😀" })),
+        (r#"a = "\x41\101\xc3\251\a\v""#, json!({ "a": "AAé\x07\x0b" })),
         (r#"a = "$ $x ${b} $${c}""#, json!({ "a": "$ $x ${b} $${c}" })),
         (r#"a = "x${f("y", {z = "\n"})}w""#, json!({ "a": r#"x${f("y", {z = "\n"})}w"# })),
         (
@@ -139,6 +162,7 @@ fn a_syntax_error_has_a_position() {
         ("a = \"x${y {}\"", "line 1, column 7: expected a closing `}` after `${`"),
         ("a = \"\\ud800\"", "line 1, column 6: expected a character's number in 4 hex digits"),
         ("a = \"\\U+0000041\"", "line 1, column 6: expected a character's number in 8 hex digits"),
+        ("a = \"\\xff\"", "line 1, column 5: expected escapes that form UTF-8"),
         ("a /* b", "line 1, column 3: expected `*/` after `/*`"),
         ("a = <<", "line 1, column 7: expected a word and the end of the line after `<<`"),
         ("a = <<E x\nE", "line 1, column 8: expected a word and the end of the line after `<<`"),

@@ -3,8 +3,10 @@
 //! A [`Shape`] checks a document, and gives its fields the spelling and the order of the API. Clients with
 //! typed fields can then read all documents that other clients have written.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
-use tribune_base::duration;
+use tribune_base::{duration, hcl};
 
 use super::decode::{self, DecodeError, Field, UnknownFields};
 use super::{as_items, is_default_name};
@@ -43,8 +45,10 @@ impl Shape {
         policy: UnknownFields,
     ) -> Result<Value, DecodeError> {
         let field = Field { value, at };
-        // Converters from HCL to JSON write a block as a list of one object.
-        let block = if let [value] = as_items(value) { Field { value, at } } else { field };
+        // A file may repeat a block, and converters from HCL to JSON write a block as a list of one object.
+        let is_block = matches!(self, Self::Object(_) | Self::Opaque | Self::Map(_));
+        let merged = (is_block && value.is_array()).then(|| hcl::one_block(value.clone()));
+        let block = Field { value: merged.as_ref().unwrap_or(value), at };
         Ok(match self {
             Self::Always(shape) => shape.read(value, at, policy)?,
             Self::Text => field.string()?.into(),
@@ -94,12 +98,13 @@ fn read_object(
     object: Field<'_>,
     policy: UnknownFields,
 ) -> Result<Value, DecodeError> {
-    let mut values = vec![&Value::Null; fields.len()];
+    let mut values = vec![Cow::Borrowed(&Value::Null); fields.len()];
     for (name, value) in object.object("struct")?.into_iter().flatten() {
         let plain = decode::normalized(name);
         let is_scope = plain.ends_with("namespace") || plain.ends_with("partition");
         match fields.iter().position(|it| it.0.eq_ignore_ascii_case(&plain)) {
-            Some(n) => values[n] = value,
+            Some(n) if values[n].is_null() => values[n] = Cow::Borrowed(value),
+            Some(n) => hcl::add_up(values[n].to_mut(), value.clone()),
             None if is_scope && is_default_name(value) => {}
             // Clients send back what they read.
             None if ["createindex", "modifyindex", "hash"].contains(&plain.as_str()) => {}
@@ -108,7 +113,7 @@ fn read_object(
     }
     let mut read = Map::new();
     for ((name, shape), value) in fields.iter().zip(values) {
-        let value = shape.read(value, &format!("{}.{name}", object.at), policy)?;
+        let value = shape.read(&value, &format!("{}.{name}", object.at), policy)?;
         if !shape.omits(&value) {
             read.insert((*name).to_owned(), value);
         }

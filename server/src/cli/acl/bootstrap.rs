@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::connect;
 use super::kind::TOKEN;
 use super::print::{self, Format};
-use super::{connect, read_text};
 use crate::cli::client::{Reply, RequestError};
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal, describe};
@@ -39,7 +39,7 @@ impl Bootstrap {
         let mut body = String::new();
         if let Some(file) = &self.file {
             let source = if file == "-" { file.clone() } else { format!("@{file}") };
-            body = json!({ "BootstrapSecret": read_text(terminal, &source)?.trim() }).to_string();
+            body = json!({ "BootstrapSecret": terminal.text(&source)?.trim() }).to_string();
         }
         let client = connect(&self.target, terminal)?;
         let send =

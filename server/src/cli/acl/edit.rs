@@ -1,12 +1,12 @@
 //! Applies the flags of `create`, `clone` and `update` to the JSON of an object.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tribune_base::hcl;
 
 use super::kind::{Effect, Item, ROLE, TOKEN, Verb};
+use super::missing;
 use super::object::ObjectCommand;
 use super::print::{self, items, text};
-use super::{missing, read_text};
 use crate::cli::client::Client;
 use crate::cli::terminal::{Failure, Terminal};
 
@@ -31,18 +31,11 @@ impl ObjectCommand {
             for value in self.values(flag) {
                 let (field, value) = match effect {
                     Effect::Text(field) | Effect::Required(field) => (field, json!(value)),
-                    Effect::Content(field) => (field, read_text(terminal, value)?.into()),
+                    Effect::Content(field) => (field, terminal.text(value)?.into()),
                     Effect::Json(field) => {
-                        let parsed =
-                            serde_json::from_str::<Map<_, _>>(&read_text(terminal, value)?);
-                        (
-                            field,
-                            parsed
-                                .map_err(|it| {
-                                    format!("Error parsing JSON configuration file: {it}")
-                                })?
-                                .into(),
-                        )
+                        let parsed = hcl::parse(&terminal.text(value)?, hcl::Format::Json);
+                        let failed = |it| format!("Error parsing JSON configuration file: {it}");
+                        (field, parsed.map_err(failed)?)
                     }
                     Effect::Variables(field) => (field, variables(value, '=')?),
                     Effect::Replace(field, item) | Effect::Append(field, item) => {
@@ -142,7 +135,7 @@ pub(super) fn template(name: &str, flags: &[String]) -> Result<Value, String> {
 
 /// Reads a file in HCL or JSON with blocks such as `TemplatedPolicy "builtin/service" { Name = "web" }`.
 pub(super) fn templates_in(terminal: &mut Terminal<'_>, path: &str) -> Result<Vec<Value>, String> {
-    let source = read_text(terminal, &format!("@{}", path.trim_start_matches('@')))?;
+    let source = terminal.text(&format!("@{}", path.trim_start_matches('@')))?;
     let file = hcl::parse(&source, hcl::Format::Hcl).map_err(|error| format!("{path}: {error}"))?;
     let mut all = Vec::new();
     for (name, uses) in

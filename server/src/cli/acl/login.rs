@@ -50,7 +50,7 @@ impl Login {
         let method = self.method.as_ref().ok_or_else(|| missing("method"))?;
         let sink = self.token_sink_file.as_ref().ok_or_else(|| missing("token-sink-file"))?;
         let source = self.bearer_token_file.as_ref().ok_or_else(|| missing("bearer-token-file"))?;
-        let bearer = fs::read_to_string(source)
+        let bearer = crate::text::read(source)
             .map_err(|error| format!("open {source}: {}", describe(&error)))?;
         if bearer.trim().is_empty() {
             return Err(format!("No bearer token found in {source}").into());

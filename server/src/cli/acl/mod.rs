@@ -100,7 +100,7 @@ impl SetAgentToken {
         let (kind, token) = match self.args.as_slice() {
             [] => return Err(Failure::new("Error! Missing TYPE and TOKEN arguments")),
             [_] => return Err(Failure::new("Error! Missing TOKEN argument")),
-            [kind, token] => (kind.as_str(), read_text(terminal, token)?),
+            [kind, token] => (kind.as_str(), terminal.text(token)?),
             all => {
                 return Err(
                     format!("Error! Too many arguments: expected 2, got {}", all.len()).into()
@@ -124,11 +124,6 @@ impl SetAgentToken {
 fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<Client, String> {
     Client::new(target, terminal)
         .map_err(|error| format!("Error connecting to Consul agent: {error}"))
-}
-
-/// Returns the text of an argument, which may be `@file` or `-`.
-fn read_text(terminal: &mut Terminal<'_>, argument: &str) -> Result<String, String> {
-    String::from_utf8(terminal.data(argument)?).map_err(|_| format!("{argument} is not UTF-8 text"))
 }
 
 fn missing(flag: &str) -> Failure {

@@ -1,5 +1,7 @@
 //! `tribune kv import`
 
+use std::mem;
+
 use clap::Args;
 use serde_json::Value;
 use serde_json::error::Category;
@@ -13,7 +15,7 @@ use crate::cli::terminal::{Failure, Terminal};
 /// Write keys from the JSON that `kv export` prints
 #[derive(Args, Debug)]
 pub(crate) struct Import {
-    /// Add this prefix to every key.
+    /// Write the keys into this folder.
     #[arg(long, default_value = "", value_name = "string")]
     prefix: String,
     #[command(flatten)]
@@ -27,7 +29,7 @@ impl Import {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let data = match self.args.as_slice() {
             [] => return Err(Failure::new("Error! Missing DATA argument")),
-            [argument] => terminal.data(argument).map_err(|error| format!("Error! {error}"))?,
+            [argument] => terminal.text(argument).map_err(|error| format!("Error! {error}"))?,
             args => {
                 let count = args.len();
                 return Err(Failure::new(format!("Too many arguments (expected 1, got {count})")));
@@ -39,12 +41,17 @@ impl Import {
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let entries = read(&data).map_err(|reason| format!("Cannot unmarshal data: {reason}"))?;
-        for entry in entries {
-            let key = format!("{}{}", self.prefix, entry.key);
-            let value = json::base64_decode(&entry.value)
+        // A bad entry is found before any key is written.
+        let decoded = |Entry { key, flags, value }| {
+            let key = self.prefixed(key);
+            let value = json::base64_decode(&value)
                 .map_err(|error| format!("Error base 64 decoding value for key {key}: {error}"))?;
-            let flags = entry.flags.to_string();
-            let query: &[_] = if entry.flags == 0 { &[] } else { &[("flags", flags.as_str())] };
+            Ok::<_, String>((key, flags.to_string(), value))
+        };
+        for (key, flags, value) in
+            entries.into_iter().map(decoded).collect::<Result<Vec<_>, _>>()?
+        {
+            let query: &[_] = if flags == "0" { &[] } else { &[("flags", flags.as_str())] };
             let written = client.put(&path(&key), query, value).and_then(|it| it.ok());
             written
                 .map_err(|error| format!("Error! Failed writing data for key {key}: {error}"))?;
@@ -52,11 +59,25 @@ impl Import {
         }
         Ok(())
     }
+
+    fn prefixed(&self, key: String) -> String {
+        if self.prefix.is_empty() {
+            return key;
+        }
+        format!("{}/{}", self.prefix.trim_end_matches('/'), key.trim_start_matches('/'))
+    }
 }
 
 /// Parses the entries. Checks the syntax first, so that a syntax error is not reported as a wrong type.
-fn read(data: &[u8]) -> Result<Vec<Entry>, String> {
-    let value: Value = serde_json::from_slice(data).map_err(|error| explain(data, &error))?;
+///
+/// Names may have any case and `null` is the default, so the answer of `/v1/kv/?recurse` is valid too.
+fn read(data: &str) -> Result<Vec<Entry>, String> {
+    let mut value: Value =
+        serde_json::from_str(data).map_err(|it| explain(data.as_bytes(), &it))?;
+    for entry in value.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+        let fields = mem::take(entry).into_iter().filter(|it| !it.1.is_null());
+        *entry = fields.map(|(name, it)| (name.to_ascii_lowercase(), it)).collect();
+    }
     serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
@@ -89,6 +110,6 @@ fn syntax_errors_are_described_like_in_the_original() {
         ("{}", "invalid type: map, expected a sequence"),
     ];
     for (data, want) in cases {
-        assert_eq!(read(data.as_bytes()).unwrap_err(), want, "{data}");
+        assert_eq!(read(data).unwrap_err(), want, "{data}");
     }
 }

@@ -1,0 +1,72 @@
+//! Text files as editors and shells save them: UTF-8 with or without a byte order mark, and UTF-16.
+
+use std::borrow::Cow;
+
+/// Why the content of a file is not text.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("line {line} is not valid {encoding}: save the file as UTF-8")]
+pub struct NotText {
+    line: usize,
+    encoding: &'static str,
+}
+
+/// Returns the text of a file, without a byte order mark.
+///
+/// # Errors
+///
+/// The file is damaged, or has another encoding, such as Latin-1. A guess could change a name or a secret.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => utf16(bytes, u16::from_be_bytes)?,
+        _ => {
+            let bytes = bytes.strip_prefix(MARK.as_bytes()).unwrap_or(bytes);
+            let invalid = |it: std::str::Utf8Error| after(&bytes[..it.valid_up_to()], "UTF-8");
+            return str::from_utf8(bytes).map(Cow::from).map_err(invalid);
+        }
+    };
+    Ok(text.strip_prefix(MARK).unwrap_or(&text).to_owned().into())
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+    let (pairs, rest) = bytes.as_chunks();
+    let mut text = String::new();
+    for it in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        text.push(it.map_err(|_| after(text.as_bytes(), "UTF-16"))?);
+    }
+    if rest.is_empty() { Ok(text) } else { Err(after(text.as_bytes(), "UTF-16")) }
+}
+
+/// The error for a mistake that follows the text `valid`.
+fn after(valid: &[u8], encoding: &'static str) -> NotText {
+    NotText { line: valid.split(|it| *it == b'\n').count(), encoding }
+}
+
+const MARK: &str = "\u{feff}";
+
+#[test]
+fn each_encoding_gives_the_same_text() {
+    let text = "a = \"é😀\"\r\n";
+    for marked in [text.to_owned(), format!("{MARK}{text}")] {
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
+        for bytes in [marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
+        {
+            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
+        }
+    }
+}
+
+#[test]
+fn an_error_names_the_line_and_the_encoding() {
+    let cases: [(&[u8], _); 3] = [
+        (b"a\nb\xe9", "line 2 is not valid UTF-8"),
+        (b"\xff\xfea\0b", "line 1 is not valid UTF-16"),
+        (b"\xff\xfe\n\0\x00\xd8a\0", "line 2 is not valid UTF-16"),
+    ];
+    for (bytes, want) in cases {
+        assert_eq!(
+            decode(bytes).unwrap_err().to_string(),
+            format!("{want}: save the file as UTF-8")
+        );
+    }
+}

@@ -8,7 +8,7 @@
 mod sink;
 
 use std::fmt::{self, Write as _};
-use std::io::{self, Write as _};
+use std::io;
 use std::sync::OnceLock;
 
 use serde_json::{Map, Value};
@@ -23,9 +23,10 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
 use tribune_api::agent::LogLevel;
 use tribune_io::monitor::{Line, Monitor};
+use tribune_io::rotate::RotatingFile;
 
 use crate::config::Log;
-use sink::{LogFile, Syslog};
+use sink::{Stream, Syslog};
 
 /// Starts to write events to standard output, and to the configured file and syslog. Call it once.
 ///
@@ -33,6 +34,8 @@ use sink::{LogFile, Syslog};
 ///
 /// The file cannot be opened. The log then goes to the other destinations.
 pub fn init(log: &Log) -> Result<(), String> {
+    let output = Stream::start(io::stdout(), log.json);
+    _ = OUTPUT.set(output.map_err(|it| format!("threads cannot be started: {it}"))?);
     let (own_filter, handle) = reload::Layer::new(filter(log.level));
     let syslog = log.syslog_facility.map(|it| Syslog::new(SYSLOG_PATH.into(), it));
     let lines = Lines { json: log.json, syslog }.with_filter(own_filter);
@@ -49,7 +52,8 @@ pub fn init(log: &Log) -> Result<(), String> {
     }
     if let Some(rotation) = &log.file {
         let failed = |it| format!("log_file: cannot write {}: {it}", rotation.path.display());
-        _ = FILE.set(LogFile::open(rotation.clone(), log.json).map_err(failed)?);
+        let file = RotatingFile::open(rotation.clone()).and_then(|it| Stream::start(it, log.json));
+        _ = FILE.set(file.map_err(failed)?);
     }
     if log.syslog_facility.is_some()
         && let Err(error) = std::fs::metadata(SYSLOG_PATH)
@@ -59,9 +63,9 @@ pub fn init(log: &Log) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until the log file has all lines. The process does so before it ends.
+/// Waits until the output and the file have all lines. The process does so before it ends.
 pub fn flush() {
-    FILE.get().inspect(|it| it.flush());
+    [&OUTPUT, &FILE].into_iter().filter_map(OnceLock::get).for_each(Stream::flush);
 }
 
 /// Returns the log of this process, for clients that follow it. `None` before [`init`].
@@ -98,7 +102,9 @@ static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 /// The log of this process, for clients that follow it.
 static MONITOR: OnceLock<Monitor> = OnceLock::new();
 
-static FILE: OnceLock<LogFile> = OnceLock::new();
+static OUTPUT: OnceLock<Stream> = OnceLock::new();
+
+static FILE: OnceLock<Stream> = OnceLock::new();
 
 const SYSLOG_PATH: &str = "/dev/log";
 
@@ -127,8 +133,9 @@ struct Lines {
 impl<S: Subscriber> Layer<S> for Lines {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let line = line(event, self.json) + "\n";
-        // A closed output is no reason to stop the agent.
-        _ = io::stdout().write_all(line.as_bytes());
+        if let Some(output) = OUTPUT.get() {
+            output.add_and_wait(line.clone());
+        }
         if let Some(syslog) = &self.syslog {
             // Syslog has its own fields for the time and the level.
             let rest = line.split_once(']').filter(|_| !self.json).map_or(&*line, |it| it.1);
@@ -160,7 +167,7 @@ impl Fields {
             return self.json(level, module, &now()).to_string();
         }
         let bracket = format!("[{level}]");
-        format!("{} {bracket:7} {module}: {}", now(), self.text())
+        format!("{} {bracket:7} {module}: {}", now(), crate::text::inert(&self.text()))
     }
 
     /// Formats the event as text: `message: name=value name="a value"`.

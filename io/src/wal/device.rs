@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 use tribune_wal::{Position, SegmentId};
 
@@ -147,6 +147,8 @@ impl Segment for SegmentFile {
 /// because of a full disk.
 fn zeros(path: &Path, len: u64, pause: Pause<'_>) -> io::Result<File> {
     let mut file = private::create(path)?;
+    // On btrfs, overwriting needs new blocks unless the empty file gets this flag. Other file systems refuse it.
+    _ = ioctl_getflags(&file).and_then(|it| ioctl_setflags(&file, it | IFlags::NOCOW));
     // Reserve the space at once, if the file system can. The zeros are still necessary: a flush takes twice as
     // long if it is the first one for a reserved block.
     if let Err(error @ (Errno::NOSPC | Errno::DQUOT)) =

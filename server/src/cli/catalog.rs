@@ -45,7 +45,7 @@ impl Datacenters {
         let names = client.get("/v1/catalog/datacenters", &[]).and_then(|it| it.json());
         let names: Vec<String> =
             names.map_err(|error| format!("Error listing datacenters: {error}"))?;
-        names.iter().for_each(|it| terminal.line(it));
+        names.iter().for_each(|it| terminal.item(it));
         Ok(())
     }
 }
@@ -216,9 +216,9 @@ impl Services {
             tags.sort();
             tags.dedup();
             if self.tags {
-                terminal.line(format!("{name:width$}{}", tags.join(",")));
+                terminal.item(format!("{name:width$}{}", tags.join(",")));
             } else {
-                terminal.line(name);
+                terminal.item(name);
             }
         }
         Ok(())

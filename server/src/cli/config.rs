@@ -97,7 +97,7 @@ impl Config {
                 entries
                     .iter()
                     .filter_map(|it| it["Name"].as_str())
-                    .for_each(|it| terminal.line(it));
+                    .for_each(|it| terminal.item(it));
             }
             Self::Read(entry) => {
                 let name = entry.full_name()?;

@@ -192,7 +192,7 @@ impl Match {
         let matches: BTreeMap<String, Vec<Value>> = reply
             .and_then(Reply::json)
             .map_err(|error| format!("Error matching the connection: {error}"))?;
-        matches.values().flatten().for_each(|it| terminal.line(summary(it)));
+        matches.values().flatten().for_each(|it| terminal.item(summary(it)));
         Ok(())
     }
 }

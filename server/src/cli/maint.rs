@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::client::Client;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
+use crate::text::one_line;
 
 /// Show and change maintenance mode of this node or one of its services
 #[derive(Args, Debug)]
@@ -103,12 +104,13 @@ fn list(client: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
     let checks: BTreeMap<String, Check> =
         client.get("/v1/agent/checks", &[]).and_then(|it| it.json()).map_err(failed)?;
     for check in checks.values() {
+        let reason = one_line(&check.notes);
         if check.id == "_node_maintenance" {
             let name = &info.config.node_name;
-            terminal.line(format!("Node:\n  Name:   {name}\n  Reason: {}\n", check.notes));
+            terminal.line(format!("Node:\n  Name:   {name}\n  Reason: {reason}\n"));
         } else if check.id.starts_with("_service_maintenance:") {
-            let id = &check.service_id;
-            terminal.line(format!("Service:\n  ID:     {id}\n  Reason: {}\n", check.notes));
+            let id = one_line(&check.service_id);
+            terminal.line(format!("Service:\n  ID:     {id}\n  Reason: {reason}\n"));
         }
     }
     Ok(())

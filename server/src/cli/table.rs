@@ -3,12 +3,14 @@
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
 
+use crate::text::one_line;
+
 /// Formats `rows` in left-aligned columns. The first row is the heading.
 pub(crate) fn columns(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.iter().map(|it| one_line(it)));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
@@ -25,7 +27,7 @@ pub(crate) fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -
 /// Formats names and values in two columns, `gap` spaces apart.
 pub(crate) fn pairs(rows: &[(&str, String)], gap: usize) -> String {
     let width = rows.iter().map(|it| it.0.chars().count()).max().unwrap_or(0) + gap;
-    let line = |(name, value): &(&str, String)| format!("{name:width$}{value}");
+    let line = |(name, value): &(&str, String)| format!("{name:width$}{}", one_line(value));
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 

@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::process::ExitCode;
 
 pub(crate) use crate::client::describe;
+use crate::text::{inert, one_line};
 
 /// The streams and environment variables of a command. Tests replace them.
 pub(crate) struct Terminal<'a> {
@@ -17,14 +18,19 @@ pub(crate) struct Terminal<'a> {
 }
 
 impl Terminal<'_> {
-    /// Writes a line to the standard output. A closed output is not an error.
+    /// Writes a text and a line break to the standard output. A closed output is not an error.
     pub(crate) fn line(&mut self, text: impl AsRef<str>) {
-        _ = writeln!(self.out, "{}", text.as_ref());
+        _ = writeln!(self.out, "{}", inert(text.as_ref()));
+    }
+
+    /// Writes an item of a list to the standard output. A line break in it cannot begin another item.
+    pub(crate) fn item(&mut self, text: impl AsRef<str>) {
+        self.line(one_line(text.as_ref()));
     }
 
     /// Writes a line to the standard error.
     pub(crate) fn note(&mut self, text: impl AsRef<str>) {
-        _ = writeln!(self.err, "{}", text.as_ref());
+        _ = writeln!(self.err, "{}", inert(text.as_ref()));
     }
 
     /// Returns the value of an environment variable, unless it is unset or empty.

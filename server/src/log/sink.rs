@@ -1,25 +1,31 @@
-//! The log file and syslog. Both lose lines rather than block, because the thread that sends heartbeats
+//! The destinations of the log. All lose lines rather than block, because the thread that sends heartbeats
 //! logs too.
 
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 use std::{process, thread};
 
 use tracing::Level;
-use tribune_io::rotate::{RotatingFile, Rotation};
 
 use super::Fields;
 
-/// A log file with a thread that writes it.
-pub(super) struct LogFile {
+/// The log file or the standard output, with a thread that writes to it.
+pub(super) struct Stream {
     queue: SyncSender<Task>,
-    /// The lines that were lost since the last one in the file.
-    lost: Arc<AtomicU64>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// The lines that were lost since the last one in the stream.
+    lost: AtomicU64,
+    /// Whether a wait has timed out, and the thread has not emptied the queue since.
+    is_behind: AtomicBool,
 }
 
 enum Task {
@@ -27,18 +33,20 @@ enum Task {
     Confirm(SyncSender<()>),
 }
 
-impl LogFile {
-    pub(super) fn open(rotation: Rotation, json: bool) -> io::Result<Self> {
-        let mut file = RotatingFile::open(rotation)?;
+impl Stream {
+    pub(super) fn start(mut out: impl Write + Send + 'static, json: bool) -> io::Result<Self> {
         let (queue, tasks) = mpsc::sync_channel(QUEUE_LEN_MAX);
-        let this = Self { queue, lost: Arc::default() };
-        let lost = Arc::clone(&this.lost);
+        let this = Self { queue, shared: Arc::default() };
+        let shared = Arc::clone(&this.shared);
         thread::Builder::new().name("log".into()).spawn(move || {
-            for task in tasks {
-                match task {
-                    Task::Write(line) => write(&mut file, line, &lost, json),
-                    Task::Confirm(done) => _ = done.send(()),
+            for first in &tasks {
+                for task in [first].into_iter().chain(tasks.try_iter()) {
+                    match task {
+                        Task::Write(line) => write(&mut out, line, &shared.lost, json),
+                        Task::Confirm(done) => _ = done.send(()),
+                    }
                 }
+                shared.is_behind.store(false, Ordering::Relaxed);
             }
         })?;
         Ok(this)
@@ -46,15 +54,29 @@ impl LogFile {
 
     pub(super) fn add(&self, line: String) {
         if self.queue.try_send(Task::Write(line)).is_err() {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.shared.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Adds a line, and waits briefly until it is written, so that it survives a crash. Waits only once for a
+    /// reader that is stuck.
+    pub(super) fn add_and_wait(&self, line: String) {
+        self.add(line);
+        if !self.shared.is_behind.load(Ordering::Relaxed) && !self.wait(LINE_WAIT_MAX) {
+            self.shared.is_behind.store(true, Ordering::Relaxed);
         }
     }
 
     pub(super) fn flush(&self) {
+        self.wait(FLUSH_MAX);
+    }
+
+    /// Returns whether all lines were written in time.
+    fn wait(&self, max: Duration) -> bool {
         let (done, confirmed) = mpsc::sync_channel(1);
         // If the queue is full, this waits for the whole time.
         let _refused = self.queue.try_send(Task::Confirm(done));
-        _ = confirmed.recv_timeout(FLUSH_MAX);
+        confirmed.recv_timeout(max).is_ok()
     }
 }
 
@@ -62,7 +84,8 @@ fn write(file: &mut impl Write, mut lines: String, lost: &AtomicU64, json: bool)
     let count = lost.swap(0, Ordering::Relaxed);
     if 0 < count {
         let message =
-            "lines are missing in this file, because its disk was slow or full".to_owned();
+            "lines are missing here, because the reader was slow, or the disk was slow or full"
+                .to_owned();
         let note = Fields { message, others: vec![("count", count.into())] };
         lines = format!("{}\n{lines}", note.line("WARN", "agent", json));
     }
@@ -81,7 +104,7 @@ pub(super) struct Syslog {
 impl Syslog {
     pub(super) fn new(path: PathBuf, facility: u8) -> Self {
         let socket = UnixDatagram::unbound()
-            .and_then(|it| it.set_write_timeout(Some(SYSLOG_WAIT_MAX)).map(|()| it));
+            .and_then(|it| it.set_write_timeout(Some(LINE_WAIT_MAX)).map(|()| it));
         Self { socket, path, facility }
     }
 
@@ -105,7 +128,7 @@ impl Syslog {
 
 const QUEUE_LEN_MAX: usize = 8_192;
 const FLUSH_MAX: Duration = Duration::from_secs(2);
-const SYSLOG_WAIT_MAX: Duration = Duration::from_millis(10);
+const LINE_WAIT_MAX: Duration = Duration::from_millis(10);
 
 #[test]
 fn the_file_says_how_many_lines_a_full_disk_has_cost() {

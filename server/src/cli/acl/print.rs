@@ -117,7 +117,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
 pub(super) fn text(value: &Value) -> String {
     let parts = match value {
         Value::Null => Vec::new(),
-        Value::String(text) => vec![text.clone()],
+        Value::String(text) => vec![crate::text::one_line(text)],
         Value::Bool(_) | Value::Number(_) => vec![value.to_string()],
         Value::Array(all) => all.iter().map(text).collect(),
         Value::Object(all) => {

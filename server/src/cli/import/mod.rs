@@ -166,7 +166,7 @@ impl Importer<'_> {
         }
         drop(bar);
         if verbose {
-            plan.changes.iter().for_each(|it| terminal.line(it.to_string()));
+            plan.changes.iter().for_each(|it| terminal.item(it.to_string()));
         }
         if let Some(news) = self.report.add(part, &source, &plan).filter(|_| !dry_run) {
             terminal.note(news);

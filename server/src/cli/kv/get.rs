@@ -7,6 +7,7 @@ use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::table;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
+use crate::text::one_line;
 
 /// Print the value of a key, or list keys
 #[derive(Args, Debug)]
@@ -53,7 +54,7 @@ impl Get {
         let failed = |error| Failure::new(format!("Error querying Consul agent: {error}"));
         if self.keys {
             let keys = self.list_keys(&client, key).map_err(failed)?;
-            keys.iter().for_each(|it| terminal.line(it));
+            keys.iter().for_each(|it| terminal.item(it));
             return Ok(());
         }
         let query: &[_] = if self.recurse { &[("recurse", "")] } else { &[] };
@@ -89,36 +90,35 @@ impl Get {
 
     fn show(&self, pairs: &[Pair], terminal: &mut Terminal<'_>) {
         for (n, pair) in pairs.iter().enumerate() {
-            if self.detailed {
-                if 0 < n {
-                    terminal.line("");
-                }
-                terminal.line(self.details(pair));
-            } else {
-                let value = String::from_utf8_lossy(&self.value(pair)).into_owned();
-                terminal.line(format!("{}:{value}", pair.key));
+            if self.detailed && 0 < n {
+                terminal.line("");
             }
+            let head = if self.detailed { details(pair) } else { one_line(&pair.key) + ":" };
+            // A value is data for programs, so it is not escaped.
+            let text = head + &String::from_utf8_lossy(&self.value(pair));
+            let text = if self.detailed { text.trim_end_matches(' ') } else { &text };
+            _ = writeln!(terminal.out, "{text}");
         }
-    }
-
-    fn details(&self, pair: &Pair) -> String {
-        let session = pair.session.clone().filter(|it| !it.is_empty());
-        let value = String::from_utf8_lossy(&self.value(pair)).into_owned();
-        let rows = [
-            ("CreateIndex", pair.create_index.to_string()),
-            ("Flags", pair.flags.to_string()),
-            ("Key", pair.key.clone()),
-            ("LockIndex", pair.lock_index.to_string()),
-            ("ModifyIndex", pair.modify_index.to_string()),
-            ("Session", session.unwrap_or_else(|| "-".to_owned())),
-            ("Value", value),
-        ];
-        table::pairs(&rows, 6).trim_end_matches(' ').to_owned()
     }
 
     fn value(&self, pair: &Pair) -> Vec<u8> {
         if self.base64 { pair.value.clone().unwrap_or_default().into_bytes() } else { pair.value() }
     }
+}
+
+/// The fields of a key, up to the place of its value.
+fn details(pair: &Pair) -> String {
+    let session = pair.session.clone().filter(|it| !it.is_empty());
+    let rows = [
+        ("CreateIndex", pair.create_index.to_string()),
+        ("Flags", pair.flags.to_string()),
+        ("Key", pair.key.clone()),
+        ("LockIndex", pair.lock_index.to_string()),
+        ("ModifyIndex", pair.modify_index.to_string()),
+        ("Session", session.unwrap_or_else(|| "-".to_owned())),
+        ("Value", String::new()),
+    ];
+    table::pairs(&rows, 6)
 }
 
 /// Returns the rows of a successful response. Status 404 means that no key matches.

@@ -55,7 +55,7 @@ impl Import {
             let written = client.put(&path(&key), query, value).and_then(|it| it.ok());
             written
                 .map_err(|error| format!("Error! Failed writing data for key {key}: {error}"))?;
-            terminal.line(format!("Imported: {key}"));
+            terminal.item(format!("Imported: {key}"));
         }
         Ok(())
     }

@@ -14,6 +14,8 @@
 //! 3. Save new records and fields only after such a command.
 //! 4. A duty of the leader proposes such a command only when the state already has its format.
 
+pub mod zero;
+
 use std::fmt;
 
 use tribune_base::cbor;

@@ -10,7 +10,7 @@ use tribune_base::id::{Index, NodeId};
 use tribune_io::lock::Lock;
 use tribune_io::storage::{FileStorage, SNAPSHOTS};
 use tribune_io::wal::{Event, MappedWal, MemoryWal, Options};
-use tribune_io::{raft_log, snapshot};
+use tribune_io::{format0, raft_log, snapshot};
 use tribune_local::{CheckDefinition, ServiceDefinition};
 use tribune_raft::{Payload, SnapshotMeta};
 use tribune_state::Format;
@@ -62,8 +62,21 @@ pub(super) fn open_client(
     Ok(Restored { node_id, core, wal, wal_events, _lock: Some(lock) })
 }
 
-/// Locks the data directory `dir` of a server and restores its state.
+/// Locks the data directory `dir` of a server and restores its state. Converts data of format 0.
 pub(super) fn open(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, Failed> {
+    let not_converted = |it| Failed::new("data_dir: the data of format 0 cannot be converted", it);
+    format0::resume(dir).map_err(not_converted)?;
+    // Other starts do not pay for reading the log twice.
+    open_current(dir, config).or_else(|failed| {
+        if format0::convert(dir).map_err(not_converted)? {
+            open_current(dir, config)
+        } else {
+            Err(failed)
+        }
+    })
+}
+
+fn open_current(dir: &Path, config: &Config) -> Result<Restored<MappedWal>, Failed> {
     let in_dir = |why: &dyn std::fmt::Display| Failed::new("data_dir", why);
     let lock = Lock::acquire(dir).map_err(|it| in_dir(&it))?;
     refuse_foreign_state(dir)?;

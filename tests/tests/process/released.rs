@@ -1,0 +1,144 @@
+//! The data of each release opens, whole.
+//!
+//! An archive in `testdata/released` has the data directory of a server that was killed, with rows of every table
+//! in a snapshot and in the log after it. `answers.json` in it has what that release answered last. The binary under
+//! test must give the same answers, apart from new fields.
+
+mod record;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use tribune_tests::agent::{Agent, eventually, root};
+
+#[test]
+fn the_data_directory_of_format_0_is_converted() {
+    let mut server = unpack("e57c50d");
+    // The remains of an attempt that a crash has ended.
+    fs::create_dir_all(server.data().join("raft/converting/wal")).unwrap();
+    fs::write(server.data().join("raft/converting/wal/0000000000000001.wal"), "torn").unwrap();
+    for _ in 0..2 {
+        start_and_compare(&mut server);
+        server.kill();
+    }
+    assert_eq!(server.log().matches("is converted now").count(), 1, "{}", server.log());
+    assert!(server.data().join("raft/format-0/wal").exists());
+}
+
+#[test]
+fn the_data_directory_of_format_1_opens() {
+    start_and_compare(&mut unpack("f699476"));
+}
+
+#[test]
+fn the_data_directory_of_a_secure_server_opens() {
+    let mut server = unpack("f699476-secure");
+    start_and_compare(&mut server);
+    assert_eq!(server.get("/v1/kv/log/plain").status, 403);
+    assert!(server.get("/v1/agent/self").status == 403, "{}", server.log());
+    // The policy was stored when only its last rule counted.
+    let denied = format!("/v1/kv/log/plain?token={}", record::SECRET);
+    assert_eq!(server.put(&denied, "").status, 403);
+    assert_eq!(server.put(&denied.replace("plain", "other"), "").status, 200);
+    eventually("the policy is named", || {
+        server.log().lines().any(|it| it.contains("repeats a name") && it.contains("log-repeated"))
+    });
+}
+
+#[test]
+fn the_backup_of_format_1_is_restored() {
+    let (files, server) = (unpack("f699476"), Agent::dev());
+    let restored = server.put("/v1/snapshot", fs::read(files.dir().join("backup.snap")).unwrap());
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    // A restore writes the rows anew, and leaves out sessions and the services of agents.
+    let parts = ["/v1/kv", "/v1/health/service/", "/v1/query", "/v1/config", "/v1/connect"];
+    let is_restored = |path: &str| parts.iter().any(|it| path.starts_with(it));
+    let of_writes = ["CreateIndex", "ModifyIndex", "UpdatedAt", "Hash", "Session", "LockIndex"];
+    compare(&server, &files, is_restored, &of_writes);
+}
+
+fn start_and_compare(server: &mut Agent) {
+    server.spawn();
+    wait_until_ready(server);
+    assert!(!server.log().contains("snapshot=0"), "the snapshot was not read: {}", server.log());
+    compare(server, server, |_| true, &[]);
+}
+
+/// Compares the answers of `server` with those in the directory of `files`.
+fn compare(server: &Agent, files: &Agent, is_wanted: impl Fn(&str) -> bool, ignored: &[&str]) {
+    let answers = fs::read(files.dir().join("answers.json")).unwrap();
+    let answers: Vec<(String, Value)> = serde_json::from_slice(&answers).unwrap();
+    let mut found = Vec::new();
+    let mut wanted = answers.iter().filter(|it| is_wanted(&it.0)).peekable();
+    assert!(wanted.peek().is_some());
+    for (path, before) in wanted {
+        differences(path, before, &call(server, "GET", path, ""), ignored, &mut found);
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+/// Collects the values in `before` that `now` lacks.
+fn differences(at: &str, before: &Value, now: &Value, ignored: &[&str], found: &mut Vec<String>) {
+    match (before, now) {
+        (Value::Object(before), Value::Object(_)) => {
+            for (name, it) in before.iter().filter(|it| !ignored.contains(&it.0.as_str())) {
+                differences(&format!("{at}.{name}"), it, &now[name], ignored, found);
+            }
+        }
+        (Value::Array(before), Value::Array(now)) if before.len() == now.len() => {
+            for (n, (before, now)) in before.iter().zip(now).enumerate() {
+                differences(&format!("{at}[{n}]"), before, now, ignored, found);
+            }
+        }
+        _ if before == now => {}
+        _ => found.push(format!("{at}: {before} has become {now}")),
+    }
+}
+
+/// Sends a request that must succeed, with the management token if there is one.
+fn call(server: &Agent, method: &str, path: &str, body: &str) -> Value {
+    let response = server.call(method, &with_token(server, path), body.as_bytes());
+    assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
+    serde_json::from_slice(&response.body).unwrap_or_default()
+}
+
+fn wait_until_ready(server: &mut Agent) {
+    eventually("the server leads", || {
+        server.assert_runs();
+        let path = with_token(server, "/v1/kv/?keys&consistent");
+        server.try_call("GET", &path, b"").is_ok_and(|it| matches!(it.status, 200 | 404))
+    });
+}
+
+fn with_token(server: &Agent, path: &str) -> String {
+    let token = fs::read_to_string(server.data().join("management.token")).unwrap_or_default();
+    format!("{path}{}token={}", if path.contains('?') { '&' } else { '?' }, token.trim())
+}
+
+fn prepare(name: &str) -> Agent {
+    let role: &[_] = if name.ends_with("secure") {
+        &["-secure", "-https-port=-1"]
+    } else {
+        &["-bootstrap-expect=1"]
+    };
+    Agent::prepare(&[&["-server", "-bind=127.0.0.1"], role].concat())
+}
+
+fn unpack(name: &str) -> Agent {
+    let server = prepare(name);
+    tar(&server, "-xzf", name, &[]);
+    server
+}
+
+fn tar(server: &Agent, operation: &str, name: &str, files: &[&str]) {
+    let mut tar = Command::new("tar");
+    tar.args(["--sparse", "--hole-detection=raw", "--owner=0", "--group=0", "--exclude=*.tmp"]);
+    tar.arg(operation).arg(archive(name)).args(files);
+    assert!(tar.current_dir(server.dir()).status().unwrap().success());
+}
+
+fn archive(name: &str) -> PathBuf {
+    root().join(format!("tests/tests/process/testdata/released/{name}.tar.gz"))
+}

@@ -1,0 +1,216 @@
+//! Records the archive of a release. Run this once for each release, and never again for the same one:
+//!
+//! ```sh
+//! TRIBUNE_RELEASE=REVISION TRIBUNE_OLD_BINARY=$(tests/build-old REVISION) \
+//!     cargo test -p tribune-tests --test process released::record -- --ignored
+//! ```
+//!
+//! With `TRIBUNE_RELEASE=REVISION-secure`, the server is secure.
+
+use std::{env, fs};
+
+use serde_json::{Value, json};
+use tribune_tests::agent::{Agent, eventually};
+
+use super::{archive, call, prepare, tar, wait_until_ready, with_token};
+
+#[test]
+#[ignore = "it records the data of a new release"]
+fn the_data_of_a_release() {
+    let name = env::var("TRIBUNE_RELEASE").unwrap();
+    assert!(!archive(&name).exists(), "the data of a release never changes");
+    let (has_all_tables, is_secure) = (name != "e57c50d", name.ends_with("secure"));
+    let mut server = prepare(&name);
+    server.binary = env::var_os("TRIBUNE_OLD_BINARY").unwrap().into();
+    if has_all_tables {
+        server.add_argument(r#"-hcl=kv_history { prefix = "" max_age = "876000h" } mass_failure { action = "keep" min_instances = 2 }"#);
+    }
+    server.add_argument(r#"-hcl=raft_snapshot_threshold = 20 raft_snapshot_interval = "100ms" raft_trailing_logs = 10"#);
+    let mut paths = Vec::new();
+    for place in ["snapshot", "log"] {
+        server.kill();
+        server.spawn();
+        wait_until_ready(&mut server);
+        let mut recorder = Recorder { server: &server, place, paths: &mut paths };
+        recorder.first_tables();
+        if has_all_tables {
+            recorder.later_tables();
+        }
+        if is_secure {
+            recorder.security();
+        }
+        if place == "snapshot" {
+            wait_for_two_snapshots(&server);
+            // The second start has the default settings, and saves no snapshot.
+            server.arguments.pop();
+        }
+    }
+    paths.sort();
+    paths.dedup();
+    let answers: Vec<_> = paths.iter().map(|it| (it, call(&server, "GET", it, ""))).collect();
+    fs::write(server.dir().join("answers.json"), json!(answers).to_string()).unwrap();
+    let mut files = vec!["data", "answers.json"];
+    if has_all_tables && !is_secure {
+        let path = server.dir().join("backup.snap");
+        assert!(server.cli(&["snapshot", "save", path.to_str().unwrap()]).status.success());
+        files.push("backup.snap");
+    }
+    server.kill();
+    tar(&server, "-czf", &name, &files);
+}
+
+fn wait_for_two_snapshots(server: &Agent) {
+    let names = || {
+        let files = fs::read_dir(server.data().join("raft/snapshots")).unwrap();
+        let names = files.map(|it| it.unwrap().file_name().into_string().unwrap());
+        names.filter(|it| it.ends_with(".snap")).max()
+    };
+    for _ in 0..2 {
+        let before = names();
+        eventually("a snapshot is saved", || {
+            server.put(&with_token(server, "/v1/kv/filler"), "").status == 200 && before < names()
+        });
+    }
+}
+
+/// Writes rows, and collects the paths that show them. In both, `@` stands for the place of the rows.
+struct Recorder<'a> {
+    server: &'a Agent,
+    place: &'a str,
+    paths: &'a mut Vec<String>,
+}
+
+impl Recorder<'_> {
+    fn send(&self, request: &str, body: &str) -> Value {
+        let (method, path) = request.split_once(' ').unwrap();
+        call(self.server, method, &path.replace('@', self.place), &body.replace('@', self.place))
+    }
+
+    fn show(&mut self, paths: &str) {
+        self.paths.extend(paths.split_whitespace().map(|it| it.replace('@', self.place)));
+    }
+
+    /// The tables and commands of format 0.
+    fn first_tables(&mut self) {
+        for key in
+            ["plain?flags=7", "new?cas=0", "plain?cas=1", "gone", "checked", "tree/a", "tree/b"]
+        {
+            self.send(&format!("PUT /v1/kv/@/{key}"), &format!("\0é {key}"));
+        }
+        let index = &self.send("GET /v1/kv/@/checked", "")[0]["ModifyIndex"];
+        for key in ["gone", "tree/?recurse", "new?cas=1", &format!("checked?cas={index}")] {
+            self.send(&format!("DELETE /v1/kv/@/{key}"), "");
+        }
+        self.send("PUT /v1/catalog/register", NODE);
+        self.send("PUT /v1/catalog/register", r#"{"Node":"@-gone","Address":"10.0.0.2"}"#);
+        self.send("PUT /v1/catalog/deregister", r#"{"Node":"@-gone"}"#);
+        self.send("PUT /v1/catalog/deregister", r#"{"Node":"@","CheckID":"gone"}"#);
+        let coordinate = r#"{"Node":"@","Coord":{"Vec":[1,2,3,4,5,6,7,8],"Error":1.5,"Adjustment":-0.25,"Height":0.5}}"#;
+        self.send("PUT /v1/coordinate/update", coordinate);
+        let path = format!("/v1/coordinate/node/{}", self.place);
+        eventually("the coordinate is stored", || {
+            self.server.get(&with_token(self.server, &path)).status == 200
+        });
+        let create = |name| {
+            self.send(
+                "POST /v1/query",
+                &format!(r#"{{"Name":"{name}","Service":{{"Service":"a"}}}}"#),
+            )
+        };
+        self.send(&format!("PUT /v1/query/{}", create("@")["ID"].as_str().unwrap()), QUERY);
+        self.send(&format!("DELETE /v1/query/{}", create("gone")["ID"].as_str().unwrap()), "");
+        let autopilot = format!(
+            r#"{{"CleanupDeadServers":true,"MaxTrailingLogs":{},"LastContactThreshold":"1s","ServerStabilizationTime":"3s"}}"#,
+            self.place.len()
+        );
+        self.send("PUT /v1/operator/autopilot/configuration", &autopilot);
+        let local = r#"{"Name":"local-@","Tags":["a"],"Port":80,"Meta":{"a":"b"},"Check":{"TTL":"876000h"}}"#;
+        self.send("PUT /v1/agent/service/register", local);
+        self.send("PUT /v1/agent/check/warn/service:local-@?note=slow", "");
+        self.show(
+            "/v1/kv/@/?recurse /v1/health/service/web-@ /v1/health/node/@ /v1/catalog/node/@-gone /v1/coordinate/node/@
+             /v1/query /v1/operator/autopilot/configuration /v1/agent/services /v1/agent/checks",
+        );
+    }
+
+    /// The tables that format 1 has added.
+    fn later_tables(&mut self) {
+        let session = || {
+            let created =
+                self.send("PUT /v1/session/create", r#"{"Name":"@","Node":"@","NodeChecks":[]}"#);
+            created["ID"].as_str().unwrap().to_owned()
+        };
+        let (holder, ended) = (session(), session());
+        self.send(&format!("PUT /v1/kv/@/lock?acquire={holder}"), "held");
+        self.send(&format!("PUT /v1/kv/@/delayed?acquire={ended}"), "");
+        self.send(&format!("PUT /v1/session/destroy/{ended}"), "");
+        self.send("PUT /v1/txn", r#"[{"KV":{"Verb":"set","Key":"@/plain","Value":"dHhu"}}]"#);
+        self.send("PUT /v1/config", r#"{"Kind":"service-defaults","Name":"@","Protocol":"http"}"#);
+        self.send(
+            "PUT /v1/connect/intentions/exact?source=@&destination=db",
+            r#"{"Action":"deny"}"#,
+        );
+        for status in ["passing", "critical"] {
+            for n in 0..3 {
+                let instance = json!({ "Node": format!("@-{n}"), "Address": "10.0.1.1", "Service": { "Service": "mass-@" },
+                    "Check": { "CheckID": "up", "ServiceID": "mass-@", "Status": status } });
+                self.send("PUT /v1/catalog/register", &instance.to_string());
+            }
+        }
+        self.show(
+            "/v1/session/list /v1/history/versions/@/plain /v1/config/service-defaults /v1/connect/intentions
+             /v1/health/service/mass-@ /v1/catalog/service/mass-@",
+        );
+    }
+
+    fn security(&mut self) {
+        let rules = r#"key = { "@/plain" = { policy = "deny" } } key = { "@/other" = { policy = "write" } } key_prefix "" { policy = "write" }"#;
+        self.send(
+            "PUT /v1/acl/policy",
+            &json!({ "Name": "@-repeated", "Rules": rules }).to_string(),
+        );
+        self.send("PUT /v1/acl/role", r#"{"Name":"@","Policies":[{"Name":"@-repeated"}]}"#);
+        let secret = if self.place == "log" { SECRET } else { "" };
+        self.send(
+            "PUT /v1/acl/token",
+            &json!({ "SecretID": secret, "Roles": [{ "Name": "@" }] }).to_string(),
+        );
+        let method = r#"{"Name":"@","Type":"jwt","Config":{"JWKSURL":"https://127.0.0.1:1/keys"}}"#;
+        self.send("PUT /v1/acl/auth-method", method);
+        self.send(
+            "PUT /v1/acl/binding-rule",
+            r#"{"AuthMethod":"@","BindType":"role","BindName":"@"}"#,
+        );
+        let token =
+            format!("-token-file={}", self.server.data().join("management.token").display());
+        let join =
+            String::from_utf8(self.server.cli(&["join-token", "create", &token]).stdout).unwrap();
+        let flags =
+            [format!("-join-token={}", join.trim()), format!("-retry-join={}", self.server.lan)];
+        let name = format!("evicted-{}", self.place);
+        let mut client =
+            Agent::prepare_as(&name, &["-bind=127.0.0.1", "-https-port=-1", &flags[0], &flags[1]]);
+        client.binary.clone_from(&self.server.binary);
+        client.spawn();
+        eventually("the client agent joins", || {
+            self.send("GET /v1/catalog/node/evicted-@", "").is_object()
+        });
+        self.send("PUT /v1/operator/evict/evicted-@", "");
+        self.show("/v1/acl/policies /v1/acl/roles /v1/acl/tokens /v1/acl/auth-method/@ /v1/acl/binding-rules /v1/operator/join-tokens");
+    }
+}
+
+/// The secret of a token with a policy that repeats a name.
+pub(super) const SECRET: &str = "11111111-2222-3333-4444-555555555555";
+
+const NODE: &str = r#"{"Node":"@","Address":"10.0.0.1","TaggedAddresses":{"wan":"10.1.0.1"},"NodeMeta":{"rack":"1"},
+    "Service":{"ID":"web-1","Service":"web-@","Tags":["a","","b"],"Address":"10.0.0.9","Port":80,"Meta":{"v":"1"},
+        "TaggedAddresses":{"wan":{"Address":"10.1.0.9","Port":81}},"Weights":{"Passing":3,"Warning":2},"EnableTagOverride":true},
+    "Checks":[{"CheckID":"disk","Name":"Disk","Status":"warning","Notes":"notes","Output":"90 %"},{"CheckID":"gone","Name":"gone"},
+        {"CheckID":"http","Name":"HTTP","Status":"passing","ServiceID":"web-1","Definition":{"HTTP":"http://127.0.0.1:1/",
+            "Method":"POST","Body":"b","Header":{"A":["1","2"]},"TLSSkipVerify":true,"Interval":"10s","Timeout":"2s",
+            "DeregisterCriticalServiceAfter":"1h"}}]}"#;
+
+const QUERY: &str = r#"{"Name":"@","Template":{"Type":"name_prefix_match","Regexp":"^(.*)$","RemoveEmptyTags":true},
+    "DNS":{"TTL":"5s"},"Service":{"Service":"${match(1)}","Failover":{"NearestN":2,"Datacenters":["dc2"]},"OnlyPassing":true,
+        "IgnoreCheckIDs":["disk"],"Near":"_agent","Tags":["a"],"NodeMeta":{"rack":"1"},"ServiceMeta":{"v":"1"}}}"#;

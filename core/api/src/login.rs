@@ -155,6 +155,22 @@ impl Server<'_> {
         Ok(())
     }
 
+    /// Checks that an update which keeps the stored credential does not send it to another server.
+    pub(crate) fn check_same_recipient(
+        &self,
+        id: Uuid,
+        old: &AuthMethod,
+        new: &AuthMethod,
+    ) -> Result<(), Error> {
+        let Config::Kubernetes(site, _) = self.config(id, new)? else { return Ok(()) };
+        require(
+            matches!(self.config(id, old), Ok(Config::Kubernetes(before, _)) if before == site),
+            format!(
+                "Invalid Auth Method: a new Config.Host or Config.CACert needs Config.{CREDENTIAL} again"
+            ),
+        )
+    }
+
     fn auth_method(&self, name: &str) -> Option<(&Row, &AuthMethod)> {
         let row = self.state.all().acl_row_named(Kind::AuthMethod, name)?;
         if let Body::AuthMethod(method) = &row.body { Some((row, method)) } else { None }

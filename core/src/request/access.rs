@@ -5,7 +5,9 @@
 //! token only for its own endpoints. In both cases the request starts again afterwards. So does one whose
 //! permissions change while it waits.
 
-use tribune_acl::Caller;
+use std::cell::Cell;
+
+use tribune_acl::{Caller, Visibility};
 use tribune_api::acl::{self, Prepared, Target, internal};
 use tribune_api::agent::AgentCall;
 use tribune_api::error::Error;
@@ -287,9 +289,18 @@ impl<A: Answers> Arrival<'_, A> {
             return Some(caller.lacks(&denied));
         }
         let Plan::Read(read) = plan else { return None };
-        let hidden =
-            self.answers.evaluate(view, (&read.query, &read.visibility, read.pretty)).hidden?;
-        Some(caller.misses_rows(hidden, request.path))
+        let first = self.answers.evaluate(view, (&read.query, &read.visibility, read.pretty));
+        // The client gets all pieces of a long list, and each may have a hidden row.
+        let (hidden, mut rest) =
+            (Cell::new(first.hidden), first.rest.filter(|_| !read.query.is_page()));
+        let rows = view.snapshot.reader(&read.visibility).reporting(&hidden);
+        while let Some(after) =
+            rest.filter(|_| hidden.get().is_none() && read.visibility != Visibility::All)
+        {
+            rest =
+                read.query.evaluate_after(&after, rows, &view.coordinates, &view.context, false).1;
+        }
+        Some(caller.misses_rows(hidden.get()?, request.path))
     }
 }
 

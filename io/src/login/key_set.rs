@@ -1,66 +1,80 @@
 //! The keys that issuers publish, with a cache. Logins need no token, so they must not cause many requests.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tribune_api::login::{Keys, Site};
 
 use super::fetch;
 use super::signature::{Jwt, PublicKey};
 
-#[derive(Debug, Default)]
-pub(super) struct KeySets(Mutex<BTreeMap<Keys, Arc<Mutex<Cached>>>>);
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeySets(Arc<Mutex<BTreeMap<Keys, Cached>>>);
+
+/// The keys of an issuer, or why it has not sent them.
+type Loaded = Result<Arc<[PublicKey]>, String>;
 
 #[derive(Debug)]
 struct Cached {
-    keys: Result<Arc<[PublicKey]>, String>,
+    keys: Loaded,
     expires: Instant,
-    /// From then on, a JWT with an unknown key causes a request.
+    /// From then on, a login may cause a request although the keys have not expired.
     refresh_from: Instant,
+    /// The result of the request in progress.
+    loading: Option<watch::Receiver<Option<Loaded>>>,
 }
 
 impl KeySets {
-    /// Returns the keys for verifying `jwt`, or why the issuer has not sent them.
-    pub(super) async fn keys(
-        &self,
-        source: &Keys,
-        jwt: &Jwt<'_>,
-    ) -> Result<Arc<[PublicKey]>, String> {
-        let mut cached = self.entry(source).await.lock_owned().await;
-        let now = Instant::now();
-        if now < cached.expires {
-            let keys = cached.keys.clone()?;
-            if now < cached.refresh_from || keys.iter().any(|it| jwt.fits(it)) {
-                return Ok(keys);
+    /// Returns the keys for verifying `jwt`. A JWT whose key is in the cache never waits for the issuer.
+    pub(super) async fn keys(&self, source: &Keys, jwt: &Jwt<'_>) -> Loaded {
+        let mut loading = {
+            let (mut sets, now) = (self.lock(), Instant::now());
+            // This also removes the keys of deleted auth methods.
+            sets.retain(|_, it| it.loading.is_some() || now < it.expires);
+            let empty =
+                || Cached { keys: Ok([].into()), expires: now, refresh_from: now, loading: None };
+            let cached = sets.entry(source.clone()).or_insert_with(empty);
+            let is_valid = now < cached.expires;
+            let keys = if is_valid { cached.keys.clone()? } else { [].into() };
+            let fits = keys.iter().any(|it| jwt.fits(it));
+            let is_wanted = !fits || cached.expires < now + REFRESH_INTERVAL;
+            if cached.loading.is_none() && is_wanted && cached.refresh_from <= now {
+                if is_valid {
+                    cached.refresh_from = now + REFRESH_INTERVAL;
+                }
+                cached.loading = Some(self.start_loading(source.clone()));
             }
-            cached.refresh_from = now + REFRESH_INTERVAL;
-        }
-        let source = source.clone();
-        // Other logins wait for this result, so the task continues if this client disconnects.
-        let loading = tokio::spawn(async move {
-            let keys = load(&source).await;
-            if keys.is_ok() || cached.expires <= now {
-                cached.expires =
-                    Instant::now() + if keys.is_ok() { AGE_MAX } else { ERROR_AGE_MAX };
-                cached.keys.clone_from(&keys);
+            match &cached.loading {
+                Some(loading) if !fits => loading.clone(),
+                Some(_) | None => return Ok(keys),
             }
-            keys
-        });
-        loading.await.map_err(|error| error.to_string())?
+        };
+        let loaded = loading.wait_for(Option::is_some).await.map_err(|error| error.to_string())?;
+        loaded.clone().expect("the wait ends with a result")
     }
 
-    async fn entry(&self, source: &Keys) -> Arc<Mutex<Cached>> {
-        let (mut sets, now) = (self.0.lock().await, Instant::now());
-        // This also removes the keys of deleted auth methods.
-        sets.retain(|_, it| {
-            1 < Arc::strong_count(it) || it.try_lock().is_ok_and(|it| now < it.expires)
+    /// Asks the issuer in a task of its own, which continues if the client disconnects.
+    fn start_loading(&self, source: Keys) -> watch::Receiver<Option<Loaded>> {
+        let (this, (result, loading)) = (self.clone(), watch::channel(None));
+        tokio::spawn(async move {
+            let (keys, now) = (load(&source).await, Instant::now());
+            let mut sets = this.lock();
+            let cached = sets.get_mut(&source).expect("an entry stays during its request");
+            if keys.is_ok() || cached.expires <= now {
+                cached.expires = now + if keys.is_ok() { AGE_MAX } else { ERROR_AGE_MAX };
+                cached.keys.clone_from(&keys);
+            }
+            cached.loading = None;
+            result.send_replace(Some(keys));
         });
-        let empty =
-            || Mutex::new(Cached { keys: Ok([].into()), expires: now, refresh_from: now }).into();
-        Arc::clone(sets.entry(source.clone()).or_insert_with(empty))
+        loading
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Keys, Cached>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,6 +4,8 @@ mod key_set;
 mod kubernetes;
 mod signature;
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -27,10 +29,11 @@ use key_set::KeySets;
 pub use signature::{Jwt, PublicKey};
 
 /// The state that the logins of a server share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Verifier {
     key_sets: KeySets,
-    reviews: Semaphore,
+    /// Counts the connections to each Kubernetes API, so that a silent one does not hold up the others.
+    reviews: Mutex<BTreeMap<Site, Arc<Semaphore>>>,
     throttle: LogThrottle,
 }
 
@@ -79,16 +82,6 @@ pub(crate) async fn answer(agent: &AgentHandle, login: &Login) -> Result<Reply, 
     agent.submit(Call::Write(prepared?.0)).await
 }
 
-impl Default for Verifier {
-    fn default() -> Self {
-        Self {
-            key_sets: KeySets::default(),
-            reviews: Semaphore::new(REVIEWS_MAX),
-            throttle: LogThrottle::default(),
-        }
-    }
-}
-
 impl Verifier {
     async fn verify(&self, config: &Config, bearer: &str) -> Result<Claims, VerifyError> {
         match config {
@@ -101,12 +94,18 @@ impl Verifier {
                 rules.check(&payload, clock::wall()).map_err(VerifyError::Invalid)
             }
             Config::Kubernetes(api, reviewer) => {
-                let permit = timeout(FETCH_MAX, self.reviews.acquire()).await;
+                let permit = timeout(FETCH_MAX, self.reviews_at(api).acquire_owned()).await;
                 let _permit = permit
                     .map_err(|_| VerifyError::Issuer("too many reviews at once".to_owned()))?;
                 kubernetes::review(api, reviewer, bearer).await
             }
         }
+    }
+
+    fn reviews_at(&self, api: &Site) -> Arc<Semaphore> {
+        let mut all = self.reviews.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, it| 1 < Arc::strong_count(it));
+        Arc::clone(all.entry(api.clone()).or_insert_with(|| Semaphore::new(REVIEWS_MAX).into()))
     }
 }
 
@@ -151,7 +150,7 @@ const DOCUMENT_LEN_MAX: usize = 64 << 10;
 
 const FETCH_MAX: Duration = Duration::from_secs(4);
 
-/// The maximum number of connections to Kubernetes.
+/// The maximum number of connections to one Kubernetes API.
 const REVIEWS_MAX: usize = 32;
 
 #[cfg(test)]

@@ -23,6 +23,8 @@ struct Issuer {
     certificate: String,
     documents: Mutex<BTreeMap<&'static str, Value>>,
     requests: Mutex<Vec<String>>,
+    /// The issuer answers only while this is not locked.
+    gate: tokio::sync::Mutex<()>,
 }
 
 impl Issuer {
@@ -56,6 +58,7 @@ impl Issuer {
         let (head, body) = request.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         self.requests.lock().unwrap().push(format!("{head:?} {}", String::from_utf8_lossy(&body)));
+        drop(self.gate.lock().await);
         match self.documents.lock().unwrap().get(head.uri.path()) {
             Some(document) => hyper::Response::builder().body(document.to_string()),
             None => hyper::Response::builder()
@@ -147,6 +150,37 @@ async fn an_unknown_key_is_fetched_once_a_minute_and_a_removed_one_expires() {
     assert_eq!(login(&third).await, (true, 3));
     advance(5).await;
     assert_eq!(login(&third).await, (false, 4));
+}
+
+#[tokio::test]
+async fn a_login_with_a_known_key_does_not_wait_for_a_silent_issuer() {
+    let (issuer, verifier) = (Issuer::start().await, Verifier::default());
+    let config =
+        json!({ "JWKSURL": format!("{}/keys", issuer.url), "JWKSCACert": issuer.certificate });
+    let config = Config::parse("jwt", &config).unwrap();
+    // The login is polled once.
+    let at_once = async |jwt: &str| {
+        tokio::select! {
+            biased;
+            result = verifier.verify(&config, jwt) => Some(result.is_ok()),
+            () = std::future::ready(()) => None,
+        }
+    };
+    let old = issuer.rotate("1");
+    verifier.verify(&config, &old).await.unwrap();
+    let (new, silence) = (issuer.rotate("2"), issuer.gate.lock().await);
+    assert_eq!([at_once(&new).await, at_once(&old).await], [None, Some(true)]);
+    drop(silence);
+    verifier.verify(&config, &new).await.unwrap();
+    // Shortly before the keys expire, a login causes a request and does not wait for it.
+    advance(4).await;
+    let newest = issuer.rotate("3");
+    assert_eq!(at_once(&new).await, Some(true));
+    while issuer.requests.lock().unwrap().len() < 3 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    verifier.verify(&config, &newest).await.unwrap();
+    assert_eq!(issuer.requests.lock().unwrap().len(), 3);
 }
 
 #[tokio::test]

@@ -150,7 +150,7 @@ pub(crate) async fn guard(
         operation = Some(Box::pin(Operation::start(audit, request, origin, accessor)).await?);
     }
     let result = match admitted {
-        Ok(()) => rates.count_refusal(agent, request, origin, execute.await),
+        Ok(()) => rates.count_refusal(agent, request, origin, execute).await,
         Err(error) => Err(error),
     };
     if let Some(operation) = operation {

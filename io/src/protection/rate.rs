@@ -167,24 +167,26 @@ impl RateLimiter {
         Ok(())
     }
 
-    /// Counts `result` if it is that of an unknown token or of a failed login.
-    pub(super) fn count_refusal(
+    /// Executes a request, and counts it if it has an unknown token or is a login that does not succeed.
+    pub(super) async fn count_refusal(
         &self,
         agent: &AgentHandle,
         request: &Request<'_>,
         origin: Origin<'_>,
-        result: Result<Answer, Error>,
+        execute: impl Future<Output = Result<Answer, Error>>,
     ) -> Result<Answer, Error> {
-        let (status, accessor) = match &result {
-            Ok(answer) => (answer.response.status, answer.response.accessor),
-            Err(error @ (Error::UnknownToken | Error::Denied(_))) => (error.status(), None),
-            Err(_) => return result,
+        let Some(Source::Network(from)) = origin.source() else { return execute.await };
+        let is_login = is_login(request);
+        let mut unfinished =
+            Unfinished { limiter: self, agent, login_from: is_login.then_some(from) };
+        let result = execute.await;
+        unfinished.login_from = None;
+        let is_refused = match &result {
+            Ok(Answer { response, .. }) if is_login => response.status != 200,
+            Ok(Answer { response, .. }) => response.status == 403 && response.accessor.is_none(),
+            Err(error) => is_login || matches!(error, Error::UnknownToken | Error::Denied(_)),
         };
-        if status == 403
-            && (accessor.is_none() || is_login(request))
-            && let Some(Source::Network(from)) = origin.source()
-            && let Some(wait) = self.take(agent, Key::Refused(from), REFUSALS)
-        {
+        if is_refused && let Some(wait) = self.take(agent, Key::Refused(from), REFUSALS) {
             return Err(self.exceeded(agent, request, REFUSALS_NAME, wait, false));
         }
         result
@@ -230,6 +232,21 @@ impl RateLimiter {
             warn!(client, agent = request.agent, "requests exceed {limit}");
         }
         Error::Limited { limit, retry_after_secs: wait_ns.div_ceil(SECOND_NS), is_last_resort }
+    }
+}
+
+/// Counts a login as failed if its client disconnects, because the issuer may have been asked already.
+struct Unfinished<'a> {
+    limiter: &'a RateLimiter,
+    agent: &'a AgentHandle,
+    login_from: Option<IpAddr>,
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if let Some(from) = self.login_from {
+            self.limiter.take(self.agent, Key::Refused(from), REFUSALS);
+        }
     }
 }
 

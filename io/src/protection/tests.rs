@@ -108,6 +108,34 @@ async fn invalid_credentials_stop_the_logins_of_their_address_and_nothing_else()
     assert_eq!(send(&agent, "10.0.0.1", Get, "/v1/kv/a").await.status, 200);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_login_counts_as_failed_unless_it_has_succeeded() {
+    let (sender, login) = (Sender::default(), request(Method::Post, "/v1/acl/login"));
+    let origin = Origin::Client(([10, 0, 0, 1], 1).into(), &sender);
+    let silent = Error::Refused("The issuer has no usable answer".to_owned());
+    // `None`: the client disconnects first.
+    for (outcome, want) in [
+        (Some(Ok(Response::empty(200).into())), 200),
+        (Some(Ok(Answer::from(silent.clone()))), 429),
+        (Some(Err(silent)), 429),
+        (None, 429),
+    ] {
+        let agent = leader(Rates::default(), AuditLog::default());
+        for _ in 0..20 {
+            let execute = pin!(async {
+                let Some(result) = outcome.clone() else { return pending().await };
+                result
+            });
+            _ = tokio::time::timeout(Duration::ZERO, guard(&agent, &login, origin, execute)).await;
+        }
+        assert_eq!(
+            send(&agent, "10.0.0.1", Method::Post, "/v1/acl/login").await.status,
+            want,
+            "{outcome:?}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn no_limit_keeps_a_client_agent_from_confirming_a_token() {
     let agent = leader(Rates { server: limit(0.0), ..Rates::default() }, AuditLog::default());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::TcpListener;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
@@ -121,4 +122,34 @@ fn each_request_has_two_audit_records_with_its_accessor() {
             assert!(end["decision"].as_str().unwrap().ends_with(decision), "{end}");
         }
     }
+}
+
+#[test]
+fn no_token_gets_the_credential_of_a_kubernetes_auth_method() {
+    let server = start("n1", &["-dev"]);
+    let [api, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [api, other] = [&api, &other].map(|it| format!("https://{}", it.local_addr().unwrap()));
+    // Only logins look into a certificate.
+    let pem = |der| format!("-----BEGIN CERTIFICATE-----\n{der}\n-----END CERTIFICATE-----");
+    let put = |path: &str, host: &str, der, jwt: &str| {
+        let config = json!({ "Host": host, "CACert": pem(der), "ServiceAccountJWT": jwt });
+        let method = json!({ "Name": "k", "Type": "kubernetes", "Config": config });
+        server.put(&format!("/v1/acl/auth-method{path}"), method.to_string())
+    };
+    eventually("the server has its key", || put("", &api, "MAEA", "a.hunter2.c").status == 200);
+    for path in ["/v1/acl/auth-method/k", "/v1/acl/auth-methods"] {
+        let shown = server.get(path);
+        assert!(shown.status == 200 && !shown.text().contains("hunter2"), "{}", shown.text());
+    }
+    for path in ["", "/k"] {
+        for (host, der, jwt, want) in [
+            (&other, "MAEA", "", 400),
+            (&other, "MAEA", "<hidden>", 400),
+            (&api, "MAEB", "", 400),
+            (&api, "MAEA", "<hidden>", 200),
+        ] {
+            assert_eq!(put(path, host, der, jwt).status, want, "{path} {host} {der} {jwt}");
+        }
+    }
+    assert_eq!(put("/k", &other, "MAEB", "d.e.f").status, 200);
 }

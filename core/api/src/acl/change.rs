@@ -250,6 +250,9 @@ impl Server<'_> {
             }
             (Body::AuthMethod(old), Body::AuthMethod(new)) => {
                 new.credential.clone_from(&old.credential);
+                if secret.is_none() && old.kind == new.kind {
+                    self.check_same_recipient(id, old, new)?;
+                }
             }
             (Body::BindingRule(old), Body::BindingRule(new)) if new.auth_method.is_empty() => {
                 new.auth_method.clone_from(&old.auth_method);

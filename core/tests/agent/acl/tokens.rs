@@ -227,3 +227,24 @@ fn a_read_that_waits_for_the_leader_does_not_keep_the_permissive_mode() {
     world.configure(&follower, closed());
     assert_eq!(world.end(read).status, 403);
 }
+
+#[test]
+fn the_permissive_mode_reports_a_hidden_row_at_the_end_of_a_long_list() {
+    let mut world = cluster();
+    let token = world.token(r#"key_prefix "a" { policy = "read" }"#).secret;
+    for n in 0..6 {
+        assert_eq!(
+            world.send("n1", ROOT, Put, &format!("kv/a{n}"), &"x".repeat(500_000)).status,
+            200
+        );
+    }
+    world.send("n1", ROOT, Put, "kv/z", "");
+    world.configure("n1", Settings { mode: Mode::Permissive, ..closed() });
+    for (list, want) in
+        [("kv/a?recurse", false), ("kv/?recurse&limit=2", false), ("kv/?recurse", true)]
+    {
+        assert_eq!(world.get("n1", &token, list).status, 200);
+        let is_reported = world.tolerated.iter().any(|it| it.contains("'key:read' on some rows"));
+        assert_eq!(is_reported, want, "{list}");
+    }
+}

@@ -113,7 +113,7 @@ pub(super) fn fields(
             description,
             form.code("Settings, in JSON", SETTINGS),
             Field::Hint(
-                "A stored ServiceAccountJWT is not shown. It stays unless you add another one.",
+                "A stored ServiceAccountJWT is not shown. Add it again with a new Host or CACert.",
             ),
             form.select("TokenLocality", "Scope of tokens", &["local", "global"]),
             form.input("MaxTokenTTL", "Lifetime of tokens"),

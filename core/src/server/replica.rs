@@ -54,8 +54,9 @@ impl Replica {
     ) -> Result<Permit<'a>, RpcError> {
         let caller =
             if token.is_some() { self.caller(cx, token) } else { Some(Caller::UNRESTRICTED) };
-        Permit::new(entry, &caller.ok_or(RpcError::Denied)?.permissions, self.view())
-            .map_err(|_| RpcError::Denied)
+        let permit = Permit::new(entry, &caller.ok_or(RpcError::Denied)?.permissions, self.view());
+        let own_token = cx.acl().initial_management.as_ref().map(|it| it.digest);
+        Ok(permit.map_err(|_| RpcError::Denied)?.completed(self.view(), own_token, cx.wall()))
     }
 
     /// Replaces the commands that an agent may not make by refusals, so that its other commands succeed.

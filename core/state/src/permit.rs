@@ -2,6 +2,8 @@
 
 use tribune_acl::{Denied, Permissions};
 use tribune_base::bug;
+use tribune_base::secret::Digest;
+use tribune_base::time::WallTime;
 
 use crate::entry::Entry;
 use crate::table::{Command, Snapshot};
@@ -30,6 +32,13 @@ impl<'a> Permit<'a> {
     /// Permits an entry of a server's own work, which has no caller.
     pub const fn for_duty(entry: &'a mut Entry) -> Self {
         Self(entry)
+    }
+
+    /// Adds the leader's own commands to the commit of a restore. `own_token`: its first management token.
+    #[must_use]
+    pub fn completed(self, state: &Snapshot, own_token: Option<Digest>, now: WallTime) -> Self {
+        self.0.supplement_restore(state, own_token, now);
+        self
     }
 
     /// The entry.

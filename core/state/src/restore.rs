@@ -3,7 +3,7 @@
 //! A backup is a [snapshot](crate::snapshot). Its chunks arrive as log entries and fill a second state.
 //! [`Command::Commit`] then writes the rows that differ, as a client would, at one index. So the history
 //! of keys records them, and an interrupted upload changes nothing.
-//! `rows.rs` decides which rows are written.
+//! `rows.rs` decides which rows are written, and `supplement.rs` what the leader adds.
 //!
 //! # Indexes
 //!
@@ -16,6 +16,7 @@
 
 mod preview;
 mod rows;
+mod supplement;
 
 use std::str::FromStr;
 use std::sync::Arc;

@@ -179,6 +179,11 @@ impl Loader {
         chunk.0.into_iter().try_for_each(|it| self.add_value(it))
     }
 
+    /// The rows so far, which are not checked yet.
+    pub(crate) const fn state(&self) -> &Snapshot {
+        &self.state
+    }
+
     /// Checks and returns the state. O(size).
     ///
     /// # Errors

@@ -282,5 +282,12 @@ pub const LIFETIME: Duration = Duration::from_hours(72);
 /// How long after its expiry a certificate can still be renewed, so that a machine that was off can return.
 pub const GRACE: Duration = Duration::from_hours(30 * 24);
 
+/// An eviction outlives the certificate by this time, for agents whose clocks differ from the leader's.
+pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_hours(24);
+
 /// The refusal of a join token that does not exist or no longer admits a node.
 pub const INVALID_TOKEN: &str = "The join token is unknown, expired or used up";
+
+/// The end of the refusal of a name whose node is alive. After a restart, gossip needs some seconds to notice that
+/// the previous agent has ended.
+pub const NAME_TAKEN: &str = "is alive, so its name is taken";

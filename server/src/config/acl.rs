@@ -31,10 +31,16 @@ impl Checker<'_> {
         }
         let persists_tokens = self.flag("acl.enable_token_persistence", false);
         let data_dir = settings.some_text("data_dir").map(Path::new);
-        let tokens = AgentToken::ALL
+        let mut tokens: BTreeMap<_, _> = AgentToken::ALL
             .into_iter()
             .filter_map(|(purpose, names)| Some((purpose, self.token(names)?)))
             .collect();
+        let recovery = data_dir
+            .filter(|_| self.flag("secure", false))
+            .map(|it| it.join(Settings::RECOVERY_FILE));
+        if let Some(Ok(Some(secret))) = recovery.map(|it| read_optional(&it)) {
+            tokens.entry(AgentToken::Recovery).or_insert_with(|| secret.trim().into());
+        }
         let mut acl = Settings {
             is_explicit: is_on || settings.flag("acl.enabled").is_some(),
             mode: if is_on { mode } else { Mode::Off },

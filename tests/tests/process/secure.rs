@@ -1,8 +1,11 @@
 //! Clusters that are their own certificate authority.
 
+mod disaster;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::dns;
 
@@ -18,12 +21,27 @@ struct Founder {
 
 impl Founder {
     fn start() -> Self {
-        let server = spawn("n1", &["-server", "-secure"]);
+        Self::start_with(&[])
+    }
+
+    fn start_with(flags: &[&str]) -> Self {
+        let server = spawn("n1", &[&["-server", "-secure"], flags].concat());
         eventually("the server prints how to join", || server.log().contains("export CONSUL_"));
         let is_flag = |it: &&str| it.starts_with("-join-token=") || it.starts_with("-retry-join=");
         let join = server.log().split_whitespace().filter(is_flag).map(str::to_owned).collect();
-        let token = fs::read_to_string(server.data().join("management.token")).unwrap();
-        Self { server, join, token: token.trim().to_owned() }
+        Self { token: secret(&server, "management.token"), server, join }
+    }
+
+    /// Returns the secret of a new token with these rules.
+    fn new_token(&self, rules: &str) -> String {
+        let create = |kind: &str, row: serde_json::Value| -> serde_json::Value {
+            let path = format!("/v1/acl/{kind}?token={}", self.token);
+            self.server.put(&path, row.to_string()).text().parse().unwrap()
+        };
+        let name = self.server.get(&format!("/v1/acl/policies?token={}", self.token)).index();
+        create("policy", json!({ "Name": name.to_string(), "Rules": rules }));
+        let token = create("token", json!({ "Policies": [{ "Name": name.to_string() }] }));
+        token["SecretID"].as_str().unwrap().to_owned()
     }
 
     /// Runs a command with the management token.
@@ -47,11 +65,23 @@ impl Founder {
     }
 }
 
-fn spawn(name: &str, flags: &[&str]) -> Agent {
+fn prepare(name: &str, flags: &[&str]) -> Agent {
+    let quick = r#"-hcl=gossip_lan { probe_interval = "500ms", probe_timeout = "250ms" }"#;
     let mut agent =
-        Agent::prepare_as(name, &[&["-bind=127.0.0.1", "-https-port=-1"], flags].concat());
+        Agent::prepare_as(name, &[&["-bind=127.0.0.1", "-https-port=-1", quick], flags].concat());
+    agent.limit_memory(512 << 20);
+    agent
+}
+
+fn spawn(name: &str, flags: &[&str]) -> Agent {
+    let mut agent = prepare(name, flags);
     agent.spawn();
     agent
+}
+
+/// Reads a token from the data directory.
+fn secret(agent: &Agent, file: &str) -> String {
+    fs::read_to_string(agent.data().join(file)).unwrap().trim().to_owned()
 }
 
 #[test]
@@ -63,6 +93,7 @@ fn the_printed_line_joins_a_machine_and_other_machines_get_in_at_no_port() {
         (&founder.server, "cluster.key"),
         (&founder.server, "management.token"),
         (&client, "tls/identity.json"),
+        (&client, "recovery.token"),
     ];
     for (agent, file) in files {
         assert_eq!(agent.data().join(file).metadata().unwrap().permissions().mode() & 0o777, 0o600);

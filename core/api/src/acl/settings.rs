@@ -136,6 +136,9 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// The file in the data directory of a secure agent with its recovery token, unless one is configured.
+    pub const RECOVERY_FILE: &str = "recovery.token";
+
     /// The file in the data directory with [`set_tokens`](Self::set_tokens).
     pub const TOKENS_FILE: &str = "acl-tokens.json";
 
@@ -203,10 +206,17 @@ impl Settings {
     /// The caller with the recovery token at the agent of `node`, if this is that token.
     pub fn recovery(&self, token: Option<Digest>, node: &str) -> Option<Caller> {
         self.token(&[AgentToken::Recovery]).filter(|it| Some(it.digest) == token)?;
-        let mut rules = Rules::default();
-        rules.add(Resource::Agent, node.as_bytes(), Scope::Exact, Access::Write);
-        rules.add(Resource::Node, b"", Scope::Prefix, Access::Read);
-        Some(Permissions::new(&rules, Access::Deny).into())
+        Some(operator_of(node, Access::Write))
+    }
+
+    /// The caller with the first management token at the server `node`, while `state` has no tokens yet. It may
+    /// see why the cluster does not begin.
+    pub fn founder(&self, state: &Snapshot, token: Option<Digest>, node: &str) -> Option<Caller> {
+        let initial = self
+            .initial_management
+            .as_ref()
+            .filter(|_| self.primary.is_none() && !state.has_acl())?;
+        (Some(initial.digest) == token).then(|| operator_of(node, Access::Read))
     }
 
     fn is_valid(&self, state: &Snapshot, row: &Row, now: WallTime) -> bool {
@@ -218,6 +228,15 @@ impl Settings {
             && state.acl_status().copied.1 + self.token_ttl < now;
         !is_expired && !is_outdated
     }
+}
+
+/// A caller with `access` to the agent of `node`, which may also list the members and ask for a diagnosis.
+fn operator_of(node: &str, access: Access) -> Caller {
+    let mut rules = Rules::default();
+    rules.add(Resource::Agent, node.as_bytes(), Scope::Exact, access);
+    rules.add(Resource::Node, b"", Scope::Prefix, Access::Read);
+    rules.add(Resource::Operator, b"", Scope::Prefix, Access::Read);
+    Permissions::new(&rules, Access::Deny).into()
 }
 
 /// The leader deletes a token when it expires. Without a leader, a server's own clock ends it this much later.

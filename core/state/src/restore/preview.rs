@@ -2,7 +2,7 @@
 
 use tribune_base::time::WallTime;
 
-use super::{Part, rows};
+use super::{Part, rows, supplement};
 use crate::catalog::fold;
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
@@ -43,8 +43,16 @@ pub fn preview(current: &Snapshot, backup: &Snapshot, parts: &[Part]) -> Vec<Dif
     add(&mut list, "config", entries, |it| format!("{}/{}", it.kind, it.name));
     let intentions = pairs(old.intentions(), new.intentions(), |it| it.key());
     add(&mut list, "intention", intentions, |it| format!("{} => {}", it.source, it.destination));
-    let acl = pairs(old.acl_rows(), new.acl_rows(), |it| it.key());
+    let kept: Vec<_> = supplement::kept_tokens(current, backup, None).collect();
+    let acl = pairs(
+        old.acl_rows().filter(|it| !kept.contains(it)),
+        new.acl_rows().filter(|it| !kept.contains(it)),
+        |it| it.key(),
+    );
     add(&mut list, "acl", acl, |it| format!("{} {} {:?}", it.kind().name(), it.id, it.name));
+    let evicted = supplement::evictions(current, backup, WallTime(0));
+    let evicted = evicted.filter(|_| parts.contains(&Part::Acl)).map(|it| [None, Some(it)]);
+    add(&mut list, "eviction", evicted, |it| it.name.clone());
     let sessions = pairs(old.sessions().1, new.sessions().1, |it| it.id);
     add(&mut list, "session", sessions, |it| it.id.to_string());
     let queries = pairs(old.prepared_queries().1, new.prepared_queries().1, |it| it.id);

@@ -231,3 +231,34 @@ fn a_restore_keeps_the_holders_of_a_semaphore_that_is_in_use() {
     restore(&mut store, &Store::default());
     assert_eq!(values(store.view()), [(&b"used/.lock"[..], &b"1"[..]), (b"used/1", b"1")]);
 }
+
+#[test]
+fn a_restore_evicts_what_the_backup_has_evicted_and_spares_a_successor_with_the_same_name() {
+    use tribune_base::id::NodeId;
+
+    use crate::trust::Command::{Confirm, Evict};
+    use crate::trust::Holder;
+
+    let confirm = |id, name: &str| {
+        let id = NodeId(Uuid(id));
+        Entry::from(Confirm(Holder { id, name: name.into(), is_server: false, version: 1 }))
+    };
+    let evict = |name: &str| Entry::from(Evict(name.into()));
+    let backup = store([confirm(1, "a"), evict("a"), confirm(2, "b"), evict("b")]);
+    let chunks = upload(backup.view());
+    let run = |chunks: &[Command], parts: &[Part]| {
+        let current = [confirm(3, "b"), node("b", SERF_HEALTH, Status::Passing)];
+        let mut store = store(current.into_iter().chain(chunks.iter().cloned().map(Entry::from)));
+        let mut entry = Entry::from(Command::Commit { id: ID, parts: parts.into() });
+        entry.supplement_restore(store.view(), None, WallTime(0));
+        store.next(entry);
+        assert!(store.view().all().node("b").1.is_some());
+        store.view().all().holders().map(|it| (it.holder.id.0.0, it.is_evicted)).collect::<Vec<_>>()
+    };
+    assert_eq!(run(&chunks, &Part::ALL), [(1, true), (2, true), (3, false)]);
+    assert_eq!(run(&chunks, &[Part::Kv]), [(3, false)]);
+    // The last byte is the count of the records, without which the backup is incomplete.
+    let bytes = backup.view().to_chunks().concat();
+    let bytes = Bytes::copy_from_slice(&bytes[..bytes.len() - 1]);
+    assert_eq!(run(&[Command::Chunk { id: ID, number: 0, bytes }], &Part::ALL), [(3, false)]);
+}

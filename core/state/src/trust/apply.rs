@@ -5,7 +5,10 @@ use std::sync::Arc;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, WallTime};
 
-use super::{GRACE, Holder, INVALID_TOKEN, Invitation, Join, Keys, LIFETIME, Row, Stage, Table};
+use super::{
+    CLOCK_DIFFERENCE_MAX, GRACE, Holder, INVALID_TOKEN, Invitation, Join, Keys, LIFETIME,
+    NAME_TAKEN, Row, Stage, Table,
+};
 use crate::catalog::{self, Deregistration, SERF_HEALTH, Status};
 use crate::outcome::{Reason, Refusal};
 use crate::table::{Snapshot, Table as _, Tx};
@@ -21,11 +24,6 @@ pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(
     if let Some(other) = own.filter(|it| !it.has_name(&holder.name)) {
         return refuse(format!("The node id belongs to node {:?}", other.holder.name));
     }
-    // A token that may write the node also admits the running agent of that node.
-    let is_running = state.all().node(&holder.name).1.is_some_and(|it| it.id == Some(holder.id));
-    if is_alive(state, &holder.name) && !(is_running && invitation.is_none()) {
-        return refuse(format!("Node {:?} is alive, so its name is taken", holder.name));
-    }
     if !holder.is_server && state.trust.named(&holder.name).any(|it| it.holder.is_server) {
         return refuse(format!("The name {:?} belongs to a server", holder.name));
     }
@@ -37,6 +35,12 @@ pub(super) fn join(state: &mut Snapshot, join: &Join, now: WallTime) -> Result<(
             "The name {:?} is in use. Evict or deregister that node, or use a join token for exactly this name",
             holder.name
         ));
+    }
+    // A token that may write the node also admits the running agent of that node. This refusal is the last one,
+    // because the agent waits for it to end.
+    let is_running = state.all().node(&holder.name).1.is_some_and(|it| it.id == Some(holder.id));
+    if is_alive(state, &holder.name) && !(is_running && invitation.is_none()) {
+        return refuse(format!("Node {:?} {NAME_TAKEN}", holder.name));
     }
     let table = &mut state.trust;
     if let Some((used, _)) = invitation.and_then(|it| table.invitations.get_mut(&it)) {
@@ -222,6 +226,3 @@ fn refuse(text: impl Into<String>) -> Result<(), Refusal> {
 }
 
 const INVITATIONS_MAX: usize = 1_000;
-
-/// An eviction outlives the certificate by this time, for servers whose clocks differ from the leader's.
-const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_hours(24);

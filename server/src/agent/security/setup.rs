@@ -6,20 +6,21 @@ use std::net::SocketAddr;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_api::acl::{AgentToken, Settings};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_io::gossip::{Key, Keyring, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::certificate::Node;
-use tribune_io::tls::enroll::{EnrollError, JoinToken};
+use tribune_io::tls::enroll::{EnrollError, Grant, JoinToken};
 use tribune_io::tls::issue::derive_secret;
 use tribune_io::{clock, entropy};
-use tribune_state::trust::{Command, Invitation};
+use tribune_state::trust::{Command, GRACE, Invitation, NAME_TAKEN};
 
 use super::keys::commit;
 use super::renewal::Applicant;
-use super::store::{self, IDENTITY, JOIN_TOKEN, KEYS, Store};
+use super::store::{self, IDENTITY, Identity, JOIN_TOKEN, KEYS, Store};
 use super::{Credentials, DAY, own_node};
 use crate::agent::join::Pool;
 use crate::agent::{ConfigLoader, Failed};
@@ -37,12 +38,21 @@ pub(crate) async fn prepare(
     if config.tls.issuance == Issuance::Off || config.server && !is_secure {
         return Ok(config);
     }
+    let is_recoverable = !is_secure
+        || store.has(RECOVERY_TOKEN)
+        || config.acl.token(&[AgentToken::Recovery]).is_some();
+    if !is_recoverable {
+        // A full disk must not keep the agent from starting.
+        let token = Uuid::from_entropy(u128::from_be_bytes(entropy::secret()));
+        _ = store.write(RECOVERY_TOKEN, &format!("{token}\n")).inspect_err(|it| warn!("{it}"));
+    }
+    let reload = || loader().map_err(|it| Failed::new("configuration", it));
     let is_prepared = store.has(if config.server { KEYS } else { IDENTITY });
     if is_prepared && (store.has(SECURE_MARK) || !is_secure) {
         if !config.server {
             resume(&config, &store, node).await?;
         }
-        return Ok(config);
+        return if is_recoverable { Ok(config) } else { reload() };
     }
     if config.server && config.tls.join_token.is_none() {
         found(&config, &store)?;
@@ -52,7 +62,7 @@ pub(crate) async fn prepare(
     if is_secure {
         store.write(SECURE_MARK, "While this file exists, the agent starts with -secure.\n")?;
     }
-    loader().map_err(|it| Failed::new("configuration", it))
+    reload()
 }
 
 /// The keys of a server that has none yet. Those of the first leader become the cluster's.
@@ -106,7 +116,7 @@ async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> 
         Applicant::new(config, node, config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?);
     let mut tries = 0;
     let (identity, grant) = loop {
-        let error = match applicant.join(&pool.addresses().await).await {
+        let error = match join_when_free(&applicant, &pool.addresses().await).await {
             Ok(joined) => break joined,
             Err(error) => error,
         };
@@ -133,6 +143,27 @@ async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> 
     }
 }
 
+/// Asks with the token, and waits while the servers count an earlier agent with this name as alive.
+async fn join_when_free(
+    applicant: &Applicant<'_>,
+    servers: &[SocketAddr],
+) -> Result<(Identity, Grant), EnrollError> {
+    let deadline = Instant::now() + FAILURE_DETECTION_MAX;
+    loop {
+        match applicant.join(servers).await {
+            Err(EnrollError::Refused(reason))
+                if reason.ends_with(NAME_TAKEN) && Instant::now() < deadline =>
+            {
+                warn!(
+                    "{reason}. If its agent has stopped, the servers notice that in a few seconds"
+                );
+                sleep(Duration::from_secs(1)).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Checks the stored certificate of a client agent. Tries to renew an expired one, which `start_join` needs.
 async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
     let identity = store.identity()?;
@@ -144,10 +175,15 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
     };
     if certificate.expires <= clock::wall() {
         let files = config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?;
+        let applicant = Applicant::new(config, node, files);
+        let mut result = applicant.renew(&identity, Vec::new()).await;
+        // Once this agent gossips, its node stays alive, and its token would not admit it.
+        if result.is_err() && certificate.expires + GRACE <= clock::wall() {
+            let servers = [Pool::all(config)[0].addresses().await, identity.servers].concat();
+            result = join_when_free(&applicant, &servers).await;
+        }
         // After a failure, the running agent tries again and logs the reason.
-        if let Ok((renewed, _)) =
-            Applicant::new(config, node, files).renew(&identity, Vec::new()).await
-        {
+        if let Ok((renewed, _)) = result {
             store.write_identity(&renewed)?;
         }
     }
@@ -201,3 +237,8 @@ impl Credentials {
         _ = writeln!(std::io::stdout(), "{text}");
     }
 }
+
+const RECOVERY_TOKEN: &str = Settings::RECOVERY_FILE;
+
+/// Gossip notices a stopped agent within this time, also in a large pool.
+const FAILURE_DETECTION_MAX: Duration = Duration::from_mins(3);

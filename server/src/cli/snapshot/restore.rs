@@ -20,7 +20,7 @@ use crate::cli::terminal::{Failure, Terminal};
 /// Restore a backup on the running servers
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// Restore only these parts, separated by commas: kv, catalog, query, mesh, autopilot.
+    /// Restore only these parts, separated by commas: acl, kv, catalog, query, mesh, autopilot.
     #[arg(long, value_name = "parts")]
     only: Option<String>,
     /// List what would change, and change nothing.
@@ -49,6 +49,11 @@ impl Restore {
         let reply = client.runtime.block_on(upload).and_then(Reply::ok);
         reply.map_err(|error| format!("Error restoring snapshot: {error}"))?;
         terminal.line("Restored snapshot");
+        if parts.contains(&Part::Acl)
+            && client.get("/v1/acl/token/self", &[]).is_ok_and(|it| it.status == 403)
+        {
+            terminal.note(TOKEN_REPLACED);
+        }
         Ok(())
     }
 }
@@ -61,6 +66,9 @@ fn show(differences: &[Difference], terminal: &mut Terminal<'_>) {
         .map(|action| differences.iter().filter(|it| it.action == action).count());
     terminal.line(format!("Dry run: {create} to create, {update} to update, {delete} to delete"));
 }
+
+const TOKEN_REPLACED: &str = "The tokens of the backup have replaced the one of this command. Use a \
+    token of the backup, or run `tribune acl bootstrap -reset` on a server.";
 
 /// A file as the body of a request. Reading blocks the runtime, which has no other work.
 struct FileBody(File);

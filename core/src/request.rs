@@ -155,6 +155,9 @@ impl<A: Answers> Arrival<'_, A> {
             }
             Plan::Write(mut write) => {
                 write.identify(new_id);
+                if let Err(exceeded) = view.snapshot.admit(&write.entry, &view.context.limits) {
+                    return Step::Done(Error::from(exceeded).into());
+                }
                 write.set_author(request, &view.context, &view.snapshot);
                 Step::Submit(Call::Write(write))
             }

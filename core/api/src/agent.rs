@@ -178,6 +178,7 @@ fn register_service(ask: &Ask<'_>) -> Result<Plan, Error> {
     };
     let mut definition = Box::new(ServiceDefinition::from_json(&ask.request.body)?);
     keep_token(ask, &mut definition.token);
+    definition.check_limits(&ask.context.limits)?;
     plan(AgentCall::RegisterService { definition, replace_checks })
 }
 

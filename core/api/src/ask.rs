@@ -1,6 +1,7 @@
 //! A request whose endpoint is known, and the plans that endpoints make of it.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
@@ -163,9 +164,9 @@ impl Ask<'_> {
         text.join("&")
     }
 
-    /// The tags that all rows must have.
+    /// The tags that all rows must have, in lower case.
     pub(crate) fn tags(&self) -> Vec<String> {
-        self.params("tag").filter(|it| !it.is_empty()).map(ToOwned::to_owned).collect()
+        distinct(self.params("tag").filter(|it| !it.is_empty()).map(str::to_ascii_lowercase))
     }
 
     /// Which rows the client wants; `rows` is their type.
@@ -178,7 +179,7 @@ impl Ask<'_> {
             (key.to_owned(), value.to_owned())
         };
         Ok(Selection {
-            node_meta: self.params("node-meta").map(pair).collect(),
+            node_meta: distinct(self.params("node-meta").map(pair)),
             near: self.near().map(ToOwned::to_owned),
             filter: self.filter(rows)?,
             wan_addresses: self.has(wan::PARAMETER),
@@ -269,6 +270,11 @@ impl Ask<'_> {
         let wait = wait.unwrap_or(self.context.query_wait_default).min(self.context.query_wait_max);
         Ok((Index(index), wait))
     }
+}
+
+/// Sorts items, and removes repetitions, which would multiply the work for each row.
+pub(crate) fn distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    items.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Decodes the parameters. Invalid escapes stand for themselves.

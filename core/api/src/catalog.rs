@@ -11,7 +11,7 @@ use tribune_base::id::Index;
 use tribune_state::catalog::{Command, Topic};
 use tribune_state::mesh::Route;
 use tribune_state::{
-    self as state, Instance, Node, NodeServices, Reader, Service, ServiceAddress, Snapshot, Weights,
+    self as state, Instance, Node, NodeServices, Service, ServiceAddress, Snapshot, Weights,
 };
 
 use crate::ask::Ask;
@@ -120,30 +120,27 @@ impl Evaluate for Query {
         let json = match self {
             Self::Nodes(selection) => {
                 let nodes = cx.snapshot.nodes_from(cx.page.position().0);
-                let nodes = nodes.filter(|it| selection.has_node(it) && selection.accepts(*it));
+                let nodes =
+                    nodes.filter(|it| selection.has_node(it) && selection.accepts(*it, cx.steps));
                 let rows = nodes.map(|row| Translated { row, wan: selection.wan_addresses });
-                return Ok(selection.render(rows, cx, |it| [&it.row.name, "", ""]));
+                return selection.render(rows, cx, |it| [&it.row.name, "", ""]);
             }
             Self::Services(selection) if *selection == Selection::default() => {
                 Json::of(&cx.snapshot.services().1)
             }
-            Self::Services(selection) => Json::of(&services(selection, cx.snapshot)),
-            Self::Gateway(name) => Json::of(&gateway::services(name, cx.snapshot)),
+            Self::Services(selection) => Json::of(&services(selection, cx)),
+            Self::Gateway(name) => gateway::services(name, cx.snapshot, cx.context.limits.answer)?,
             Self::Service { service, tags, selection } => {
-                return Ok(instances(service, tags, selection, cx));
+                return instances(service, tags, selection, cx);
             }
-            Self::Node { node, selection } => match node_services(node, selection, cx.snapshot) {
+            Self::Node { node, selection } => match node_services(node, selection, cx) {
                 Some(found) => wan::render(&ById(found), selection.wan_addresses),
                 None => Json::of(&None::<ById<'_>>),
             },
-            Self::NodeServices { node, selection } => {
-                match node_services(node, selection, cx.snapshot) {
-                    Some(found) => wan::render(&found, selection.wan_addresses),
-                    None => {
-                        Json::of(&object! { "Node": None::<&Node>, "Services": None::<&Service> })
-                    }
-                }
-            }
+            Self::NodeServices { node, selection } => match node_services(node, selection, cx) {
+                Some(found) => wan::render(&found, selection.wan_addresses),
+                None => Json::of(&object! { "Node": None::<&Node>, "Services": None::<&Service> }),
+            },
         };
         Ok(json.into())
     }
@@ -246,7 +243,7 @@ fn service(ask: &Ask<'_>, route: Route) -> Result<Plan, Error> {
 
 fn register(ask: &Ask<'_>) -> Result<Plan, Error> {
     let body = body::parse(&ask.request.body)?;
-    let request = registration::register(&body, &ask.context.datacenter)?;
+    let request = registration::register(&body, ask.context)?;
     let command = Command::Register(request.body);
     Ok(ask.commit_in(&request.datacenter, command, WriteAnswer::Bool))
 }
@@ -271,7 +268,7 @@ fn instances(
     tags: &[String],
     selection: &Selection,
     cx: &QueryContext<'_>,
-) -> Answer {
+) -> Result<Answer, Error> {
     let all: &mut dyn Iterator<Item = _> = if selection.route == Route::Direct {
         &mut cx.snapshot.service_from(service, cx.page.position())
     } else {
@@ -279,7 +276,7 @@ fn instances(
         &mut found.map(|it| Instance { node: it.node, service: it.service })
     };
     let wanted = all.filter(|it| {
-        has_tags(it.service, tags) && selection.has_node(it.node) && selection.accepts(it)
+        has_tags(it.service, tags) && selection.has_node(it.node) && selection.accepts(it, cx.steps)
     });
     let rows = wanted.map(|row| Translated { row, wan: selection.wan_addresses });
     selection.render(rows, cx, |it| [&it.row.node.name, &it.row.service.id, ""])
@@ -288,14 +285,17 @@ fn instances(
 /// The names and tags of the instances that the client wants.
 fn services<'a>(
     selection: &Selection,
-    snapshot: Reader<'a>,
+    cx: &QueryContext<'a>,
 ) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+    let snapshot = cx.snapshot;
     let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let (_, nodes) = snapshot.nodes();
     for node in nodes.filter(|it| selection.has_node(it)) {
         let (_, found) = snapshot.node_services(&node.name);
         let found = found.into_iter().flat_map(|it| it.services);
-        for service in found.filter(|service| selection.accepts(&Instance { node, service })) {
+        for service in
+            found.filter(|service| selection.accepts(&Instance { node, service }, cx.steps))
+        {
             let tags = services.entry(&service.name).or_default();
             tags.extend(service.tags.iter().map(String::as_str));
         }
@@ -307,15 +307,20 @@ fn services<'a>(
 fn node_services<'a>(
     text: &str,
     selection: &Selection,
-    snapshot: Reader<'a>,
+    cx: &QueryContext<'a>,
 ) -> Option<NodeServices<'a>> {
-    let node = snapshot.resolve_node(text)?;
-    let mut found = snapshot.node_services(&node.name).1?;
-    found.services.retain(|it| selection.accepts(*it));
+    let node = cx.snapshot.resolve_node(text)?;
+    let mut found = cx.snapshot.node_services(&node.name).1?;
+    found.services.retain(|it| selection.accepts(*it, cx.steps));
     Some(found)
 }
 
 /// Whether an instance has all of `tags`. Upper and lower case are equal.
 pub(crate) fn has_tags(service: &Service, tags: &[String]) -> bool {
-    tags.iter().all(|tag| service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)))
+    // A few tags are found fastest without a set.
+    if tags.len() <= 8 {
+        return tags.iter().all(|tag| service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag)));
+    }
+    let own: BTreeSet<_> = service.tags.iter().map(|it| it.to_ascii_lowercase()).collect();
+    tags.iter().all(|it| own.contains(&it.to_ascii_lowercase()))
 }

@@ -21,7 +21,8 @@
 //!
 //! Each server remembers a limited number of changes. If those after the client's index are incomplete,
 //! the client gets the event `compacted` or, instead of a list, the status 410. It then lists the rows
-//! again, and continues from the index of that answer, as the stream does by itself.
+//! again, and continues from the index of that answer, as the stream does by itself. The same happens
+//! if the changes of one log entry exceed the limit for answers.
 
 use bytes::Bytes;
 use tribune_acl::Needs;
@@ -41,6 +42,7 @@ use crate::http::Content;
 use crate::http::Method::Get;
 use crate::json::{Json, Render, Text, object};
 use crate::kv::{Row, needs_list};
+use crate::limits::{Limit, Steps};
 use crate::plan::{Consistency, Context, Plan, Read};
 use crate::wan::{Translate, Translated};
 
@@ -104,12 +106,7 @@ impl Evaluate for Query {
         let after = self.after.unwrap_or(now);
         let mut piece = Piece::new(self.form, after);
         if self.is_compacted(snapshot) {
-            let error = Error::Compacted { after };
-            if self.form == Form::List {
-                return Err(error);
-            }
-            piece.compacted(&error, now);
-            return Ok(self.answer(piece, now, false));
+            return self.incomplete(Error::Compacted { after }, now);
         }
         // If the topic has not changed, the log has nothing for this client, and needs no scan.
         if snapshot.index_of(&self.topic()) <= after {
@@ -119,7 +116,16 @@ impl Evaluate for Query {
         if let Followed::Keys { .. } = rows {
             piece.fill(snapshot.kv_changes(), |it, out| rows.in_kv(reader, it, out));
         } else {
-            piece.fill(snapshot.catalog_changes(), |it, out| rows.in_catalog(reader, it, out));
+            // A change of a node repeats its row and its checks for each of its services.
+            let limit = cx.context.limits.answer;
+            piece.len_max = limit.max;
+            piece.fill(snapshot.catalog_changes(), |it, out| {
+                rows.in_catalog(reader, it, cx.steps, out);
+            });
+            if let Err(exceeded) = limit.check("The changes of one log entry", piece.json.len()) {
+                return self
+                    .incomplete(Error::Forgotten(format!("{exceeded}; list the rows again")), now);
+            }
         }
         let index = if piece.is_full { piece.last } else { now };
         Ok(self.answer(piece, index, snapshot.index() < after))
@@ -145,6 +151,16 @@ impl Evaluate for Query {
 }
 
 impl Query {
+    /// Tells the client that changes are missing, and that a stream continues from `now`.
+    fn incomplete(&self, error: Error, now: Index) -> Result<Answer, Error> {
+        if self.form == Form::List {
+            return Err(error);
+        }
+        let mut piece = Piece::new(self.form, now);
+        piece.compacted(&error, now);
+        Ok(self.answer(piece, now, false))
+    }
+
     /// Whether changes that the client needs are missing.
     fn is_compacted(&self, snapshot: &Snapshot) -> bool {
         let Some(after) = self.after else { return false };
@@ -220,10 +236,12 @@ impl Followed {
         if let Self::Keys { .. } = self {
             return snapshot.kv_changes().back_to(known).any(|it| self.has_key(it.key()));
         }
+        // The agent's own thread asks this. It leaves an expensive filter to the evaluation.
+        let steps = Steps::new(Limit::fixed(1_000_000, "steps"));
         snapshot.catalog_changes().back_to(known).any(|it| {
             let mut any = false;
-            self.in_catalog(snapshot.all(), it, &mut |_| any = true);
-            any
+            self.in_catalog(snapshot.all(), it, &steps, &mut |_| any = true);
+            any || steps.check().is_err()
         })
     }
 
@@ -251,7 +269,13 @@ impl Followed {
         }
     }
 
-    fn in_catalog(&self, reader: Reader<'_>, change: &Change<NodeState>, out: Out<'_>) {
+    fn in_catalog(
+        &self,
+        reader: Reader<'_>,
+        change: &Change<NodeState>,
+        steps: &Steps,
+        out: Out<'_>,
+    ) {
         let is_named =
             |wanted: &str, name: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(name);
         match self {
@@ -260,7 +284,7 @@ impl Followed {
                 let Some(rows) = change.node(reader) else { return };
                 let rows = rows.map(|it| {
                     it.filter(|it| is_named(name, &it.name) && selection.has_node(it))
-                        .filter(|it| selection.accepts(*it))
+                        .filter(|it| selection.accepts(*it, steps))
                 });
                 changed(change.at, rows, selection, |it: &&Node| it.name.clone(), out);
             }
@@ -271,7 +295,7 @@ impl Followed {
                         let HealthInstance { node, service, .. } = it?;
                         let row = Instance { node, service };
                         let wanted = has_tags(service, tags) && selection.has_node(node);
-                        (wanted && selection.accepts(&row)).then_some(row)
+                        (wanted && selection.accepts(&row, steps)).then_some(row)
                     });
                     changed(change.at, rows, selection, key, out);
                 }
@@ -279,8 +303,9 @@ impl Followed {
             Self::Health { name, tags, passing, selection } => {
                 let key = |it: &HealthInstance<'_>| format!("{}/{}", it.node.name, it.service.id);
                 for rows in change.health(reader, |it| is_named(name, &it.name)) {
-                    let wanted =
-                        |it: &HealthInstance<'_>| health::is_wanted(it, tags, *passing, selection);
+                    let wanted = |it: &HealthInstance<'_>| {
+                        health::is_wanted(it, tags, *passing, selection, steps)
+                    };
                     let rows = rows.map(|it| it.filter(wanted));
                     changed(change.at, rows, selection, key, out);
                 }
@@ -328,12 +353,22 @@ struct Piece {
     last_id: Option<Index>,
     /// Whether there are more changes.
     is_full: bool,
+    /// Rows beyond this length are left out.
+    len_max: usize,
 }
 
 impl Piece {
     fn new(form: Form, after: Index) -> Self {
         let json = Json::with_capacity(1 << 10);
-        Self { json, form, start: 0, last: after, last_id: None, is_full: false }
+        Self {
+            json,
+            form,
+            start: 0,
+            last: after,
+            last_id: None,
+            is_full: false,
+            len_max: usize::MAX,
+        }
     }
 
     /// Adds the `rows` of the changes in `log`.
@@ -357,6 +392,9 @@ impl Piece {
     }
 
     fn add(&mut self, row: &dyn Render) {
+        if self.len_max < self.json.len() {
+            return;
+        }
         if self.form != Form::List && self.start == self.json.len() {
             self.json.raw(&format!("id: {}\ndata: ", self.last));
             self.start = self.json.len();

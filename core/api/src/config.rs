@@ -16,7 +16,7 @@ use crate::error::{self, Error};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Document, Filter, Rows};
 use crate::http::Method::{Delete, Get, Put};
-use crate::json::Json;
+use crate::json::{Json, Raw};
 use crate::plan::{Context, Plan, WriteAnswer};
 
 pub(crate) const ENDPOINTS: &[Endpoint] =
@@ -56,12 +56,15 @@ impl Evaluate for Query {
             Self::List { kind, filter } => {
                 let entries =
                     cx.snapshot.config_entries().filter(|it| kind.is_empty() || it.kind == *kind);
-                let mut entries: Vec<_> = entries.map(document).collect();
-                if let Some(filter) = filter {
-                    let shape = kind::shape(kind)?;
-                    entries.retain(|it| filter.accepts(&Document(shape, it)));
-                }
-                Ok(Json::of(&entries).into())
+                let filter = filter.as_ref().map(|it| kind::shape(kind).map(|shape| (it, shape)));
+                let filter = filter.transpose()?;
+                // A parsed entry is much larger than its text, so only one exists at a time.
+                let wanted = entries.map(document).filter(|it| {
+                    filter.is_none_or(|(filter, shape)| {
+                        filter.accepts_within(&Document(shape, it), cx.steps)
+                    })
+                });
+                Ok(Json::of(&wanted.map(|it| Raw(it.to_string())).collect::<Vec<_>>()).into())
             }
         }
     }

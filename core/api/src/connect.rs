@@ -1,7 +1,6 @@
 //! `/v1/connect/intentions/*`: intentions. Tribune stores and evaluates them, but enforces none.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use tribune_acl::{Access, Needs, Resource};
 use tribune_base::id::Uuid;
@@ -9,7 +8,7 @@ use tribune_base::secret::Digest;
 use tribune_state::Topic;
 use tribune_state::mesh::{self, Command, Intention, WILDCARD, split_name};
 
-use crate::ask::Ask;
+use crate::ask::{Ask, distinct};
 use crate::body::Field;
 use crate::config::limited_body;
 use crate::endpoint::Endpoint;
@@ -17,7 +16,7 @@ use crate::error::{self, Error};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::filter::{Filter, Rows};
 use crate::http::Method::{Delete, Get, Post, Put};
-use crate::json::{Base64, Json, object};
+use crate::json::{Base64, Json, Render, object};
 use crate::plan::{Context, Plan, WriteAnswer};
 use crate::query::uuid_error_text;
 
@@ -93,9 +92,9 @@ impl Evaluate for Query {
         };
         let json = match self {
             Self::List(filter) => {
-                let wanted = rows
-                    .intentions()
-                    .filter(|row| filter.as_ref().is_none_or(|it| it.accepts(*row)));
+                let wanted = rows.intentions().filter(|row| {
+                    filter.as_ref().is_none_or(|it| it.accepts_within(*row, cx.steps))
+                });
                 Json::of(&by_precedence(wanted.collect()))
             }
             Self::ById(id) => one(rows.intention(*id))?,
@@ -113,14 +112,22 @@ impl Evaluate for Query {
                 Json::of(&object! { "Allowed": allowed })
             }
             Self::Match { names, are_sources } => {
-                let mut matches = BTreeMap::new();
-                for name in names {
+                // Each name scans all intentions, and repeats those with a wildcard.
+                let (limit, scan) =
+                    (cx.context.limits.answer, 8 * rows.snapshot().all().intentions().count());
+                let mut json = Json::with_capacity(1 << 10);
+                for name in distinct(names.iter()).into_iter().take_while(|_| cx.steps.take(scan)) {
                     let found = rows
                         .intentions_of(service(name), *are_sources)
                         .ok_or(Error::PermissionDenied)?;
-                    matches.insert(name, by_precedence(found));
+                    json.raw(",");
+                    name.render(&mut json);
+                    json.raw(":");
+                    by_precedence(found).render(&mut json);
+                    json = json.within(limit)?;
                 }
-                Json::of(&matches)
+                json.enclose(0, *b"{}");
+                json
             }
         };
         Ok(json.into())

@@ -239,7 +239,8 @@ fn rows_are_sorted_by_distance_and_those_without_a_coordinate_come_last() {
         coordinates.nodes.insert(name.into(), node);
     }
     let (snapshot, context) = (tribune_state::Snapshot::default(), Context::new("dc1", "b"));
-    let cx = QueryContext::new(snapshot.all(), &coordinates, &context);
+    let steps = crate::limits::Steps::unlimited();
+    let cx = QueryContext::new(snapshot.all(), &coordinates, &context, &steps);
     let sorted = |near: Option<&str>| {
         let mut rows = ["x", "far", "b", "y", "c", "a"];
         let near = near.map(str::to_owned);

@@ -16,6 +16,7 @@ use crate::ask::Ask;
 use crate::error::Error;
 use crate::evaluate::Evaluate;
 use crate::http::{Method, Request, Response};
+use crate::limits;
 use crate::plan::{Context, Plan};
 
 /// A method, a path, and the function that plans the request.
@@ -107,6 +108,10 @@ pub(crate) fn plan(
     let Some(endpoint) = route.endpoint(request.method) else {
         return Ok(Plan::Answer(route.refuse(request.method)));
     };
+    limits::check_request(request, &context.limits)?;
+    if !OPAQUE_BODIES.contains(&route.path) {
+        limits::check_json(&request.body, &context.limits)?;
+    }
     let ask = Ask::new(request, caller, context, rest);
     ask.refuse_enterprise()?;
     endpoint(&ask)
@@ -248,6 +253,9 @@ fn redirect(path: String, query: &str) -> Response {
     let location = if query.is_empty() { path } else { format!("{path}?{query}") };
     Response::empty(301).with_header("Location", location)
 }
+
+/// The endpoints whose bodies are not JSON.
+const OPAQUE_BODIES: [&str; 4] = ["/v1/kv/", "/v1/event/fire/", "/v1/snapshot", "/ui/"];
 
 /// Endpoints of the original that this release does not have, with everything below them.
 const UNSUPPORTED: &[(&str, &str)] = &[

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::filter::{Filter, Row};
 use crate::http::{Content, MASS_FAILURE, Response};
 use crate::json::Json;
+use crate::limits::Steps;
 use crate::page::Page;
 use crate::plan::Context;
 use crate::{pretty, regexp};
@@ -86,6 +87,8 @@ pub(crate) struct QueryContext<'a> {
     pub(crate) context: &'a Context,
     /// The part of a list to render.
     pub(crate) page: Page<'a>,
+    /// The work for filters so far.
+    pub(crate) steps: &'a Steps,
 }
 
 impl<'a> QueryContext<'a> {
@@ -93,8 +96,9 @@ impl<'a> QueryContext<'a> {
         snapshot: Reader<'a>,
         coordinates: &'a Coordinates,
         context: &'a Context,
+        steps: &'a Steps,
     ) -> Self {
-        Self { snapshot, coordinates, context, page: Page::FIRST }
+        Self { snapshot, coordinates, context, page: Page::FIRST, steps }
     }
 }
 
@@ -259,7 +263,9 @@ impl Query {
     ) -> Evaluation {
         let (module, hidden) = (self.module(), Cell::new(None));
         let snapshot = snapshot.reporting(&hidden);
-        match module.evaluate(&QueryContext::new(snapshot, coordinates, context)) {
+        let steps = Steps::new(context.limits.steps);
+        let answer = module.evaluate(&QueryContext::new(snapshot, coordinates, context, &steps));
+        match steps.check().map_err(Error::from).and(answer) {
             Ok(answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
@@ -302,7 +308,9 @@ impl Query {
         context: &Context,
         pretty: bool,
     ) -> (Bytes, Option<Bytes>) {
-        let cx = QueryContext { snapshot, coordinates, context, page: Page::piece(after) };
+        // The first part has counted the steps for all rows.
+        let (page, steps) = (Page::piece(after), &Steps::unlimited());
+        let cx = QueryContext { snapshot, coordinates, context, page, steps };
         let mut answer = self.module().evaluate(&cx).expect("the first part had no error");
         let rest = answer.rest.take();
         (answer.finish(pretty).1, rest)
@@ -326,8 +334,8 @@ impl Selection {
     }
 
     /// Whether a row fulfils the filter.
-    pub(crate) fn accepts(&self, row: &dyn Row) -> bool {
-        self.filter.as_ref().is_none_or(|it| it.accepts(row))
+    pub(crate) fn accepts(&self, row: &dyn Row, steps: &Steps) -> bool {
+        self.filter.as_ref().is_none_or(|it| it.accepts_within(row, steps))
     }
 
     /// The topic of a query whose rows depend on `topic`, and on the metadata of nodes if that

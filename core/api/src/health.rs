@@ -13,6 +13,7 @@ use crate::evaluate::{Answer, Evaluate, QueryContext, Selection, catalog_index};
 use crate::filter::Rows;
 use crate::http::Method::Get;
 use crate::json::{Json, Object, Or, Render, fields, object};
+use crate::limits::Steps;
 use crate::plan::Plan;
 use crate::wan::Translated;
 
@@ -106,7 +107,7 @@ impl Evaluate for Query {
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let by_id: CheckKey = |it| [&it.node, &it.id, ""];
-        Ok(match self {
+        match self {
             Self::Service { service, tags, passing, selection } => {
                 instances(service, tags, *passing, selection, cx)
             }
@@ -126,7 +127,7 @@ impl Evaluate for Query {
                     cx,
                 ),
             },
-        })
+        }
     }
 }
 
@@ -179,11 +180,12 @@ pub(crate) fn is_wanted(
     tags: &[String],
     passing: bool,
     selection: &Selection,
+    steps: &Steps,
 ) -> bool {
     (!passing || it.checks.iter().all(|check| check.status == Status::Passing))
         && has_tags(it.service, tags)
         && selection.has_node(it.node)
-        && selection.accepts(it)
+        && selection.accepts(it, steps)
 }
 
 fn instances(
@@ -192,18 +194,18 @@ fn instances(
     passing: bool,
     selection: &Selection,
     cx: &QueryContext<'_>,
-) -> Answer {
+) -> Result<Answer, Error> {
     let all: &mut dyn Iterator<Item = _> = if selection.route == Route::Direct {
         &mut cx.snapshot.health_from(service, cx.page.position())
     } else {
         &mut cx.snapshot.routed(service, selection.route).into_iter()
     };
-    let wanted =
-        all.filter(|it| is_wanted(it, tags, passing && !cx.snapshot.is_kept(it), selection));
+    let wanted = all
+        .filter(|it| is_wanted(it, tags, passing && !cx.snapshot.is_kept(it), selection, cx.steps));
     let rows = wanted.map(|row| Translated { row, wan: selection.wan_addresses });
     selection
         .render(rows, cx, |it| [&it.row.node.name, &it.row.service.id, ""])
-        .about(service, cx.snapshot)
+        .map(|it| it.about(service, cx.snapshot))
 }
 
 /// What a list of checks is ordered by.
@@ -214,10 +216,10 @@ fn checks(
     key: CheckKey,
     selection: &Selection,
     cx: &QueryContext<'_>,
-) -> Answer {
+) -> Result<Answer, Error> {
     let has_node = |check: &Check| {
         selection.node_meta.is_empty()
             || cx.snapshot.node(&check.node).1.is_some_and(|it| selection.has_node(it))
     };
-    selection.render(all.filter(|it| has_node(it) && selection.accepts(*it)), cx, key)
+    selection.render(all.filter(|it| has_node(it) && selection.accepts(*it, cx.steps)), cx, key)
 }

@@ -1,10 +1,11 @@
 //! `/v1/internal/ui/*`: the summaries behind the original's web interface, which other dashboards read too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_acl::{Caller, Resource, Visibility};
 use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status, Topic, catalog};
 
+use crate::ask::distinct;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
@@ -44,7 +45,7 @@ impl Evaluate for Query {
         let rows = cx.snapshot;
         let json = match self {
             Self::Nodes(selection) => {
-                let nodes = rows.nodes().1.filter(|it| selection.accepts(*it));
+                let nodes = rows.nodes().1.filter(|it| selection.accepts(*it, cx.steps));
                 Json::of(&nodes.map(|it| NodeSummary::of(it, rows)).collect::<Vec<_>>())
             }
             Self::Node(name) => match rows.node(name).1 {
@@ -52,12 +53,14 @@ impl Evaluate for Query {
                 None => return Ok(Answer::absent()),
             },
             Self::Services(selection) => {
-                let summaries = rows.services().1.into_keys().filter_map(|name| {
-                    let (_, mut instances) = rows.health_service(name);
-                    instances.retain(|it| it.service.name == name && selection.accepts(it));
-                    (!instances.is_empty()).then_some(ServiceSummary(instances))
-                });
-                Json::of(&summaries.collect::<Vec<_>>())
+                // Each spelling of a name has its own summary.
+                let mut by_name = BTreeMap::<_, Vec<_>>::new();
+                let names = distinct(rows.services().1.into_keys().map(catalog::fold));
+                let all = names.iter().flat_map(|it| rows.health_from(it, Default::default()));
+                for it in all.filter(|it| selection.accepts(it, cx.steps)) {
+                    by_name.entry(&it.service.name).or_default().push(it);
+                }
+                Json::of(&by_name.into_values().map(ServiceSummary).collect::<Vec<_>>())
             }
         };
         Ok(json.into())

@@ -20,6 +20,7 @@ use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 
 use crate::http::Response;
+use crate::limits::{Exceeded, Limit};
 use crate::pretty;
 
 /// A value that has a JSON form. [`object!`] implements it for structures.
@@ -48,6 +49,11 @@ impl Json {
     /// An empty document with room for `len` bytes.
     pub(crate) fn with_capacity(len: usize) -> Self {
         Self(Vec::with_capacity(len))
+    }
+
+    /// Refuses a document that is longer than `limit`, and so each one whose [`Capped`] list is incomplete.
+    pub(crate) fn within(self, limit: Limit) -> Result<Self, Exceeded> {
+        limit.check("The answer", self.len()).map(|()| self)
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
@@ -135,6 +141,9 @@ pub(crate) struct Object<F>(pub(crate) F);
 /// An object of pairs of names and values.
 pub(crate) struct Map<I>(pub(crate) I);
 
+/// A list that ends early once the document exceeds a limit. Check the document with [`Json::within`].
+pub(crate) struct Capped<I>(pub(crate) I, pub(crate) Limit);
+
 /// Text that is JSON already.
 pub(crate) struct Raw<T>(pub(crate) T);
 
@@ -166,6 +175,20 @@ impl<K: Render, V: Render, I: Clone + IntoIterator<Item = (K, V)>> Render for Ma
             value.render(json);
         }
         json.enclose(start, *b"{}");
+    }
+}
+
+impl<I: Clone + IntoIterator<Item: Render>> Render for Capped<I> {
+    fn render(&self, json: &mut Json) {
+        let start = json.len();
+        for item in self.0.clone() {
+            if self.1.max < json.len() {
+                break;
+            }
+            json.raw(",");
+            item.render(json);
+        }
+        json.enclose(start, *b"[]");
     }
 }
 

@@ -173,6 +173,7 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
         // Early releases of the original had the misspelled parameter.
         let separator = ask.filled("separator").or_else(|| ask.filled("seperator"));
         let separator = Bytes::copy_from_slice(separator.unwrap_or_default().as_bytes());
+        ask.context.limits.name.check("The separator", separator.len())?;
         return ask.list(Query::Names { prefix: key, separator });
     }
     if ask.has("recurse") {

@@ -27,6 +27,9 @@
 //! Add the request to the matrix in `core/tests/agent/acl/matrix.txt`, with the permissions that it needs. Rows
 //! are filtered for each caller. A query that refuses callers instead says so in `Evaluate::needs`.
 //!
+//! If an answer can contain a row several times, render it with `Capped`. `core/tests/cost` sends large requests to
+//! each endpoint of the matrix, and measures their memory.
+//!
 //! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and
 //! client agents. The body is `ask.request.body`, and `ask.rs` has the methods for parameters.
 //!
@@ -86,6 +89,7 @@ pub mod internal;
 mod json;
 pub mod keyring;
 pub mod kv;
+pub mod limits;
 pub mod login;
 pub mod openapi;
 pub mod operator;

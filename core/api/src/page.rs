@@ -16,7 +16,7 @@ use crate::ask::Ask;
 use crate::endpoint;
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
-use crate::json::{Json, Render};
+use crate::json::{Capped, Json, Render};
 use crate::plan::{Context, Plan};
 
 /// One page of the list that another query returns.
@@ -82,17 +82,23 @@ impl Selection {
         rows: impl Iterator<Item = T>,
         cx: &QueryContext<'_>,
         key: fn(&T) -> [&str; 3],
-    ) -> Answer {
+    ) -> Result<Answer, Error> {
         if !self.has_cursors() {
             let mut rows: Vec<_> = rows.collect();
             self.sort(&mut rows, cx, |it| key(it)[0]);
             rows.truncate(cx.page.limit);
-            return Json::of(&rows).into();
+            let limit = cx.context.limits.answer;
+            return Ok(Json::of(&Capped(&rows, limit)).within(limit)?.into());
         }
         let after = cx.page.after;
-        let rows =
+        let mut rows =
             rows.skip_while(|it| !after.is_empty() && parts(&cursor(key(it))).le(parts(after)));
-        cx.page.render(rows, |it| cursor(key(it)))
+        let answer = cx.page.render(rows.by_ref(), |it| cursor(key(it)));
+        // A later piece of a long list cannot be refused, so count the steps for all rows now.
+        if self.filter.is_some() && after.is_empty() && cx.page.limit == usize::MAX {
+            rows.for_each(drop);
+        }
+        Ok(answer)
     }
 
     /// Whether the rows are in the order of their keys.

@@ -23,6 +23,7 @@ use crate::http::{OwnedRequest, Request, Response};
 use crate::json::{Json, object};
 use crate::keyring::KeyringCall;
 use crate::kv::{LockWait, lock_response};
+use crate::limits::Limits;
 use crate::operator::OperatorCall;
 use crate::snapshot::Download;
 use crate::{acl, txn, wan};
@@ -49,6 +50,8 @@ pub struct Context {
     pub kv_value_max: usize,
     /// The longest body of a transaction, in bytes, unless a single value may be longer.
     pub txn_len_max: usize,
+    /// The limits on the work of one request.
+    pub limits: Limits,
     /// How long a blocking query waits if the client does not say.
     pub query_wait_default: Duration,
     /// The longest time that a blocking query may wait.
@@ -276,6 +279,7 @@ impl Context {
             translate_wan_addrs: false,
             kv_value_max: 512 << 10,
             txn_len_max: 512 << 10,
+            limits: Limits::default(),
             query_wait_default: Duration::from_secs(300),
             query_wait_max: Duration::from_secs(600),
             discovery_max_stale: Duration::ZERO,

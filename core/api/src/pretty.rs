@@ -1,10 +1,17 @@
 //! Indented JSON, for people who read answers.
 
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
-/// stay on one line.
+/// stay on one line. The last lines of a long document that is nested deeply are not indented.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
     let mut depth = 0;
     let mut out = Vec::with_capacity(compact.len() * 2 + 1);
+    let indented_max = 3 * compact.len() + (256 << 10);
+    let new_line = |depth: usize, out: &mut Vec<u8>| {
+        out.push(b'\n');
+        if out.len() < indented_max {
+            out.resize(out.len() + depth * 4, b' ');
+        }
+    };
     let mut bytes = compact.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
         match byte {
@@ -44,11 +51,6 @@ pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
     }
     out.push(b'\n');
     out
-}
-
-fn new_line(depth: usize, out: &mut Vec<u8>) {
-    out.push(b'\n');
-    out.resize(out.len() + depth * 4, b' ');
 }
 
 #[test]

@@ -144,7 +144,9 @@ impl Read {
 
 fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
     let text = ask.rest_text();
-    match split_verb(&text) {
+    let verb = split_verb(&text);
+    ask.context.limits.name.check("The name of the query", verb.map_or(0, |it| it.0.len()))?;
+    match verb {
         Some((name, "execute")) => execute(name, ask),
         Some((name, _)) => explain(name, ask),
         None => ask.read(Query::One(parse_id(&text)?)),
@@ -152,7 +154,7 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 fn create(ask: &Ask<'_>) -> Result<Plan, Error> {
-    let query = definition::read_new(&ask.request.body)?;
+    let query = definition::read_new(&ask.request.body, &ask.context.limits)?;
     commit(ask, Command::Create(Box::new(query)), WriteAnswer::Id(Uuid(0)))
 }
 
@@ -163,7 +165,11 @@ fn update(ask: &Ask<'_>) -> Result<Plan, Error> {
     }
     // The original reports errors of the body before those of the id.
     let id = id_to_change(&text);
-    let query = definition::read_for(id.clone().unwrap_or_default(), &ask.request.body)?;
+    let query = definition::read_for(
+        id.clone().unwrap_or_default(),
+        &ask.request.body,
+        &ask.context.limits,
+    )?;
     id?;
     commit(ask, Command::Update(Box::new(query)), WriteAnswer::Empty)
 }

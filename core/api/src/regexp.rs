@@ -2,30 +2,64 @@
 
 use regex::{Regex, RegexBuilder};
 
-/// What the expressions of one request have cost, in units of about a millisecond at worst. They are compiled
-/// before the token is checked, so any client could otherwise occupy a thread for seconds.
+use crate::limits::Limit;
+
+/// What the expressions of one request have cost. They are compiled before the token is checked, so any client
+/// could otherwise occupy a thread for seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Cost(usize);
+pub(crate) struct Cost {
+    /// In units of about a millisecond at worst.
+    time: usize,
+    /// The memory of the compiled expressions, in bytes.
+    size: usize,
+}
+
+/// A compiled expression.
+#[derive(Debug)]
+pub(crate) struct Compiled {
+    pub(crate) regex: Regex,
+    /// The steps that a search takes at worst for each byte of a text.
+    pub(crate) steps: usize,
+}
 
 /// Compiles the only expression of a request.
 pub(crate) fn compile(text: &str) -> Result<Regex, String> {
-    compile_within(text, &mut Cost::default())
+    compile_within(text, &mut Cost::default()).map(|it| it.regex)
 }
 
 /// Compiles an expression. The error message is for the client that sent it.
-pub(crate) fn compile_within(text: &str, Cost(spent): &mut Cost) -> Result<Regex, String> {
+pub(crate) fn compile_within(text: &str, spent: &mut Cost) -> Result<Compiled, String> {
     let pattern = with_ascii_classes(text);
-    *spent += cost(&pattern);
-    if COST_MAX < *spent {
-        return Err("expression too large".to_owned());
+    spent.time += cost(&pattern);
+    let too_large = || Err("expression too large".to_owned());
+    if COST_MAX < spent.time {
+        return too_large();
     }
-    RegexBuilder::new(&pattern).size_limit(SIZE_MAX).build().map_err(|error| {
+    // The library does not tell the size, only whether it exceeds a limit.
+    let mut size = (32 * pattern.len()).clamp(SIZE_MIN, SIZE_MAX);
+    let regex = loop {
+        match RegexBuilder::new(&pattern).size_limit(size).dfa_size_limit(8 * size).build() {
+            Err(regex::Error::CompiledTooBig(_)) if size < SIZE_MAX => {
+                size = SIZE_MAX.min(4 * size);
+            }
+            result => break result,
+        }
+    };
+    let regex = regex.map_err(|error| {
         // The library's message marks the position over several lines. The last line has the
         // reason.
         let message = error.to_string();
         let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
         original_message(reason, text).unwrap_or_else(|| reason.to_owned())
-    })
+    })?;
+    spent.size += size;
+    if 2 * SIZE_MAX < spent.size {
+        return too_large();
+    }
+    GROUPS.check("The expression", regex.captures_len() - 1).map_err(|it| it.to_string())?;
+    // Only a counted repetition makes an expression longer than its text.
+    let positions = if text.contains('{') { size / 32 } else { text.len() };
+    Ok(Compiled { regex, steps: 1 + positions / 4 })
 }
 
 /// Limits `\d`, `\s` and `\w` to ASCII, as the original does. With all of Unicode, each takes up to 50 KB.
@@ -121,13 +155,22 @@ fn between(text: &str, open: char, close: char) -> Option<&str> {
 /// The memory that a compiled expression may take, in bytes.
 pub(crate) const SIZE_MAX: usize = 256 << 10;
 
+/// The least memory that a compiled expression counts as.
+const SIZE_MIN: usize = 8 << 10;
+
 const COST_MAX: usize = 64;
+
+/// A search keeps the positions of all groups for each state of the expression.
+const GROUPS: Limit = Limit::fixed(32, "groups");
 
 #[test]
 fn expressions_that_take_long_to_compile_are_refused() {
     assert!(compile(&format!("(?i){}", r"[\x{0}-\x{10ffff}]".repeat(50))).is_err());
     let mut cost = Cost::default();
     assert!((0..100).any(|_| compile_within("a", &mut cost).is_err()));
+    assert!(compile(&"()".repeat(33)).unwrap_err().contains("more than 32 groups"));
+    let mut cost = Cost::default();
+    assert!((0..3).any(|_| compile_within("a{5000}", &mut cost).is_err()));
     let usual = compile(r"(?i)^web\s[^-]+-[\w.]{18}\\d$").unwrap();
     assert!(usual.is_match(r"WEB a-0123456789.1234567\d"));
 }

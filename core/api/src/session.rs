@@ -3,6 +3,8 @@
 //! Renewals do not enter the log, so only the leader knows how long a session still lives. Requests for one
 //! session, and renewals, are an [`OperatorCall`] for the leader.
 
+use std::collections::BTreeSet;
+
 use tribune_acl::Resource;
 use tribune_base::duration;
 use tribune_base::id::{Index, SessionId, Uuid};
@@ -187,7 +189,8 @@ fn create(ask: &Ask<'_>) -> Result<Plan, Error> {
             Ok(true)
         })?;
     }
-    more_checks.retain(|it| !session.node_checks.contains(it));
+    let known: BTreeSet<_> = session.node_checks.iter().collect();
+    more_checks.retain(|it| !known.contains(it));
     session.node_checks.append(&mut more_checks);
     check_ttl(&session, ask.context.session_ttl_min)?;
     if session.node.is_empty() {

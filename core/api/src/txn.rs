@@ -10,7 +10,7 @@ use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_state::catalog::Row as CatalogRow;
 use tribune_state::txn::{Command, Read, Row};
-use tribune_state::{self as state, Entry, Outcome, Reply, Snapshot, Topic, kv};
+use tribune_state::{self as state, Entry, Outcome, Reason, Reply, Snapshot, Topic, kv};
 
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
@@ -46,7 +46,7 @@ impl Evaluate for Query {
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
-        let outcomes: Vec<_> = self.0.iter().map(|it| cx.snapshot.read(it)).collect();
+        let outcomes = cx.snapshot.read_all(&self.0, cx.context.limits.answer)?;
         let (status, json) = results(&outcomes, true);
         Ok(Answer::from(json).with_status(status))
     }
@@ -101,6 +101,10 @@ impl Render for Row {
 
 /// The response to a transaction that was applied with these outcomes, one for each operation.
 pub(crate) fn response(outcomes: &[Outcome], only_reads: bool, pretty: bool) -> Response {
+    // The status of a failed transaction would say that it has no effect.
+    if let [Err(state::Refusal { reason: Reason::Forgotten, text }), ..] = outcomes {
+        return Error::Refused(text.clone()).into();
+    }
     let (status, json) = results(outcomes, only_reads);
     Response { status, ..json.response(pretty) }
 }

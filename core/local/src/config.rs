@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use tribune_base::id::NodeId;
 use tribune_base::time::Duration;
+use tribune_state::limits::Limits;
 
 /// The settings of [`LocalServices`](crate::LocalServices). [`Config::new`] has the defaults.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -54,6 +55,8 @@ pub struct Config {
     pub check_count_max: usize,
     /// The maximum number of commands in one request to the catalog.
     pub sync_batch_max: usize,
+    /// The limits on the work of one request.
+    pub limits: Limits,
 }
 
 /// Where checks that start programs may come from.
@@ -90,6 +93,7 @@ impl Config {
             service_count_max: 10_000,
             check_count_max: 20_000,
             sync_batch_max: 128,
+            limits: Limits::default(),
         }
     }
 }

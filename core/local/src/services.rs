@@ -2,6 +2,7 @@
 //! reads them again after a restart, and `exchange` has the requests to the catalog.
 
 mod exchange;
+mod limits;
 mod register;
 mod reload;
 mod restore;
@@ -297,23 +298,16 @@ impl LocalServices {
     }
 
     fn refresh_aliases(&mut self, now: Instant) {
-        let outcomes: Vec<_> = self
-            .tables
-            .aliases()
-            .filter_map(|id| match &self.tables.checks[id].source {
-                CheckSource::Alias(service) => {
-                    Some((id.clone(), alias::outcome(&self.tables, service)))
-                }
-                CheckSource::Ttl(_)
-                | CheckSource::Probe(_)
-                | CheckSource::Maintenance
-                | CheckSource::Unsupported => None,
-            })
-            .collect();
-        for (id, outcome) in outcomes {
-            let len_max = self.tables.checks[&id].output_max;
-            let output = truncate(&outcome.output, len_max);
-            self.observe(now, &id, CheckOutcome { output, ..outcome });
+        // Many aliases can have the same target.
+        let mut outcomes = BTreeMap::new();
+        for id in self.tables.aliases().cloned().collect::<Vec<_>>() {
+            let check = &self.tables.checks[&id];
+            let CheckSource::Alias(service) = &check.source else { continue };
+            let outcome = outcomes
+                .entry(service.clone())
+                .or_insert_with(|| alias::outcome(&self.tables, service));
+            let output = truncate(&outcome.output, check.output_max);
+            self.observe(now, &id, CheckOutcome { status: outcome.status, output });
         }
         // The results do not depend on other aliases, so no further update is necessary.
         self.aliases_stale = false;

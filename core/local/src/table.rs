@@ -56,8 +56,12 @@ impl Tables {
         Self { node, ..Self::default() }
     }
 
-    /// Adds a check. Returns the one that had this id.
-    pub(crate) fn insert_check(&mut self, check: LocalCheck) -> Option<LocalCheck> {
+    /// Adds a check, with the name and the tags of its service. Returns the one that had this id.
+    pub(crate) fn insert_check(&mut self, mut check: LocalCheck) -> Option<LocalCheck> {
+        if let Some(LocalService { row, .. }) = self.services.get(&check.row.service_id) {
+            check.row.service_name.clone_from(&row.name);
+            check.row.service_tags.clone_from(&row.tags);
+        }
         let id = check.row.id.clone();
         let old = self.remove_check(&id);
         if matches!(check.source, CheckSource::Alias(_)) {
@@ -84,6 +88,11 @@ impl Tables {
     /// The ids of the checks of a service, or of the node if `service` is empty.
     pub(crate) fn check_ids(&self, service: &str) -> impl Iterator<Item = &String> {
         self.by_service.get(service).into_iter().flatten()
+    }
+
+    /// The number of these checks.
+    pub(crate) fn check_count(&self, service: &str) -> usize {
+        self.by_service.get(service).map_or(0, BTreeSet::len)
     }
 
     /// The checks that determine the health of a service: its own and those of the node.

@@ -1,6 +1,7 @@
 //! Writes: from a client or another agent to the log, directly or through the leader, and back.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::slice;
 
 use bytes::Bytes;
 use tribune_api::error::Error;
@@ -376,6 +377,17 @@ impl Writes {
                 return Err(RpcError::NotLeader);
             }
             replica.authorize_sync(cx, &mut entry, caller);
+        }
+        if proposal.sync.is_some() {
+            // An agent admits its own registrations, unless it is of an earlier release.
+            let limits = cx.config().context.limits.doubled();
+            for command in &mut entry.commands {
+                if let Err(exceeded) =
+                    replica.view().admit_commands(slice::from_ref(command), &limits)
+                {
+                    *command = acl::Command::Refuse(exceeded.to_string()).into();
+                }
+            }
             if let Some(outcomes) = entry.commands.iter().map(refusal).collect() {
                 return Ok(Some(Committed { index: Index(0), outcomes }));
             }

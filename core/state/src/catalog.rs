@@ -6,6 +6,7 @@
 
 mod changes;
 mod checks;
+mod copies;
 mod definition;
 mod derived;
 mod health;
@@ -30,6 +31,8 @@ use tribune_base::tree::Tree;
 
 pub(crate) use self::changes::FormerNodes;
 pub use self::changes::{Changes, NodeState};
+pub(crate) use self::copies::Copies;
+pub use self::copies::copied_len;
 pub use self::definition::Definition;
 pub use self::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, aggregate};
 pub use self::instance::OwnedInstance;
@@ -44,6 +47,7 @@ pub use self::row::{
 use crate::outcome::{Outcome, Reply};
 use crate::table::{self, Snapshot, Tx};
 pub use needs::is_reserved_check;
+pub(crate) use write::Notified;
 
 /// A change of the catalog.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]

@@ -61,6 +61,7 @@ pub mod format;
 pub mod history;
 pub mod kv;
 pub mod kv_history;
+pub mod limits;
 pub mod mass_failure;
 pub mod mesh;
 pub mod outcome;

@@ -175,10 +175,12 @@ impl table::Table for Table {
 /// The names and ids of the instances that fail or recover with a check, because no other check keeps them
 /// critical. `failed_at`: the index of a failure. Checks that fail in one log entry count as one.
 fn affected(state: &Snapshot, check: &Check, failed_at: Option<Index>) -> Vec<(Name, Name)> {
-    let others = state.all().node_checks(&check.node).1.into_iter();
-    let others = others.filter(|it| it.status == Status::Critical && Some(it.modify) != failed_at);
-    let others = others
-        .filter(|it| check.is_of_node() || it.is_of_node() || it.service_id == check.service_id);
+    let others = match check.is_of_node() {
+        true => state.all().node_checks(&check.node).1,
+        false => state.catalog.checks_about(&check.node, &check.service_id).collect(),
+    };
+    let others =
+        others.iter().filter(|it| it.status == Status::Critical && Some(it.modify) != failed_at);
     let critical: BTreeSet<_> = others.map(|it| it.service_id.as_str()).collect();
     let mut instances = vec![(&check.service_name, &check.service_id)];
     if check.is_of_node() {

@@ -10,8 +10,10 @@ use crate::entry::Entry;
 use crate::format::Format;
 use crate::kv;
 use crate::kv_history;
-use crate::outcome::{Outcome, has_failed};
+use crate::limits::Limit;
+use crate::outcome::{Outcome, Reason, Refusal, has_failed};
 use crate::table::{Effects, Snapshot, Tx};
+use crate::txn::Results;
 use crate::watch::ChangedTopic;
 
 /// The current state. See the [crate documentation](crate).
@@ -35,6 +37,32 @@ impl Store {
     /// All commands run even after one has failed, because a transaction reports every failure. If the entry
     /// is atomic and one command has failed, only the index changes.
     pub fn apply(&mut self, at: Index, entry: &Entry) -> Applied {
+        self.apply_within(at, entry, Some(Limit::fixed(usize::MAX, "bytes")))
+    }
+
+    /// Like [`apply`](Self::apply), with a limit on the rows in the outcomes, which does not influence the state.
+    /// `None`: no client waits for the outcomes, so they have no rows.
+    ///
+    /// If a successful transaction exceeds the limit, each outcome is a refusal with [`Reason::Forgotten`].
+    pub fn apply_within(&mut self, at: Index, entry: &Entry, limit: Option<Limit>) -> Applied {
+        let results = limit.map_or(Results::NONE, Results::within);
+        let (mut applied, results) = self.execute(at, entry, results);
+        if let Err(exceeded) = results.check()
+            && limit.is_some()
+            && !applied.outcomes.iter().any(has_failed)
+        {
+            let text = format!("The transaction has taken effect, but has no answer. {exceeded}");
+            applied.outcomes.fill(Err(Refusal { reason: Reason::Forgotten, text }));
+        }
+        applied
+    }
+
+    pub(crate) fn execute(
+        &mut self,
+        at: Index,
+        entry: &Entry,
+        results: Results,
+    ) -> (Applied, Results) {
         let at = self.state.index_at(at);
         assert!(self.state.index < at, "applied {at} after {}", self.state.index);
         self.state.clock = self.state.clock.max(entry.clock);
@@ -42,7 +70,8 @@ impl Store {
         self.state.history.record_time(at, entry.stamp);
         let before = entry.atomic.then(|| self.state.clone());
         self.state.index = at;
-        let (state, effects) = (&mut self.state, Effects::new(at));
+        let (state, mut effects) = (&mut self.state, Effects::new(at));
+        effects.results = results;
         let mut tx = Tx { state, stamp: entry.stamp, effects };
         let execute = |command| {
             let outcome = Snapshot::apply(&mut tx, command);
@@ -53,12 +82,13 @@ impl Store {
         kv::grant_freed_locks(&mut tx);
         kv_history::record(&mut tx, None);
         let mut effects = tx.effects;
+        let results = effects.results;
         if let Some(before) = before
             && outcomes.iter().any(has_failed)
             && !bug!(K14)
         {
             self.state = Snapshot { index: at, ..before };
-            return Applied { outcomes, touched: Vec::new() };
+            return (Applied { outcomes, touched: Vec::new() }, results);
         }
         // A restore may have skipped indexes.
         let at = effects.at;
@@ -66,7 +96,7 @@ impl Store {
         self.state.catalog.record_changes(at, take(&mut effects.former_nodes));
         let touched = effects.into_touched();
         self.state.kv.record_changes(at, &touched);
-        Applied { outcomes, touched }
+        (Applied { outcomes, touched }, results)
     }
 
     /// The current state, for readers on other threads.

@@ -8,11 +8,12 @@ use tribune_base::id::Index;
 use tribune_base::time::{LeaderTime, WallTime};
 use tribune_base::tree::Key;
 
-use crate::catalog::FormerNodes;
+use crate::catalog::{FormerNodes, Notified};
 use crate::entry::Entry;
 use crate::format::Format;
 use crate::kv;
 use crate::outcome::Outcome;
+use crate::txn::Results;
 use crate::watch::ChangedTopic;
 
 /// One table of the state.
@@ -99,6 +100,8 @@ pub struct Effects {
     /// The index of the entry.
     pub at: Index,
     pub(crate) former_nodes: FormerNodes,
+    pub(crate) notified: Notified,
+    pub(crate) results: Results,
     /// The keys with waiters whose lock or lock delay has ended.
     pub(crate) freed_locks: Vec<Key>,
     touched: Vec<ChangedTopic>,
@@ -115,6 +118,8 @@ impl Effects {
         Self {
             at,
             former_nodes,
+            notified: Notified::default(),
+            results: Results::NONE,
             freed_locks: Vec::new(),
             touched,
             taken_len: 0,

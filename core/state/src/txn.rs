@@ -18,6 +18,7 @@ use tribune_base::id::{Index, SessionId};
 
 use crate::catalog::{self, RowName};
 use crate::kv::{self, Entry};
+use crate::limits::{Exceeded, Limit, escaped_len, measure};
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
 use crate::session;
@@ -114,6 +115,59 @@ pub enum Row {
     Catalog(#[n(0)] catalog::Row),
 }
 
+/// Collects the rows of a transaction up to a limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Results {
+    /// An estimate of the length of the answer so far, in bytes.
+    len: usize,
+    limit: Limit,
+}
+
+impl Results {
+    /// Collects no rows.
+    pub(crate) const NONE: Self = Self { len: 1, limit: Limit::fixed(0, "bytes") };
+
+    pub(crate) const fn within(limit: Limit) -> Self {
+        Self { len: 0, limit }
+    }
+
+    /// Fails if rows were left out.
+    pub(crate) const fn check(&self) -> Result<(), Exceeded> {
+        self.limit.check("The results of the transaction", self.len)
+    }
+
+    /// The reply with these rows. Beyond the limit, it has none, and `rows` is not called.
+    fn reply<I: IntoIterator<Item = Row>>(&mut self, rows: impl FnOnce() -> I) -> Outcome {
+        let mut found = Vec::new();
+        for row in self.check().is_ok().then(rows).into_iter().flatten() {
+            self.len += ROW_LEN
+                + match &row {
+                    Row::Key(it) => escaped_len(it.key()) + it.value().len().div_ceil(3) * 4,
+                    Row::Catalog(it) => measure(it, escaped_len),
+                };
+            if self.check().is_err() {
+                return Ok(Reply::Rows(Vec::new()));
+            }
+            found.push(row);
+        }
+        Ok(Reply::Rows(found))
+    }
+}
+
+/// The length of the names and numbers in the JSON of a row.
+const ROW_LEN: usize = 96;
+
+impl Command {
+    /// Whether the reply can be much longer than the operation.
+    pub(crate) const fn has_long_results(&self) -> bool {
+        matches!(
+            self,
+            Self::Read(Read::Get(_) | Read::GetOrEmpty(_) | Read::GetTree(_) | Read::Catalog(_))
+                | Self::Put { row: catalog::Row::Check(_), .. }
+        )
+    }
+}
+
 /// No table reacts to operations, because they change the rows of other tables.
 #[derive(Clone, Debug)]
 pub enum Change {}
@@ -162,7 +216,7 @@ impl table::Table for Table {
 
     fn apply(tx: &mut Tx<'_>, command: &Command) -> Outcome {
         match command {
-            Command::Read(read) => tx.state.all().read(read),
+            Command::Read(read) => tx.state.all().read_into(read, &mut tx.effects.results),
             Command::Kv(command) => change_keys(tx, command),
             Command::EndSession(id) => session::Table::apply(tx, &session::Command::Destroy(*id)),
             Command::Put { row, cas } => {
@@ -171,8 +225,7 @@ impl table::Table for Table {
                     return refuse(format!("failed to set {name}, index is stale"));
                 }
                 catalog::put(tx, row)?;
-                let row = tx.state.all().catalog_row(&name).map(Row::Catalog);
-                Ok(Reply::Rows(row.into_iter().collect()))
+                tx.effects.results.reply(|| tx.state.all().catalog_row(&name).map(Row::Catalog))
             }
             Command::Remove { row, cas } => {
                 if cas.is_some() && *cas != tx.state.modify_index(row) {
@@ -198,51 +251,64 @@ impl Reader<'_> {
     ///
     /// The row does not exist, or a condition does not hold.
     pub fn read(self, read: &Read) -> Outcome {
+        self.read_into(read, &mut Results::within(Limit::fixed(usize::MAX, "bytes")))
+    }
+
+    /// Executes the operations of a transaction that changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// Their rows together exceed the limit.
+    pub fn read_all(self, reads: &[Read], limit: Limit) -> Result<Vec<Outcome>, Exceeded> {
+        let mut results = Results::within(limit);
+        let outcomes = reads.iter().map(|it| self.read_into(it, &mut results)).collect();
+        results.check().map(|()| outcomes)
+    }
+
+    fn read_into(self, read: &Read, results: &mut Results) -> Outcome {
         let entry = |key: &Bytes| self.kv_get(key).1;
-        let rows = match read {
+        match read {
             Read::Get(key) => match entry(key) {
-                Some(entry) => vec![Row::Key(entry.clone())],
-                None => return refuse(format!("key {} doesn't exist", Quoted(key))),
+                Some(entry) => results.reply(|| [Row::Key(entry.clone())]),
+                None => refuse(format!("key {} doesn't exist", Quoted(key))),
             },
-            Read::GetOrEmpty(key) => {
-                vec![Row::Key(entry(key).cloned().unwrap_or_else(|| Entry::absent(key)))]
-            }
+            Read::GetOrEmpty(key) => results
+                .reply(|| [Row::Key(entry(key).cloned().unwrap_or_else(|| Entry::absent(key)))]),
             Read::GetTree(prefix) => {
-                self.kv_list(prefix).1.map(|(_, it)| Row::Key(it.clone())).collect()
+                results.reply(|| self.kv_list(prefix).1.map(|(_, it)| Row::Key(it.clone())))
             }
             Read::CheckIndex { key, index } => match entry(key).map(Entry::modify) {
-                Some(modify) if modify == *index => self.written(key),
-                Some(modify) => {
-                    return refuse(format!(
-                        "failed index check for key {}, current modify index {modify} != {index}",
-                        Quoted(key)
-                    ));
-                }
-                None => return refuse(missing("index", key)),
+                Some(modify) if modify == *index => results.reply(|| self.written(key)),
+                Some(modify) => refuse(format!(
+                    "failed index check for key {}, current modify index {modify} != {index}",
+                    Quoted(key)
+                )),
+                None => refuse(missing("index", key)),
             },
             Read::CheckSession { key, session } => match entry(key).map(Entry::session) {
-                Some(current) if current == *session || bug!(T02) => self.written(key),
+                Some(current) if current == *session || bug!(T02) => {
+                    results.reply(|| self.written(key))
+                }
                 Some(current) => {
                     let text = |it: Option<SessionId>| it.map(|it| it.0.to_string());
-                    return refuse(format!(
+                    refuse(format!(
                         "failed session check for key {}, current session {:?} != {:?}",
                         Quoted(key),
                         text(current).unwrap_or_default(),
                         text(*session).unwrap_or_default()
-                    ));
+                    ))
                 }
-                None => return refuse(missing("session", key)),
+                None => refuse(missing("session", key)),
             },
             Read::CheckNotExists(key) if entry(key).is_some() => {
-                return refuse(format!("key {} exists", Quoted(key)));
+                refuse(format!("key {} exists", Quoted(key)))
             }
-            Read::CheckNotExists(_) | Read::Omitted => Vec::new(),
+            Read::CheckNotExists(_) | Read::Omitted => Ok(Reply::Rows(Vec::new())),
             Read::Catalog(name) => match self.catalog_row(name) {
-                Some(row) => vec![Row::Catalog(row)],
-                None => return refuse(format!("{name} doesn't exist")),
+                Some(row) => results.reply(|| [Row::Catalog(row)]),
+                None => refuse(format!("{name} doesn't exist")),
             },
-        };
-        Ok(Reply::Rows(rows))
+        }
     }
 
     /// The row of a key without its value, if it exists.
@@ -261,7 +327,7 @@ fn change_keys(tx: &mut Tx<'_>, command: &kv::Command) -> Outcome {
     let is_met = reply != Reply::Unmet || bug!(T03);
     match command {
         Set { key, .. } | Cas { key, .. } | Acquire { key, .. } | Release { key, .. } if is_met => {
-            Ok(Reply::Rows(tx.state.all().written(key)))
+            tx.effects.results.reply(|| tx.state.all().written(key))
         }
         Set { key, .. } | Cas { key, .. } => {
             refuse(format!("failed to set key {}, index is stale", Quoted(key)))

@@ -50,12 +50,34 @@ pub(super) async fn answer(
         )
     };
     let Some(policy) = policy else { return super::answer(request, api).await };
-    let (cache, api) = (&api.agent.shared().responses, Arc::clone(api));
+    let own_api = Arc::clone(api);
     let ask = async move {
-        super::answer(&owned.as_request(), &api).await.map_or_else(Response::from, Response::from)
+        super::answer(&owned.as_request(), &own_api).await.map_or_else(Response::from, whole)
     };
-    Ok(cache.answer(policy, ask).await.into())
+    let response = api.agent.shared().responses.answer(policy, ask).await;
+    if response.status != TOO_LONG {
+        return Ok(response.into());
+    }
+    let answer = super::answer(request, api).await?;
+    Ok(Answer { response: miss(answer.response), ..answer })
 }
+
+/// Renders the whole body of an answer, unless it is too long for the cache.
+fn whole(Answer { mut response, pieces }: Answer) -> Response {
+    let Some(pieces) = pieces else { return response };
+    let mut body = Vec::new();
+    for piece in pieces {
+        body.extend_from_slice(&piece);
+        if LEN_MAX < body.len() {
+            return Response::empty(TOO_LONG);
+        }
+    }
+    response.body = body.into();
+    response
+}
+
+/// Stands for a list that has to be sent in pieces. No client gets this status.
+const TOO_LONG: u16 = 206;
 
 impl ResponseCache {
     /// Returns an earlier answer, or the one that `ask` gets from the servers.

@@ -158,6 +158,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         check_update_interval: config.check.update_interval,
         persist: !config.dev,
         external_checks: config.catalog.external_checks,
+        limits: config.limits.work,
         ..tribune_local::Config::new(&config.node_name, id, &address)
     }
 }
@@ -176,6 +177,7 @@ pub(super) fn context(config: &Config) -> Context {
         pretty_always: config.http.pretty,
         kv_value_max: config.limits.kv_max_value_size,
         txn_len_max: config.limits.txn_max_req_len,
+        limits: config.limits.work,
         query_wait_default: config.default_query_time,
         query_wait_max: config.max_query_time,
         discovery_max_stale: config.discovery_max_stale,

@@ -289,6 +289,8 @@ impl Checker<'_> {
     }
 
     pub(crate) fn limits(&self) -> Limits {
+        let mut work = tribune_api::limits::Limits::default();
+        work.settings().for_each(|(key, max)| *max = self.limit(key, *max));
         Limits {
             http_max_conns_per_client: self.limit("limits.http_max_conns_per_client", 200),
             rpc_max_conns_per_client: self.limit("limits.rpc_max_conns_per_client", 100),
@@ -297,6 +299,7 @@ impl Checker<'_> {
             health_history: u32::try_from(self.limit("limits.health_history", HEALTH_MAX as usize))
                 .unwrap_or(u32::MAX),
             txn_max_req_len: self.limit("limits.txn_max_req_len", 512 * 1024),
+            work,
         }
     }
 

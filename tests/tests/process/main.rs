@@ -15,6 +15,7 @@ mod first_steps;
 mod http_edge;
 mod import;
 mod keyring;
+mod limits;
 mod lock;
 mod login;
 mod monitoring;

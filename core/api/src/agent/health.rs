@@ -4,9 +4,11 @@ use tribune_local::{LocalServices, ServiceHealth};
 use tribune_state::{Check, Status};
 
 use super::render::AgentService;
+use crate::error::Error;
 use crate::health::check_fields;
 use crate::http::Response;
-use crate::json::{Json, Object, Raw, Render, object};
+use crate::json::{Capped, Json, Object, Raw, Render, object};
+use crate::limits::Exceeded;
 
 pub(super) fn by_id(local: &LocalServices, id: &str, text: bool, pretty: bool) -> Response {
     let Some(health) = local.health_of_service(id) else {
@@ -15,25 +17,43 @@ pub(super) fn by_id(local: &LocalServices, id: &str, text: bool, pretty: bool) -
             "Service": None::<bool>,
             "Checks": None::<bool>,
         };
-        return response(404, &format!("ServiceId {id} not found"), &none, text, pretty);
+        return response(
+            404,
+            &format!("ServiceId {id} not found"),
+            || Ok(Json::of(&none)),
+            text,
+            pretty,
+        );
     };
-    response(code(health.status), health.status.as_str(), &health, text, pretty)
+    response(code(health.status), health.status.as_str(), || Ok(Json::of(&health)), text, pretty)
 }
 
 pub(super) fn by_name(local: &LocalServices, name: &str, text: bool, pretty: bool) -> Response {
     let all = local.health_of_services_named(name);
+    // Each service repeats the checks of the node.
+    let limit = local.config().limits.answer;
+    let json = || Json::of(&Capped(&all, limit)).within(limit);
     match all.iter().map(|it| it.status).max() {
-        Some(worst) => response(code(worst), worst.as_str(), &all, text, pretty),
-        None => response(404, &format!("ServiceName {name} Not Found"), &all, text, pretty),
+        Some(worst) => response(code(worst), worst.as_str(), json, text, pretty),
+        None => response(404, &format!("ServiceName {name} Not Found"), json, text, pretty),
     }
 }
 
 /// The response with `reason` in a header, and as the whole body if the client wants text.
-fn response(status: u16, reason: &str, json: &impl Render, text: bool, pretty: bool) -> Response {
+fn response(
+    status: u16,
+    reason: &str,
+    json: impl FnOnce() -> Result<Json, Exceeded>,
+    text: bool,
+    pretty: bool,
+) -> Response {
     let response = if text {
         Response::text(status, reason.to_owned())
     } else {
-        Response { status, ..Json::of(json).response(pretty) }
+        json().map_or_else(
+            |it| Error::from(it).into(),
+            |it| Response { status, ..it.response(pretty) },
+        )
     };
     response.with_header("X-Consul-Reason", reason.to_owned())
 }

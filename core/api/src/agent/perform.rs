@@ -2,11 +2,13 @@
 
 use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::time::Instant;
-use tribune_local::{ChangeSeq, LocalServices, Origin};
+use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
 
 use super::{AgentCall, NodeFacts, health, itself, needs, render};
 use crate::error::Error;
 use crate::http::Response;
+use crate::json::Json;
+use crate::limits::{Exceeded, Steps};
 
 /// Executes `call` and returns its response.
 ///
@@ -24,6 +26,8 @@ pub fn perform(
     let sees = |(resource, name): (Resource, &str)| {
         visibility.permits(resource, name.as_bytes(), Access::Read)
     };
+    let steps = &Steps::new(local.config().limits.steps);
+    let filtered = |json, pretty| read(filtered(json, steps, pretty));
     match call {
         AgentCall::Itself { pretty, runtime } => {
             read(itself::itself(&facts(local), &runtime).response(pretty))
@@ -32,16 +36,16 @@ pub fn perform(
         AgentCall::Members { wan, filter, pretty } => {
             let facts = facts(local);
             let members = if wan { &facts.members_wan } else { &facts.members };
-            read(render::members(members, filter.as_ref(), visibility).response(pretty))
+            filtered(render::members(members, filter.as_ref(), steps, visibility), pretty)
         }
         AgentCall::Services { filter, pretty } => {
             let services: Vec<_> =
                 local.services().filter(|it| sees((Resource::Service, &it.name))).collect();
-            read(render::services(&services, filter.as_ref()).response(pretty))
+            filtered(render::services(&services, filter.as_ref(), steps), pretty)
         }
         AgentCall::Checks { filter, pretty } => {
             let checks: Vec<_> = local.checks().filter(|it| sees(needs::owner(it))).collect();
-            read(render::checks(&checks, filter.as_ref()).response(pretty))
+            filtered(render::checks(&checks, filter.as_ref(), steps), pretty)
         }
         AgentCall::Service(call) => read(call.answer(local)),
         AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),
@@ -49,11 +53,14 @@ pub fn perform(
             read(health::by_name(local, &name, text, pretty))
         }
         AgentCall::RegisterService { definition, replace_checks } => {
-            changed(local.register_service(now, *definition, Origin::Api, replace_checks))
+            let admitted = local.admit_service(&definition, replace_checks);
+            register(admitted, || {
+                local.register_service(now, *definition, Origin::Api, replace_checks)
+            })
         }
-        AgentCall::RegisterCheck { definition } => {
-            changed(local.register_check(now, *definition, Origin::Api))
-        }
+        AgentCall::RegisterCheck { definition } => register(local.admit_check(&definition), || {
+            local.register_check(now, *definition, Origin::Api)
+        }),
         // It is no error if the service or the check does not exist.
         AgentCall::DeregisterService { id } => {
             (Response::empty(200), local.deregister_service(now, &id))
@@ -65,8 +72,7 @@ pub fn perform(
             changed(local.set_service_maintenance(now, &id, enable.then_some(&reason)))
         }
         AgentCall::Maintenance { enable, reason } => {
-            let seq = local.set_node_maintenance(now, enable.then_some(&reason));
-            (Response::empty(200), Some(seq))
+            (Response::empty(200), Some(local.set_node_maintenance(now, enable.then_some(&reason))))
         }
         AgentCall::UpdateTtl { id, status, output } => {
             changed(local.update_check(now, &id, status, &output))
@@ -81,6 +87,18 @@ pub fn perform(
             read(Response::empty(200))
         }
     }
+}
+
+/// The response with a list, unless its filter has taken too many steps.
+fn filtered(json: Json, steps: &Steps, pretty: bool) -> Response {
+    steps.check().map_or_else(|it| Error::from(it).into(), |()| json.response(pretty))
+}
+
+fn register(
+    admitted: Result<(), Exceeded>,
+    register: impl FnOnce() -> Result<ChangeSeq, RegisterError>,
+) -> (Response, Option<ChangeSeq>) {
+    changed(admitted.map_err(Error::from).and_then(|()| Ok(register()?)))
 }
 
 fn changed<E: Into<Error>>(result: Result<ChangeSeq, E>) -> (Response, Option<ChangeSeq>) {

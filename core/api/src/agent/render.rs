@@ -8,16 +8,17 @@ use super::Member;
 use crate::catalog::{connect, locality, proxy};
 use crate::filter::{Filter, Row};
 use crate::json::{Json, Map, Or, object};
+use crate::limits::Steps;
 
 /// The answer to `/v1/agent/services`: an object by id.
-pub(super) fn services(services: &[&Service], filter: Option<&Filter>) -> Json {
-    let wanted = services.iter().filter(|it| accepts(filter, **it));
+pub(super) fn services(services: &[&Service], filter: Option<&Filter>, steps: &Steps) -> Json {
+    let wanted = services.iter().filter(|it| accepts(filter, **it, steps));
     Json::of(&Map(wanted.map(|it| (&it.id, AgentService::of(it)))))
 }
 
 /// The answer to `/v1/agent/checks`: an object by id.
-pub(super) fn checks(checks: &[&Check], filter: Option<&Filter>) -> Json {
-    let wanted = checks.iter().filter(|it| accepts(filter, **it));
+pub(super) fn checks(checks: &[&Check], filter: Option<&Filter>, steps: &Steps) -> Json {
+    let wanted = checks.iter().filter(|it| accepts(filter, **it, steps));
     Json::of(&Map(wanted.map(|it| (&it.id, it))))
 }
 
@@ -25,11 +26,12 @@ pub(super) fn checks(checks: &[&Check], filter: Option<&Filter>) -> Json {
 pub(super) fn members(
     members: &[Member],
     filter: Option<&Filter>,
+    steps: &Steps,
     visibility: &Visibility,
 ) -> Json {
     let sees = |it: &&Member| visibility.permits(Resource::Node, it.name.as_bytes(), Access::Read);
     let wanted =
-        || members.iter().filter(sees).filter(|it| accepts(filter, *it)).collect::<Vec<_>>();
+        || members.iter().filter(sees).filter(|it| accepts(filter, *it, steps)).collect::<Vec<_>>();
     // An agent is always a member of its own pools, so without members it is not in this pool.
     Json::of(&(!members.is_empty()).then(wanted))
 }
@@ -86,6 +88,6 @@ object! { Member, it =>
     "DelegateCur": 4_u64,
 }
 
-fn accepts(filter: Option<&Filter>, row: &dyn Row) -> bool {
-    filter.is_none_or(|it| it.accepts(row))
+fn accepts(filter: Option<&Filter>, row: &dyn Row, steps: &Steps) -> bool {
+    filter.is_none_or(|it| it.accepts_within(row, steps))
 }

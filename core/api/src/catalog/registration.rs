@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_local::definition::{MeshDefinition, UnknownFields};
+use tribune_state::catalog::copied_len;
 use tribune_state::{
     Check, Deregistration, Registration, Service, ServiceAddress, Status, Weights,
 };
@@ -12,6 +13,7 @@ use tribune_state::{
 use super::definition;
 use crate::body::Field;
 use crate::error::Error;
+use crate::plan::Context;
 
 /// A request with its datacenter. Empty: the body does not name one.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -20,11 +22,11 @@ pub(super) struct Addressed<T> {
     pub(super) body: T,
 }
 
-/// Parses and checks a registration. `datacenter` is the default.
-pub(super) fn register(body: &Value, datacenter: &str) -> Result<Addressed<Registration>, Error> {
+/// Parses and checks a registration.
+pub(super) fn register(body: &Value, context: &Context) -> Result<Addressed<Registration>, Error> {
     let mut id = String::new();
     let mut wanted = String::new();
-    let mut it = Registration { datacenter: datacenter.to_owned(), ..Registration::default() };
+    let mut it = Registration { datacenter: context.datacenter.clone(), ..Registration::default() };
     let mut single = None;
     Field::body(body).each("structs.RegisterRequest", |name, field| {
         match name {
@@ -58,6 +60,9 @@ pub(super) fn register(body: &Value, datacenter: &str) -> Result<Addressed<Regis
         let bad = |error| Error::bad(format!("Bad node ID: {error}"));
         it.id = Some(NodeId(id.parse::<Uuid>().map_err(bad)?));
     }
+    // Each check gets a copy of the name.
+    context.limits.check_names([&it.node])?;
+    context.limits.check_copies(it.checks.len(), copied_len(&[&it.node], &[]))?;
     it.services.iter_mut().try_for_each(complete_service)?;
     it.checks.iter_mut().try_for_each(|check| complete_check(check, &it.node))?;
     Ok(Addressed { datacenter: wanted, body: it })

@@ -46,6 +46,8 @@ pub(super) fn resolve(
 
 /// Adds the records of `host`. Returns the next alias, if `host` has no address.
 fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -> Option<String> {
+    // Each instance of a service can be an alias for all instances of another one.
+    let room = ROWS_MAX.checked_sub(rows.len()).filter(|it| *it != 0)?;
     let lower = host.to_ascii_lowercase();
     let parsed = name::parse(&lower, zone.config).ok()?;
     if parsed.datacenter.is_some_and(|it| it != zone.config.datacenter) {
@@ -79,6 +81,7 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     let before = rows.len();
     for target in targets {
         match target {
+            _ if room <= rows.len() - before => break,
             Target::Ip(address) if host::wanted(kind, address) => {
                 let row = Record::of(host, ttl, host::address(address));
                 if !rows.contains(&row) {
@@ -93,6 +96,9 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     rows.push(Record::of(host, ttl, RecordData::Cname(next.clone())));
     Some(next)
 }
+
+/// More records than fit into a message.
+const ROWS_MAX: usize = 4_097;
 
 /// The longest chain of aliases.
 const STEPS_MAX: usize = 3;

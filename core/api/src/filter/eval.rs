@@ -2,16 +2,23 @@
 
 use super::{Expression, FilterError, Row, Test, Value};
 use crate::ask::parse_bool;
+use crate::limits::Steps;
 
 impl Expression {
-    /// Whether `row` fulfils the expression.
-    pub(super) fn holds(&self, row: &dyn Row) -> bool {
+    /// Whether `row` fulfils the expression. `None`: the steps exceed their limit.
+    pub(super) fn holds(&self, row: &dyn Row, steps: &Steps) -> Option<bool> {
+        let first = |operands: &[Self], decisive: bool| {
+            let mut results = operands.iter().map(|it| it.holds(row, steps));
+            results.find(|it| *it != Some(!decisive)).unwrap_or(Some(!decisive))
+        };
         match self {
-            Self::Or(operands) => operands.iter().any(|it| it.holds(row)),
-            Self::And(operands) => operands.iter().all(|it| it.holds(row)),
-            Self::Not(operand) => !operand.holds(row),
+            Self::Or(operands) => first(operands, true),
+            Self::And(operands) => first(operands, false),
+            Self::Not(operand) => operand.holds(row, steps).map(|it| !it),
             Self::Match { selector, test } => {
-                row.field(selector).is_some_and(|value| test.holds(&value))
+                steps.take(8 + 2 * row.parsed_len(selector)).then_some(())?;
+                let Some(value) = row.field(selector) else { return Some(false) };
+                steps.take(test.steps(&value)).then(|| test.holds(&value))
             }
         }
     }
@@ -32,6 +39,20 @@ impl Expression {
 }
 
 impl Test {
+    /// The work for a value, at worst.
+    fn steps(&self, value: &Value<'_>) -> usize {
+        match (self, value) {
+            (_, Value::Any(values)) => values.iter().map(|it| 4 + self.steps(it)).sum(),
+            (Self::Matches(test) | Self::NotMatches(test), Value::Text(it)) => {
+                test.steps * it.len()
+            }
+            (_, Value::Text(it)) => it.len() / 8,
+            (_, Value::List(it)) => it.len(),
+            (_, Value::Keys(it)) => 2 * it.len(),
+            (_, Value::Bool(_) | Value::Number(_) | Value::Count(_) | Value::Absent) => 0,
+        }
+    }
+
     fn holds(&self, value: &Value<'_>) -> bool {
         if let Value::Any(values) = value {
             return values.iter().any(|it| self.holds(it));
@@ -43,8 +64,8 @@ impl Test {
             Self::NotEmpty => !value.is_empty(),
             Self::Contains(text) => value.contains(text),
             Self::NotContains(text) => !value.contains(text),
-            Self::Matches(regex) => value.text().is_some_and(|it| regex.is_match(it)),
-            Self::NotMatches(regex) => !value.text().is_some_and(|it| regex.is_match(it)),
+            Self::Matches(test) => value.text().is_some_and(|it| test.regex.is_match(it)),
+            Self::NotMatches(test) => !value.text().is_some_and(|it| test.regex.is_match(it)),
         }
     }
 

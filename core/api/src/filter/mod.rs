@@ -23,8 +23,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-use regex::Regex;
-
+use crate::limits::Steps;
+use crate::regexp::Compiled;
 pub(crate) use row::{Document, Row, Rows, Value};
 
 /// A condition on rows. Filters with the same text are equal.
@@ -94,8 +94,8 @@ enum Test {
     NotEmpty,
     Contains(String),
     NotContains(String),
-    Matches(Regex),
-    NotMatches(Regex),
+    Matches(Compiled),
+    NotMatches(Compiled),
 }
 
 impl Filter {
@@ -121,7 +121,12 @@ impl Filter {
 
     /// Whether a row fulfils the condition.
     pub(crate) fn accepts(&self, row: &dyn Row) -> bool {
-        self.expression.holds(row)
+        self.accepts_within(row, &Steps::unlimited())
+    }
+
+    /// The same for one of many rows. Once the steps exceed their limit, no row is accepted.
+    pub(crate) fn accepts_within(&self, row: &dyn Row, steps: &Steps) -> bool {
+        self.expression.holds(row, steps) == Some(true)
     }
 }
 

@@ -17,6 +17,11 @@ use crate::connect::action;
 pub(crate) trait Row {
     /// The value of the field at `path`. `None` if rows of this type do not have it.
     fn field(&self, path: &[String]) -> Option<Value<'_>>;
+
+    /// The length of the JSON that [`field`](Self::field) parses for this path.
+    fn parsed_len(&self, _: &[String]) -> usize {
+        0
+    }
 }
 
 /// The value of a field.
@@ -83,6 +88,11 @@ impl Row for Node {
 }
 
 impl Row for Service {
+    fn parsed_len(&self, path: &[String]) -> usize {
+        let proxy = self.mesh.as_ref().and_then(|it| it.proxy.as_ref());
+        proxy.filter(|_| path.iter().take(2).any(|it| it.ends_with("Proxy"))).map_or(0, String::len)
+    }
+
     fn field(&self, path: &[String]) -> Option<Value<'_>> {
         let (name, rest) = path.split_first()?;
         let rest_names: Vec<_> = rest.iter().map(String::as_str).collect();
@@ -111,6 +121,10 @@ impl Row for Service {
 }
 
 impl Row for Instance<'_> {
+    fn parsed_len(&self, path: &[String]) -> usize {
+        self.service.parsed_len(path)
+    }
+
     fn field(&self, path: &[String]) -> Option<Value<'_>> {
         let (name, rest) = path.split_first()?;
         if name == "NodeMeta" {
@@ -150,6 +164,10 @@ impl Row for Check {
 }
 
 impl Row for HealthInstance<'_> {
+    fn parsed_len(&self, path: &[String]) -> usize {
+        self.service.parsed_len(path)
+    }
+
     fn field(&self, path: &[String]) -> Option<Value<'_>> {
         let (name, rest) = path.split_first()?;
         match name.as_str() {

@@ -7,6 +7,7 @@ use super::{Claims, Config};
 use crate::acl::draft::{is_name, validate_grants};
 use crate::error::Error;
 use crate::filter::{Filter, FilterError};
+use crate::limits::Limit;
 
 impl Config {
     /// Checks a rule for an auth method with this configuration.
@@ -115,10 +116,14 @@ impl Claims {
             let unknown = || format!("invalid BindName: unknown variable accessed: {name}");
             out += &self.values.get(name.trim()).ok_or_else(unknown)?.to_ascii_lowercase();
             out += rest;
+            BOUND_NAME.check("invalid BindName", out.len()).map_err(|it| it.to_string())?;
         }
         Ok(out)
     }
 }
+
+/// Longer than any valid name.
+const BOUND_NAME: Limit = Limit::fixed(1 << 10, "bytes");
 
 fn add<T: Ord>(sorted: &mut Vec<T>, item: T) {
     if let Err(at) = sorted.binary_search(&item) {

@@ -11,20 +11,21 @@ use super::template;
 use crate::acl::HIDDEN;
 use crate::body::{self, Field};
 use crate::error::Error;
+use crate::limits::Limits;
 
 /// Parses and checks the definition of a new query.
-pub(super) fn read_new(body: &[u8]) -> Result<PreparedQuery, Error> {
+pub(super) fn read_new(body: &[u8], limits: &Limits) -> Result<PreparedQuery, Error> {
     // Unlike an update, a creation needs a body.
     let unchecked = read_value(&body::parse(body)?)?;
     if !unchecked.id.is_empty() {
         return Err(Error::bad("ID must be empty when creating a new prepared query"));
     }
-    unchecked.check()
+    unchecked.check(limits)
 }
 
 /// Parses and checks the new definition of the query `id`. The id in the body is ignored.
-pub(super) fn read_for(id: Uuid, body: &[u8]) -> Result<PreparedQuery, Error> {
-    Ok(PreparedQuery { id, ..read(body)?.check()? })
+pub(super) fn read_for(id: Uuid, body: &[u8], limits: &Limits) -> Result<PreparedQuery, Error> {
+    Ok(PreparedQuery { id, ..read(body)?.check(limits)? })
 }
 
 /// The content of a body, before [`UncheckedQuery::check`].
@@ -146,7 +147,7 @@ fn read_session(text: &str) -> Result<Option<SessionId>, Error> {
 impl UncheckedQuery {
     /// The query, if it is valid on its own. Whether it conflicts with other queries depends on the
     /// state.
-    fn check(self) -> Result<PreparedQuery, Error> {
+    fn check(self, limits: &Limits) -> Result<PreparedQuery, Error> {
         let query = self.query;
         if query.name.is_empty() && !query.is_template() && self.session.is_empty() {
             return Err(invalid("Must be bound to a session"));
@@ -159,8 +160,11 @@ impl UncheckedQuery {
             return Err(invalid(&why.to_string()));
         }
         check_ttl(&query.dns_ttl)?;
-        template::check(&query)
-            .map_err(|why| Error::bad(format!("failed compiling template: {why}")))?;
+        limits.check_names([&query.name])?;
+        template::check(&query).map_err(|why| match why.status() {
+            400 => Error::bad(format!("failed compiling template: {why}")),
+            _ => why,
+        })?;
         Ok(PreparedQuery { session: read_session(&self.session)?, ..query })
     }
 }

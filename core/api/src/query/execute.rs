@@ -1,6 +1,7 @@
 //! The execution of a prepared query on this datacenter's catalog.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use minicbor::{Decode, Encode};
@@ -11,10 +12,13 @@ use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status};
 
 use super::{render, template};
+use crate::ask::distinct;
+use crate::catalog::has_tags;
 use crate::coordinate::Coordinates;
 use crate::error::Error;
 use crate::evaluate::{AGENT, Answer, QueryContext};
 use crate::http::Content;
+use crate::limits::{Exceeded, Limit};
 use crate::plan::Consistency;
 
 /// A request to execute a prepared query.
@@ -90,7 +94,7 @@ impl<'a> Resolved<'a> {
                 "prepared query templates can only be resolved up by name, not by ID",
             ));
         }
-        let service = template::resolve(query, name).map_err(Error::bad)?;
+        let service = template::resolve(query, name)?;
         Ok(Self(Cow::Owned(PreparedQuery { service, ..query.clone() })))
     }
 
@@ -107,7 +111,8 @@ impl Execution {
         let query = resolved.query();
         let instances = &self.instances(query, cx.snapshot, cx.coordinates);
         let datacenter = &cx.context.datacenter;
-        let answer = Executed { query, instances, datacenter, failovers: 0 }.answer(self);
+        let answer = Executed { query, instances, datacenter, failovers: 0 }
+            .answer(self, cx.context.limits.answer)?;
         Ok(answer.about(&query.service.service, cx.snapshot))
     }
 
@@ -160,23 +165,30 @@ fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<H
     // Healthy instances of another datacenter are better than those that a mass failure keeps.
     let fails_over = rules.failover.nearest_n != 0
         || rules.failover.datacenters.as_ref().is_some_and(|it| !it.is_empty());
+    // Sets keep the work for an instance independent of the length of the rules.
+    let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();
+    let tags = rules.tags.iter().flatten();
+    let unwanted =
+        distinct(tags.clone().filter_map(|it| it.strip_prefix('!')).map(str::to_ascii_lowercase));
+    let wanted = distinct(tags.filter(|it| !it.starts_with('!')).map(|it| it.to_ascii_lowercase()));
+    let is_unwanted = |it: &String| unwanted.binary_search(&it.to_ascii_lowercase()).is_ok();
     found.retain(|it| {
-        (it.checks.iter().all(|check| is_healthy(rules, check))
+        (it.checks.iter().all(|check| ignored.contains(&check.id) || is_healthy(rules, check))
             || !fails_over && snapshot.is_kept(it))
             && wants_node(rules, it.node)
             && wants_service(rules, it.service)
+            && has_tags(it.service, &wanted)
+            && (unwanted.is_empty() || !it.service.tags.iter().any(is_unwanted))
     });
     found
 }
 
-fn is_healthy(rules: &ServiceQuery, check: &Check) -> bool {
-    let ignored = rules.ignore_check_ids.iter().flatten().any(|it| *it == check.id);
-    ignored
-        || match check.status {
-            Status::Passing => true,
-            Status::Warning => !rules.only_passing,
-            Status::Critical | Status::Maintenance => false,
-        }
+const fn is_healthy(rules: &ServiceQuery, check: &Check) -> bool {
+    match check.status {
+        Status::Passing => true,
+        Status::Warning => !rules.only_passing,
+        Status::Critical | Status::Maintenance => false,
+    }
 }
 
 fn wants_node(rules: &ServiceQuery, node: &Node) -> bool {
@@ -190,22 +202,17 @@ fn wants_service(rules: &ServiceQuery, service: &Service) -> bool {
     let has_meta = |(key, value): (&String, &String)| {
         service.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
     };
-    let has_tag = |tag: &str| service.tags.iter().any(|it| it.eq_ignore_ascii_case(tag));
-    let fits = |tag: &String| match tag.strip_prefix('!') {
-        Some(unwanted) => !has_tag(unwanted),
-        None => has_tag(tag),
-    };
-    rules.service_meta.iter().flatten().all(has_meta) && rules.tags.iter().flatten().all(fits)
+    rules.service_meta.iter().flatten().all(has_meta)
 }
 
 impl Executed<'_> {
-    /// The answer in the format that `execution` requests.
-    pub(super) fn answer(&self, execution: &Execution) -> Answer {
-        if execution.rows {
-            Answer::new(Content::None, self.encode())
+    /// The answer in the format that `execution` requests. Each instance repeats its node.
+    pub(super) fn answer(&self, execution: &Execution, limit: Limit) -> Result<Answer, Exceeded> {
+        Ok(if execution.rows {
+            Answer::new(Content::None, self.encode(limit)?)
         } else {
-            render::executed(self, execution.consistency).into()
-        }
+            render::executed(self, execution.consistency, limit).within(limit)?.into()
+        })
     }
 }
 

@@ -18,7 +18,9 @@ use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 use super::execute::{Executed, Execution, Resolved};
 use super::rows::{RemoteQuery, Rows};
 use crate::coordinate::Coordinates;
+use crate::error::Error;
 use crate::http::{ReadMeta, Response};
+use crate::limits::{Limit, Limits};
 use crate::plan::Context;
 
 /// The execution of a prepared query in other datacenters, one after the other.
@@ -36,6 +38,8 @@ pub struct Failover {
     /// The datacenter that has answered last.
     datacenter: Arc<str>,
     found: Vec<OwnedInstance>,
+    /// The limit on the response.
+    limit: Limit,
 }
 
 impl Failover {
@@ -69,14 +73,17 @@ impl Failover {
             current: Arc::clone(&own.name),
             datacenter: Arc::clone(&own.name),
             found: Vec::new(),
+            limit: Limits::default().answer,
         })
     }
 
     /// Chooses the token for other datacenters: that of the query, or else the client's, but never a local one.
+    /// Takes over the limits of `context`.
     #[must_use]
     pub fn with_token(mut self, state: &Snapshot, context: &Context) -> Self {
         let token = super::token_of(&self.query, context).or(self.execution.token);
         self.execution.token = token.filter(|it| state.has_global_token(&it.digest()));
+        self.limit = context.limits.answer;
         self
     }
 
@@ -112,7 +119,10 @@ impl Failover {
     /// The response to the client. `meta` describes the freshness of this server's state.
     pub fn response(&self, meta: ReadMeta) -> Response {
         let instances: Vec<_> = self.found.iter().map(OwnedInstance::borrow).collect();
-        let (content, body) = self.executed(&instances).answer(&self.execution).finish(self.pretty);
+        let (content, body) = match self.executed(&instances).answer(&self.execution, self.limit) {
+            Ok(answer) => answer.finish(self.pretty),
+            Err(exceeded) => return Error::from(exceeded).into(),
+        };
         Response { content, body, meta: Some(meta), ..Response::empty(200) }
     }
 
@@ -153,7 +163,6 @@ mod tests {
 
     use super::*;
     use crate::coordinate::DatacenterCoordinates;
-    use crate::error::Error;
 
     fn coordinates() -> Coordinates {
         let named = |it: &str| DatacenterCoordinates {

@@ -4,7 +4,8 @@ use tribune_state::HealthInstance;
 use tribune_state::prepared_query::{Failover, PreparedQuery, ServiceQuery, Template};
 
 use super::execute::Executed;
-use crate::json::{Json, Or, object};
+use crate::json::{Capped, Json, Or, object};
+use crate::limits::Limit;
 use crate::plan::Consistency;
 
 object! { PreparedQuery, it =>
@@ -54,10 +55,10 @@ pub(super) fn explained(query: &PreparedQuery, consistency: Consistency) -> Json
 }
 
 /// The answer to `execute`.
-pub(super) fn executed(it: &Executed<'_>, consistency: Consistency) -> Json {
+pub(super) fn executed(it: &Executed<'_>, consistency: Consistency, limit: Limit) -> Json {
     Json::of(&object! {
         "Service": it.query.service.service,
-        "Nodes": it.instances.iter().map(Found).collect::<Vec<_>>(),
+        "Nodes": Capped(it.instances.iter().map(Found), limit),
         "DNS": object! { "TTL": it.query.dns_ttl },
         "Datacenter": it.datacenter,
         "Failovers": it.failovers,

@@ -5,6 +5,7 @@ use minicbor::{Decode, Encode};
 use tribune_acl::Visibility;
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::secret::Secret;
+use tribune_state::limits::{Exceeded, Limit, measure};
 use tribune_state::{OwnedInstance, ServiceQuery};
 
 use super::execute::{Executed, Execution};
@@ -83,8 +84,13 @@ impl Rows {
 
 impl Executed<'_> {
     /// Encodes the result as [`Rows`].
-    pub(super) fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self, limit: Limit) -> Result<Bytes, Exceeded> {
+        let mut len = 0;
+        for instance in self.instances {
+            len += measure(instance, <[u8]>::len);
+            limit.check("The answer", len)?;
+        }
         let query = self.query;
-        cbor::encode(&(self.datacenter, &query.service.service, &query.dns_ttl, self.instances))
+        Ok(cbor::encode(&(self.datacenter, &query.service.service, &query.dns_ttl, self.instances)))
     }
 }

@@ -12,46 +12,55 @@
 //!
 //! The original also has arithmetic and further functions. They are errors here.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use regex::Regex;
 use tribune_state::{PreparedQuery, ServiceQuery};
 
+use crate::error::Error;
+use crate::limits::Limit;
 use crate::regexp;
 
 /// The only type of template.
 pub(crate) const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
-/// Checks the template of `query`. The error messages are those of the original.
-pub(crate) fn check(query: &PreparedQuery) -> Result<(), String> {
+/// Checks the template of `query` for its own name. It expands nothing, because the caller may lack the
+/// permission. The error messages are those of the original.
+pub(crate) fn check(query: &PreparedQuery) -> Result<(), Error> {
     if !query.is_template() {
         return Ok(());
     }
     if query.template.kind != NAME_PREFIX_MATCH {
-        return Err(format!("Bad Template.Type '{}'", query.template.kind));
+        return Err(Error::bad(format!("Bad Template.Type '{}'", query.template.kind)));
     }
-    resolve(query, &query.name).map(|_| ())
+    compile(query)?;
+    // No group is longer than the name.
+    let variables = Variables::new(query, &query.name, vec![&query.name; 64]);
+    Variables { expands: false, ..variables }.replace_all(&query.service).map(drop)
 }
 
 /// The rules of `query`, with variables replaced for `name`.
-pub(crate) fn resolve(query: &PreparedQuery, name: &str) -> Result<ServiceQuery, String> {
+pub(crate) fn resolve(query: &PreparedQuery, name: &str) -> Result<ServiceQuery, Error> {
     if !query.is_template() {
         return Ok(query.service.clone());
     }
-    let variables = Variables::new(query, name)?;
-    let mut rules = query.service.clone();
-    variables.replace("Service", &mut rules.service)?;
-    variables.replace_list("Failover.Datacenters", rules.failover.datacenters.as_mut())?;
-    variables.replace_list("IgnoreCheckIDs", rules.ignore_check_ids.as_mut())?;
-    variables.replace("Near", &mut rules.near)?;
-    variables.replace_list("Tags", rules.tags.as_mut())?;
-    variables.replace_map("NodeMeta", rules.node_meta.as_mut())?;
-    variables.replace_map("ServiceMeta", rules.service_meta.as_mut())?;
+    let groups = compile(query)?.map(|it| groups(&it, name)).unwrap_or_default();
+    let mut rules = Variables::new(query, name, groups).replace_all(&query.service)?;
     if query.template.remove_empty_tags {
         rules.tags.get_or_insert_default().retain(|it| !it.is_empty());
     }
     Ok(rules)
 }
+
+fn compile(query: &PreparedQuery) -> Result<Option<Regex>, Error> {
+    let text = Some(&query.template.regexp).filter(|it| !it.is_empty());
+    let bad = |why| Error::bad(format!("Bad Regexp: error parsing regexp: {why}"));
+    text.map(|it| regexp::compile(it).map_err(bad)).transpose()
+}
+
+/// The values of all variables in a template together.
+const VALUES_LEN: Limit = Limit::fixed(64 << 10, "bytes");
 
 /// The values of the variables for one name.
 struct Variables<'a> {
@@ -60,22 +69,31 @@ struct Variables<'a> {
     suffix: &'a str,
     /// The groups of the regular expression. Empty if there is none or it does not match.
     groups: Vec<&'a str>,
+    /// Whether the values are inserted, and not only counted.
+    expands: bool,
+    /// The length of the values so far.
+    len: Cell<usize>,
 }
 
 impl<'a> Variables<'a> {
-    fn new(query: &'a PreparedQuery, full: &'a str) -> Result<Self, String> {
+    fn new(query: &'a PreparedQuery, full: &'a str, groups: Vec<&'a str>) -> Self {
         let suffix = full.get(query.name.len()..).unwrap_or_default();
-        let groups = match query.template.regexp.as_str() {
-            "" => Vec::new(),
-            text => {
-                let bad = |why| format!("Bad Regexp: error parsing regexp: {why}");
-                groups(&regexp::compile(text).map_err(bad)?, full)
-            }
-        };
-        Ok(Self { full, prefix: &query.name, suffix, groups })
+        Self { full, prefix: &query.name, suffix, groups, expands: true, len: Cell::new(0) }
     }
 
-    fn replace_list(&self, field: &str, list: Option<&mut Vec<String>>) -> Result<(), String> {
+    fn replace_all(&self, rules: &ServiceQuery) -> Result<ServiceQuery, Error> {
+        let mut rules = rules.clone();
+        self.replace("Service", &mut rules.service)?;
+        self.replace_list("Failover.Datacenters", rules.failover.datacenters.as_mut())?;
+        self.replace_list("IgnoreCheckIDs", rules.ignore_check_ids.as_mut())?;
+        self.replace("Near", &mut rules.near)?;
+        self.replace_list("Tags", rules.tags.as_mut())?;
+        self.replace_map("NodeMeta", rules.node_meta.as_mut())?;
+        self.replace_map("ServiceMeta", rules.service_meta.as_mut())?;
+        Ok(rules)
+    }
+
+    fn replace_list(&self, field: &str, list: Option<&mut Vec<String>>) -> Result<(), Error> {
         let items = list.into_iter().flatten().enumerate();
         items.into_iter().try_for_each(|(n, it)| self.replace(&format!("{field}[{n}]"), it))
     }
@@ -84,13 +102,13 @@ impl<'a> Variables<'a> {
         &self,
         field: &str,
         map: Option<&mut BTreeMap<String, String>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         let pairs = map.into_iter().flatten();
         pairs.into_iter().try_for_each(|(key, it)| self.replace(&format!("{field}[{key}]"), it))
     }
 
     /// Replaces the variables in `text`. `field` is the name of the field, for error messages.
-    fn replace(&self, field: &str, text: &mut String) -> Result<(), String> {
+    fn replace(&self, field: &str, text: &mut String) -> Result<(), Error> {
         if !text.contains("${") {
             return Ok(());
         }
@@ -108,11 +126,15 @@ impl<'a> Variables<'a> {
             let (expression, after) = split(&from[2..]).ok_or_else(|| malformed(field, text))?;
             let value = self.value(expression).map_err(|why| match why {
                 Invalid::Format => malformed(field, text),
-                Invalid::Value(why) => {
-                    format!("Bad evaluation for '{text}' in Service.{field}: 1:{column}: {why}")
-                }
+                Invalid::Value(why) => Error::bad(format!(
+                    "Bad evaluation for '{text}' in Service.{field}: 1:{column}: {why}"
+                )),
             })?;
-            filled.push_str(value);
+            self.len.set(self.len.get() + value.len());
+            VALUES_LEN.check("The values of the template's variables", self.len.get())?;
+            if self.expands {
+                filled.push_str(value);
+            }
             rest = after;
         }
         filled.push_str(rest);
@@ -198,8 +220,8 @@ fn quoted(text: &str) -> Option<&str> {
     text.strip_prefix('"')?.strip_suffix('"').filter(|it| !it.contains(['"', '\\', '$']))
 }
 
-fn malformed(field: &str, text: &str) -> String {
-    format!("Bad format '{text}' in Service.{field}: parse error: syntax error")
+fn malformed(field: &str, text: &str) -> Error {
+    Error::bad(format!("Bad format '{text}' in Service.{field}: parse error: syntax error"))
 }
 
 #[cfg(test)]
@@ -216,6 +238,20 @@ mod tests {
             service: ServiceQuery { service: service.into(), ..ServiceQuery::default() },
             ..PreparedQuery::default()
         }
+    }
+
+    fn check(query: &PreparedQuery) -> Result<(), String> {
+        super::check(query).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn the_values_of_variables_are_limited_for_each_name() {
+        let query = template("a", "", &"${name.full}".repeat(1_000));
+        assert_eq!(check(&query), Ok(()));
+        assert_eq!(resolve(&query, &"a".repeat(65)).unwrap().service.len(), 65_000);
+        assert_eq!(resolve(&query, &"a".repeat(66)).unwrap_err().status(), 413);
+        let query = PreparedQuery { name: "a".repeat(66), ..query };
+        assert!(check(&query).unwrap_err().contains("more than 65536 bytes"));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The filter of a list: words, or an expression of the API.
 
+use crate::ask::distinct;
 use crate::filter::{Filter, FilterError, Rows};
+use crate::limits::Limit;
 
 /// The condition in the filter of a list.
 pub(super) enum Condition {
@@ -14,7 +16,10 @@ impl Condition {
     /// invalid, the condition accepts all rows, and the second value is the reason.
     pub(super) fn parse(text: &str, rows: Rows) -> (Self, Option<String>) {
         if !has_operator(text) {
-            let words = text.split_whitespace().map(str::to_lowercase).collect();
+            let words = distinct(text.split_whitespace().map(str::to_lowercase));
+            if let Err(exceeded) = WORDS.check("The filter", words.len()) {
+                return (Self::Words(Vec::new()), Some(format!("{exceeded}.")));
+            }
             return (Self::Words(words), None);
         }
         match Filter::parse(text).and_then(|it| it.check(rows).map(|()| it)) {
@@ -49,6 +54,9 @@ fn explain(error: &FilterError) -> String {
         | FilterError::Regex(_) => format!("{error}."),
     }
 }
+
+/// Each word is searched in each row.
+const WORDS: Limit = Limit::fixed(64, "words");
 
 #[test]
 fn text_with_an_operator_is_an_expression() {

@@ -110,6 +110,7 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
             }
             let syntax = fields.get("syntax").and_then(Syntax::parse);
             let draft = Draft { text: fields.text(), index, syntax };
+            crate::kv::check_len(ask, draft.text.as_bytes())?;
             read(ask, path.depth, Page::Keys(KeysPage::edit(key, Some(draft))))
         }
         ("kv", "delete") if !key.is_empty() => {

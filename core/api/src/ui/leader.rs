@@ -16,6 +16,7 @@ use crate::coordinate::Coordinates;
 use crate::diagnosis::Diagnosis;
 use crate::evaluate::QueryContext;
 use crate::http::{Content, ReadMeta, Response};
+use crate::limits::Steps;
 use crate::operator::{self, OperatorCall};
 use crate::plan::{Context, Plan};
 use crate::replication;
@@ -84,7 +85,9 @@ impl LeaderView {
     /// Renders the page.
     pub(crate) fn response(&self) -> Response {
         let (place, snapshot) = (self.page.place, self.snapshot.reader(&self.page.visibility));
-        let cx = QueryContext::new(snapshot, &self.coordinates, &self.context);
+        // These pages have no filter expressions.
+        let steps = Steps::unlimited();
+        let cx = QueryContext::new(snapshot, &self.coordinates, &self.context, &steps);
         let html = match &self.page.page {
             Page::Cluster => cluster::render(place, self, &cx),
             Page::Question(action) => cluster::question(place, *action, &self.health, &cx),

@@ -17,7 +17,7 @@ pub(super) fn render(place: Place, list: &List, cx: &QueryContext<'_>) -> String
     let unhealthy = Unhealthy::new(cx.snapshot);
     let (condition, invalid_filter) = Condition::parse(&list.filter, Rows::Nodes);
     let accepts = |node: &Node| match &condition {
-        Condition::Expression(filter) => filter.accepts(node),
+        Condition::Expression(filter) => filter.accepts_within(node, cx.steps),
         Condition::Words(words) => words.iter().all(|word| {
             node.name.to_lowercase().contains(word)
                 || node.address.contains(word)

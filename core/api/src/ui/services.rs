@@ -88,8 +88,11 @@ fn has_match(service: &catalog::Name, condition: &Condition, cx: &QueryContext<'
                     missing.iter().all(|word| fields.iter().any(|it| it.contains(*word)))
                 })
         }
-        Condition::Expression(filter) => {
-            cx.snapshot.health_service(service).1.iter().any(|it| filter.accepts(it))
-        }
+        Condition::Expression(filter) => cx
+            .snapshot
+            .health_service(service)
+            .1
+            .iter()
+            .any(|it| filter.accepts_within(it, cx.steps)),
     }
 }

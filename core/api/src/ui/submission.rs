@@ -14,6 +14,7 @@ use super::form::{Fields, no_such_form};
 use super::{Path, see_other, service};
 use crate::error::{Error, UNKNOWN_MEMBER};
 use crate::http::{Method, OwnedRequest, Request, Response};
+use crate::limits::{self, Exceeded, Limits};
 use crate::plan::Context;
 
 /// The work for a form. Run all tasks, in any order, and then take the [response](Self::response).
@@ -52,10 +53,16 @@ impl Submission {
     /// The work for a request. `None`: it is no such form, and [`plan`](crate::plan::plan) handles it.
     pub fn parse(request: &Request<'_>, context: &Context) -> Option<Result<Self, Error>> {
         let path = Path::parse(request.path).filter(|_| request.method == Method::Post)?;
+        if let Err(exceeded) = limits::check_request(request, &context.limits) {
+            return Some(Err(exceeded.into()));
+        }
         let body = String::from_utf8_lossy(&request.body);
         let fields = &Fields::parse(&body);
         let datacenter = fields.get("datacenter").unwrap_or(&path.datacenter);
         let form = Source { request: request.to_owned(&context.node), datacenter, fields };
+        if let Err(exceeded) = form.check(&path, &context.limits) {
+            return Some(Err(exceeded.into()));
+        }
         if path.section == "acls" {
             return Some(form.acl(&path));
         }
@@ -136,6 +143,28 @@ impl Task {
         };
     }
 }
+
+impl Source<'_> {
+    /// Checks the fields that are parsed as JSON, and those that the requests for each object repeat.
+    fn check(&self, path: &Path<'_>, limits: &Limits) -> Result<(), Exceeded> {
+        if path.section != "kv" {
+            self.fields.pairs().try_for_each(|it| limits::check_json(it.1.as_bytes(), limits))?;
+        }
+        // In the editor of access control, each word of a list becomes an object.
+        let is_list = |name| path.section == "acls" && !["value", "Description"].contains(&name);
+        let lists = self.fields.pairs().filter(|it| is_list(it.0));
+        let words = lists.flat_map(|it| it.1.split(',')).flat_map(str::split_whitespace);
+        let count = self.fields.all("object").count().max(words.count());
+        let OwnedRequest { path, query, token, .. } = &self.request;
+        let fields = ["reason", "server"].map(|it| self.fields.get(it).unwrap_or_default());
+        let texts = [path.as_str(), query, token.as_ref().map_or("", |it| &it.0), self.datacenter];
+        let len = REQUEST_LEN + texts.iter().chain(&fields).map(|it| it.len()).sum::<usize>();
+        limits.copies.check("The objects of the form", count * len)
+    }
+}
+
+/// The memory of a request whose texts are empty, in bytes.
+const REQUEST_LEN: usize = 256;
 
 /// These functions return `None` if a field is missing or invalid.
 impl Source<'_> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tribune_base::time::Instant;
-use tribune_state::{Command, Deregistration, Outcome, Reason, Registration};
+use tribune_state::{Check, Command, Deregistration, Outcome, Reason, Registration};
 
 use super::LocalServices;
 use crate::output::{CatalogRows, Event, Output, SyncFailed, SyncId};
@@ -136,7 +136,9 @@ impl LocalServices {
         for id in self.tables.check_ids(service) {
             let key = Key::Check(id.clone());
             if dirty.contains_key(&key) {
-                registration.checks.push(self.tables.checks[id].row.clone());
+                // The catalog takes the tags from the service.
+                let row = Check { service_tags: Vec::new(), ..self.tables.checks[id].row.clone() };
+                registration.checks.push(row);
                 keys.push(key);
             }
         }

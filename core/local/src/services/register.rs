@@ -117,13 +117,13 @@ impl LocalServices {
         if new != 0 && count_max < self.tables.services.len() + new {
             return Err(RegisterError::TooManyServices(count_max));
         }
-        let ids: Vec<_> = checks.iter().map(|it| it.id.as_str()).collect();
+        let ids: BTreeSet<_> = checks.iter().map(|it| it.id.as_str()).collect();
         self.admit_count(&ids)?;
 
         self.change = ChangeSeq(self.change.0 + 1);
         for service in services {
             let is_replaced =
-                |old: &&String| replace_existing_checks && !ids.contains(&old.as_str());
+                |old: &&String| replace_existing_checks && !ids.contains(old.as_str());
             let replaced: Vec<_> =
                 self.tables.check_ids(service.id()).filter(is_replaced).cloned().collect();
             self.put_service(service, origin);
@@ -179,7 +179,7 @@ impl LocalServices {
             return Err(RegisterError::CheckStatus);
         }
         let kind = self.admit(&definition, origin)?;
-        self.admit_count(&[definition.id.as_str()])?;
+        self.admit_count(&[definition.id.as_str()].into())?;
         if !definition.service_id.is_empty() {
             let Some(service) = self.tables.services.get(&definition.service_id) else {
                 return Err(RegisterError::UnknownService(definition.service_id));
@@ -307,7 +307,7 @@ impl LocalServices {
     }
 
     /// Checks whether the agent has room for the checks with these ids.
-    fn admit_count(&self, ids: &[&str]) -> Result<(), RegisterError> {
+    fn admit_count(&self, ids: &BTreeSet<&str>) -> Result<(), RegisterError> {
         let new = ids.iter().filter(|id| !self.tables.checks.contains_key(**id)).count();
         let count_max = self.config.check_count_max;
         if new != 0 && count_max < self.tables.checks.len() + new {
@@ -407,11 +407,9 @@ impl LocalServices {
 
     fn insert_check(&mut self, check: LocalCheck) {
         let id = check.row.id.clone();
-        let service = check.row.service_id.clone();
         if let Some(old) = self.tables.insert_check(check) {
             self.stop(&old);
         }
-        self.tables.refresh_checks_of(&service);
         self.sync.mark(Key::Check(id.clone()), self.change);
         self.aliases_stale = true;
         self.schedule(&id);

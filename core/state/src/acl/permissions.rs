@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use tribune_acl::{Caller, Permissions, Rules, Template};
+use tribune_base::id::Uuid;
 use tribune_base::secret::Digest;
 
 use super::index::Rows;
@@ -48,12 +49,14 @@ impl Snapshot {
         Some(merged)
     }
 
-    /// The same rules for each policy and identity, with a description of it.
+    /// The same rules for each policy and identity, with a description of it. A policy that several roles have
+    /// occurs once.
     pub fn rule_sources(&self, grants: &Grants) -> Option<Vec<(String, Rules)>> {
         let rows = &self.acl.0;
-        let mut sources = rows.direct_sources(grants)?;
+        let mut seen = BTreeSet::new();
+        let mut sources = rows.direct_sources(grants, &mut seen)?;
         for role in rows.roles_of(grants) {
-            let of_role = rows.direct_sources(role.grants()?)?.into_iter();
+            let of_role = rows.direct_sources(role.grants()?, &mut seen)?.into_iter();
             sources.extend(
                 of_role.map(|(source, rules)| (format!("{source} of role {:?}", role.name), rules)),
             );
@@ -84,8 +87,12 @@ impl Rows {
         grants.roles.iter().filter_map(|it| self.get((Kind::Role, it.id)))
     }
 
-    /// The rules of `grants` without those of its roles.
-    fn direct_sources(&self, grants: &Grants) -> Option<Vec<(String, Rules)>> {
+    /// The rules of `grants` without those of its roles, and of the policies that were `seen`.
+    fn direct_sources(
+        &self,
+        grants: &Grants,
+        seen: &mut BTreeSet<Uuid>,
+    ) -> Option<Vec<(String, Rules)>> {
         let applies = |datacenters: &[String]| {
             datacenters.is_empty()
                 || datacenters
@@ -95,6 +102,7 @@ impl Rows {
         let mut sources = Vec::new();
         for row in grants.policies.iter().filter_map(|it| self.get((Kind::Policy, it.id))) {
             if let Body::Policy(policy) = &row.body
+                && seen.insert(row.id)
                 && applies(&policy.datacenters)
             {
                 sources.push((format!("policy {:?}", row.name), Rules::parse(&policy.rules).ok()?));

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::ptr;
 use std::sync::Arc;
 
+use minicbor::Encode;
 use tribune_acl::Resource;
 use tribune_base::id::Index;
 
 use super::row::{Name, Node, Service};
 use super::{Entry, HealthInstance, Table};
 use crate::change_log::{BeforeAfter, Change, ChangeLog};
+use crate::limits::measure;
 use crate::reader::Reader;
 use crate::table::Snapshot;
 
@@ -41,10 +43,26 @@ impl Table {
             let new = self.nodes.get(&name).cloned();
             // An entry may create a node and remove it again.
             if old.is_some() || new.is_some() {
-                self.changes.push(at, old.map(NodeState), new.map(NodeState), STATE_LEN);
+                let len =
+                    old.as_ref().map_or(0, |it| replaced_len(it, new.as_deref())).max(STATE_LEN);
+                self.changes.push(at, old.map(NodeState), new.map(NodeState), len);
             }
         }
     }
+}
+
+/// An estimate of the memory of the rows that only one of two states of a node has, in bytes.
+fn replaced_len(old: &Entry, new: Option<&Entry>) -> usize {
+    fn len(row: &impl Encode<()>) -> usize {
+        // Each text has two parts, and takes an allocation.
+        measure(row, |it| it.len() + 12)
+    }
+    let removed = Entry::new(Arc::clone(&old.node));
+    let node = new.is_none_or(|it| !Arc::ptr_eq(&it.node, &old.node)).then(|| len(&*old.node));
+    let new = new.unwrap_or(&removed);
+    let services = old.services.differences(&new.services).map(|it| len(&**it));
+    let checks = old.checks.differences(&new.checks).map(|it| len(&**it));
+    services.chain(checks).chain(node).sum()
 }
 
 impl Snapshot {
@@ -123,6 +141,6 @@ fn changed_services(states: BeforeAfter<&Entry>, with_checks: bool) -> BTreeSet<
     services.map(|it| it.id.as_str()).collect()
 }
 
-/// The memory that the state of a node keeps from being released, in bytes: its rows, and nodes of
+/// The least memory that the state of a node keeps from being released, in bytes: its rows, and nodes of
 /// persistent trees that later states do not share.
 const STATE_LEN: usize = 4 << 10;

@@ -292,6 +292,12 @@ impl Table {
         self.nodes.get(node)?.checks.get(id).map(|it| it.status)
     }
 
+    /// The checks of a node itself, and those of one of its services.
+    pub(crate) fn checks_about(&self, node: &str, id: &str) -> impl Iterator<Item = &Check> {
+        let checks = self.nodes.get(&fold(node)).map(|it| &it.checks);
+        checks.into_iter().flat_map(move |it| it.of_service("").chain(it.of_service(id)))
+    }
+
     /// The number of instances of a service.
     pub(crate) fn service_size(&self, name: &Name) -> usize {
         self.groups.get(name).map_or(0, |it| it.instances.len())

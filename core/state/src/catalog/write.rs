@@ -15,7 +15,7 @@ use super::{Change, Entry, Group, SERF_HEALTH, Table, Topic};
 use crate::table::Effects;
 
 /// The kind of change that affects a service.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Aspect {
     /// An instance, or its node's row.
     Rows,
@@ -24,6 +24,10 @@ enum Aspect {
     /// A check of an instance's node.
     NodeCheck,
 }
+
+/// The changes of nodes that all their services know of. An entry can change a node thousands of times.
+#[derive(Debug, Default)]
+pub(crate) struct Notified(BTreeSet<(Index, Name, Aspect)>);
 
 impl Table {
     /// Adds or replaces the row of a node.
@@ -103,7 +107,8 @@ impl Table {
 
         let Some(old) = old else { return };
         if old.name != service.name || old.tags != service.tags {
-            let is_outdated = |it: &Check| rewritten.iter().all(|other| other.id != it.id);
+            let rewritten: BTreeSet<_> = rewritten.iter().map(|it| &it.id).collect();
+            let is_outdated = |it: &Check| !rewritten.contains(&it.id);
             for check in self.checks_of(key, &id, is_outdated) {
                 let (service_name, service_tags) = (service.name.clone(), service.tags.clone());
                 self.put_check(key, Check { service_name, service_tags, ..check }, effects);
@@ -171,12 +176,6 @@ impl Table {
         let checks = self.nodes.get(key).into_iter().flat_map(|it| it.checks.of_service(id));
         checks.filter(|it| which(it)).cloned().collect()
     }
-
-    /// The names of the services on a node.
-    fn groups_on(&self, key: &Name) -> BTreeSet<Name> {
-        let services = self.nodes.get(key).into_iter().flat_map(|it| it.services.values());
-        services.map(|it| fold(&it.name)).collect()
-    }
 }
 
 /// Updates the newest indexes and touches topics after a change.
@@ -196,8 +195,17 @@ impl Table {
         if let Some(entry) = self.entry_mut(key) {
             entry.newest = effects.at;
         }
-        for name in self.groups_on(key) {
-            self.group_changed(&name, Aspect::Rows, effects);
+        self.groups_changed(key, Aspect::Rows, effects);
+    }
+
+    /// Marks all services on a node. One that the entry adds later is marked then.
+    fn groups_changed(&mut self, key: &Name, aspect: Aspect, effects: &mut Effects) {
+        if !effects.notified.0.insert((effects.at, Arc::clone(key), aspect)) {
+            return;
+        }
+        let services = self.nodes.get(key).into_iter().flat_map(|it| it.services.values());
+        for name in services.map(|it| fold(&it.name)).collect::<BTreeSet<_>>() {
+            self.group_changed(&name, aspect, effects);
         }
     }
 
@@ -246,9 +254,7 @@ impl Table {
             self.newest.status[check.status as usize] = effects.at;
             effects.touch(Topic::Status(Some(check.status)));
             if check.is_of_node() {
-                for name in self.groups_on(key) {
-                    self.group_changed(&name, Aspect::NodeCheck, effects);
-                }
+                self.groups_changed(key, Aspect::NodeCheck, effects);
             } else {
                 self.group_changed(&fold(&check.service_name), Aspect::Check, effects);
             }

@@ -1,5 +1,7 @@
 //! Configuration entries, and the gateways that they link to services.
 
+use std::cell::LazyCell;
+
 use minicbor::{Decode, Encode};
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
@@ -119,9 +121,9 @@ impl<'a> Reader<'a> {
             Route::Connect => (self.proxies(service), TERMINATING_GATEWAY),
             Route::Ingress => (Vec::new(), INGRESS_GATEWAY),
         };
-        let is_linked = |it: &String| {
-            it.eq_ignore_ascii_case(service) || it == WILDCARD && self.matches_wildcard(service)
-        };
+        let matches_wildcard = LazyCell::new(|| self.matches_wildcard(service));
+        let is_linked =
+            |it: &String| it.eq_ignore_ascii_case(service) || it == WILDCARD && *matches_wildcard;
         let gateways = self
             .state
             .mesh
@@ -139,7 +141,8 @@ impl<'a> Reader<'a> {
     /// Whether the wildcard of a gateway includes a service: it is registered, and is neither part of the
     /// mesh itself nor the service of the servers.
     pub fn matches_wildcard(self, service: &str) -> bool {
-        service != "consul" && self.service(service).1.iter().any(|it| it.service.kind.is_empty())
+        let mut instances = self.service_from(service, catalog::Position::default());
+        service != "consul" && instances.any(|it| it.service.kind.is_empty())
     }
 
     fn sees_entry(self, entry: &ConfigEntry) -> bool {

@@ -8,7 +8,7 @@ use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
@@ -140,6 +140,24 @@ impl Agent {
                     server.handle(cx, local, input);
                 }
             }
+        }
+    }
+
+    /// The wall clock shows `wall` at `now`. The shell reports it before its other inputs. Tokens, certificates
+    /// and time stamps follow this clock; leases, sessions and timeouts do not.
+    pub fn follow_clock(&mut self, now: Instant, wall: WallTime) {
+        if self.cx.follow_clock(now, wall)
+            && let Some(server) = &mut self.server
+        {
+            server.on_clock_set(&mut self.cx, &mut self.membership);
+        }
+    }
+
+    /// The end of the log was discarded, at this start or at an earlier one without [`Event::LogRepaired`] since.
+    /// Call this before the first input.
+    pub fn repair_log(&mut self) {
+        if let Some(server) = &mut self.server {
+            server.consensus_mut().update(&mut self.cx, |raft, _| raft.begin_repair());
         }
     }
 
@@ -291,7 +309,7 @@ impl Agent {
             Call::NeedsRejoin { pool } => {
                 let misses_servers = match server {
                     Some(server) => server.misses_servers(cx),
-                    None => !cx.directory.knows_own_server(),
+                    None => cx.directory.are_silent(|name| membership.lan().is_suspect(name)),
                 };
                 let misses_servers = misses_servers && pool == PoolKind::Lan;
                 membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
@@ -425,7 +443,12 @@ impl Agent {
                 }
             }
             PoolEvent::User(event) => events.on_event(cx, &event, local.services()),
-            PoolEvent::Joined(id, result) => cx.finish(id, result),
+            PoolEvent::Joined(id, result) => {
+                if result.is_ok() {
+                    cx.directory.forget_silence();
+                }
+                cx.finish(id, result);
+            }
             PoolEvent::Keyring(outcome) => membership.on_keyring_outcome(cx, outcome),
             PoolEvent::RemoteKeyring(query, operation) => {
                 if let Some(server) = &self.server {
@@ -621,7 +644,9 @@ fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) 
         return;
     };
     let datacenter = cx.config().datacenter.clone();
-    let replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
+    let has_moved = cx.directory.address(id).is_some_and(|it| **it != *tags.address);
+    let mut replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
+    replaced.extend(has_moved.then_some(id));
     replaced.iter().for_each(|it| cx.on_server_failed(*it));
     local.retry_sync(cx.now());
     if *change == Change::Join || !replaced.is_empty() {

@@ -68,8 +68,8 @@ pub struct Config {
     pub tombstone_ttl: Duration,
     /// The keys to copy from another datacenter, if any.
     pub kv_replication: Option<KvReplication>,
-    /// The wall-clock time at the start. Later times are this one plus the monotonic time since, so that an
-    /// adjusted clock has no effect.
+    /// The wall-clock time at the start. Later times are this one plus the monotonic time since, until the
+    /// shell [reports](crate::Agent::follow_clock) that the clock was set.
     pub started: WallTime,
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tribune_acl::{Caller, Needs};
 use tribune_api::acl;
 use tribune_api::error::Error;
+use tribune_base::bug;
 use tribune_base::id::ServerId;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -39,7 +40,7 @@ pub(crate) struct Cx {
     calls: Calls,
     tolerated: Tolerated,
     security: Security,
-    /// The number of changes of `security` and of the settings of access control.
+    /// The number of changes of `security`, of the settings of access control and of the wall clock.
     security_version: u64,
     /// The number of calls and messages that their senders were not allowed to send.
     denied_count: u64,
@@ -96,9 +97,22 @@ impl Cx {
         self.now
     }
 
-    /// The wall-clock time: the start time plus the monotonic time since.
+    /// The wall-clock time. It may jump in both directions, so timeouts use [`Self::now`].
     pub(crate) fn wall(&self) -> WallTime {
         self.config.started + self.now.since_start()
+    }
+
+    /// Begins a step if the wall clock, which shows `wall` at `now`, was set. Returns whether it was.
+    pub(crate) fn follow_clock(&mut self, now: Instant, wall: WallTime) -> bool {
+        let uptime = u64::try_from(now.since_start().as_millis()).unwrap_or(u64::MAX);
+        let started = wall.0.saturating_sub(uptime);
+        let is_set = CLOCK_JITTER_MS < started.abs_diff(self.config.started.0) && !bug!(A16);
+        if is_set {
+            self.advance(now);
+            self.config.started = WallTime(started);
+            self.security_version += 1;
+        }
+        is_set
     }
 
     /// Begins a step.
@@ -332,6 +346,9 @@ impl Cx {
         self.outputs.extend(self.calls.take_outputs());
     }
 }
+
+/// The two clocks are not read at the same moment. Up to this difference, the wall clock was not set.
+const CLOCK_JITTER_MS: u64 = 20;
 
 /// How long a request and its response may travel to another datacenter and back.
 pub(crate) const TRAVEL_MAX: Duration = Duration::from_secs(2);

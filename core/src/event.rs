@@ -92,6 +92,14 @@ pub enum Event {
         /// The change.
         change: Change,
     },
+    /// This server may have lost the end of its log, and votes only for servers that have what it lost.
+    LogIncomplete {
+        /// The last entry that is left.
+        last: Index,
+    },
+    /// The log has all that this server may have lost. It needs no [repair](crate::Agent::repair_log) after a
+    /// restart.
+    LogRepaired,
     /// This server has replaced its state by a snapshot from the leader.
     SnapshotInstalled {
         /// The last entry in the snapshot.

@@ -1,29 +1,103 @@
 //! Messages between servers that have no response. Any of them may be lost.
 
-use minicbor::{Decode, Encode};
-use tribune_base::id::ClusterId;
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+use tribune_base::id::{ClusterId, ServerId};
 use tribune_raft as raft;
 
 use crate::bootstrap::BootstrapMessage;
 use crate::rpc::Channel;
 
 /// One message from one server to another.
-#[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ServerMessage {
     /// A Raft message. The sender belongs to this cluster.
-    #[n(1)]
-    Raft(#[n(0)] ClusterId, #[n(1)] raft::Message),
+    Raft(ClusterId, raft::Message),
+    /// A Raft message that grants a vote to this server. Another candidate may have got its address, and must
+    /// not count the vote. Earlier releases read it as [`Raft`](Self::Raft).
+    Vote(ClusterId, raft::Message, ServerId),
     /// A message of servers that bootstrap or join a cluster.
+    Bootstrap(BootstrapMessage),
+}
+
+/// The format of a [`ServerMessage`].
+#[derive(Decode, Encode)]
+enum Wire<R, B> {
+    #[n(1)]
+    Raft(#[n(0)] ClusterId, #[n(1)] R, #[n(2)] Option<ServerId>),
     #[n(2)]
-    Bootstrap(#[n(0)] BootstrapMessage),
+    Bootstrap(#[n(0)] B),
 }
 
 impl ServerMessage {
+    /// A Raft message for the server `to`.
+    pub(crate) const fn for_server(
+        to: ServerId,
+        cluster: ClusterId,
+        message: raft::Message,
+    ) -> Self {
+        if matches!(message, raft::Message::RequestVoteResponse { granted: true, .. }) {
+            Self::Vote(cluster, message, to)
+        } else {
+            Self::Raft(cluster, message)
+        }
+    }
+
+    /// The Raft message in this one.
+    pub const fn raft(&self) -> Option<&raft::Message> {
+        match self {
+            Self::Raft(_, message) | Self::Vote(_, message, _) => Some(message),
+            Self::Bootstrap(_) => None,
+        }
+    }
+
     /// The connection that carries the message.
     pub const fn channel(&self) -> Channel {
         match self {
             Self::Raft(_, raft::Message::InstallSnapshot { .. }) => Channel::Bulk,
-            Self::Raft(..) | Self::Bootstrap(_) => Channel::Control,
+            Self::Raft(..) | Self::Vote(..) | Self::Bootstrap(_) => Channel::Control,
         }
     }
+}
+
+impl<C> Encode<C> for ServerMessage {
+    fn encode<W: encode::Write>(
+        &self,
+        encoder: &mut Encoder<W>,
+        cx: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        let wire = match self {
+            Self::Raft(cluster, message) => Wire::Raft(*cluster, message, None),
+            Self::Vote(cluster, message, to) => Wire::Raft(*cluster, message, Some(*to)),
+            Self::Bootstrap(message) => Wire::Bootstrap(message),
+        };
+        wire.encode(encoder, cx)
+    }
+}
+
+impl<'a, C> Decode<'a, C> for ServerMessage {
+    fn decode(decoder: &mut Decoder<'a>, cx: &mut C) -> Result<Self, decode::Error> {
+        Ok(match Wire::decode(decoder, cx)? {
+            Wire::Raft(cluster, message, None) => Self::Raft(cluster, message),
+            Wire::Raft(cluster, message, Some(to)) => Self::Vote(cluster, message, to),
+            Wire::Bootstrap(message) => Self::Bootstrap(message),
+        })
+    }
+}
+
+#[test]
+fn a_vote_names_its_candidate_and_earlier_releases_can_read_it() {
+    use tribune_base::{cbor, id::Term};
+
+    #[derive(Debug, Decode, PartialEq)]
+    enum Earlier {
+        #[n(1)]
+        Raft(#[n(0)] ClusterId, #[n(1)] raft::Message),
+    }
+
+    let granted = raft::Message::RequestVoteResponse { term: Term(3), granted: true };
+    let vote = ServerMessage::for_server(ServerId(2), ClusterId(8), granted.clone());
+    assert_eq!(vote, ServerMessage::Vote(ClusterId(8), granted.clone(), ServerId(2)));
+    let bytes = cbor::encode(&vote);
+    assert_eq!(cbor::decode(&bytes), Ok(vote));
+    assert_eq!(cbor::decode(&bytes), Ok(Earlier::Raft(ClusterId(8), granted)));
 }

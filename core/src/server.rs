@@ -138,7 +138,10 @@ impl Server {
     fn on_message(&mut self, cx: &mut Cx, from: ServerId, message: ServerMessage) {
         let consensus = &mut self.consensus;
         match message {
-            ServerMessage::Raft(cluster, message) if consensus.cluster() == Some(cluster) => {
+            ServerMessage::Vote(.., candidate) if candidate != consensus.raft().id() => {}
+            ServerMessage::Raft(cluster, message) | ServerMessage::Vote(cluster, message, _)
+                if consensus.cluster() == Some(cluster) =>
+            {
                 if is_transfer(&message) {
                     cx.on_leader_transfer();
                 }
@@ -146,7 +149,7 @@ impl Server {
             }
             // The logs of two clusters have nothing in common. A server without a log may have lost one: it
             // has no cluster until a leader admits it.
-            ServerMessage::Raft(..) => {}
+            ServerMessage::Raft(..) | ServerMessage::Vote(..) => {}
             ServerMessage::Bootstrap(message) => {
                 self.bootstrap.on_message(cx, consensus, from, message);
             }
@@ -246,6 +249,11 @@ impl Server {
         self.reads.restart_outdated(cx, &self.replica);
         self.locks.recheck();
         self.lead(cx, membership, |it, leader| it.acl_mut().configure(leader));
+    }
+
+    /// The wall clock was set, so tokens expire at other moments.
+    pub(crate) fn on_clock_set(&mut self, cx: &mut Cx, membership: &mut Membership) {
+        self.lead(cx, membership, |it, leader| it.acl_mut().advance(leader));
     }
 
     /// Queues a request until there is a leader.
@@ -470,7 +478,7 @@ impl Server {
             }
             raft::Output::Send { to, message } => {
                 let cluster = consensus.cluster().unwrap_or_default();
-                return cx.send(to, ServerMessage::Raft(cluster, message));
+                return cx.send(to, ServerMessage::for_server(to, cluster, message));
             }
             raft::Output::Probe { to, id, timeout } => {
                 let Some(to) = cx.directory.address(to).cloned() else { return };

@@ -26,7 +26,7 @@ pub struct View {
     pub is_server: bool,
     /// Whether the agent is leaving its cluster or stopping.
     pub is_leaving: bool,
-    /// The wall-clock time at which the agent started.
+    /// The wall-clock time at which the agent started, as the clock is set now.
     pub started: WallTime,
     /// The replicated state.
     pub snapshot: Snapshot,
@@ -66,7 +66,7 @@ pub struct ViewVersion {
     pub leader: Option<ServerId>,
     pub lease_until: Option<Instant>,
     pub current_as_of: Option<Instant>,
-    /// Changes with the keys, the certificates and the settings of access control.
+    /// Changes with the keys, the certificates, the settings of access control, and when the wall clock is set.
     pub security: u64,
     /// Changes with the coordinates.
     pub coordinates: u64,
@@ -158,7 +158,7 @@ impl View {
         self.freshness.satisfies(now, consistency, max_stale)
     }
 
-    /// The wall-clock time at `now`: the start time plus the monotonic time since.
+    /// The wall-clock time at `now`.
     pub fn wall(&self, now: Instant) -> WallTime {
         self.started + now.since_start()
     }

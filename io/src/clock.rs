@@ -13,12 +13,25 @@ use tribune_base::time::{Duration, Instant, WallTime};
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: TokioInstant,
+    has_wall: bool,
 }
 
 impl Clock {
-    /// Returns a clock that starts at zero now.
+    /// Returns a clock that starts at zero now, and also has the wall clock of the system.
     pub fn start() -> Self {
-        Self { start: TokioInstant::now() }
+        Self { start: TokioInstant::now(), has_wall: true }
+    }
+
+    /// Returns a clock that starts at zero now, and never reads the wall clock of the system.
+    pub fn simulated() -> Self {
+        Self { has_wall: false, ..Self::start() }
+    }
+
+    /// Returns the time of the core and the wall-clock time, if this clock has one.
+    pub(crate) fn both(&self) -> Option<(Instant, WallTime)> {
+        // In this order, a pause between the two readings cannot make anything expire early.
+        let wall = self.has_wall.then(wall)?;
+        Some((self.now(), wall))
     }
 
     /// Returns the current time of the core.
@@ -35,8 +48,7 @@ impl Clock {
     }
 }
 
-/// Returns the wall-clock time. An agent reads it once, at its start, and then adds the monotonic
-/// time since.
+/// Returns the wall-clock time, which may jump in both directions.
 pub fn wall() -> WallTime {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallTime(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))

@@ -26,7 +26,7 @@ use tribune_base::id::LogId;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
 use tribune_core::{
-    Agent, Answer, Input, Output, PoolKind, RenderJob, Rendered, RequestId, ViewVersion,
+    Agent, Answer, Event, Input, Output, PoolKind, RenderJob, Rendered, RequestId, ViewVersion,
 };
 use tribune_local::{CheckOutcome, CheckSpec, RunId};
 use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
@@ -195,7 +195,10 @@ pub enum Stopped {
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     /// Returns a driver for `agent`, and a handle for other tasks. `clock` gives the time of the agent.
-    pub fn new(agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
+    pub fn new(mut agent: Agent, clock: Clock, parts: Parts<W, S, C, N>) -> (Self, AgentHandle) {
+        if parts.wal.is_incomplete() {
+            agent.repair_log();
+        }
         parts.rpc.set_protection(Arc::clone(&parts.protection));
         let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view(), parts.protection);
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;
@@ -298,6 +301,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 biased;
                 () = &mut timer => {
                     deadline = None;
+                    self.follow_clock();
                     self.agent.handle_timeout(self.clock.now());
                 }
                 Some(event) = self.wal_events.recv() => {
@@ -310,6 +314,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 Some(result) = self.results.recv() => self.on_result(result),
                 _ = self.queue.recv_many(&mut requests, BATCH_MAX) => {}
             }
+            self.follow_clock();
             // Drain every queue after each wake-up, so that none starves. Requests that arrive together
             // share one log batch.
             while let Ok(event) = self.wal_events.try_recv() {
@@ -335,6 +340,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             received.drain(..).for_each(|it| self.on_received(it));
             requests.drain(..).for_each(|it| self.on_message(it));
+        }
+    }
+
+    fn follow_clock(&mut self) {
+        if let Some((now, wall)) = self.clock.both() {
+            self.agent.follow_clock(now, wall);
         }
     }
 
@@ -596,15 +607,11 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                     let _ = messages.send(ToAgent::Report(Input::Saved(seq)));
                 });
             }
-            Output::Recovered => {
-                let storage = self.storage.clone();
-                self.edge.spawn(async move {
-                    if let Err(error) = storage.save(vec![(PEERS.to_owned(), None)]).await {
-                        error!(%error, "cannot delete {PEERS}: delete it before the next start");
-                    }
-                });
-            }
+            Output::Recovered => self.delete(PEERS.to_owned()),
             Output::Event(event) => {
+                if event == Event::LogRepaired {
+                    self.delete(format!("raft/wal/{}", wal::INCOMPLETE));
+                }
                 self.handle.meter().event(&event);
                 self.handle.observer().on_event(self.clock.now(), &event);
                 self.handle.protection().audit.on_event(&event);
@@ -612,6 +619,16 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             Output::Stop => {}
         }
+    }
+
+    /// Deletes a file that must have no effect on the next start.
+    fn delete(&self, name: String) {
+        let storage = self.storage.clone();
+        self.edge.spawn(async move {
+            if let Err(error) = storage.save(vec![(name.clone(), None)]).await {
+                error!(%error, "cannot delete {name}: delete it before the next start");
+            }
+        });
     }
 
     fn reply(&mut self, id: RequestId, result: Result<tribune_core::Reply, Error>) {

@@ -31,9 +31,7 @@ pub fn report(event: &Event) {
                 "the leader has applied all earlier entries and answers requests"
             );
         }
-        Event::Bootstrapped { servers } => {
-            info!(target: TARGET, servers, "a new cluster starts");
-        }
+        Event::Bootstrapped { servers } => info!(target: TARGET, servers, "a new cluster starts"),
         Event::Admitted => info!(target: TARGET, "the leader admitted this server to the cluster"),
         Event::Conflict { known, claimed } => {
             error!(
@@ -59,6 +57,8 @@ pub fn report(event: &Event) {
         }
         Event::PeerDenied { peer, what, count } => report_denial(peer, what, *count),
         Event::MembersChanged { change } => report_change(change),
+        Event::LogIncomplete { last } => warn!(target: TARGET, %last, "{LOG_INCOMPLETE}"),
+        Event::LogRepaired => info!(target: TARGET, "the log is complete again"),
         Event::SnapshotInstalled { index } => {
             info!(target: TARGET, %index, "snapshot from the leader installed");
         }
@@ -196,6 +196,9 @@ fn report_agent(event: &agent::Event) {
 const SAME_SERVER: &str = "two servers have the same id or the same address. After a restart without the \
     data directory this ends by itself. Otherwise stop one of them, and delete its file `node-id` if its \
     data directory is a copy";
+
+const LOG_INCOMPLETE: &str = "the end of the log was torn by a crash, damaged or lost. The leader sends the \
+    entries again. Until then, this server votes only for servers that must have them";
 
 const MASS_FAILURE: &str = "mass failure: most instances of a service have failed together. Look at the \
     network and at what their checks have in common";

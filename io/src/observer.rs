@@ -20,12 +20,12 @@ use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::operator::OperatorReply;
 use tribune_base::cbor;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::{Answer, Call, Event, PoolKind, Reply};
 use tribune_gossip::Change;
 
 use crate::handle::AgentHandle;
-use crate::{clock, gossip, meter};
+use crate::{gossip, meter};
 
 /// The observations of a process. Reads and writes of clients do not use them.
 #[derive(Debug, Default)]
@@ -76,6 +76,8 @@ impl Observer {
             Event::Refused { other, reason, .. } => {
                 Incident::Refused { address: other.to_string(), reason: reason.clone() }
             }
+            Event::LogIncomplete { .. } => return self.lock().journal.set_log_incomplete(true),
+            Event::LogRepaired => return self.lock().journal.set_log_incomplete(false),
             _ => return,
         };
         self.lock().journal.record(now, incident);
@@ -157,7 +159,7 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
         observed.journal.record(agent.now(), Incident::Refused { address, reason });
     }
     let process = ProcessStats {
-        time: clock::wall(),
+        time: wall(agent),
         tasks: Handle::current().metrics().num_alive_tasks(),
         resources: observed.resources.clone(),
         diagnosis: Arc::clone(&observed.diagnosis),
@@ -204,11 +206,16 @@ pub async fn diagnose(agent: &AgentHandle) -> Result<Diagnosis, Error> {
     Ok(diagnosis::diagnose(&stats, &journal.report(agent.now(), &stats, &process), &contacts))
 }
 
+/// The time by which the agent lets tokens expire.
+fn wall(agent: &AgentHandle) -> WallTime {
+    agent.view().wall(agent.now())
+}
+
 async fn contact(agent: AgentHandle, server: ServerMember) -> Contact {
-    let (agent, start) = (&agent, clock::wall());
+    let (agent, start) = (&agent, wall(&agent));
     let ask = |address: Option<SocketAddr>| async move {
         let response = Answer::from(agent.submit(Call::Report(address?)).await.ok()?).response;
-        Some((cbor::decode::<Report>(&response.body).ok()?, clock::wall()))
+        Some((cbor::decode::<Report>(&response.body).ok()?, wall(agent)))
     };
     let (answer, closed) = match tokio::join!(ask(Some(server.address)), ask(server.gossip)) {
         (Some(answer), None) => (Some(answer), server.gossip),

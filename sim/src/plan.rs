@@ -8,6 +8,7 @@
 //! is on in some runs and off in others.
 
 mod agents;
+mod machines;
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
@@ -141,6 +142,28 @@ pub enum Fault {
         /// How long the agent stays down. [`FOREVER`] means until the faults are healed.
         down: Duration,
     },
+    /// A server crashes, and the last write that its disk has confirmed is damaged. If that could destroy the
+    /// last copy of an entry, the server only finds a torn write.
+    Damage {
+        /// The server.
+        target: Target,
+        /// How long the server stays down.
+        down: Duration,
+    },
+    /// Some servers crash, and each of them returns at the address of the next one.
+    Rotate {
+        /// A bit for each server.
+        servers: u64,
+        /// How long the servers stay down at most.
+        down: Duration,
+    },
+    /// The wall clock of an agent is set. Its monotonic clock goes on.
+    Step {
+        /// The number of the agent.
+        host: usize,
+        /// How many milliseconds the clock is ahead from now on, or behind if this is negative.
+        ahead_ms: i64,
+    },
     /// An agent stops for a while. Then it processes all messages and timers late.
     Pause {
         /// The agent.
@@ -259,6 +282,7 @@ impl Plan {
         let quorum_only = !changes && rng.chance(1, 2);
         let duplicate_name =
             agents != 0 && agents::draw(seed, (servers, agents), heal_at, &mut knobs, &mut items);
+        machines::draw(seed, (servers, agents), heal_at, changes, &mut items);
         items.sort_by_key(|it| it.at);
         let scripts = workload::draw(seed, length, servers, agents);
         Self { seed, servers, agents, duplicate_name, knobs, items, scripts, heal_at, quorum_only }
@@ -557,12 +581,15 @@ fn every_kind_of_fault_is_in_some_plans_and_not_in_others() {
     let with = |wanted: fn(&Fault) -> bool| {
         plans.iter().filter(|it| it.items.iter().any(|it| wanted(&it.what))).count()
     };
-    let cases: [Kind; 9] = [
+    let cases: [Kind; 12] = [
         ("split", |it| matches!(it, Fault::Split { .. })),
         ("isolate", |it| matches!(it, Fault::Isolate { .. })),
         ("bridge", |it| matches!(it, Fault::Bridge { .. })),
         ("clog", |it| matches!(it, Fault::Clog { .. })),
         ("crash", |it| matches!(it, Fault::Crash { .. })),
+        ("damage", |it| matches!(it, Fault::Damage { .. })),
+        ("rotate", |it| matches!(it, Fault::Rotate { .. })),
+        ("step", |it| matches!(it, Fault::Step { .. })),
         ("pause", |it| matches!(it, Fault::Pause { .. })),
         ("rate", |it| matches!(it, Fault::Rate { .. })),
         ("transfer", |it| matches!(it, Fault::Transfer { .. })),

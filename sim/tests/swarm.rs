@@ -98,3 +98,22 @@ fn the_planted_bugs_of_access_control_are_caught() {
         assert!(found.as_ref().is_some_and(|it| it.1.id.starts_with("AC-")), "{bug:?}: {found:?}");
     }
 }
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn damaged_logs_and_exchanged_addresses_show_their_planted_bugs() {
+    use tribune_base::bug::{self, Bug};
+    use tribune_sim::plan::Fault;
+
+    type Kind = fn(&Fault) -> bool;
+    let damage: Kind = |it| matches!(it, Fault::Damage { .. });
+    let rotate: Kind = |it| matches!(it, Fault::Rotate { .. });
+    for (bug, kind, id) in
+        [(Bug::R52, damage, "LV-3"), (Bug::R53, damage, "RI-4"), (Bug::M11, rotate, "RI-17")]
+    {
+        let mut plans =
+            (0..5_000).map(Plan::new).filter(|it| it.items.iter().any(|it| kind(&it.what)));
+        let breaks = |plan: Plan| world::run(&plan, false).violation.is_some_and(|it| it.id == id);
+        assert!(bug::with(bug, || plans.any(breaks)), "{bug:?} does not break {id}");
+    }
+}

@@ -186,6 +186,8 @@ catalogue! {
     R49 "a follower assumes that the leader's lease is as long as its own" Planted;
     R50 "a follower assumes a short lease if the leader announces none" Planted;
     R51 "a restart ends the promise to the leader" Planted;
+    R52 "a leader does not send entries again that a follower has acknowledged and lost" Planted;
+    R53 "a server that has lost the end of its log votes by the rest" Planted;
 
     M01 "the group is changed before the term is established" Planted;
     M02 "the group is changed while another change is uncommitted" Planted;
@@ -199,6 +201,7 @@ catalogue! {
         "the server assigns the id when it creates the data directory, which is not under `core/`"
     );
     M10 "a joint configuration is ignored at the start" Planted;
+    M11 "a server that moves to the address of another one removes it" Planted;
 
     S01 "an older snapshot is installed over newer state" Planted;
     S02 "a log that disagrees with an installed snapshot is kept" Planted;
@@ -341,6 +344,7 @@ catalogue! {
     A13 "a reader is not woken when only its permissions have changed" Planted;
     A14 "a rule for `db` does not apply to `DB`" Planted;
     A15 "a TLS session with a client certificate is resumed without a new check" Planted;
+    A16 "the wall clock is read only at the start" Planted;
 }
 
 #[test]

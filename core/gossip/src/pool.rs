@@ -77,6 +77,8 @@ pub struct Pool {
     pub(crate) exchange_serial: u64,
     /// The partner of the last periodic push/pull.
     pub(crate) last_compared: Option<SocketAddr>,
+    /// Whether this member has refuted an entry with its name and id at another address since its start.
+    pub(crate) has_refuted_address: bool,
 }
 
 /// The network coordinate of a member that has responded to this one. Stored in single precision,
@@ -138,6 +140,7 @@ impl Pool {
             exchanges: BTreeMap::new(),
             exchange_serial: 0,
             last_compared: None,
+            has_refuted_address: false,
             vivaldi: Vivaldi::default(),
             peer_coordinates: BTreeMap::new(),
             clock: Clock::default(),

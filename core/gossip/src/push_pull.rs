@@ -67,7 +67,8 @@ impl Pool {
         self.witness(sync.ltimes);
         self.merge(&sync.me, true);
         let differing = differing(self.members.digests(), &sync.digests);
-        let entries = self.entries_in(&differing, |_| true);
+        let mut entries = self.entries_in(&differing, |_| true);
+        self.add_previous_address(&sync.me, &mut entries);
         self.counters.exchanges_differed += u64::from(!entries.is_empty());
         // A joining member ignores events from before, unless it is configured to replay them.
         let ignored = sync.join && !self.config.replay_events;
@@ -115,15 +116,27 @@ impl Pool {
         }
         events.iter().for_each(|it| self.on_event(it, None));
         let received: BTreeMap<_, _> = entries.iter().map(|it| (&*it.alive.name, it)).collect();
-        let lacking = self.entries_in(&differing, |entry| {
+        let mut lacking = self.entries_in(&differing, |entry| {
             received.get(&*entry.alive.name).is_none_or(|it| it.is_behind(entry))
         });
+        self.add_previous_address(&me, &mut lacking);
         let events = self.events.missing_from(&events_known);
         if !lacking.is_empty() || !events.is_empty() {
             let push = StreamMessage::Push { entries: lacking, events };
             self.begin_exchange(addr, Purpose::Push, &push);
         }
         Ok(added)
+    }
+
+    /// Adds the entry of the other side if it still has another address, so that the other side refutes it.
+    /// Digests do not cover addresses.
+    fn add_previous_address(&self, other: &Entry, entries: &mut Vec<Entry>) {
+        let Alive { name, id, addr, .. } = &other.alive;
+        let known = self.members.find(name).map(|it| self.members.get(it));
+        let known = known.filter(|it| it.member.id == *id && it.member.addr != *addr);
+        if entries.iter().all(|it| it.alive.name != *name) {
+            entries.extend(known.map(|it| self.entry(it)));
+        }
     }
 
     /// Merges the entries and events that this member lacked in a comparison.

@@ -197,6 +197,17 @@ impl Pool {
     /// Processes an `Alive` message with the name of this member.
     pub(crate) fn on_own_name(&mut self, alive: &Alive) {
         let member = self.local();
+        if alive.addr != member.addr && alive.id == member.id {
+            // The entry is from before this member has moved. A running copy of it would answer the refutation
+            // with its own, so there is only one.
+            if alive.incarnation < member.incarnation {
+                return;
+            }
+            if !std::mem::replace(&mut self.has_refuted_address, true) {
+                return self.assert_alive(alive.incarnation);
+            }
+        }
+        let member = self.local();
         if alive.addr != member.addr {
             // Another agent has the same name. Neither refutes the other, because both would do so
             // forever.

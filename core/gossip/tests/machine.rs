@@ -538,3 +538,19 @@ fn a_push_pull_does_not_spread_counters_beyond_the_limit() {
         assert_eq!(forged_counters(&honest), [1, 0]);
     }
 }
+
+#[test]
+fn a_member_refutes_its_previous_address_once() {
+    let mut pool = pool();
+    let mut receive = |incarnation| {
+        let Identity { id, tags, .. } = identity("a");
+        let (name, addr, tags) = (Text::from("a"), identity("e").addr, cbor::encode(&tags));
+        let alive = Message::Alive(Alive { incarnation, name, id, addr, tags });
+        pool.handle_packet(Instant::START, identity("b").addr, packet(&[alive]));
+        let is_conflict = drain(&mut pool).0.iter().any(|it| matches!(it, Output::Conflict { .. }));
+        (pool.local().incarnation, is_conflict)
+    };
+    assert_eq!(receive(5), (6, false));
+    assert_eq!(receive(5), (6, false));
+    assert_eq!(receive(7), (6, true), "a copy of this member runs");
+}

@@ -136,7 +136,7 @@ impl Node {
         self.shorten_election_timer();
         self.role = RoleState::PreCandidate { votes: BTreeMap::new() };
         self.report_role();
-        let (term, last_log) = (self.hard_state.term, self.log.last());
+        let (term, last_log) = (self.hard_state.term, self.claimed_end());
         for to in self.other_voters() {
             self.send(to, Message::RequestPreVote { term, last_log });
         }
@@ -154,7 +154,7 @@ impl Node {
         let votes = self.absent_voter().map(|it| (it, false)).into_iter().collect();
         self.role = RoleState::Candidate { votes };
         self.report_role();
-        let (term, last_log) = (self.hard_state.term, self.log.last());
+        let (term, last_log) = (self.hard_state.term, self.claimed_end());
         for to in self.other_voters() {
             self.send(to, Message::RequestVote { term, last_log, transfer });
         }
@@ -173,6 +173,7 @@ impl Node {
         request_term: Term,
         last_log: LogId,
     ) {
+        self.on_log_shown(from, request_term, last_log);
         let term = self.hard_state.term;
         let is_free = !self.is_bound_to_leader(request_term.next(), None);
         let granted = term <= request_term && is_free && self.is_up_to_date(last_log);
@@ -187,11 +188,16 @@ impl Node {
             return;
         }
         votes.insert(from, granted);
-        match self.log.configuration().tally(votes) {
-            Tally::Won => self.start_election(None),
+        let tally = self.log.configuration().tally(votes);
+        if granted {
+            self.on_pre_vote_granted(from);
+        }
+        match tally {
+            _ if self.needs_term_for_repair() => self.start_election(None),
+            Tally::Won if self.covers_loss(self.log.last()) => self.start_election(None),
             // The other servers follow a leader, or have more complete logs. Wait for a leader.
             Tally::Lost => self.on_election_lost(),
-            Tally::Open => {}
+            Tally::Won | Tally::Open => {}
         }
     }
 
@@ -221,17 +227,22 @@ impl Node {
     /// Whether a log that ends with `last_log` is at least as up-to-date as this one. Only such a log gets
     /// a vote, so every leader has all committed entries (paper, section 5.4.1).
     pub(crate) fn is_up_to_date(&self, last_log: LogId) -> bool {
-        self.log.last() <= last_log || planted::accepts_log(self.log.last(), last_log)
+        (self.log.last() <= last_log || planted::accepts_log(self.log.last(), last_log))
+            && self.covers_loss(last_log)
     }
 
     pub(crate) fn on_vote(&mut self, from: ServerId, granted: bool) {
         planted::on_vote(self, from, granted);
         let RoleState::Candidate { votes } = &mut self.role else { return };
         votes.insert(from, granted);
-        match self.log.configuration().tally(votes) {
-            Tally::Won => self.become_leader(),
+        let tally = self.log.configuration().tally(votes);
+        if granted {
+            self.on_log_shown(from, self.hard_state.term, self.claimed_end());
+        }
+        match tally {
+            Tally::Won if self.covers_loss(self.log.last()) => self.become_leader(),
             Tally::Lost => self.on_election_lost(),
-            Tally::Open => {}
+            Tally::Won | Tally::Open => {}
         }
     }
 
@@ -321,7 +332,7 @@ impl Node {
         }
     }
 
-    fn other_voters(&self) -> Vec<ServerId> {
+    pub(crate) fn other_voters(&self) -> Vec<ServerId> {
         let configuration = self.configuration();
         let others = configuration.members().filter(|it| *it != self.id);
         others.filter(|it| configuration.is_voter(*it)).collect()

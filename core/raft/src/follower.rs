@@ -43,7 +43,6 @@ impl Node {
         self.append_from_leader(prev_log.index, entries);
         // Entries after `last_new` may disagree with the leader's log.
         let matched = last_new.max(self.commit);
-        self.agreed = self.agreed.max(matched);
         self.confirm_match(from, matched);
         self.commit_to(leader_commit.min(matched));
     }
@@ -89,6 +88,7 @@ impl Node {
 
     /// Tells the leader that the logs agree up to `matched`, after this part is durable here.
     pub(crate) fn confirm_match(&mut self, leader: ServerId, matched: Index) {
+        self.agreed = self.agreed.max(matched);
         let (term, result) = (self.hard_state.term, Appended::Matched(matched));
         let response = Message::AppendEntriesResponse { term, result };
         if bug!(R23) {
@@ -105,10 +105,20 @@ impl Node {
         commit: Index,
         horizon: Index,
     ) {
-        // The leader sends at most the index up to which it knows that the logs agree.
-        self.commit_to(commit.min(self.log.last().index));
+        // The leader sends at most an index that this server has acknowledged. But the server may have lost
+        // entries since, or have got the address of another one. Only an entry of the leader's own term proves
+        // that the logs agree.
+        let (term, known) = (self.hard_state.term, commit.min(self.log.last().index));
+        if self.log.term(known) == Some(term) {
+            self.agreed = self.agreed.max(known);
+        }
+        if known < commit && !self.is_repairing() {
+            self.begin_repair();
+        }
+        self.ask_for_end(from);
+        self.commit_to(known.min(self.agreed));
         self.commit_freshness.on_leader_commit(self.now, horizon, self.commit);
-        let (term, agreed) = (self.hard_state.term, self.agreed);
+        let agreed = self.agreed;
         let matched = agreed.min(self.disk.durable_index());
         self.send(from, Message::HeartbeatResponse { term, round, matched, agreed });
     }

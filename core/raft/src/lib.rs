@@ -61,7 +61,8 @@
 //!
 //! [`Node::step`] processes all messages. `election` has the votes, `replication` the leader's side of the
 //! log, and `follower` the other side. `disk` has the order between flushes and messages. `probe` detects a
-//! failed leader before the election timeout. `planted` has bugs that tests switch on; skip it.
+//! failed leader before the election timeout. `repair` restricts the vote of a server that may have lost entries.
+//! `planted` has bugs that tests switch on; skip it.
 
 #![forbid(unsafe_code)]
 
@@ -87,6 +88,7 @@ mod progress;
 pub mod quorum;
 mod read;
 mod recovery;
+mod repair;
 mod replication;
 mod snapshot;
 mod status;

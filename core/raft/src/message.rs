@@ -12,7 +12,7 @@ use crate::output::SnapshotMeta;
 /// A message between two servers. `term` is the sender's current term when it sends the message.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 #[cbor(flat)]
-#[allow(missing_docs)] // `term` is explained above, and `last_log` is the sender's last entry.
+#[allow(missing_docs)] // `term` is explained above, and `last_log` is the sender's last entry. See also `repair`.
 pub enum Message {
     /// Asks whether the recipient would vote for the sender in the next term. Changes no state at the
     /// recipient (Raft dissertation, section 9.6).

@@ -22,6 +22,7 @@ use crate::output::{HardState, Output, PersistSeq, Role, SnapshotMeta};
 use crate::planted;
 use crate::probe::{ProbeId, Probing};
 use crate::read::Reads;
+use crate::repair::Repair;
 use crate::replication::Leader;
 use crate::snapshot::IncomingSnapshot;
 
@@ -53,6 +54,9 @@ pub struct Node {
     pub(crate) commit_freshness: CommitFreshness,
     /// The log in memory agrees with the leader's up to here.
     pub(crate) agreed: Index,
+    /// The last entry that this server has appended as a leader since its start.
+    pub(crate) last_created: Option<LogId>,
+    pub(crate) repair: Option<Repair>,
 
     /// Flushes in progress, and the messages that wait for them.
     pub(crate) disk: Disk,
@@ -134,6 +138,8 @@ impl Node {
             last_probe: ProbeId::default(),
             commit_freshness: CommitFreshness::default(),
             agreed: Index(0),
+            last_created: None,
+            repair: None,
             disk,
             reads,
             snapshot,
@@ -197,6 +203,7 @@ impl Node {
             Ordering::Equal => {}
         }
         self.dispatch(from, message);
+        self.advance_repair();
         self.check_invariants();
     }
 
@@ -292,6 +299,7 @@ impl Node {
             | RoleState::PreCandidate { .. }
             | RoleState::Candidate { .. } => {}
         }
+        self.advance_repair();
         self.install_if_complete();
         self.take_snapshot_if_due();
         self.check_invariants();

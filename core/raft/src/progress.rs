@@ -31,6 +31,8 @@ pub(crate) struct Progress {
     pub(crate) contact: Option<Instant>,
     /// The last commit index that the leader has sent.
     pub(crate) commit_sent: Index,
+    /// A value of `matched`, and the first round of heartbeats that began with it.
+    matched_since: (Index, u64),
 }
 
 /// How the leader sends its log to the peer.
@@ -88,6 +90,7 @@ impl Progress {
             acked: Round { serial: 0, sent: Instant::START },
             contact: None,
             commit_sent: Index(0),
+            matched_since: (Index(0), 0),
         }
     }
 
@@ -165,6 +168,26 @@ impl Progress {
     pub(crate) fn on_round(&mut self, round: Round, now: Instant) {
         let round = if bug!(R37) { Round { sent: now, ..round } } else { round };
         self.acked = self.acked.max(round);
+    }
+
+    /// The leader begins this round of heartbeats.
+    pub(crate) fn on_round_sent(&mut self, round: u64) {
+        if self.matched_since.0 != self.matched {
+            self.matched_since = (self.matched, round);
+        }
+    }
+
+    /// Forgets what the peer has acknowledged if it has confirmed less in a later `round`. It has restarted
+    /// then, and may have lost entries. The next append finds that out.
+    pub(crate) fn forget_if_restarted(&mut self, agreed: Index, round: u64, last: Index) {
+        let (matched, since) = self.matched_since;
+        if matched == self.matched && since <= round && agreed < matched && !bug!(R52) {
+            *self = Self {
+                acked: self.acked,
+                contact: self.contact,
+                ..Self::new(matched.next().min(last))
+            };
+        }
     }
 
     /// When the peer answered `round`, its log in memory agreed with the leader's up to `agreed`. An append

@@ -169,6 +169,9 @@ impl Node {
     }
 
     pub(crate) fn on_read_index(&mut self, from: ServerId, batch: u64, leased: bool) {
+        if self.answer_with_end(from, batch) {
+            return;
+        }
         let origin = Origin::Remote { from, batch };
         if leased && self.has_lease() {
             self.answer_read(origin, Some(self.commit));
@@ -184,7 +187,9 @@ impl Node {
     }
 
     pub(crate) fn on_read_index_response(&mut self, batch: u64, index: Option<Index>) {
-        let Some(request) = self.reads.requests.get_mut(&batch) else { return };
+        let Some(request) = self.reads.requests.get_mut(&batch) else {
+            return self.on_end(batch, index);
+        };
         if let Some(leader_commit) = index {
             request.index = index;
             self.commit_freshness.on_leader_commit(self.now, leader_commit, self.commit);

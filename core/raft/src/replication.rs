@@ -89,6 +89,7 @@ impl Node {
     pub(crate) fn append_as_leader(&mut self, payload: Payload) -> LogId {
         let id = LogId::new(self.hard_state.term, self.log.last().index.next());
         self.log.append(Entry { id, payload });
+        self.last_created = Some(id);
         id
     }
 
@@ -132,6 +133,7 @@ impl Node {
         let horizon = self.commit.max(leader.term_start);
         let lease_ms = Some(self.config.lease_ms());
         for (&to, progress) in &mut leader.progress {
+            progress.on_round_sent(round.serial);
             let commit = self.commit.min(progress.matched);
             progress.commit_sent = progress.commit_sent.max(commit);
             let message = Message::Heartbeat { term, round, commit, horizon, abandoned, lease_ms };
@@ -178,6 +180,7 @@ impl Node {
         }
         let Some(progress) = self.record_contact(from) else { return };
         progress.on_round(round, now);
+        progress.forget_if_restarted(agreed, round.serial, last);
         let has_advanced = progress.matched < matched && progress.on_matched(matched);
         progress.on_agreed(agreed, round.serial);
         self.resume_snapshot(from);

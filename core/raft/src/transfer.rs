@@ -85,7 +85,7 @@ impl Node {
     pub(crate) fn on_timeout_now(&mut self, from: ServerId, abandoned: u64) {
         self.follow(from, None);
         let is_abandoned = self.leader_contact.is_some_and(|it| abandoned < it.abandoned);
-        if !is_abandoned && self.can_start_election() {
+        if !is_abandoned && self.can_start_election() && !self.is_repairing() {
             self.start_election(Some(abandoned));
         }
     }

@@ -86,6 +86,7 @@ impl Cluster {
     /// * `add ID`: starts a new server without a log.
     /// * `restore ID term=T TERM..`: starts one of seven servers with entries of these terms.
     /// * `crash ID`: restarts a server with what was persisted.
+    /// * `damage ID COUNT`: the same, but the last entries are lost, and the server knows that some may be.
     /// * `recover ID MEMBER..`: recovers the group with these members, after a crash.
     ///
     /// Disk and network:
@@ -109,7 +110,7 @@ impl Cluster {
     /// Snapshots: `saved ID TERM/INDEX [LEN]`, `piece ID TO OFFSET TEXT [done]`, `gone ID TO`,
     /// `written ID TERM/INDEX END`, `installed ID TERM/INDEX`.
     ///
-    /// Inspection: `state`, `peers ID`, `lease ID`, `timer ID` (the time until the next deadline),
+    /// Inspection: `state`, `repairing`, `peers ID`, `lease ID`, `timer ID` (the time until the next deadline),
     /// `freshness ID`, `log ID` (on disk), `members ID`.
     fn run(&mut self, command: &str) -> String {
         let words: Vec<_> = command.split_whitespace().collect();
@@ -149,6 +150,17 @@ impl Cluster {
             "forge" => self.forge(&words[1..]),
             "heartbeats" => self.heartbeats = words[1] == "on",
             "crash" => self.crash(id(words[1])),
+            "damage" => {
+                let at = id(words[1]);
+                let mut disk = self.servers[&at].disk.clone();
+                disk.entries.truncate(disk.entries.len() - words[2].parse::<usize>().unwrap());
+                self.add(at, disk);
+                self.servers.get_mut(&at).unwrap().node.begin_repair();
+            }
+            "repairing" => {
+                let servers = self.servers.iter().filter(|(_, it)| it.node.is_repairing());
+                servers.for_each(|(id, _)| writeln!(self.out, "{id}: repairing").unwrap());
+            }
             "state" => self.state(),
             "peers" | "lease" | "timer" | "freshness" | "log" | "members" => {
                 self.inspect(words[0], id(words[1]));

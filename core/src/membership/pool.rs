@@ -405,6 +405,11 @@ impl Gossip {
         self.pool.member(name)
     }
 
+    /// Whether the member with this name has not answered a probe, and may be declared dead soon.
+    pub(crate) fn is_suspect(&self, name: &str) -> bool {
+        self.pool.is_suspect(name)
+    }
+
     /// The number of members that are alive, this agent included.
     pub(crate) const fn live_count(&self) -> usize {
         self.pool.live()

@@ -163,7 +163,11 @@ impl Calls {
                 self.finish(pending, Ok(reply));
             }
             Err(error) => {
-                server.inspect(|it| servers.mark_unreachable(now, *it));
+                let is_silent = matches!(error, RpcError::Unsent | RpcError::ConnectionLost);
+                if let Some(server) = server {
+                    servers.mark_unreachable(now, server);
+                    servers.set_silent(server, is_silent);
+                }
                 self.retry(now, servers, pending, error);
             }
         }

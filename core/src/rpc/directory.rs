@@ -27,6 +27,9 @@ pub(crate) struct ServerDirectory {
     /// The leader, if it is another server.
     leader: Option<ServerId>,
     servers: BTreeMap<ServerId, KnownServer>,
+    /// Servers that count as alive, but whose address another one has announced later. Gossip arrives in any
+    /// order, so that announcement may be the outdated one.
+    displaced: BTreeMap<ServerId, KnownServer>,
     /// The addresses in the Raft configuration, this server's included.
     members: BTreeMap<ServerId, Arc<str>>,
     /// The addresses of the voters.
@@ -56,6 +59,8 @@ pub(crate) struct KnownServer {
     failed_at: Option<Instant>,
     /// Until then other servers are preferred, because a call could not be delivered.
     unreachable_until: Instant,
+    /// Whether the last call has got no response, and the pool was not joined since.
+    is_silent: bool,
     distance: Option<Duration>,
     /// Orders servers that are equally near.
     tie_breaker: u64,
@@ -73,6 +78,10 @@ impl KnownServer {
 
     pub(crate) const fn tags(&self) -> &ServerTags {
         &self.tags
+    }
+
+    fn is_at(&self, datacenter: &str, address: &str) -> bool {
+        *self.datacenter == *datacenter && *self.address == *address
     }
 
     /// Sorts healthy servers first, then unreachable ones, then those that the pool has declared dead.
@@ -100,6 +109,7 @@ impl ServerDirectory {
             coordinates: Arc::default(),
             coordinates_version: 0,
             servers: BTreeMap::new(),
+            displaced: BTreeMap::new(),
             members: BTreeMap::new(),
             voters: Arc::default(),
             cluster: None,
@@ -165,7 +175,7 @@ impl ServerDirectory {
     }
 
     /// Stores a server that is alive, or its new address. Returns the servers that it replaces: those
-    /// with its name or its address in the same datacenter. They have lost their disks.
+    /// with its name or its address in the same datacenter. They have lost their disks, or have moved.
     pub(crate) fn insert(
         &mut self,
         id: ServerId,
@@ -173,32 +183,46 @@ impl ServerDirectory {
         tags: ServerTags,
         rng: &mut Rng,
     ) -> Vec<ServerId> {
-        let address = &tags.address;
         let replaces = |other: &ServerId, it: &mut KnownServer| {
-            let same_name = it.name == *name;
-            let same_address = *it.datacenter == *datacenter && *it.address == **address;
-            *other != id && (same_name || same_address)
+            *other != id && (it.name == *name || it.is_at(datacenter, &tags.address))
         };
-        let replaced = self.servers.extract_if(.., replaces).map(|(id, _)| id).collect();
+        let replaced: Vec<_> = self.servers.extract_if(.., replaces).collect();
+        let ids = replaced.iter().map(|it| it.0).collect();
+        self.displaced.extend(replaced);
+        self.displaced.retain(|other, it| *other != id && it.name != *name && it.is_alive());
         let before = self.servers.get(&id);
         let server = KnownServer {
             name: Arc::clone(name),
             datacenter: datacenter.into(),
-            address: address.as_str().into(),
+            address: tags.address.as_str().into(),
             tags,
             failed_at: None,
             unreachable_until: Instant::START,
+            is_silent: false,
             distance: before.and_then(|it| it.distance),
             tie_breaker: before.map_or_else(|| draw_tie_breaker(rng), |it| it.tie_breaker),
         };
         self.servers.insert(id, server);
+        self.restore_displaced();
         self.choose_cluster();
-        replaced
+        ids
+    }
+
+    /// Stores the displaced servers again at whose addresses no other one is alive any more.
+    fn restore_displaced(&mut self) {
+        for (id, server) in std::mem::take(&mut self.displaced) {
+            let is_there = |it: &KnownServer| it.is_at(&server.datacenter, &server.address);
+            self.servers.retain(|_, it| it.is_alive() || !is_there(it));
+            let is_taken = self.servers.values().any(is_there);
+            if is_taken { &mut self.displaced } else { &mut self.servers }.insert(id, server);
+        }
     }
 
     /// Forgets a server. Returns whether it was known.
     pub(crate) fn remove(&mut self, id: ServerId) -> bool {
         let known = self.servers.remove(&id).is_some();
+        self.displaced.remove(&id);
+        self.restore_displaced();
         self.choose_cluster();
         known
     }
@@ -208,6 +232,8 @@ impl ServerDirectory {
         if let Some(server) = self.servers.get_mut(&id) {
             server.failed_at.get_or_insert(now);
         }
+        self.displaced.remove(&id);
+        self.restore_displaced();
         self.choose_cluster();
     }
 
@@ -234,8 +260,26 @@ impl ServerDirectory {
     /// The server has answered a call.
     pub(crate) fn mark_reachable(&mut self, id: ServerId) {
         if let Some(server) = self.servers.get_mut(&id) {
-            server.unreachable_until = Instant::START;
+            (server.unreachable_until, server.is_silent) = (Instant::START, false);
         }
+    }
+
+    /// A call has failed: without any response, or with an error that the server has sent.
+    pub(crate) fn set_silent(&mut self, id: ServerId, is_silent: bool) {
+        if let Some(server) = self.servers.get_mut(&id) {
+            server.is_silent = is_silent;
+        }
+    }
+
+    /// This agent has joined the pool, so it knows the current addresses.
+    pub(crate) fn forget_silence(&mut self) {
+        self.servers.values_mut().for_each(|it| it.is_silent = false);
+    }
+
+    /// Whether no server of this datacenter is known, or most do not answer calls or probes. They may have moved.
+    pub(crate) fn are_silent(&self, is_suspect: impl Fn(&str) -> bool) -> bool {
+        let answering = self.own_servers().filter(|(_, it)| !it.is_silent && !is_suspect(&it.name));
+        answering.count() * 2 < self.own_servers().count().max(1)
     }
 
     /// Updates how far away the servers are, by their names.
@@ -291,9 +335,18 @@ impl ServerDirectory {
         self.get(id).filter(|it| it.datacenter == self.datacenter)
     }
 
-    /// Where a server listens, by the pools or else by the Raft configuration.
+    /// Where a server listens, by the pools, or else by the Raft configuration unless another server is there.
     pub(crate) fn address(&self, id: ServerId) -> Option<&Arc<str>> {
-        self.servers.get(&id).map(|it| &it.address).or_else(|| self.members.get(&id))
+        let is_free = |address: &&Arc<str>| {
+            self.own_servers().all(|(_, it)| it.address != **address || !it.is_alive())
+        };
+        let known = self.get(id).or_else(|| self.displaced.get(&id));
+        known.map(|it| &it.address).or_else(|| self.members.get(&id).filter(is_free))
+    }
+
+    /// Whether a server is alive in its pool, even if another one has announced its address.
+    pub(crate) fn is_alive(&self, id: ServerId) -> bool {
+        self.get(id).is_some_and(KnownServer::is_alive) || self.displaced.contains_key(&id)
     }
 
     /// Whether a server of this datacenter is known.

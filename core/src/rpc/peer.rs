@@ -95,7 +95,9 @@ impl ServerMessage {
     /// Between which agents the message may travel.
     pub fn route(&self) -> Route<'static> {
         let (name, senders) = match self {
-            Self::Raft(..) => ("Raft", if bug!(A09) { Group::Agents } else { Group::Servers }),
+            Self::Raft(..) | Self::Vote(..) => {
+                ("Raft", if bug!(A09) { Group::Agents } else { Group::Servers })
+            }
             Self::Bootstrap(_) => ("Bootstrap", Group::Servers),
         };
         Route { name, senders, recipients: Group::Servers }

@@ -87,10 +87,17 @@ impl ServerKeys<'_> {
     }
 }
 
-/// Whether an agent renews a certificate that `expires` then: half of its lifetime has passed, or the servers
-/// have a newer version of the keys than the one that the agent has `confirmed`.
+/// Whether an agent renews a certificate that `expires` then: half of its lifetime has passed, it is from a
+/// clock that was ahead and is not valid yet, or the servers have a newer version of the keys than the one that the
+/// agent has `confirmed`.
 pub fn is_renewal_due(expires: WallTime, confirmed: u64, newest: u64, now: WallTime) -> bool {
-    expires <= now + LIFETIME / 2 || confirmed < newest
+    expires <= now + LIFETIME / 2 || is_ahead(expires, now) || confirmed < newest
+}
+
+/// Whether a certificate that `expires` then is not valid yet, for this agent or for one whose clock is a few
+/// minutes behind. Certificates are valid from an hour before their creation.
+pub fn is_ahead(expires: WallTime, now: WallTime) -> bool {
+    now + LIFETIME + Duration::from_mins(55) < expires
 }
 
 /// The pause after this number of consecutive attempts.

@@ -107,7 +107,13 @@ impl Consensus {
         cx: &mut Cx,
         act: impl FnOnce(&mut raft::Node, Instant) -> T,
     ) -> T {
+        let was_repairing = self.raft.is_repairing();
         let result = act(&mut self.raft, cx.now());
+        match (was_repairing, self.raft.is_repairing()) {
+            (false, true) => cx.event(Event::LogIncomplete { last: self.raft.last().index }),
+            (true, false) => cx.event(Event::LogRepaired),
+            (false, false) | (true, true) => {}
+        }
         cx.directory.set_leader(self.other_leader());
         result
     }

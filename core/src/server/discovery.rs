@@ -5,6 +5,7 @@
 //! blocked. Where TLS proves roles, only the servers that have confirmed their claims get here.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tribune_base::id::{ClusterId, ServerId};
@@ -22,8 +23,8 @@ use crate::rpc::directory::KnownServer;
 pub(super) struct Discovery {
     /// When the next periodic check is due.
     next: Instant,
-    /// When to join the members of the Raft configuration that are missing in the pool.
-    join_at: Instant,
+    /// When this server last tried to join the members of the Raft configuration that are missing in the pool.
+    joined_at: Option<Instant>,
     announced: Announced,
     /// The members that claim the id or the address of a server that still answers.
     disputed: BTreeMap<Arc<str>, Member>,
@@ -40,7 +41,12 @@ struct Announced {
 
 impl Discovery {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now, join_at: now, announced: Announced::default(), disputed: BTreeMap::new() }
+        Self {
+            next: now,
+            joined_at: None,
+            announced: Announced::default(),
+            disputed: BTreeMap::new(),
+        }
     }
 
     pub(super) const fn poll_timeout(&self) -> Instant {
@@ -74,10 +80,10 @@ impl Discovery {
                 None => _ = self.disputed.remove(&name),
             }
         }
-        if self.join_at <= now && !is_leaving {
-            self.join_at = now + JOIN_INTERVAL;
-            let addrs = missing_servers(cx, consensus).filter_map(|it| it.parse().ok()).collect();
-            membership.join_members(now, addrs);
+        let pause = if has_leader { JOIN_INTERVAL } else { JOIN_INTERVAL_LEADERLESS };
+        if self.joined_at.is_none_or(|it| it + pause <= now) && !is_leaving {
+            self.joined_at = Some(now);
+            membership.join_members(now, addresses_to_join(cx, consensus));
         }
     }
 
@@ -120,7 +126,7 @@ impl Discovery {
         let id = ServerId::from(member.id);
         let is_other = id != consensus.raft().id();
         let Some(tags) = ServerTags::of(member).filter(|_| is_other) else { return false };
-        if let Some(known) = answering_holder(cx, consensus, id, &tags.address) {
+        if let Some(known) = answering_holder(cx, consensus, &self.disputed, id, &tags.address) {
             if self.disputed.insert(Arc::clone(&member.name), member.clone()).is_none() {
                 cx.event(Event::Conflict { known, claimed: (id, tags.address) });
             }
@@ -142,6 +148,7 @@ impl Discovery {
 fn answering_holder(
     cx: &Cx,
     consensus: &Consensus,
+    disputed: &BTreeMap<Arc<str>, Member>,
     id: ServerId,
     address: &str,
 ) -> Option<(ServerId, String)> {
@@ -155,9 +162,33 @@ fn answering_holder(
         let contact = peers.iter().find(|it| it.id == id).and_then(|it| it.contact);
         contact.is_some_and(|at| cx.now() < at + raft.config().election_timeout)
     };
-    let holders = cx.directory.own_servers();
-    let mut others = holders.filter(|(it, known)| (*it == id) != (**known.address() == *address));
-    others.find(|(it, _)| answers(*it)).map(|(it, known)| (it, known.address().to_string()))
+    // A server that has taken the address of another one answers the messages for that one. So servers that
+    // have exchanged their addresses all answer, and each of them announces another address.
+    let is_other_there =
+        |it: &ServerId| *it != id && cx.directory.address(*it).is_some_and(|at| **at == *address);
+    let pool = cx.directory.own_servers().map(|(it, _)| it);
+    if let Some(other) = pool.chain(raft.configuration().members()).find(is_other_there) {
+        let mut claims = disputed.values().filter(|it| ServerId::from(it.id) == other);
+        let has_moved = claims.any(|it| ServerTags::of(it).is_some_and(|it| it.address != address));
+        return (answers(other) && !has_moved).then(|| (other, address.to_owned()));
+    }
+    let known = cx.directory.own_server(id)?.address();
+    (**known != *address && answers(id)).then(|| (id, known.to_string()))
+}
+
+/// The addresses in the Raft configuration at which a missing server may listen. That may be the former address
+/// of any server, also of this one.
+fn addresses_to_join(cx: &Cx, consensus: &Consensus) -> Vec<SocketAddr> {
+    if missing_servers(cx, consensus).next().is_none() {
+        return Vec::new();
+    }
+    let (own, configuration) = (cx.config().rpc_address(), consensus.raft().configuration());
+    let is_known = |address: &str| {
+        let mut alive = cx.directory.own_servers().filter(|(_, it)| it.is_alive());
+        address == own || alive.any(|(_, it)| **it.address() == *address)
+    };
+    let addresses = configuration.members().filter_map(|it| configuration.address(it));
+    addresses.filter(|it| !is_known(it)).filter_map(|it| it.parse().ok()).collect()
 }
 
 /// The addresses of the other members of the Raft configuration that are not alive in the pool.
@@ -179,3 +210,6 @@ const INTERVAL_LEADERLESS: Duration = Duration::from_millis(250);
 
 /// The interval between attempts to join the servers that are missing in the pool.
 const JOIN_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The same while no leader is known. Servers that have moved cannot elect one before they have met.
+const JOIN_INTERVAL_LEADERLESS: Duration = Duration::from_secs(2);

@@ -65,7 +65,9 @@ fn bootstrap_succeeds_although_two_of_three_servers_lose_their_promises() {
         let Sent::Message(message) = message else { return false };
         matches!(
             message,
-            ServerMessage::Bootstrap(BootstrapMessage::Begin { .. }) | ServerMessage::Raft(..)
+            ServerMessage::Bootstrap(BootstrapMessage::Begin { .. })
+                | ServerMessage::Raft(..)
+                | ServerMessage::Vote(..)
         )
     });
     world.run(Duration::from_secs(2));

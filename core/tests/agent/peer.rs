@@ -43,6 +43,20 @@ fn only_servers_of_the_datacenter_take_part_in_raft() {
     assert_eq!(roles.map(follows_heartbeat_of), [true, false, false, false]);
 }
 
+#[test]
+fn a_server_ignores_a_vote_for_the_previous_holder_of_its_address() {
+    let is_received = |is_own: bool| {
+        let (agent, _) = receive(|agent| {
+            let candidate = if is_own { agent.raft().id() } else { ServerId(3) };
+            let granted = Message::RequestVoteResponse { term: Term(9), granted: true };
+            let message = ServerMessage::Vote(agent.clusters()[0], granted, candidate);
+            Input::Message { from: ServerId(2), peer: Peer::UNPROVEN, message }
+        });
+        agent.raft().term() == Term(9)
+    };
+    assert_eq!([true, false].map(is_received), [true, false]);
+}
+
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn the_planted_bug_that_accepts_raft_messages_of_client_agents_is_detected() {

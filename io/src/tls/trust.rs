@@ -31,7 +31,8 @@ pub(super) struct Trust {
     revoked: Arc<[CertRevocationList<'static>]>,
     /// The authority with this key is trusted too, if the other side presents its certificate.
     pub(super) pinned: Option<KeyId>,
-    /// How long after its expiry a certificate is still accepted.
+    /// How long after its expiry a certificate is still accepted. Unless this is zero, one that is not valid yet is
+    /// accepted too.
     pub(super) grace: Duration,
     /// Whether the other side of an incoming connection needs a certificate.
     pub(super) is_required: bool,
@@ -110,6 +111,10 @@ impl Trust {
                 if now.as_secs() < not_after.as_secs() + self.grace.as_secs() =>
             {
                 verify(not_after)
+            }
+            // The clock of the authority was ahead, by any amount.
+            Err(webpki::Error::CertNotValidYet { not_before, .. }) if !self.grace.is_zero() => {
+                verify(not_before)
             }
             verified => verified,
         }

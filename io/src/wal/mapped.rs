@@ -14,13 +14,15 @@ use tribune_wal::{Damage, Recovered, Recovery, SegmentId};
 use super::device::{Device, Directory};
 use super::segment_allocator::{SegmentAllocator, Shared, State};
 use super::writer::Writer;
-use super::{Batch, Event, Wal, segment};
+use super::{Batch, Event, INCOMPLETE, Wal, segment};
 use crate::lock::{Lock, LockError};
+use crate::private;
 
 /// A log in files, with two threads. See the [module documentation](super).
 pub struct MappedWal {
     pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
+    is_incomplete: bool,
     /// Dropped last, after the threads that write to the directory have stopped.
     _lock: Lock,
 }
@@ -102,6 +104,12 @@ impl MappedWal {
             return Err(OpenError::Damaged { dir: dir.to_owned(), damage });
         }
 
+        let mark = dir.join(INCOMPLETE);
+        if recovered.torn {
+            private::create(&mark).and_then(|_| files.sync()).map_err(failed(&mark))?;
+        }
+        let is_incomplete = mark.try_exists().map_err(failed(&mark))?;
+
         let end = recovered.tail.position();
         let next_id = end.segment.next();
         // Remove the segments after the end of the log, the newest first. Otherwise, after a crash during the
@@ -138,7 +146,7 @@ impl MappedWal {
         let allocator =
             SegmentAllocator { shared: Arc::clone(&shared), device, events, path, full: false };
 
-        let mut wal = Self { shared, threads: Vec::new(), _lock: lock };
+        let mut wal = Self { shared, threads: Vec::new(), is_incomplete, _lock: lock };
         wal.spawn("wal-writer", move || writer.run()).map_err(failed(dir))?;
         wal.spawn("wal-allocator", move || allocator.run()).map_err(failed(dir))?;
         Ok((wal, recovered))
@@ -161,6 +169,10 @@ impl Wal for MappedWal {
         let mut state = self.shared.lock();
         state.forget = state.forget.max(through);
         self.shared.allocator.notify_one();
+    }
+
+    fn is_incomplete(&self) -> bool {
+        self.is_incomplete
     }
 }
 

@@ -32,6 +32,10 @@
 //! * **An idle writer confirms the last flush.** One second after the flush, it appends an empty batch
 //!   without flushing it. If the flushed data is damaged later, this batch proves that the damage is not a
 //!   torn tail (see `tribune_wal`). Opening a log also appends an empty batch, and flushes it.
+//! * **A new term or vote is confirmed at once,** by an empty batch and a second flush before it is reported. Raft
+//!   can repair the loss of entries, but not that of a vote.
+//! * **A discarded tail leaves a mark.** It may have had acknowledged entries, so the empty file [`INCOMPLETE`] is
+//!   durable before the tail is cleared. The caller deletes it when Raft has repaired the log.
 
 mod device;
 mod mapped;
@@ -78,7 +82,10 @@ pub enum Event {
     Failed(io::Error),
 }
 
-/// A write-ahead log. Neither method waits for the disk.
+/// The file in the directory of a log whose end was discarded.
+pub const INCOMPLETE: &str = "incomplete";
+
+/// A write-ahead log. No method waits for the disk.
 pub trait Wal: Send {
     /// Queues `batch` and reports [`Event::Persisted`] when it is durable.
     ///
@@ -90,4 +97,9 @@ pub trait Wal: Send {
     /// Allows the log to remove segments whose entries are all in a durable snapshot. `through` is the last
     /// entry in the snapshot.
     fn forget(&mut self, through: Index);
+
+    /// Whether the log may have lacked acknowledged entries when it was opened.
+    fn is_incomplete(&self) -> bool {
+        false
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_wal::{SegmentId, Tail};
+use tribune_wal::{Record, SegmentId, Tail};
 
 use super::device::Segment;
 use super::segment_allocator::Shared;
@@ -31,6 +31,8 @@ pub(super) struct Writer {
     buffer_at: u64,
     /// The number of the last batch in `buffer`.
     buffered_seq: Option<u64>,
+    /// Whether `buffer` has a term or a vote. The segment then has room for an empty batch after it.
+    has_vote: bool,
     /// The current segment and the index of its first entry, if no batch in it is durable yet.
     new_segment: Option<(SegmentId, Index)>,
 
@@ -69,6 +71,7 @@ impl Writer {
             segment,
             buffer: Vec::new(),
             buffered_seq: None,
+            has_vote: false,
             new_segment: None,
             pending: VecDeque::new(),
             needs_segment: false,
@@ -82,10 +85,16 @@ impl Writer {
         if bug!(W16) {
             return Ok(());
         }
+        self.confirm_durably()?;
+        self.shared.set_room(self.room());
+        Ok(())
+    }
+
+    /// Appends an empty batch and flushes it, so that later damage to the log cannot pass for a torn tail.
+    fn confirm_durably(&mut self) -> io::Result<()> {
         self.append_empty_batch()?;
         self.segment.as_ref().map_or(Ok(()), |it| it.sync())?;
         self.tail.synced();
-        self.shared.set_room(self.room());
         Ok(())
     }
 
@@ -143,7 +152,9 @@ impl Writer {
         self.needs_segment = false;
         while let Some(batch) = self.pending.front_mut() {
             self.tail.bridge(&mut batch.records);
-            let batch_len = Tail::batch_len(&batch.records);
+            let has_vote = batch.records.iter().any(|it| matches!(it, Record::HardState(_)));
+            let reserve = if has_vote || self.has_vote { Tail::batch_len(&[]) } else { 0 };
+            let batch_len = Tail::batch_len(&batch.records) + reserve;
             if self.room() < batch_len as u64 {
                 self.write_and_sync()?;
                 if !self.rotate(batch_len) {
@@ -155,6 +166,7 @@ impl Writer {
             if let Some(batch) = self.pending.pop_front() {
                 self.tail.append(&batch.records, &mut self.buffer);
                 self.buffered_seq = Some(batch.seq);
+                self.has_vote |= has_vote;
             }
             if FLUSH_LEN_MAX <= self.buffer.len() {
                 break;
@@ -179,6 +191,9 @@ impl Writer {
         self.tail.synced();
         self.is_confirmed = false;
         self.empty_buffer();
+        if std::mem::take(&mut self.has_vote) {
+            self.confirm_durably()?;
+        }
         if let Some(seq) = self.buffered_seq.take() {
             // This fails only while the agent stops.
             _ = self.events.send(Event::Persisted(seq));

@@ -19,6 +19,7 @@ use crate::config::{Config, JoinSource};
 #[derive(Clone, Debug)]
 pub(super) struct Pool {
     pool: PoolKind,
+    is_client: bool,
     /// The members from before this agent was restarted, if the data directory stores them.
     pub(super) stored: Option<StoredMembers>,
     /// The default port for addresses without one.
@@ -44,6 +45,7 @@ impl Pool {
         let join = &config.join;
         let lan = Self {
             pool: PoolKind::Lan,
+            is_client: !config.server,
             stored: StoredMembers::new(config, PoolKind::Lan),
             port: config.ports.serf_lan,
             start: join.start_join.clone(),
@@ -55,6 +57,7 @@ impl Pool {
         };
         let wan = settings::gossip_listen_wan(config).map(|listen| Self {
             pool: PoolKind::Wan,
+            is_client: false,
             stored: StoredMembers::new(config, PoolKind::Wan),
             port: listen.port(),
             start: join.start_join_wan.clone(),
@@ -135,6 +138,21 @@ impl Pool {
                 warn!(pool, retry_in = ?pause, "servers are missing in the gossip pool, and no address could be joined: {why}");
             }
         }
+    }
+
+    /// Looks up the names in `retry_join` again as soon as most servers do not answer this client agent: they may have
+    /// moved. Commands may be expensive, so they run only at the pace of [`Self::stay_joined`].
+    async fn follow_servers(&self, agent: &AgentHandle) -> Result<(), Failed> {
+        let names = self.retry.iter().filter(|it| matches!(it, JoinSource::Address(_)));
+        let names: Vec<_> = names.cloned().collect();
+        while self.is_client && !names.is_empty() {
+            sleep(QUICK_PAUSE).await;
+            if self.misses_members(agent).await {
+                // The other task reports failures.
+                _ = timeout(QUICK_PAUSE * 2, self.join(&names, agent)).await;
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether this agent should join the pool again, because members are missing.
@@ -235,7 +253,10 @@ pub(super) async fn all_joined(pools: &[Pool], agent: &AgentHandle) -> Result<()
             if pool.pool == PoolKind::Lan {
                 tokio::spawn(systemd::ready(agent.clone()));
             }
-            if joins { pool.stay_joined(agent).await } else { Ok(()) }
+            if joins {
+                tokio::try_join!(pool.stay_joined(agent), pool.follow_servers(agent))?;
+            }
+            Ok(())
         }
     };
     let (lan, wan) = (pools.first(), pools.get(1));

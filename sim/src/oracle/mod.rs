@@ -5,6 +5,7 @@
 //! An oracle stores what it has seen and checks only what a step changed, so a check costs no more than
 //! the step.
 
+mod addresses;
 mod aggregate;
 mod append_only;
 mod completeness;
@@ -124,6 +125,7 @@ pub(crate) struct Oracle {
     pub(crate) kv: kv::Kv,
     pub(crate) wakeup: wakeup::Wakeup,
     pub(crate) liveness: Liveness,
+    pub(crate) addresses: addresses::Addresses,
     election: election::Election,
     matching: matching::Matching,
     monotone: monotone::Monotone,
@@ -151,6 +153,7 @@ impl Oracle {
             kv: kv::Kv::new(drift_exceeded),
             wakeup: wakeup::Wakeup::new(knobs.render_max),
             liveness: Liveness::default(),
+            addresses: addresses::Addresses::default(),
             election: election::Election::default(),
             matching: matching::Matching::new(servers),
             monotone: monotone::Monotone::new(servers),

@@ -12,7 +12,7 @@ pub(crate) fn check(report: &mut Report, truth: &Truth, it: &After<'_>, disks: &
     let configuration = it.agent.raft().configuration();
     let holds = |id: ServerId| {
         let disk = disks.get((id.0 as usize).wrapping_sub(1));
-        u64::from(disk.is_some_and(|it| it.holds(last)))
+        u64::from(disk.is_some_and(|it| it.has_confirmed(last)))
     };
     report.require(configuration.agreed(holds) == 1, "RI-6", || {
         let holders: Vec<_> = configuration.members().filter(|it| holds(*it) == 1).collect();

@@ -152,7 +152,7 @@ impl Host {
             dns: dns.clone(),
         };
         let agent = Agent::new(config, restored, seed, Instant::START);
-        let (driver, handle) = Driver::new(agent, Clock::start(), parts);
+        let (driver, handle) = Driver::new(agent, Clock::simulated(), parts);
         *self.agent.lock() = Some(handle.clone());
         let catalog = Arc::new(Catalog::new(handle.clone(), dns, None));
         let packets = self.net.bind(any_address(DNS_PORT)).await?;

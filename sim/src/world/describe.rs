@@ -26,7 +26,7 @@ fn configuration(entry: &Entry) -> Option<String> {
 
 /// Returns a number that stands for a message in the hash of the trace.
 pub(super) fn digest(message: &ServerMessage) -> u64 {
-    let ServerMessage::Raft(_, message) = message else { return 1 };
+    let Some(message) = message.raft() else { return 1 };
     let (kind, detail) = match message {
         Message::RequestPreVote { last_log, .. } => (2, last_log.index.0),
         Message::RequestPreVoteResponse { granted, .. } => (3, u64::from(*granted)),
@@ -53,7 +53,7 @@ pub(super) fn digest(message: &ServerMessage) -> u64 {
 }
 
 pub(super) fn message(message: &ServerMessage) -> String {
-    let ServerMessage::Raft(_, message) = message else { return format!("{message:?}") };
+    let Some(message) = message.raft() else { return format!("{message:?}") };
     if let Message::AppendEntries { term, prev_log, entries, leader_commit } = message {
         let count = entries.len();
         return format!(

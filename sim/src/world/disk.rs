@@ -29,6 +29,13 @@ pub(crate) struct Disk {
     incoming: Vec<u8>,
     /// The files with registrations, and when each was written.
     files: BTreeMap<String, (Bytes, SimTime)>,
+    /// What the last flush has replaced, if it can be damaged without an error at the next start: the first
+    /// index that it has changed, and the entries from there on.
+    replaced: Option<(Index, Vec<Entry>)>,
+    /// Confirmed entries that damage has destroyed, until the log is repaired.
+    lost: Vec<LogId>,
+    /// Whether the log needs a repair.
+    pub(crate) is_incomplete: bool,
     /// The number of flushes so far, from which their latencies are drawn.
     pub(crate) flushes: u64,
     /// The disk confirms no flush before this time.
@@ -76,6 +83,15 @@ impl Disk {
     /// Ends the flush, which makes its batches durable. Returns the last of them.
     pub(crate) fn end_flush(&mut self) -> Option<PersistSeq> {
         let count = std::mem::take(&mut self.flushing);
+        let batches = || self.pending.iter().take(count);
+        let first =
+            |it: &Persist| it.truncate_from.or_else(|| it.entries.first().map(|it| it.id.index));
+        // The writer confirms a term or a vote with a second flush.
+        let from = batches().filter_map(first).min();
+        self.replaced = from.filter(|_| batches().all(|it| it.hard_state.is_none())).map(|from| {
+            let kept = self.entries.partition_point(|it| it.id.index < from);
+            (from, self.entries.range(kept..).cloned().collect())
+        });
         let mut last = None;
         for batch in self.pending.drain(..count) {
             last = Some(batch.seq);
@@ -93,10 +109,41 @@ impl Disk {
     /// `survivors`, which had already reached the disk.
     pub(crate) fn crash(&mut self, survivors: usize) {
         for batch in self.pending.drain(..).take(survivors) {
+            self.replaced = None;
             apply(&mut self.hard_state, &mut self.entries, batch);
         }
         self.flushing = 0;
         self.incoming.clear();
+    }
+
+    /// Leaves invalid bytes after the end of the log. `is_confirmed`: they are those of the last flush.
+    pub(crate) fn damage(&mut self, is_confirmed: bool) {
+        self.is_incomplete = true;
+        if let Some((from, replaced)) = self.replaced.take().filter(|_| is_confirmed) {
+            let kept = self.entries.partition_point(|it| it.id.index < from);
+            self.lost.extend(self.entries.drain(kept..).map(|it| it.id));
+            self.entries.extend(replaced);
+        }
+    }
+
+    /// An agent starts, and confirms the last flush.
+    pub(crate) fn open(&mut self) {
+        self.replaced = None;
+    }
+
+    /// The log has all that damage may have destroyed.
+    pub(crate) fn on_repaired(&mut self) {
+        self.is_incomplete = false;
+        self.lost.clear();
+    }
+
+    pub(crate) const fn has_lost_entries(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// Returns whether the disk has confirmed an entry, and has kept it unless it was damaged.
+    pub(crate) fn has_confirmed(&self, id: LogId) -> bool {
+        self.holds(id) || self.lost.contains(&id)
     }
 
     /// Returns what an agent finds when it starts. All entries are encoded and decoded on the way.
@@ -202,6 +249,7 @@ impl Disk {
 
     /// Removes the log up to and including `through`.
     pub(crate) fn forget(&mut self, through: Index) {
+        self.replaced = None;
         while self.entries.front().is_some_and(|it| it.id.index <= through) {
             self.entries.pop_front();
         }

@@ -4,8 +4,8 @@ use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_raft as raft;
 
-use super::host::config::{server_address, server_id};
-use super::{Event, World};
+use super::host::config::server_id;
+use super::{Event, Host, Subject, World};
 use crate::plan::{Change, Direction, FOREVER, Fault, Target};
 use crate::trace::Place;
 
@@ -51,6 +51,14 @@ impl World {
             }
             Fault::Clog { from, to, length } => self.net.clog(from, to, self.now + length),
             Fault::Crash { target, down } => self.crash_target(item, target, down),
+            Fault::Damage { target, down } => self.damage(item, target, down),
+            Fault::Rotate { servers, down } => self.rotate(item, servers, down),
+            Fault::Step { host, ahead_ms } => {
+                self.hosts[host].ahead_ms = ahead_ms;
+                if self.hosts[host].is_running() {
+                    self.step(host, |_| {});
+                }
+            }
             Fault::Pause { target, length } => self.pause_target(item, target, length),
             Fault::Rate { server, rate } => self.set_rate(server, rate),
             Fault::Stall { target, length } => {
@@ -129,6 +137,30 @@ impl World {
         }
     }
 
+    fn damage(&mut self, item: usize, target: Target, down: Duration) {
+        let server = self.target_host(target);
+        if self.hosts[server].agent().is_none() {
+            return;
+        }
+        let agents = self.servers().iter().filter_map(Host::agent);
+        let mut groups = agents.map(|it| it.raft().configuration());
+        let has_copies = groups.all(|it| 1 < it.voters.len())
+            && self.disks.iter().all(|it| !it.has_lost_entries());
+        self.crash_target(item, target, down);
+        self.disks[server].damage(has_copies);
+    }
+
+    fn rotate(&mut self, item: usize, servers: u64, down: Duration) {
+        let moving: Vec<_> = (0..self.plan.servers).filter(|it| servers >> it & 1 == 1).collect();
+        let mut places: Vec<_> = moving.iter().map(|it| self.hosts[*it].place).collect();
+        places.rotate_left(1.min(moving.len()));
+        for (server, place) in moving.into_iter().zip(places) {
+            let down = self.choice(Subject::Rotate, server, item as u64).up_to(down);
+            self.crash_target(item, Target::Host(server), down);
+            self.hosts[server].place = place;
+        }
+    }
+
     fn pause_target(&mut self, item: usize, target: Target, length: Duration) {
         let host = self.target_host(target);
         if self.hosts[host].is_running() {
@@ -180,7 +212,7 @@ impl World {
     fn change(&mut self, change: Change, server: usize) {
         let Some(leader) = self.leader() else { return };
         let id = server_id(server);
-        let address = server_address(server);
+        let address = self.hosts[server].rpc_address();
         let change = match change {
             Change::AddVoter => raft::Change::AddVoter { id, address },
             Change::Promote => raft::Change::Promote(id),
@@ -190,7 +222,9 @@ impl World {
         // The leader may refuse the change.
         self.step(leader, |world| {
             let (agent, now) = world.hosts[leader].stepping();
-            _ = agent.change_configuration(now, change);
+            if agent.change_configuration(now, change.clone()).is_ok() {
+                world.oracle.addresses.on_operator(change);
+            }
         });
     }
 }

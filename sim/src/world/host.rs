@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::{Agent, Input, Output, RequestId, View, ViewVersion};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
@@ -51,6 +51,10 @@ pub(super) struct Host {
     pub(super) datacenter: usize,
     /// The third byte of the address. A client agent may restart with another one.
     subnet: u8,
+    /// The number of the host that had this address at first. Servers may exchange their addresses.
+    pub(super) place: usize,
+    /// How far the wall clock was set ahead.
+    pub(super) ahead_ms: i64,
     /// How often the agent has started.
     pub(super) incarnation: u32,
     pub(super) clock: Clock,
@@ -64,6 +68,8 @@ pub(super) struct Host {
 struct Shell {
     /// The reading of the host's clock in the current step.
     now: Instant,
+    /// The reading of the wall clock at the start of the agent, before any fault has set the clock.
+    started: WallTime,
     /// The version of the published view. The view itself is made when a request needs it.
     version: ViewVersion,
     view: Option<Arc<View>>,
@@ -114,11 +120,22 @@ impl Host {
             is_server: n < plan.servers,
             datacenter: 0,
             subnet: 0,
+            place: n,
+            ahead_ms: 0,
             incarnation: 0,
             clock: Clock::start(SimTime::default(), rate),
             agent: None,
             shell: Shell::default(),
         }
+    }
+
+    /// The reading of the wall clock when the monotonic one shows `now`.
+    fn wall(&self, now: Instant) -> WallTime {
+        WallTime((self.shell.started + now.since_start()).0.saturating_add_signed(self.ahead_ms))
+    }
+
+    pub(super) fn rpc_address(&self) -> String {
+        config::server_address(self.place)
     }
 
     /// Returns the agent, unless it is down.
@@ -172,7 +189,8 @@ impl World {
         }
         let incarnation = self.hosts[n].incarnation + 1;
         let mut choice = self.choice(Subject::Start, n, incarnation.into());
-        let (host, disk) = (&mut self.hosts[n], &self.disks[n]);
+        let (host, disk) = (&mut self.hosts[n], &mut self.disks[n]);
+        disk.open();
         host.incarnation = incarnation;
         host.clock.restart(self.now);
         if host.is_server && self.access.is_none() {
@@ -184,7 +202,12 @@ impl World {
         if let Some(access) = &self.access {
             access.setup.configure(n, self.now, &mut config);
         }
-        let agent = Agent::new(config, disk.restored(self.now), choice.draw(), Instant::START);
+        host.shell.started = config.started;
+        config.started = host.wall(Instant::START);
+        let mut agent = Agent::new(config, disk.restored(self.now), choice.draw(), Instant::START);
+        if disk.is_incomplete {
+            agent.repair_log();
+        }
         self.oracle.entropy.on_start(&mut self.oracle.report, n, agent.local());
         host.agent = Some(Box::new(agent));
         host.shell.version.applied = disk.covered();
@@ -297,9 +320,14 @@ impl World {
     /// passes, and its outputs.
     pub(super) fn step(&mut self, n: usize, feed: impl FnOnce(&mut Self)) {
         let host = &mut self.hosts[n];
-        let Some(agent) = &mut host.agent else { return };
+        if host.agent.is_none() {
+            return;
+        }
         host.shell.now = host.clock.local(self.now);
+        let wall = host.wall(host.shell.now);
+        let Some(agent) = &mut host.agent else { return };
         let before = host.is_server.then(|| Before::of(agent, host.shell.version.applied));
+        agent.follow_clock(host.shell.now, wall);
         // Timeouts come first, because a late heartbeat causes an election.
         let is_due = agent.poll_timeout() <= host.shell.now;
         if is_due {

@@ -150,6 +150,7 @@ enum Subject {
     Retry,
     Access,
     Probe,
+    Rotate,
 }
 
 impl World {

@@ -34,10 +34,13 @@ impl World {
 
     /// Returns the servers to heal: all of them, or a random majority if the plan says so. The Raft group may
     /// be changing, and servers may know different configurations. If the majority is not a quorum in each
-    /// of them, all servers are healed.
+    /// of them, all servers are healed. So they are if a log needs a repair, for which an election may need all.
     fn servers_to_heal(&self) -> Vec<usize> {
         let all: Vec<_> = (0..self.plan.servers).collect();
-        if !self.plan.quorum_only {
+        let mut agents = self.servers().iter().filter_map(Host::agent);
+        let needs_all = self.disks.iter().any(|it| it.is_incomplete)
+            || agents.clone().any(|it| it.raft().is_repairing());
+        if !self.plan.quorum_only || needs_all {
             return all;
         }
         let mut majority = all.clone();
@@ -47,7 +50,6 @@ impl World {
         let is_quorum = |group: &raft::Configuration| {
             group.agreed(|id| u8::from(majority.iter().any(|it| server_id(*it) == id))) == 1
         };
-        let mut agents = self.servers().iter().filter_map(Host::agent);
         let suffices = self.disks.iter().all(|it| it.configurations().all(is_quorum))
             && agents.all(|it| is_quorum(it.raft().configuration()));
         if suffices { majority } else { all }
@@ -116,7 +118,8 @@ impl World {
         }
     }
 
-    /// Whether all healed servers have applied the whole log, and no client or server has a pending request.
+    /// Whether all healed servers have applied the whole log, need no repair and have their addresses in the Raft
+    /// configuration, and no client or server has a pending request.
     fn agrees(&self) -> bool {
         let last = self.oracle.truth.last();
         let Some(leader) = self.leader().and_then(|it| self.hosts[it].agent()) else {
@@ -126,11 +129,11 @@ impl World {
             let Some(agent) = self.hosts[*n].agent().filter(|it| it.waiting() == 0) else {
                 return false;
             };
-            if agent.version().applied == last.id.index {
-                *agent.store().view() == last.state
-            } else {
-                !leader.raft().configuration().is_member(server_id(*n))
-            }
+            let address = leader.raft().configuration().address(server_id(*n));
+            let is_current = agent.version().applied == last.id.index;
+            let is_whole = is_current && !agent.raft().is_repairing();
+            (!is_current || *agent.store().view() == last.state)
+                && address.is_none_or(|it| is_whole && it == self.hosts[*n].rpc_address())
         };
         self.clients.iter().all(|it| it.pending.is_none() && it.next().is_none())
             && leader.raft().is_configuration_settled()

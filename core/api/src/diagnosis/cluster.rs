@@ -49,6 +49,7 @@ pub fn contacts(stats: &Stats) -> Vec<ServerMember> {
 
 /// The diagnosis of the agent with this report, after it has asked all its [`contacts`].
 pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
+    let others = &without_repeated_reports(own, others);
     let itself = stats.lan_members.servers.iter().find(|it| it.name == own.node);
     let itself = itself.map(|it| Contact {
         server: it.clone(),
@@ -69,6 +70,19 @@ pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
     findings.sort();
     let servers = all.reports().map(|it| (it.node.clone(), it.flush)).collect();
     Diagnosis { node: own.node.clone(), findings, servers }
+}
+
+/// A server that has taken the address of a stopped one answers for both, and must count only once.
+fn without_repeated_reports(own: &Report, contacts: &[Contact]) -> Vec<Contact> {
+    let has_answered = |node: &str| {
+        let mut named = contacts.iter().filter(|it| it.server.name == node);
+        node == own.node || named.any(|it| it.report.as_ref().is_some_and(|it| it.node == node))
+    };
+    let mut contacts = contacts.to_vec();
+    for Contact { server, report, .. } in &mut contacts {
+        report.take_if(|it| it.node != server.name && has_answered(&it.node));
+    }
+    contacts
 }
 
 impl Journal {
@@ -271,12 +285,7 @@ fn clocks(node: &str, others: &[Contact]) -> Vec<Finding> {
             "The clock of {name} is {skew} {direction} that of {reference}. This affects timestamps, and \
              when certificates and tokens expire."
         );
-        Some(Warning.finding(
-            "clock_skew",
-            name,
-            problem,
-            "Synchronise the clocks with NTP, and then restart the agent.",
-        ))
+        Some(Warning.finding("clock_skew", name, problem, "Synchronise the clocks with NTP."))
     };
     offsets.into_iter().filter_map(finding).collect()
 }

@@ -18,6 +18,8 @@ pub struct Journal {
     pub(super) closed_ports: Vec<Finding>,
     /// Why the last scheduled backup has failed.
     pub(super) backup_error: Option<String>,
+    /// Whether this server may lack entries that it has acknowledged.
+    pub(super) is_log_incomplete: bool,
 }
 
 /// An event that may be a sign of a problem.
@@ -54,6 +56,11 @@ impl Journal {
     /// A scheduled backup has ended, with this error if it failed.
     pub fn on_backup(&mut self, error: Option<String>) {
         self.backup_error = error;
+    }
+
+    /// This server has lost the end of its log, or has all of it again.
+    pub const fn set_log_incomplete(&mut self, is_incomplete: bool) {
+        self.is_log_incomplete = is_incomplete;
     }
 
     /// The incidents that are at most `age` old.

@@ -18,10 +18,11 @@ impl Journal {
         findings.extend(disk_space(stats, process));
         if let Some(server) = server {
             findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));
+            findings.extend(self.incomplete_log(node));
             findings.extend(self.elections(now));
             findings.extend(self.flapping(now));
             if server.leads {
-                findings.extend(lagging(server));
+                findings.extend(lagging(server, process.time));
                 findings.extend(self.backup(node));
             }
         }
@@ -39,6 +40,14 @@ impl Journal {
             flush: flushes.median().or_else(|| process.total.times(Timer::RaftPersist).median()),
             findings,
         }
+    }
+
+    fn incomplete_log(&self, node: &str) -> Option<Finding> {
+        let problem = format!(
+            "{node} has lost the end of its log. Until a leader has sent it again, an election may need all servers."
+        );
+        let advice = "Start the other servers. Unless the machine has crashed during a write, check its disk.";
+        self.is_log_incomplete.then(|| Warning.finding("log_incomplete", node, problem, advice))
     }
 
     fn elections(&self, now: Instant) -> Option<Finding> {
@@ -79,8 +88,8 @@ impl Journal {
         let finding = |(address, reason)| {
             let problem =
                 format!("{node} and the agent at {address} do not accept each other: {reason}.");
-            let advice = "Correct or stop one of them. Agents need their own node_name and file node-id, and \
-                          the same datacenter and certificate authority.";
+            let advice = "Correct or stop one of them. Agents need their own node_name and file node-id, \
+                          the same datacenter and certificate authority, and correct clocks.";
             Warning.finding("member_refused", address, problem, advice)
         };
         reasons.into_iter().take(NAMES_MAX).map(finding).collect()
@@ -140,14 +149,15 @@ fn slow_disk(node: &str, flushes: &Distribution, process: &ProcessStats) -> Opti
 }
 
 /// The followers that answer their leader, but do not keep up with it.
-fn lagging(leader: &ServerStats) -> impl Iterator<Item = Finding> {
-    leader.servers.iter().filter_map(|it| {
+fn lagging(leader: &ServerStats, now: WallTime) -> impl Iterator<Item = Finding> {
+    leader.servers.iter().filter_map(move |it| {
         let name = it.server.name.as_deref()?;
         let lag = leader.commit.0.saturating_sub(it.server.last_index.0);
         let problem = format!("{name} is {lag} log entries behind the leader.");
         let advice =
             "This is normal shortly after a start. Otherwise check its disk and its network.";
-        let is_behind = LAG_MAX < lag && it.last_contact? < STALL_MIN;
+        let is_stuck = 0 < lag && !it.healthy && it.stable_since + STALL_MIN <= now;
+        let is_behind = (LAG_MAX < lag || is_stuck) && it.last_contact? < STALL_MIN;
         is_behind.then(|| Warning.finding("server_lagging", name, problem, advice))
     })
 }

@@ -275,3 +275,22 @@ fn independent_problems_are_all_reported_in_the_order_of_their_severity() {
     ]);
     assert!(text.contains("c, c and 2 more.") && text.contains("is taken"), "{text}");
 }
+
+#[test]
+fn a_server_at_the_address_of_a_stopped_one_does_not_answer_for_it() {
+    let mut world = World::new();
+    world.others[1].report = world.others[0].report.clone();
+    world.finds(&["server_down n3"]);
+}
+
+#[test]
+fn a_follower_without_progress_and_an_incomplete_log_are_reported() {
+    let mut world = World::new();
+    world.server().commit = Index(2);
+    let follower = &mut world.server().servers[2];
+    (follower.last_contact, follower.healthy) = (Some(Duration::ZERO), false);
+    world.finds(&[]);
+    world.process.time = TIME + Duration::from_secs(3);
+    world.journal.set_log_incomplete(true);
+    world.finds(&["log_incomplete n1", "server_lagging n3"]);
+}

@@ -39,6 +39,9 @@ const SCENARIOS: &[Scenario] = &[
 /// Planted bugs that do not show in these clusters.
 const FOUND_ELSEWHERE: &[(Bug, &str)] = &[
     (Bug::R39, "the clocks of all simulated servers run at the same rate"),
+    (Bug::R52, "these disks lose no confirmed write: see `tribune-sim`"),
+    (Bug::R53, "these disks lose no confirmed write: see `tribune-sim`"),
+    (Bug::M11, "Raft does not use addresses: see `tribune-sim`"),
     (Bug::S07, "the replicated state of these servers is a list: see `tribune-state`"),
 ];
 

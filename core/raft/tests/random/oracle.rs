@@ -1,6 +1,6 @@
 //! The guarantees of Raft, checked from outside.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
@@ -22,6 +22,8 @@ pub(crate) struct Oracle {
     elected: BTreeMap<Term, Instant>,
     /// The progress of each peer, as its leader has reported it.
     matched: BTreeMap<(Term, ServerId), Index>,
+    /// The peers that have restarted during the leadership of a term.
+    restarted: BTreeSet<(Term, ServerId)>,
 }
 
 impl Oracle {
@@ -87,6 +89,11 @@ impl Oracle {
     /// `id` may start an election at once: the leader has requested it or is unreachable, or `id` has restarted.
     pub(crate) fn on_timeout_now(&mut self, id: ServerId) {
         self.waits_since.remove(&id);
+    }
+
+    pub(crate) fn on_start(&mut self, id: ServerId) {
+        self.waits_since.remove(&id);
+        self.restarted.extend(self.leaders.keys().map(|term| (*term, id)));
     }
 
     /// Checks that a server does not start an election within an election timeout after its vote or
@@ -217,8 +224,10 @@ impl Oracle {
         }
         for peer in &peers {
             let before = self.matched.insert((term, peer.id), peer.matched).unwrap_or_default();
-            // A member that left and joined again starts from zero.
-            let known = before <= peer.matched || peer.matched == Index(0);
+            // A member that left and joined again starts from zero. One that has restarted may have lost entries.
+            let known = before <= peer.matched
+                || peer.matched == Index(0)
+                || self.restarted.contains(&(term, peer.id));
             assert!(known, "{id} has reduced the progress of {}", peer.id);
         }
     }

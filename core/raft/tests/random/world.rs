@@ -323,7 +323,7 @@ impl World {
             return;
         }
         let (seed, now) = (self.rng.draw(), self.now);
-        self.oracle.on_timeout_now(id);
+        self.oracle.on_start(id);
         let config = self.timing(id).apply(self.config.clone());
         let server = self.servers.get_mut(&id).unwrap();
         server.start(&config, seed, now);

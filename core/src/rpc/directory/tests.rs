@@ -132,7 +132,7 @@ fn a_server_replaces_the_ones_with_its_name_or_address() {
     let name = "new.dc2".into();
     let replaced = directory.insert(ServerId(6), (&name, "dc2"), at(&address), &mut rng);
     assert_eq!(replaced, [ServerId(1)]);
-    assert_eq!(directory.address(ServerId(1)), None);
+    assert!(directory.get(ServerId(1)).is_none());
 }
 
 #[test]
@@ -176,4 +176,23 @@ fn only_a_live_server_that_announces_a_format_supports_it() {
     directory.mark_failed(Instant::START, ServerId(4));
     let with = |other| directory.all_support([2, other].map(ServerId).into_iter(), Format(2));
     assert_eq!([1, 3, 4, 5].map(with), [false, true, false, false]);
+}
+
+#[test]
+fn an_outdated_address_of_one_server_hides_another_one_only_until_it_moves_or_fails() {
+    let rng = &mut Rng::new(1);
+    let mut directory = ServerDirectory::new("dc1", Instant::START, rng);
+    let mut announce = |id: u128, address| {
+        directory.insert(ServerId(id), (&format!("n{id}").into(), "dc1"), at(address), rng);
+        [1, 2].map(|it| {
+            directory.get(ServerId(it)).map(|it| it.address.to_string()).unwrap_or_default()
+        })
+    };
+    assert_eq!(announce(2, "a"), ["", "a"]);
+    assert_eq!(announce(1, "a"), ["a", ""]);
+    assert_eq!(announce(1, "b"), ["b", "a"]);
+    assert_eq!(announce(1, "a"), ["a", ""]);
+    assert_eq!(directory.address(ServerId(2)), Some(&"a".into()), "Raft still reaches it");
+    directory.mark_failed(Instant::START, ServerId(1));
+    assert!(directory.get(ServerId(2)).is_some() && directory.get(ServerId(1)).is_none());
 }

@@ -152,3 +152,10 @@ fn a_server_whose_clock_is_ahead_of_the_leader_confirms_its_keys_once() {
 }
 
 const SERVERS: usize = 3;
+
+#[test]
+fn a_certificate_from_a_clock_that_was_ahead_is_renewed_before_it_is_refused() {
+    let now = WallTime(1_700_000_000_000);
+    let is_due = |minutes| is_renewal_due(now + Duration::from_mins(minutes) + LIFETIME, 1, 1, now);
+    assert_eq!([0, 30, 59, 600].map(is_due), [false, false, true, true]);
+}

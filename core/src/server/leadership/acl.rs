@@ -79,7 +79,7 @@ impl AclDuties {
     }
 
     /// Takes the next step, if one is due.
-    pub(super) fn advance(&mut self, leader: &mut LeaderContext<'_>) {
+    pub(crate) fn advance(&mut self, leader: &mut LeaderContext<'_>) {
         self.wake_at = None;
         if leader.replica.applied() < self.proposed
             || self.queue.is_empty() && !leader.cx.acl().is_on()

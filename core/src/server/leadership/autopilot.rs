@@ -1,7 +1,8 @@
 //! The autopilot: the health of the servers, votes for new servers, and the removal of dead ones.
 //!
 //! The leader checks all servers every two seconds. A server is *healthy* if it is alive, has answered a
-//! moment ago, and its log is close to the leader's. A server without a vote gets one after it was healthy
+//! moment ago, and its log is close to the leader's and grows while it lacks entries.
+//! A server without a vote gets one after it was healthy
 //! for long enough. A dead server is removed if enough voters remain. Otherwise it would still count for
 //! the size of the quorum, and the cluster would survive fewer failures. Each check decides on one change
 //! at most.
@@ -47,6 +48,8 @@ pub(in crate::server) struct Health {
     pub(in crate::server) since: Instant,
     /// When the leader found that the server is not alive. `None` if it is alive.
     missing_since: Option<Instant>,
+    /// The end of the server's log at the last check.
+    last: Index,
 }
 
 /// The health of all servers. A new leader starts without any.
@@ -132,18 +135,23 @@ impl Autopilot {
         let silence_max = settings.last_contact_threshold.saturating_add(self.silence_allowance);
         let expected = self.expected.unwrap_or(leader.index).min(leader.index);
         let enough = expected.0.saturating_sub(settings.max_trailing_logs);
+        let last = server.last_log.index;
+        let is_stuck = last < expected && self.server(server.id).is_some_and(|it| last <= it.last);
         server.alive
+            && !is_stuck
             && server.last_contact.is_some_and(|it| it <= silence_max)
             && server.last_log.term == leader.term
-            && enough <= server.last_log.index.0
+            && enough <= last.0
     }
 
     fn update(&mut self, now: Instant, server: &ServerObservation, healthy: bool) {
-        let new = Health { healthy, since: now, missing_since: None };
+        let last = server.last_log.index;
+        let new = Health { healthy, since: now, missing_since: None, last };
         let health = self.servers.entry(server.id).or_insert(new);
         if health.healthy != healthy {
             *health = Health { healthy, since: now, ..*health };
         }
+        health.last = last;
         health.missing_since = (!server.alive).then(|| health.missing_since.unwrap_or(now));
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tribune_base::bug;
 use tribune_base::id::ServerId;
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::Change;
@@ -66,14 +67,18 @@ impl ServerChanges {
         }
         let address = server.address().to_string();
         let configuration = consensus.raft().configuration();
-        // The server that was at this address before is gone.
+        // A new server replaces the one that was at its address, once that one has failed. A member only
+        // changes its address: the other one may return at any address, and the autopilot removes it otherwise.
         let at_address = |it: &ServerId| configuration.address(*it) == Some(address.as_str());
         let predecessor = configuration.members().find(|it| *it != id && at_address(it));
-        if let Some(predecessor) = predecessor {
+        let is_gone = |it| it != consensus.raft().id() && !cx.directory.is_alive(it);
+        if let Some(predecessor) = predecessor
+            && (!configuration.is_member(id) && is_gone(predecessor) || bug!(M11))
+        {
             return Some(Change::Remove(predecessor));
         }
         if !configuration.is_member(id) {
-            return Some(Change::AddNonVoter { id, address });
+            return predecessor.is_none().then_some(Change::AddNonVoter { id, address });
         }
         // A voter without its log has forgotten its vote and the entries that it confirmed. It must not
         // count for a majority, so it leaves, and joins again as a server that has promised nothing.

@@ -1,6 +1,9 @@
 //! Tests of the log on real files.
 
+use tribune_wal::Tail;
+
 use super::*;
+use crate::wal::INCOMPLETE;
 
 #[test]
 fn an_opened_log_returns_all_confirmed_records() {
@@ -141,6 +144,30 @@ fn a_torn_tail_is_overwritten_with_zeros() {
     drop(log);
     dir.change(1, |it| assert!(it[old_data..].iter().all(|byte| *byte == 0)));
     assert_eq!(dir.open().unwrap().recovered.entries, plain_entries(1..=2));
+}
+
+#[test]
+fn a_log_stays_incomplete_from_the_loss_of_its_tail_until_the_mark_is_deleted() {
+    let dir = Dir::new("incomplete");
+    let mut log = dir.open().unwrap();
+    assert!(!log.wal.is_incomplete());
+    log.write(vec![entry(1)]);
+    drop(log);
+    dir.change(1, |it| it[700] ^= 1);
+    for is_torn in [true, false] {
+        let log = dir.open().unwrap();
+        assert_eq!((log.recovered.torn, log.wal.is_incomplete()), (is_torn, true));
+    }
+    fs::remove_file(dir.0.join(INCOMPLETE)).unwrap();
+    assert!(!dir.open().unwrap().wal.is_incomplete());
+}
+
+#[test]
+fn damage_to_the_last_vote_is_never_taken_for_a_torn_tail() {
+    let dir = Dir::new("vote");
+    dir.open().unwrap().write(vec![Record::HardState(hard_state(3))]);
+    dir.change(1, |it| it[Tail::BEGIN_LEN + 16] ^= 1);
+    assert!(matches!(dir.open(), Err(OpenError::Damaged { .. })));
 }
 
 #[test]

@@ -113,16 +113,29 @@ impl Credentials {
                 self.changed.notify_one();
             }
         };
-        tokio::join!(steps, evictions);
+        // The clock may be set at any time, and without a valid certificate no step succeeds.
+        let renewals = async {
+            loop {
+                sleep(CLOCK_INTERVAL).await;
+                let (own, stored) = {
+                    let state = self.state();
+                    (state.issued.certificate(), Arc::clone(&state.authorities))
+                };
+                if own.is_some_and(|it| is_renewal_due(it.expires, 0, 0, clock::wall()))
+                    && let Err(error) = block_in_place(|| self.use_keys(stored.keys.clone()))
+                {
+                    warn!("cannot renew the certificate of this server: {error}");
+                    sleep(CHECK_INTERVAL).await;
+                }
+            }
+        };
+        tokio::join!(steps, evictions, renewals);
     }
 
     /// Takes one step, if one is due. Returns whether it did.
     async fn take_step(&self, agent: &AgentHandle) -> Result<bool, Failed> {
-        let (view, now, state) = (Arc::clone(&agent.view()), clock::wall(), self.state().clone());
+        let (view, state) = (Arc::clone(&agent.view()), self.state().clone());
         let stored = &state.authorities;
-        if state.issued.certificate().is_some_and(|it| is_renewal_due(it.expires, 0, 0, now)) {
-            return block_in_place(|| self.use_keys(stored.keys.clone())).map(|()| true);
-        }
         let leads = view.freshness.leads;
         let is_current = leads || view.freshness.current_as_of.is_some();
         let Some(keys) = view.snapshot.all().cluster_keys().filter(|_| is_current) else {
@@ -133,7 +146,7 @@ impl Credentials {
             info!(version = keys.version, stage = ?keys.stage, "this server has the cluster keys");
         }
         let is_secure = self.config.tls.issuance == Issuance::Secure;
-        // The leader's time stamps come from this clock, which is never adjusted.
+        // The leader's time stamps come from this clock.
         let (now, confirmed_at) = (view.wall(agent.now()), state.confirmed_at);
         let server =
             ServerKeys { id: self.node.id, confirmed_at, leads, is_secure, stored: &stored.ids };
@@ -267,6 +280,9 @@ impl From<EnrollError> for Failed {
 
 /// How often a server checks for steps that time alone makes due.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// How often a server compares its certificate with the clock.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time for requests that still use the old key or a certificate of it, before that key is dropped.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ use tribune_api::acl::{AgentToken, Settings};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
+use tribune_core::security::duty::is_ahead;
 use tribune_io::gossip::{Key, Keyring, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::certificate::Node;
@@ -164,7 +165,7 @@ async fn join_when_free(
     }
 }
 
-/// Checks the stored certificate of a client agent. Tries to renew an expired one, which `start_join` needs.
+/// Checks the stored certificate of a client agent. Tries to renew one that is not valid now, which `start_join` needs.
 async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
     let identity = store.identity()?;
     let certificate = identity.material()?.certificate();
@@ -173,7 +174,7 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
                       again with an empty data directory";
         return Err(Failed::new(store.path(IDENTITY).display(), advice));
     };
-    if certificate.expires <= clock::wall() {
+    if certificate.expires <= clock::wall() || is_ahead(certificate.expires, clock::wall()) {
         let files = config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?;
         let applicant = Applicant::new(config, node, files);
         let mut result = applicant.renew(&identity, Vec::new()).await;

@@ -177,15 +177,14 @@ impl Run {
         if !self.is_calm() || log.index_before(now, DELAY_MAX) == Index(0) {
             return;
         }
-        let wall =
-            (0..PRIMARY_SERVERS).map(|it| self.setup.wall(it, now)).min().unwrap_or_default();
+        let from = SimTime(now.0.saturating_sub(DELAY_MAX.as_nanos() as u64));
+        let walls = (0..PRIMARY_SERVERS).map(|it| self.setup.wall_min(it, from, now));
+        let wall = walls.min().unwrap_or_default();
         for expires in log.truth.last().state.all().acl_rows().filter_map(|it| it.token()?.expires)
         {
-            self.checks.require(
-                wall < expires + DELAY_MAX,
-                ("AC-3", "tokens with an expiry"),
-                || format!("one has expired at {expires:?}"),
-            );
+            self.checks.require(wall < expires, ("AC-3", "tokens with an expiry"), || {
+                format!("one has expired at {expires:?}")
+            });
         }
     }
 

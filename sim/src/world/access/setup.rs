@@ -7,6 +7,7 @@ use tribune_api::acl::{AgentToken, Mode, Settings};
 use tribune_api::http::{self, Method};
 use tribune_api::plan::{self, Context};
 use tribune_base::id::Uuid;
+use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, WallTime};
 use tribune_core::config::Wan;
 use tribune_core::{Config, Encryption, PoolKind};
@@ -17,7 +18,7 @@ use tribune_state::{Command, Entry, kv_history};
 use super::request::{Action, FAR, KEYS, NODES, QUERIES, SERVICES, Token};
 use super::workload::draw_rules;
 use crate::choice::SeededChoice;
-use crate::plan::{Direction, Fault, Item, Knobs, Plan, Target};
+use crate::plan::{Direction, Fault, Item, Knobs, Plan, Target, pick};
 use crate::time::SimTime;
 use crate::world::disk::Disk;
 use crate::world::host::config::{DATACENTERS, founding_disk, pool_address};
@@ -32,7 +33,10 @@ pub(in crate::world) struct Setup {
     pub(super) switches_modes: bool,
     /// How far the wall clock of each host is ahead.
     pub(super) offsets: Vec<Duration>,
-    /// There is no fault before this time.
+    /// When the wall clock of a host is set, and how far ahead, in the order of time. This is no reason to miss a
+    /// time limit.
+    steps: Vec<(SimTime, usize, i64)>,
+    /// There is no other fault before this time.
     pub(super) calm_until: SimTime,
 }
 
@@ -41,7 +45,7 @@ impl Setup {
         let (servers, agents) =
             (PRIMARY_SERVERS + choice.pick(&[0, 0, 1, 1, 1, 3]), choice.pick(&[1, 2]));
         let hosts = servers + agents;
-        let items: Vec<_> =
+        let mut items: Vec<_> =
             (0..choice.pick(&[0, 1, 2, 4])).map(|_| draw_fault(choice, servers, hosts)).collect();
         let knobs = Knobs {
             loss: if items.is_empty() { 0 } else { choice.pick(&[0, 0, 0, 20]) },
@@ -49,7 +53,11 @@ impl Setup {
         };
         let first_fault = items.iter().map(|it| it.at).min().unwrap_or(SimTime::NEVER);
         let offset_max = choice.pick(&[Duration::ZERO, Duration::from_secs(2)]);
+        let steps = draw_steps(seed, hosts);
+        let step = |&(at, host, ahead_ms)| Item { at, what: Fault::Step { host, ahead_ms } };
+        items.extend(steps.iter().map(step));
         let setup = Self {
+            steps,
             servers,
             default: choice.pick(&[Access::Deny, Access::Deny, Access::Write]),
             modes: vec![Mode::Enforcing; hosts],
@@ -89,6 +97,17 @@ impl Setup {
 
     /// The reading of a host's wall clock.
     pub(super) fn wall(&self, n: usize, now: SimTime) -> WallTime {
+        let step = self.steps.iter().rfind(|(at, host, _)| *host == n && *at <= now);
+        WallTime(self.unset_wall(n, now).0.saturating_add_signed(step.map_or(0, |it| it.2)))
+    }
+
+    /// The earliest reading of a host's wall clock since `from`.
+    pub(super) fn wall_min(&self, n: usize, from: SimTime, now: SimTime) -> WallTime {
+        let steps = self.steps.iter().map(|it| it.0).filter(|it| (from..=now).contains(it));
+        steps.map(|at| self.wall(n, at)).fold(self.wall(n, from), WallTime::min)
+    }
+
+    fn unset_wall(&self, n: usize, now: SimTime) -> WallTime {
         EPOCH + (now.since(SimTime(0)) + self.offsets[n])
     }
 
@@ -107,7 +126,7 @@ impl Setup {
     pub(in crate::world) fn configure(&self, n: usize, now: SimTime, config: &mut Config) {
         let context = Arc::make_mut(&mut config.context);
         context.acl = self.settings(n);
-        config.started = self.wall(n, now);
+        config.started = self.unset_wall(n, now);
         if config.server {
             context.cluster_keys = cluster_keys(self.datacenter(n));
             let (at, gossip) = (pool_address(PoolKind::Wan, n, 0), tribune_gossip::Config::wan());
@@ -177,6 +196,23 @@ fn draw_knobs(choice: &mut SeededChoice, servers: usize) -> Knobs {
         }),
         ..Knobs::calm(servers)
     }
+}
+
+/// Returns when the clocks of which hosts are set, and how far ahead: all at once, or one at a time.
+fn draw_steps(seed: u64, hosts: usize) -> Vec<(SimTime, usize, i64)> {
+    let rng = &mut Rng::stream(seed, "clock steps");
+    let mut steps = Vec::new();
+    for _ in 0..pick(rng, &[0, 0, 0, 1, 2, 4]) {
+        let at = SimTime(0) + rng.up_to(END.since(SimTime(0)));
+        // A server refuses a token by its own clock if that is a minute after the expiry. The model does not.
+        let ahead_ms = pick(rng, &[0, -1_500, 1_500, -3_600_000, 30_000]);
+        let one = rng.chance(1, 2).then(|| rng.below(hosts as u64) as usize);
+        steps.extend(
+            (0..hosts).filter(|n| one.is_none_or(|it| it == *n)).map(|n| (at, n, ahead_ms)),
+        );
+    }
+    steps.sort_unstable();
+    steps
 }
 
 /// Returns a fault that is over at [`END`].

@@ -17,7 +17,7 @@ use crate::world::disk::Disk;
 /// Returns the configuration of the agent on the host with the number `n`.
 pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
     let (id, name, datacenter) = (node_id(n), &host.name, DATACENTERS[host.datacenter]);
-    let address = gossip_address(n, host.subnet).ip().to_string();
+    let address = gossip_address(host.place, host.subnet).ip().to_string();
     let (sync_interval, sync_retry) = knobs.sync;
     let agent = tribune_local::Config {
         sync_interval,
@@ -111,8 +111,8 @@ pub(crate) fn pool_address(pool: PoolKind, n: usize, subnet: u8) -> SocketAddr {
 pub(super) fn host_at(hosts: &[Host], address: SocketAddr) -> Option<usize> {
     let SocketAddr::V4(address) = address else { return None };
     let [10, 0, subnet, last] = address.ip().octets() else { return None };
-    let n = usize::from(last.checked_sub(1)?);
-    (hosts.get(n)?.subnet == subnet).then_some(n)
+    let place = usize::from(last.checked_sub(1)?);
+    hosts.iter().position(|it| (it.place, it.subnet) == (place, subnet))
 }
 
 const SERVER_PORT: u16 = 8_300;

@@ -15,6 +15,11 @@ impl World {
         for output in outputs {
             if let Output::Event(Event::Member { pool: PoolKind::Lan, name, .. }) = output {
                 self.oracle.detection.on_member(n, name, self.now);
+            } else if let Output::Event(Event::MembersChanged { change }) = output {
+                let oracle = &mut self.oracle;
+                oracle.addresses.on_change(&mut oracle.report, &self.hosts[n].after(n), change);
+            } else if matches!(output, Output::Event(Event::LogRepaired)) {
+                self.disks[n].on_repaired();
             }
         }
         for output in outputs {

@@ -34,7 +34,7 @@ pub(crate) enum Traffic {
 
 impl World {
     pub(super) fn send_message(&mut self, n: usize, address: &str, message: ServerMessage) {
-        if let ServerMessage::Raft(_, message) = &message {
+        if let Some(message) = message.raft() {
             self.oracle.on_send(&self.hosts[n].after(n), message, &self.disks[n]);
         }
         if self.plan.knobs.through_bytes {
@@ -67,7 +67,7 @@ impl World {
     pub(super) fn send(&mut self, from: usize, to: usize, traffic: Traffic) {
         let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
-        let may_repeat = matches!(&traffic, Traffic::Message(it) if matches!(**it, ServerMessage::Raft(..)))
+        let may_repeat = matches!(&traffic, Traffic::Message(it) if it.raft().is_some())
             || matches!(traffic, Traffic::Packet(..));
         let sent = self.now;
         let event =
@@ -165,7 +165,7 @@ impl World {
         let (now, place, sender) = (self.now, Place::Host(n), Some((Place::Host(from), sent)));
         let input = match traffic {
             Traffic::Message(message) => {
-                if let ServerMessage::Raft(_, message) = &*message {
+                if let Some(message) = message.raft() {
                     self.oracle.on_receive(n, message, self.hosts[n].shell.now);
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));
@@ -177,7 +177,7 @@ impl World {
                 }
             }
             Traffic::Packet(pool, packet) => {
-                let from = pool_address(pool, from, self.hosts[from].subnet);
+                let from = pool_address(pool, self.hosts[from].place, self.hosts[from].subnet);
                 Input::Packet { pool, from, packet }
             }
             Traffic::Call { id, wait, call } => {

@@ -276,3 +276,23 @@ fn the_autopilot_decides_nothing_between_two_checks() {
     assert_eq!(check(1_999), None);
     assert_eq!(check(2_000), Some(Decision::Promote(id("b"))));
 }
+
+#[test]
+fn a_server_that_answers_but_stores_no_more_entries_is_unhealthy() {
+    let mut setup = Setup::default();
+    let start = setup.leader;
+    let mut check = |leader: u64, follower: u64| {
+        let at = |more| LogId::new(start.term, Index(start.index.0 + more));
+        let mut servers = servers("A B C", at(leader));
+        servers[2].last_log = at(follower);
+        setup.autopilot.check(setup.now, &setup.settings, at(leader), &servers);
+        setup.now = setup.autopilot.poll_timeout();
+        (setup.autopilot.is_healthy(), setup.autopilot.failure_tolerance())
+    };
+    assert_eq!(check(0, 0), (true, 1));
+    assert_eq!(check(2, 0), (true, 1), "the entries may be on their way");
+    assert_eq!(check(2, 0), (false, 0));
+    assert_eq!(check(2, 1), (true, 1), "the server catches up");
+    assert_eq!(check(2, 2), (true, 1));
+    assert_eq!(check(2, 2), (true, 1), "there is nothing to store");
+}

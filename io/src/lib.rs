@@ -37,6 +37,7 @@ pub mod limit;
 pub mod lock;
 pub mod log;
 pub mod login;
+pub mod memory;
 pub mod meter;
 pub mod monitor;
 pub mod net;

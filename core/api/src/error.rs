@@ -260,6 +260,10 @@ pub enum Error {
     #[error("no space left for the log on this server; free space in its data_dir")]
     DiskFull,
 
+    /// The write would make the state exceed its quota. Nothing changed.
+    #[error("{0}")]
+    StateFull(String),
+
     /// The server is leaving or stopping. Nothing changed. Ask another server.
     #[error("the agent is shutting down; ask another one")]
     ShuttingDown,
@@ -331,6 +335,7 @@ impl Error {
             | Self::ShuttingDown
             | Self::AuditFailed
             | Self::Limited { is_last_resort: true, .. } => 503,
+            Self::StateFull(_) => 507,
         }
     }
 }
@@ -395,6 +400,9 @@ impl From<TransferError> for Error {
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         match refusal.reason {
+            _ if refusal.text.starts_with(tribune_state::quota::FULL) => {
+                Self::StateFull(refusal.text)
+            }
             Reason::Invalid => Self::bad(refusal.text),
             Reason::Forgotten => Self::Forgotten(refusal.text),
             Reason::Conflict | Reason::NameReserved => Self::Refused(refusal.text),

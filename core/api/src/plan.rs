@@ -52,6 +52,8 @@ pub struct Context {
     pub txn_len_max: usize,
     /// The limits on the work of one request.
     pub limits: Limits,
+    /// The [quota](tribune_state::quota) on the size of the state, in bytes.
+    pub state_max: usize,
     /// How long a blocking query waits if the client does not say.
     pub query_wait_default: Duration,
     /// The longest time that a blocking query may wait.
@@ -280,6 +282,7 @@ impl Context {
             kv_value_max: 512 << 10,
             txn_len_max: 512 << 10,
             limits: Limits::default(),
+            state_max: usize::MAX,
             query_wait_default: Duration::from_secs(300),
             query_wait_max: Duration::from_secs(600),
             discovery_max_stale: Duration::ZERO,

@@ -263,6 +263,7 @@ impl Server {
             blocked: self.reads.parked_count(),
             autopilot: autopilot.map(|it| (it.is_healthy(), it.failure_tolerance())),
             state: self.replica.snapshot(),
+            state_max: cx.config().context.state_max,
         }
     }
 }

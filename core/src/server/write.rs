@@ -11,6 +11,7 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::Instant;
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
+use tribune_state::quota::Quota;
 use tribune_state::{Command, Entry, Outcome, Permit, Refusal, acl, catalog};
 
 use super::consensus::Consensus;
@@ -40,6 +41,7 @@ pub(crate) struct Writes {
     incoming: IncomingProposals,
     /// The results of [`commit_lock`](Self::commit_lock).
     lock_results: VecDeque<(RequestId, CommandResult)>,
+    quota: Quota,
 }
 
 impl Writes {
@@ -81,9 +83,12 @@ impl Writes {
         if let Err(error) = check_format(cx, consensus, replica, &write.entry) {
             return cx.fail(id, error.into());
         }
-        let Ok(permit) = replica.authorize(cx, &mut write.entry, write.caller.token) else {
+        let Ok(mut permit) = replica.authorize(cx, &mut write.entry, write.caller.token) else {
             return cx.reply(id, Restart::Refused);
         };
+        if let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut()) {
+            return cx.fail(id, refusal.into());
+        }
         match self.propose(cx, consensus, permit, Proposer::Client(id)) {
             Ok(_) => {
                 let pending = Pending::Commit { answer: write.answer, pretty: write.pretty };
@@ -108,6 +113,18 @@ impl Writes {
         let at = consensus.propose(cx, permit)?;
         self.add(at, proposer);
         Ok(at.index)
+    }
+
+    /// Checks that the state has room for the next entry of this leader.
+    pub(crate) fn admit(
+        &mut self,
+        cx: &Cx,
+        consensus: &Consensus,
+        replica: &Replica,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        let at = consensus.raft().last().index.next();
+        self.quota.admit(replica.view(), cx.config().context.state_max, entry, at)
     }
 
     /// Stores the proposer of the entry `at`.
@@ -187,6 +204,12 @@ impl Writes {
                     return;
                 };
                 match result {
+                    // The leader has refused the whole entry.
+                    Ok(Committed { index: Index(0), ref outcomes })
+                        if let [Err(it), ..] = &outcomes[..] =>
+                    {
+                        cx.fail(id, it.clone().into());
+                    }
                     Ok(Committed { index, outcomes }) => {
                         let Write { answer, pretty, .. } = write;
                         cx.reply(id, Reply::Committed { index, outcomes, answer, pretty });
@@ -388,11 +411,20 @@ impl Writes {
                     *command = acl::Command::Refuse(exceeded.to_string()).into();
                 }
             }
+            let at = consensus.raft().last().index.next();
+            self.quota.admit_each(replica.view(), cx.config().context.state_max, &mut entry, at);
             if let Some(outcomes) = entry.commands.iter().map(refusal).collect() {
                 return Ok(Some(Committed { index: Index(0), outcomes }));
             }
         }
-        self.propose(cx, consensus, replica.authorize(cx, &mut entry, proposal.token)?, proposer)?;
+        let mut permit = replica.authorize(cx, &mut entry, proposal.token)?;
+        if proposal.sync.is_none()
+            && let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut())
+        {
+            let outcomes = vec![Err(refusal); entry.commands.len()];
+            return Ok(Some(Committed { index: Index(0), outcomes }));
+        }
+        self.propose(cx, consensus, permit, proposer)?;
         Ok(None)
     }
 

@@ -135,6 +135,12 @@ pub(crate) enum Record {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Table(Arc<Rows>);
 
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.0.by_key.size()
+    }
+}
+
 impl table::Table for Table {
     type Command = Command;
     type Record = Record;

@@ -230,6 +230,8 @@ pub(crate) struct Table {
 
     // Indexes over the rows in `nodes`.
     ids: Tree<NodeId, Name>,
+    /// The [size](crate::size) of the rows.
+    size: usize,
     /// The checks with each status, by node and id.
     by_status: [Tree<(Name, Name), ()>; 4],
     node_addresses: Tree<(IpAddr, Name), ()>,
@@ -286,6 +288,16 @@ pub(crate) struct Newest {
     /// The newest change of a check from or to each status.
     #[n(4)]
     status: [Index; 4],
+}
+
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(crate) fn stored_check(&self, node: &str, id: &str) -> Option<&Check> {
+        self.nodes.get(&fold(node))?.checks.get(id).map(|it| &**it)
+    }
 }
 
 impl table::Table for Table {

@@ -234,10 +234,18 @@ pub(crate) struct Table {
 
     // Indexes over the rows and the lock delays.
     blocks: Blocks,
+    /// The [size](crate::size) of the rows.
+    size: usize,
     locks: Tree<(SessionId, Key), ()>,
     due: Tree<(LeaderTime, Due), ()>,
 
     changes: Changes,
+}
+
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.size + self.tombstones.size + self.prefix_tombstones.size + self.queues.waiters.size()
+    }
 }
 
 impl table::Table for Table {

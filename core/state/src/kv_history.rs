@@ -28,6 +28,7 @@ pub use self::read::{Gap, Keys, Moment};
 use crate::entry::Author;
 use crate::kv::{self, Entry};
 use crate::outcome::{Outcome, Reply};
+use crate::size::Rows;
 use crate::table::{self, Snapshot, Tx};
 use crate::watch::ChangedTopic;
 
@@ -126,11 +127,17 @@ pub(crate) struct Table {
     /// Invariant: sorted by prefix.
     scopes: Arc<Vec<Scope>>,
     /// By key and number. The versions of a key have consecutive numbers, and the first one had zero.
-    versions: Tree<(Bytes, u64), Arc<Version>>,
+    versions: Rows<(Bytes, u64), Version>,
     /// The newest time in the table. Times never go back, even if the clock of a new leader is behind.
     newest: WallTime,
     /// When the oldest version of each key is removed. An index over the versions.
     due: Tree<(LeaderTime, Bytes), ()>,
+}
+
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.versions.size()
+    }
 }
 
 impl table::Table for Table {

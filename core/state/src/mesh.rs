@@ -16,6 +16,7 @@ pub use self::entry::{ConfigEntry, INGRESS_GATEWAY, PROXY_DEFAULTS, Route, TERMI
 pub use self::intention::{Intention, split_name};
 use crate::catalog::{Name, fold};
 use crate::outcome::{Outcome, Refusal};
+use crate::size::Rows;
 use crate::table::{self, Snapshot, Tx};
 
 /// The name that stands for all services.
@@ -86,9 +87,9 @@ pub(crate) enum Record {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Table {
     /// By kind and name.
-    entries: Tree<Key, Arc<ConfigEntry>>,
+    entries: Rows<Key, ConfigEntry>,
     /// By source and destination.
-    intentions: Tree<Key, Arc<Intention>>,
+    intentions: Rows<Key, Intention>,
     /// Invariant: the ids of exactly those in `intentions`.
     ids: Tree<Uuid, Key>,
 }
@@ -97,6 +98,12 @@ type Key = (Name, Name);
 
 fn key(first: &str, second: &str) -> Key {
     (fold(first), fold(second))
+}
+
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.entries.size() + self.intentions.size()
+    }
 }
 
 impl table::Table for Table {

@@ -41,6 +41,11 @@ impl<'a> Permit<'a> {
         self
     }
 
+    /// The entry, for changes that need no other permission.
+    pub const fn entry_mut(&mut self) -> &mut Entry {
+        self.0
+    }
+
     /// The entry.
     pub const fn into_entry(self) -> &'a mut Entry {
         self.0

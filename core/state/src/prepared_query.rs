@@ -20,6 +20,7 @@ use crate::catalog::{Name, fold};
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
 use crate::session;
+use crate::size::Rows;
 use crate::table::{self, Effects, Snapshot, Tx};
 use crate::watch::shared_len;
 
@@ -162,11 +163,17 @@ impl PreparedQuery {
 /// All prepared queries.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Table {
-    rows: Tree<Uuid, Arc<PreparedQuery>>,
+    rows: Rows<Uuid, PreparedQuery>,
     /// Invariant: the names of exactly those in `rows` that have one, in lower case.
     names: Tree<Name, Uuid>,
     /// Invariant: exactly those in `rows` that end with a session.
     of_sessions: Tree<(SessionId, Uuid), ()>,
+}
+
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.rows.size()
+    }
 }
 
 impl table::Table for Table {
@@ -307,9 +314,11 @@ impl<'a> Reader<'a> {
 impl Table {
     /// Replaces the sealed token of a query, unless the query has changed.
     pub(crate) fn reseal(&mut self, id: Uuid, old: &Sealed, new: &Sealed) {
-        let token = self.rows.get_mut(&id).and_then(|it| Arc::make_mut(it).stored_token.as_mut());
+        let Some(mut query) = self.rows.get(&id).cloned() else { return };
+        let token = Arc::make_mut(&mut query).stored_token.as_mut();
         if let Some(token) = token.filter(|it| it.sealed.as_ref() == Some(old)) {
             token.sealed = Some(new.clone());
+            self.rows.insert(id, query);
         }
     }
 

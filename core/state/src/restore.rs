@@ -136,6 +136,13 @@ struct Upload {
     loader: Loader,
 }
 
+impl Table {
+    /// The [size](Snapshot::size) of the rows that have been uploaded so far.
+    pub(crate) fn upload_size(&self) -> usize {
+        self.upload.as_ref().map_or(0, |it| it.loader.size())
+    }
+}
+
 impl table::Table for Table {
     type Command = Command;
     type Record = Record;

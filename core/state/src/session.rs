@@ -32,6 +32,7 @@ use crate::catalog::{self, Name, Status, fold};
 use crate::kv;
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
+use crate::size::Rows;
 use crate::table::{self, Effects, Snapshot, Tx};
 
 /// A holder of locks.
@@ -120,7 +121,7 @@ pub(crate) struct Record {
 /// All sessions.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Table {
-    rows: Tree<SessionId, Arc<Session>>,
+    rows: Rows<SessionId, Session>,
     /// The ends of the countdowns. Invariant: each belongs to a session with a TTL.
     countdowns: Tree<SessionId, LeaderTime>,
 
@@ -162,6 +163,12 @@ impl Topic {
     /// The sessions of a node.
     pub fn node(name: &str) -> Self {
         Self::Node(fold(name))
+    }
+}
+
+impl Table {
+    pub(crate) fn size(&self) -> usize {
+        self.rows.size()
     }
 }
 

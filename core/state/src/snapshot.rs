@@ -197,6 +197,10 @@ impl Loader {
         Ok(self.state)
     }
 
+    pub(crate) fn size(&self) -> usize {
+        self.state.size()
+    }
+
     fn add_value(&mut self, value: Value) -> Result<(), RestoreError> {
         let inconsistent = |problem| Err(RestoreError::Inconsistent(problem));
         match value {

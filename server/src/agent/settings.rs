@@ -177,6 +177,10 @@ pub(super) fn context(config: &Config) -> Context {
         pretty_always: config.http.pretty,
         kv_value_max: config.limits.kv_max_value_size,
         txn_len_max: config.limits.txn_max_req_len,
+        state_max: config.limits.state_max_size.unwrap_or_else(|| {
+            let memory = tribune_io::memory::available().and_then(|it| usize::try_from(it).ok());
+            memory.map_or(usize::MAX, tribune_state::quota::default_for)
+        }),
         limits: config.limits.work,
         query_wait_default: config.default_query_time,
         query_wait_max: config.max_query_time,

@@ -443,6 +443,8 @@ pub struct Limits {
     pub health_history: u32,
     /// The maximum size of a transaction's body, in bytes.
     pub txn_max_req_len: usize,
+    /// The quota on the size of the state, in bytes. `None`: it follows from the memory.
+    pub state_max_size: Option<usize>,
     /// The limits on the work of one request.
     pub work: tribune_api::limits::Limits,
 }

@@ -23,6 +23,7 @@ mod operator;
 mod output;
 mod pool;
 mod query;
+mod quota;
 mod released;
 mod reload;
 mod replication;

@@ -355,6 +355,16 @@ const METRICS: &[Metric] = &[
         "Time to commit and apply a change of a session, in ms.",
         Samples(Timer::SessionApply),
     ),
+    Metric(
+        "state.bytes",
+        "The size of the state.",
+        Gauge(|it| Some(it.server()?.state.size() as f64)),
+    ),
+    Metric(
+        "state.quota_bytes",
+        "The size at which the state stops growing.",
+        Gauge(|it| Some(it.server()?.state_max as f64)),
+    ),
     Metric("state.kv_entries", "Keys.", Gauge(|it| Some(it.server()?.state.key_count() as f64))),
     Metric(
         "state.mass_failures",

@@ -145,6 +145,8 @@ pub struct ServerStats {
     pub autopilot: Option<(bool, usize)>,
     /// The replicated state, whose rows are counted.
     pub state: Snapshot,
+    /// The quota on the size of the state, in bytes.
+    pub state_max: usize,
 }
 
 /// Names and values.

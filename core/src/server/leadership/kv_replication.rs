@@ -93,9 +93,21 @@ impl KvReplication {
                     let (origin, wait) = (Origin::KvReplication { stream, term }, WAIT + WAIT / 8);
                     leader.cx.call_datacenter(&self.source, Request::Http(request), wait, origin);
                 }
-                Action::Propose(entry) => {
+                Action::Propose(mut entry) => {
+                    let room = leader.writes.admit(
+                        leader.cx,
+                        leader.consensus,
+                        leader.replica,
+                        &mut entry,
+                    );
+                    if let Err(refusal) = room {
+                        self.streams[stream].last_error = refusal.text;
+                        entry
+                            .commands
+                            .retain(|it| matches!(it, Command::Kv(kv::Command::Delete { .. })));
+                    }
                     let counts = count(&entry);
-                    let is_full = leader.consensus.is_disk_full();
+                    let is_full = entry.commands.is_empty() || leader.consensus.is_disk_full();
                     let proposed = if is_full { None } else { leader.propose(entry).ok() };
                     self.streams[stream].on_proposed(now, proposed, counts);
                 }

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
-use tribune_state::Snapshot;
 use tribune_state::kv::Command;
+use tribune_state::{Snapshot, quota};
 
 use super::LeaderContext;
 
@@ -59,7 +59,10 @@ impl Tombstones {
 
     /// Reaps the tombstones that are old enough.
     pub(super) fn handle_timeout(&mut self, leader: &mut LeaderContext<'_>) {
-        let (now, ttl) = (leader.cx.now(), leader.cx.config().tombstone_ttl);
+        let (now, config) = (leader.cx.now(), leader.cx.config());
+        // A deletion must free its room soon if the state is almost full.
+        let is_tight = quota::is_tight(leader.replica.view().size(), config.context.state_max);
+        let ttl = if is_tight { Duration::ZERO } else { config.tombstone_ttl };
         let Some(through) = self.poll(now, leader.replica.view(), ttl) else { return };
         if leader.consensus.is_disk_full()
             || leader.propose(Command::ReapTombstones { through }).is_err()

@@ -15,7 +15,7 @@ use crate::catalog::{Name, fold};
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Rows {
     pub(super) status: Status,
-    pub(super) by_key: Tree<RowKey, Arc<Row>>,
+    pub(super) by_key: crate::size::Rows<RowKey, Row>,
     /// While a copy from the primary datacenter is incomplete, two rows may have the same name.
     by_name: Tree<(Kind, Name, Uuid), ()>,
     pub(super) by_digest: Tree<Digest, Arc<Row>>,

@@ -12,6 +12,7 @@ use tribune_base::id::Index;
 
 use super::row::{Check, Name, Node, Service, Status, fold};
 use super::{Change, Entry, Group, SERF_HEALTH, Table, Topic};
+use crate::size;
 use crate::table::Effects;
 
 /// The kind of change that affects a service.
@@ -321,6 +322,7 @@ impl Table {
 /// The indexes over the rows.
 impl Table {
     pub(super) fn index_node(&mut self, key: &Name, old: Option<&Node>, new: Option<&Node>) {
+        size::replace(&mut self.size, old.map(size::of_node), new.map(size::of_node));
         if let Some(old) = old {
             if let Some(id) = &old.id {
                 self.ids.remove(id);
@@ -346,6 +348,7 @@ impl Table {
         old: Option<&Service>,
         new: Option<&Service>,
     ) {
+        size::replace(&mut self.size, old.map(size::of_service), new.map(size::of_service));
         let destination =
             |it: &Service| Some((fold(it.mesh_destination()?), Arc::clone(key), Arc::clone(id)));
         if let Some(old) = old.and_then(destination) {
@@ -370,6 +373,7 @@ impl Table {
         old: Option<&Check>,
         new: Option<&Check>,
     ) {
+        size::replace(&mut self.size, old.map(size::of_check), new.map(size::of_check));
         let (old, new) = (old.map(|it| it.status), new.map(|it| it.status));
         if old == new {
             return;

@@ -28,6 +28,7 @@ use tribune_base::tree::{Key, Tree};
 use super::{Availability, Expiry, Lock, Record, Topic};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
+use crate::size::Rows;
 use crate::table::{Effects, Snapshot, Tx};
 
 /// Tells the requests of one session for one lock apart. The server that takes a request draws it.
@@ -83,7 +84,7 @@ pub enum Progress {
 /// The queues of all locks. Invariant: after each log entry, a free lock has no waiters.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Queues {
-    waiters: Tree<(Key, Index, SessionId), Arc<Waiter>>,
+    pub(super) waiters: Rows<(Key, Index, SessionId), Waiter>,
     /// An index over `waiters`.
     by_session: Tree<(SessionId, Key), Index>,
     /// The locks that a withdrawal with this ticket releases.

@@ -5,12 +5,16 @@ use std::ops::Deref;
 use tribune_base::id::Index;
 use tribune_base::tree::{Key, Tree};
 
+use crate::size;
+
 /// A map from keys to the indexes of their deletions, which is also ordered by index.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Tombstones {
     by_key: Tree<Key, Index>,
     /// Invariant: the same pairs as `by_key`.
     by_index: Tree<(Index, Key), ()>,
+    /// The [size](crate::size) of the tombstones.
+    pub(super) size: usize,
 }
 
 impl Tombstones {
@@ -20,6 +24,8 @@ impl Tombstones {
         let old = self.by_key.insert(Key::clone(&key), at);
         if let Some(old) = old {
             self.by_index.remove(&(old, Key::clone(&key)));
+        } else {
+            self.size += size::of_key(&key, b"");
         }
         self.by_index.insert((at, key), ());
         old.is_none()
@@ -28,6 +34,7 @@ impl Tombstones {
     pub(super) fn remove(&mut self, key: &[u8]) {
         if let Some(at) = self.by_key.remove(key) {
             self.by_index.remove(&(at, key.into()));
+            self.size -= size::of_key(key, b"");
         }
     }
 

@@ -27,6 +27,7 @@ pub mod clock;
 pub mod dns;
 pub mod driver;
 pub mod entropy;
+pub mod fetch;
 pub mod format0;
 mod forwarded;
 pub mod gossip;

@@ -95,14 +95,15 @@ impl LocalCheck {
         if status == self.row.status && output == self.row.output {
             return Change::Nothing;
         }
-        self.row.output = output;
+        // Without its first output, the catalog cannot say why a new check is critical.
+        let is_first = std::mem::replace(&mut self.row.output, output).is_empty();
         if status != self.row.status {
             self.set_status(now, status);
             self.deferred = None;
             return Change::Now;
         }
         let interval = config.check_update_interval;
-        if interval.is_zero() {
+        if interval.is_zero() || is_first {
             return Change::Now;
         }
         // Until then, only the last output is kept.

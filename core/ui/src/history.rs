@@ -6,7 +6,7 @@ use tribune_base::time::WallTime;
 use crate::component::{ago, section};
 use crate::health::Health;
 
-/// A period in which an object was not passing.
+/// A period in which an object was not passing. Before these, a passing one may say since when it exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Period {
     /// When it began. Zero: before the start of the history.
@@ -36,6 +36,10 @@ pub struct Event<'a> {
 /// part, so that the page does not change when only time passes.
 pub(crate) fn day(periods: &[Period]) -> Markup {
     let minute = |it: WallTime| it.0 / 60_000;
+    let (since, periods) = match periods {
+        [Period { health: Health::Passing, start, .. }, rest @ ..] => (minute(*start), rest),
+        _ => (0, periods),
+    };
     let label = match periods.len() {
         0 => "no problems".to_owned(),
         1 => "1 period with problems".to_owned(),
@@ -43,7 +47,7 @@ pub(crate) fn day(periods: &[Period]) -> Markup {
     };
     html! {
         svg.day.script viewBox="0 0 1440 12" preserveAspectRatio="none" role="img" aria-label=(label) {
-            rect y="5" width=(LAST_MINUTE) height="2" {}
+            rect x=(since) y="5" width=(LAST_MINUTE - since) height="2" {}
             @for it in periods {
                 @let end = it.end.map_or(LAST_MINUTE, minute);
                 // Short periods are widened, so that they are visible, also if they have just begun.

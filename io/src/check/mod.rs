@@ -4,12 +4,11 @@
 //! service.
 
 pub(crate) mod alias;
-pub(crate) mod http;
+mod http;
 mod http2;
 mod script;
 mod tcp;
 mod udp;
-mod url;
 
 use tribune_base::time::Duration;
 use tribune_local::{CheckOutcome, CheckSpec};

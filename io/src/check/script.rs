@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::process::{ExitStatus, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use tokio::time;
@@ -65,13 +66,10 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let Some(id) = self.0 else { return };
-        // The runtime reaps the `kill` process. Ignore an error, because dropping the `Child` also kills the
-        // leader of the group.
-        let mut kill = Command::new("kill");
-        kill.args(["-KILL", "--", &format!("-{id}")]);
-        kill.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        drop(kill.spawn());
+        if let Some(id) = self.0.and_then(|it| Pid::from_raw(it.cast_signed())) {
+            // The group may have ended already.
+            _ = kill_process_group(id, Signal::KILL);
+        }
     }
 }
 

@@ -251,6 +251,54 @@ async fn an_http_check_with_a_malformed_response_is_critical() {
 }
 
 #[tokio::test]
+async fn a_careless_response_passes() {
+    let many: String = (0..120).map(|it| format!("X-{it}: a\r\n")).collect();
+    for headers in ["X-A: a\r\n b\r\n", "X-A : a\r\n", "X A: a\r\n", &many] {
+        for status in ["200 OK", " 200 OK", "200"] {
+            let (address, _task) =
+                server(vec![format!("HTTP/1.1 {status}\r\n{headers}\r\n ok")]).await;
+            let outcome = run(&http(&format!("http://{address}/")), TIMEOUT).await;
+            assert!(
+                outcome.status == Status::Passing && outcome.output.ends_with(":  ok"),
+                "{outcome:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_server_may_answer_before_it_reads() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            _ = std::io::Write::write_all(&mut stream.unwrap(), response("200 OK", "").as_bytes());
+        }
+    });
+    for _ in 0..200 {
+        let outcome = run(&http(&format!("http://:{port}/")), TIMEOUT).await;
+        assert_eq!(outcome.status, Status::Passing, "{outcome:?}");
+    }
+    let tcp = CheckSpec::Tcp { address: format!(":{port}"), tls: None };
+    assert_eq!(run(&tcp, TIMEOUT).await.status, Status::Passing);
+}
+
+#[tokio::test]
+async fn a_post_without_a_body_has_a_length_and_a_location_is_encoded() {
+    let moved = "HTTP/1.1 307 X\r\nLocation: ../my é\r\nContent-Length: 0\r\n\r\n".to_owned();
+    let (address, task) = server(vec![moved, response("200 OK", "")]).await;
+    let mut spec = http(&format!("http://{address}/a/b/x"));
+    let CheckSpec::Http { method, .. } = &mut spec else { unreachable!() };
+    *method = "POST".into();
+    assert_eq!(run(&spec, TIMEOUT).await.status, Status::Passing);
+    let request = task.await.unwrap().remove(1);
+    assert!(
+        request.starts_with("POST /a/my%20%C3%A9 ") && request.contains("Content-Length: 0\r\n"),
+        "{request}"
+    );
+}
+
+#[tokio::test]
 async fn a_body_that_exceeds_the_timeout_does_not_change_the_status() {
     let cases = [
         ("Content-Length: 9\r\n\r\ndata", "200 OK", Status::Passing, "data"),

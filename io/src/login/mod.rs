@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tracing::warn;
 use tribune_api::acl::Server;
 use tribune_api::error::Error;
@@ -18,13 +18,12 @@ use tribune_api::login::{Claims, Config, Login, Site};
 use tribune_base::id::Index;
 use tribune_base::secret::Secret;
 use tribune_core::{Call, Reply};
-use tribune_local::CheckSpec;
-use tribune_local::definition::Tls;
 
+use crate::clock;
+use crate::fetch::Request;
 use crate::handle::AgentHandle;
 use crate::rpc::LogThrottle;
 use crate::tls::Connector;
-use crate::{check, clock};
 use key_set::KeySets;
 pub use signature::{Jwt, PublicKey};
 
@@ -117,26 +116,20 @@ impl From<&str> for VerifyError {
 
 /// Requests a JSON document, with POST if there is a body.
 async fn fetch(site: &Site, token: Option<&Secret>, body: Option<Value>) -> Result<Value, String> {
-    let headers = [
-        ("User-Agent", "Tribune"),
-        ("Accept", "application/json, */*"),
-        ("Content-Type", "application/json"),
-    ];
+    let headers = [("Accept", "application/json, */*"), ("Content-Type", "application/json")];
     let mut headers = headers.map(|(name, it)| (name.to_owned(), it.to_owned())).to_vec();
     headers.extend(token.map(|it| ("Authorization".to_owned(), format!("Bearer {}", it.0))));
-    let request = CheckSpec::Http {
+    let request = Request {
         url: site.url.clone(),
         method: if body.is_some() { "POST" } else { "GET" }.to_owned(),
         headers,
-        body: body.map(|it| it.to_string()).unwrap_or_default(),
-        follow_redirects: false,
-        tls: Tls::default(),
-        output_max: DOCUMENT_LEN_MAX,
+        body: body.map(|it| it.to_string()).unwrap_or_default().into(),
+        body_max: DOCUMENT_LEN_MAX,
+        ..Request::default()
     };
-    let (connector, mut url) = (Connector::trusting(&site.authorities), site.url.clone());
-    let response =
-        check::http::send(&connector, &request, &mut url, Instant::now() + FETCH_MAX).await;
-    let response = response.map_err(|error| format!("{url}: {error}"))?;
+    let (connector, url) = (Connector::trusting(&site.authorities), &site.url);
+    let response = request.send(&connector, FETCH_MAX).await;
+    let response = response.map_err(|error| format!("{url}: {}", error.reason))?;
     if !response.status.is_success() {
         return Err(format!("{url}: status {}", response.status));
     }

@@ -1,9 +1,12 @@
 //! Resolves addresses, opens TCP connections, and describes their errors.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::net::Peer;
 
@@ -38,19 +41,32 @@ pub(crate) async fn open(addr: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Connects to `host:port`. Tries the addresses of the host one after the other.
+/// Connects to `host:port`.
 pub(super) async fn connect(address: &str) -> Result<(TcpStream, Peer), ConnectError> {
-    let mut last = ConnectError::Lookup(host(address).to_owned());
-    for addr in lookup(address).await? {
-        match open(addr).await {
-            Ok(stream) => return Ok((stream, Peer { address: addr })),
-            Err(error) => last = ConnectError::Connect(addr, reason(&error)),
-        }
-    }
-    Err(last)
+    first_open(lookup(address).await?, ConnectError::Lookup(host(address).to_owned())).await
 }
 
-/// Resolves `host:port`.
+/// Tries `addresses` in their order. One that does not answer soon does not hold up the next (RFC 8305).
+async fn first_open(
+    addresses: Vec<SocketAddr>,
+    mut last: ConnectError,
+) -> Result<(TcpStream, Peer), ConnectError> {
+    let (mut waiting, mut attempts) = (addresses.into_iter().peekable(), JoinSet::new());
+    loop {
+        attempts.extend(waiting.next().map(|it| async move { (it, open(it).await) }));
+        let patience = if waiting.peek().is_some() { ATTEMPT_DELAY } else { Duration::MAX };
+        match timeout(patience, attempts.join_next()).await {
+            Ok(Some(Ok((address, Ok(stream))))) => return Ok((stream, Peer { address })),
+            Ok(Some(Ok((address, Err(error))))) => {
+                last = ConnectError::Connect(address, reason(&error))
+            }
+            Ok(None | Some(Err(_))) => return Err(last),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Resolves `host:port`. An empty host is this machine.
 pub(crate) async fn lookup(address: &str) -> Result<Vec<SocketAddr>, ConnectError> {
     let port = address.rsplit_once(':').filter(|(host, _)| {
         // An IPv6 address contains colons itself, and has brackets if a port follows.
@@ -58,6 +74,9 @@ pub(crate) async fn lookup(address: &str) -> Result<Vec<SocketAddr>, ConnectErro
     });
     if port.is_none() {
         return Err(ConnectError::MissingPort(address.to_owned()));
+    }
+    if let Some(("", Ok(port))) = port.map(|(host, port)| (host, port.parse::<u16>())) {
+        return Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]);
     }
     let found = lookup_host(address).await;
     found.map(Iterator::collect).map_err(|_| ConnectError::Lookup(host(address).to_owned()))
@@ -86,6 +105,7 @@ pub(super) fn host(address: &str) -> &str {
 
 /// Describes why a handshake with `host` failed, in the words of the original.
 pub(super) fn explain(error: &io::Error, host: &str) -> String {
+    use rustls::AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
     use rustls::CertificateError as Certificate;
     let Some(error) = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) else {
         return format!("tls: {}", reason(error));
@@ -95,6 +115,11 @@ pub(super) fn explain(error: &io::Error, host: &str) -> String {
         rustls::Error::InvalidMessage(_) => {
             "tls: first record does not look like a TLS handshake".to_owned()
         }
+        rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion)
+        | rustls::Error::PeerIncompatible(_) => format!(
+            "tls: {error}. The server may want a client certificate, or offers only what Tribune lacks: TLS \
+             before 1.2, CBC ciphers, RSA key exchange, or a P-521 key with TLS 1.2"
+        ),
         rustls::Error::InvalidCertificate(error) => match error {
             Certificate::UnknownIssuer => {
                 "x509: certificate signed by unknown authority".to_owned()
@@ -112,4 +137,21 @@ pub(super) fn explain(error: &io::Error, host: &str) -> String {
         },
         other => format!("tls: {other}"),
     }
+}
+
+/// How long an attempt to connect runs alone.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+#[tokio::test]
+async fn an_address_that_does_not_answer_does_not_hold_up_the_next() {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    // After this connection, the queue of the listener is full.
+    let silent = socket.listen(0).unwrap();
+    let _queued = open(silent.local_addr().unwrap()).await.unwrap();
+    let working = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = [&silent, &working].map(|it| it.local_addr().unwrap());
+    let (_, peer) =
+        first_open(addresses.into(), ConnectError::Lookup(String::new())).await.unwrap();
+    assert_eq!(peer.address, addresses[1]);
 }

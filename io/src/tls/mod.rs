@@ -63,7 +63,7 @@ impl Connector {
         Ok(Self { configs: configs.transpose()? })
     }
 
-    /// Connects to `host:port`. Tries the addresses of the host one after the other. `tls` says how to
+    /// Connects to `host:port`. Tries all addresses of the host. `tls` says how to
     /// verify the server. Without it, the connection is not encrypted.
     ///
     /// # Errors

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tracing::warn;
 use tribune_io::tls::Connector;
-use tribune_io::{check, driver};
+use tribune_io::{check, driver, fetch};
 use tribune_local::{CheckOutcome, CheckSpec};
 
 /// Runs health checks. Clones share the same connector.
@@ -15,6 +16,9 @@ pub(super) struct Checks {
 
 impl Checks {
     pub(super) fn new(connector: Connector) -> Self {
+        if let Some(name) = fetch::ignored_proxies().next() {
+            warn!("{name} is ignored: checks, handlers and logins connect without a proxy");
+        }
         Self { connector: Arc::new(Mutex::new(connector)) }
     }
 

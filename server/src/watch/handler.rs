@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
+use tribune_io::fetch::{Request, Response};
+use tribune_io::tail;
 use tribune_io::tls::Connector;
-use tribune_io::{check, tail};
 use tribune_local::definition::Tls;
-use tribune_local::{CheckOutcome, CheckSpec};
-use tribune_state::Status;
 
 use super::form::write;
 use super::progress::Change;
@@ -139,22 +138,23 @@ impl Http {
             .headers
             .iter()
             .flat_map(|(name, values)| values.iter().map(|value| (name.clone(), value.clone())));
-        let spec = CheckSpec::Http {
+        let request = Request {
             url: self.url.clone(),
             method: self.method.clone(),
             headers: own.into_iter().chain(more).collect(),
-            body: write(&change.value, None) + "\n",
-            follow_redirects: true,
+            body: (write(&change.value, None) + "\n").into(),
+            follows_redirects: true,
             tls: Tls { skip_verify: self.tls_skip_verify, server_name: String::new() },
-            output_max: OUTPUT_MAX,
+            body_max: OUTPUT_MAX,
         };
-        let CheckOutcome { status, output } =
-            check::run(&Connector::default(), &spec, self.timeout).await;
-        match status {
-            Status::Passing => (output, Ok(())),
-            Status::Warning | Status::Critical | Status::Maintenance => {
-                (String::new(), Err(HandlerError::Http(output)))
+        let failed = |text| (String::new(), Err(HandlerError::Http(text)));
+        match request.send(&Connector::default(), self.timeout).await {
+            Ok(Response { status, reason, body }) => {
+                let (code, Self { method, url, .. }) = (status.as_u16(), self);
+                let output = format!("HTTP {method} {url}: {code} {reason} Output: {body}");
+                if status.is_success() { (output, Ok(())) } else { failed(output) }
             }
+            Err(error) => failed(error.to_string()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tribune_base::id::Index;
 use tribune_base::time::WallTime;
 use tribune_state::catalog::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE_PREFIX};
 use tribune_state::history::HealthChange;
@@ -74,8 +75,26 @@ pub(super) fn event(change: &HealthChange) -> Event<'_> {
     }
 }
 
+/// Like [`periods`], after a passing one for the lifetime of the object. Its oldest row has the index `create`.
+pub(super) fn day<'a>(
+    create: Option<Index>,
+    changes: &[&'a HealthChange],
+    failing: impl Iterator<Item = &'a Check>,
+    cx: &QueryContext<'_>,
+) -> Vec<Period> {
+    let mut periods = periods(changes, failing);
+    let Some(created) = create.and_then(|it| cx.snapshot.time_of(it)) else { return periods };
+    // Instances that are gone have left their changes. Those of nodes can be older than the object.
+    let own = changes.iter().filter(|it| !it.service.is_empty());
+    let since = own.map(|it| it.at).fold(created, WallTime::min);
+    periods.retain(|it| it.end.is_none_or(|end| since < end));
+    periods.iter_mut().for_each(|it| it.start = it.start.max(since));
+    periods.insert(0, Period { start: since, end: None, health: Health::Passing });
+    periods
+}
+
 /// The times in which one of several checks did not pass. `failing` are those that do not pass now.
-pub(super) fn periods<'a>(
+fn periods<'a>(
     changes: &[&'a HealthChange],
     failing: impl Iterator<Item = &'a Check>,
 ) -> Vec<Period> {

@@ -10,7 +10,7 @@ use tribune_ui::{Counts, Health, List, Section, segment};
 
 use super::Place;
 use super::frame::{Unhealthy, absent, frame, health};
-use super::history::{check_row, events, periods};
+use super::history::{check_row, day, events};
 use crate::ask::decode;
 use crate::evaluate::QueryContext;
 
@@ -138,7 +138,7 @@ fn instance<'a>(
         checks: it.checks.len(),
         failing: failing().map(|it| check_row(it, cx)).collect(),
         version: version(it),
-        day: periods(&own, failing()),
+        day: day(Some(service.create), &own, failing(), cx),
         changed: last.max(cx.snapshot.time_of(service.modify)),
     }
 }

@@ -10,7 +10,7 @@ use tribune_ui::{Counts, List, Order, Section};
 use super::Place;
 use super::condition::Condition;
 use super::frame::{Unhealthy, frame, problems};
-use super::history::periods;
+use super::history::day;
 use super::service::changes;
 use crate::evaluate::QueryContext;
 use crate::filter::Rows;
@@ -69,7 +69,12 @@ fn row<'a>(found: &Found<'a>, failing: &[&'a Check], cx: &QueryContext<'a>) -> S
         instances: found.instances,
         problems: problems(named),
         changed: changes.iter().map(|it| it.at).max().max(newest),
-        day: periods(&changes, failing.iter().copied()),
+        day: day(
+            instances.iter().map(|it| it.service.create).min(),
+            &changes,
+            failing.iter().copied(),
+            cx,
+        ),
     }
 }
 

@@ -73,6 +73,8 @@ pub(crate) struct Reply {
     pub(crate) index: Option<u64>,
     /// The fencing token, if the request has acquired a lock.
     pub(crate) fencing_token: Option<u64>,
+    /// Whether rows are missing that the token may not see.
+    pub(crate) is_filtered: bool,
     pub(crate) body: Bytes,
 }
 
@@ -147,7 +149,9 @@ impl ApiClient {
         let mut body = response.into_body();
         if status != 200 {
             let body = body.collect().await.map(|it| it.to_bytes()).unwrap_or_default();
-            return Reply { status, index: None, fencing_token: None, body }.ok().map(drop);
+            return Reply { status, index: None, fencing_token: None, is_filtered: false, body }
+                .ok()
+                .map(drop);
         }
         while let Some(Ok(frame)) = body.frame().await {
             if frame.data_ref().is_some_and(|it| out(it).is_err()) {
@@ -211,8 +215,12 @@ impl Reply {
         let status = response.status().as_u16();
         let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
         let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
+        let is_filtered = response
+            .headers()
+            .get("X-Consul-Results-Filtered-By-ACLs")
+            .is_some_and(|it| it == "true");
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
-        Ok(Self { status, index, fencing_token, body: body.to_bytes() })
+        Ok(Self { status, index, fencing_token, is_filtered, body: body.to_bytes() })
     }
 
     /// Returns the response if its status is 200, and an error otherwise.

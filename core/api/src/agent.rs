@@ -25,7 +25,7 @@ use crate::http::Method::{Get, Put};
 use crate::plan::{Plan, PoolCall};
 
 pub use facts::{Member, MemberStatus, NodeFacts};
-pub use itself::{Runtime, host_response};
+pub use itself::{API_VERSION, Runtime, host_response};
 pub use log::{LogCall, LogLevel};
 pub use measure::{Counter, DiskSpace, Distribution, Measures, ProcessStats, Resources, Timer};
 pub use metrics::{INTERVAL_SECS, MetricsCall, Telemetry, metric_descriptions, statsd_lines};

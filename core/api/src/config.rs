@@ -174,6 +174,10 @@ fn complete_protocol(object: &mut Value, default: &str) {
 /// An entry as the API shows it.
 pub(crate) fn document(entry: &ConfigEntry) -> Value {
     let mut document = Value::Object(serde_json::from_str(&entry.json).unwrap_or_default());
+    // Terraform's provider fails without this field.
+    if document["Kind"] == "service-defaults" && document["TransparentProxy"].is_null() {
+        document["TransparentProxy"] = serde_json::json!({});
+    }
     document["CreateIndex"] = entry.create.0.into();
     document["ModifyIndex"] = entry.modify.0.into();
     document

@@ -20,10 +20,11 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -137,15 +138,42 @@ where
 
 /// Serves one connection until either side closes it, or until `stop` is true and the current
 /// response is sent.
-async fn serve<S: Stream>(stream: S, from: SocketAddr, api: Arc<Api>, stop: watch::Receiver<bool>) {
+async fn serve<S: Stream>(
+    mut stream: S,
+    from: SocketAddr,
+    api: Arc<Api>,
+    stop: watch::Receiver<bool>,
+) {
+    let is_refused = AtomicBool::new(false);
+    answer_requests(&mut stream, from, api, &stop, &is_refused).await;
+    // Closing now would reset a client that still sends its body, before it has read why the body was refused.
+    if is_refused.into_inner() && !*stop.borrow() {
+        _ = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
+            .await;
+    }
+}
+
+/// `is_refused` says whether the last request had a body and has failed.
+async fn answer_requests<S: Stream>(
+    stream: &mut S,
+    from: SocketAddr,
+    api: Arc<Api>,
+    stop: &watch::Receiver<bool>,
+    is_refused: &AtomicBool,
+) {
     let date = api.date;
     let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
     let phase = Phase::default();
     let mut head = HeadDeadline::new(phase.clone(), api.timeouts);
     let stream = EscapingReader::new(stream, phase.clone());
-    let service = service_fn(move |request| {
+    let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());
-        async move { Ok::<_, Infallible>(handle(request, from, &api, guard).await) }
+        let has_body = !request.body().is_end_stream();
+        async move {
+            let response = handle(request, from, &api, guard).await;
+            is_refused.store(has_body && !response.status().is_success(), Ordering::Relaxed);
+            Ok::<_, Infallible>(response)
+        }
     });
     let connection = http1::Builder::new()
         .title_case_headers(true) // `X-Consul-Index`: some clients compare the names byte by byte.
@@ -317,6 +345,9 @@ pub const HEAD_LEN: RangeInclusive<usize> = 8 << 10..=400 << 10;
 
 /// The maximum length of a request body, except for the value of a key.
 const BODY_LEN_MAX: u64 = 4 << 20;
+
+/// How long the rest of a refused body is discarded.
+const LINGER_MAX: Duration = Duration::from_secs(2);
 
 /// The pause after an error of the listener.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use hyper::Method;
@@ -19,6 +20,8 @@ pub(crate) use crate::client::{Reply, RequestError};
 pub(crate) struct Client {
     pub(crate) api: ApiClient,
     pub(crate) runtime: Runtime,
+    /// Whether an import has got a [filtered](Reply::is_filtered) reply since it last asked.
+    pub(crate) has_hidden: AtomicBool,
 }
 
 /// The reason why a client cannot be created. The user has to correct the named setting.
@@ -73,7 +76,11 @@ impl Client {
         let runtime = runtime.map_err(TargetError::Runtime)?;
         let connector = Connector::new(&files(target, terminal))?;
         let tls = tls(target, terminal);
-        Ok(Self { api: ApiClient { endpoint, headers, shared, connector, tls }, runtime })
+        Ok(Self {
+            api: ApiClient { endpoint, headers, shared, connector, tls },
+            runtime,
+            has_hidden: false.into(),
+        })
     }
 
     /// Creates a client and checks that its agent answers. Also returns the name of the agent's node.

@@ -52,7 +52,7 @@ impl Elect {
         if self.name.is_empty() {
             return Err(Failure::new("Election name must be specified").with_usage(Usage::Err));
         }
-        let (Client { api, runtime }, node) = Client::connect(&self.target, terminal)?;
+        let (Client { api, runtime, .. }, node) = Client::connect(&self.target, terminal)?;
         let Some(program) = Program::from_args(after_dashes(&self.args), false) else {
             return runtime.block_on(self.show(&api, terminal));
         };

@@ -59,7 +59,7 @@ struct Response {
 impl Exec {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let (job, filters) = (self.job(terminal)?, self.recipients.query()?);
-        let (Client { api, runtime }, _) = Client::connect(&self.target, terminal)?;
+        let (Client { api, runtime, .. }, _) = Client::connect(&self.target, terminal)?;
         let responses = runtime.block_on(async {
             let (name, lock_delay) = ("Remote Exec".to_owned(), Duration::ZERO);
             let settings = Settings { name, ttl: TTL, lock_delay, deletes_keys: true };

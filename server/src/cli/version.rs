@@ -4,6 +4,8 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 use serde_json::ser::{PrettyFormatter, Serializer};
 
+use tribune_api::agent::API_VERSION;
+
 use super::terminal::{Failure, Terminal};
 
 /// Print the version
@@ -29,7 +31,7 @@ impl Version {
             Format::Json => {
                 let value = json!({
                     "Version": VERSION, "Revision": "", "Prerelease": "",
-                    "RPC": { "Default": 2, "Min": 2, "Max": 3 },
+                    "RPC": { "Default": 2, "Min": 2, "Max": 3 }, "ConsulAPIVersion": API_VERSION,
                 });
                 terminal.line(indented(&value, b"   "));
             }
@@ -40,7 +42,8 @@ impl Version {
 
 /// Prints the version as text.
 pub(crate) fn pretty(terminal: &mut Terminal<'_>) {
-    terminal.line(format!("Tribune v{VERSION}\n{PROTOCOL}\n"));
+    terminal
+        .line(format!("Tribune v{VERSION}\n{PROTOCOL}\nOffers the API of Consul {API_VERSION}\n"));
 }
 
 /// Formats `value` as JSON with one field per line.

@@ -90,6 +90,21 @@ fn a_value_that_is_too_large_is_refused_before_its_transfer() {
 }
 
 #[test]
+fn a_client_that_sends_a_large_body_before_it_reads_gets_the_refusal() {
+    let agent = Agent::dev();
+    for path in ["/v1/txn", "/v1/kv/a"] {
+        assert_eq!(agent.put(path, vec![b' '; 11 << 20]).status, 413, "{path}");
+    }
+}
+
+#[test]
+fn programs_read_the_release_of_consul_beside_that_of_tribune() {
+    let own: serde_json::Value = Agent::dev().get("/v1/agent/self").text().parse().unwrap();
+    assert_eq!([&own["Config"]["Version"], &own["Member"]["Tags"]["build"]], ["1.22.0", "1.22.0:"]);
+    assert_eq!(own["Config"]["TribuneVersion"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
 fn blocked_endpoints_and_restricted_writes_are_refused() {
     let rules = "http_config { block_endpoints = [\"/v1/agent/self\"], \
                  allow_write_http_from = [\"192.0.2.0/24\"] }";

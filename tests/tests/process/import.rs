@@ -160,6 +160,28 @@ fn following_mirrors_copies_and_keeps_the_targets_own_keys() {
 }
 
 #[test]
+fn keys_that_the_source_hides_are_not_deleted() {
+    let (source, target) = (closed(), Agent::dev());
+    let policy = r#"{"Name": "app", "Rules": "key_prefix \"app/\" { policy = \"read\" }"}"#;
+    let token = format!(r#"{{"SecretID": "{}", "Policies": [{{"Name": "app"}}]}}"#, SHOP[1]);
+    for (path, body) in
+        [("kv/app/a", "1"), ("kv/secret/c", "2"), ("acl/policy", policy), ("acl/token", &token)]
+    {
+        assert_eq!(source.put(&format!("/v1/{path}?token=root"), body).status, 200);
+    }
+    let flags = |token| format!("-consul={} -only=kv -prune -source-token={token}", source.http);
+    assert!(!import(&target, &flags("root"), 0).contains("Warning"));
+    let text = import(&target, &flags(SHOP[1]), 2);
+    assert!(
+        text.contains("hides some of kv")
+            && text.contains("Warning")
+            && !text.contains("is complete"),
+        "{text}"
+    );
+    assert_eq!(value(&target, "secret/c"), "2");
+}
+
+#[test]
 fn a_refused_key_does_not_stop_the_others() {
     let (source, target) =
         (Agent::dev(), Agent::start(&["-dev", "-hcl=limits { kv_max_value_size = 10 }"]));

@@ -63,6 +63,24 @@ fn write(agent: &Agent, key: &str, token: &Value) -> u16 {
 }
 
 #[test]
+fn a_selector_asks_whether_the_jwt_has_a_mapped_claim() {
+    let (server, _) = cluster();
+    let mut method: Value = server.get("/v1/acl/auth-method/m").text().parse().unwrap();
+    method["Config"]["ClaimMappings"]["absent"] = "task".into();
+    assert_eq!(server.put("/v1/acl/auth-method/m", method.to_string()).status, 200);
+    for (n, selector) in ["app in value", "app not in value", "task in value", "task not in value"]
+        .iter()
+        .enumerate()
+    {
+        let selector = selector.replace("app", "\"app\"").replace("task", "\"task\"");
+        let rule = json!({ "AuthMethod": "m", "Selector": selector, "BindType": "service", "BindName": format!("s{n}") });
+        assert_eq!(server.put("/v1/acl/binding-rule", rule.to_string()).status, 200, "{selector}");
+    }
+    let granted = json!([{ "ServiceName": "s0" }, { "ServiceName": "s3" }]);
+    assert_eq!(login(&server, JWT).unwrap()["ServiceIdentities"], granted);
+}
+
+#[test]
 fn a_login_gets_an_existing_role_until_its_auth_method_is_deleted() {
     let (server, client) = cluster();
     assert_eq!(login(&client, JWT), Err(403));

@@ -9,6 +9,10 @@ use super::NodeFacts;
 use crate::http::Response;
 use crate::json::{Json, Map, Raw, object};
 
+/// The release of Consul whose API Tribune offers. Programs choose their features by it: Nomad places no service on
+/// an agent that reports less than 1.8.
+pub const API_VERSION: &str = "1.22.0";
+
 /// The parts of `/v1/agent/self` that only the process knows.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Runtime {
@@ -34,14 +38,19 @@ pub(super) fn itself(facts: &NodeFacts, runtime: &Runtime) -> Json {
         "NodeID": facts.id,
         "Revision": facts.revision,
         "Server": facts.server,
-        "Version": facts.version,
+        "Version": API_VERSION,
+        "TribuneVersion": facts.version,
         "BuildDate": facts.build_date,
     };
+    let mut member = facts.members.iter().find(|it| it.name == facts.node).cloned();
+    if let Some(build) = member.as_mut().and_then(|it| it.tags.get_mut("build")) {
+        *build = format!("{API_VERSION}:{}", facts.revision);
+    }
     Json::of(&object! {
         "Config": config,
         "DebugConfig": Map(runtime.config.iter().map(|(name, it)| (name, Raw(it.to_string())))),
         "Coord": facts.coordinate,
-        "Member": facts.members.iter().find(|it| it.name == facts.node),
+        "Member": member,
         "Stats": stats,
         "Meta": facts.meta,
     })
@@ -52,7 +61,8 @@ pub(super) fn version(facts: &NodeFacts) -> Json {
     Json::of(&object! {
         "SHA": facts.revision,
         "BuildDate": facts.build_date,
-        "HumanVersion": facts.version,
+        "HumanVersion": API_VERSION,
+        "TribuneVersion": facts.version,
         "FIPS": "",
     })
 }

@@ -14,6 +14,8 @@ use crate::filter;
 pub struct Claims {
     pub(super) values: BTreeMap<String, String>,
     pub(super) lists: BTreeMap<String, Vec<String>>,
+    /// The names of the values that the credential has. `None`: it is not a JWT.
+    present: Option<Vec<String>>,
 }
 
 impl Claims {
@@ -21,7 +23,7 @@ impl Claims {
     pub fn of_service_account(namespace: &str, name: &str, uid: &str) -> Self {
         let values = [("namespace", namespace), ("name", name), ("uid", uid)];
         let values = values.map(|(name, it)| (format!("serviceaccount.{name}"), it.to_owned()));
-        Self { values: values.into(), lists: BTreeMap::new() }
+        Self { values: values.into(), ..Self::default() }
     }
 }
 
@@ -35,6 +37,9 @@ impl fmt::Display for Claims {
 impl filter::Row for Claims {
     fn field(&self, path: &[String]) -> Option<filter::Value<'_>> {
         let name = path.join(".");
+        if let Some(present) = self.present.as_ref().filter(|_| name == "value") {
+            return Some(filter::Value::Keys(present.iter().map(String::as_str).collect()));
+        }
         let value = self.values.get(&name).map(|it| filter::Value::Text(it.into()));
         value.or_else(|| self.lists.get(&name).map(|it| filter::Value::List(it)))
     }
@@ -66,14 +71,16 @@ impl ClaimRules {
         }
     }
 
-    /// Applies the mappings. A missing claim is empty.
+    /// Applies the mappings. A missing claim is empty, and is no key of `value`.
     pub(super) fn map(&self, payload: &Value) -> Result<Claims, String> {
         let find = |claim: &str| {
             let found =
                 if claim.starts_with('/') { payload.pointer(claim) } else { payload.get(claim) };
             found.unwrap_or(&Value::Null)
         };
-        let mut claims = Claims::default();
+        let present = self.values.iter().filter(|(claim, _)| !find(claim).is_null());
+        let present = Some(present.map(|(_, name)| name.clone()).collect());
+        let mut claims = Claims { present, ..Claims::default() };
         for (claim, name) in &self.values {
             claims.values.insert(format!("value.{name}"), text(claim, find(claim))?);
         }

@@ -39,6 +39,17 @@ pub(super) fn version(client: &Client, part: Part, prefix: &str) -> Result<Optio
     }
 }
 
+/// Whether the source has access control, and the token lacks the management policy.
+pub(super) fn has_weak_token(client: &Client) -> Result<bool, String> {
+    let reply = get(client, "acl/token/self", &[])?;
+    if fails_with(&reply, "ACL support disabled") {
+        return Ok(false);
+    }
+    let token: Value = reply.json().unwrap_or_default();
+    let mut policies = token["Policies"].as_array().into_iter().flatten();
+    Ok(!policies.any(|it| it["ID"] == "00000000-0000-0000-0000-000000000001"))
+}
+
 fn keys(client: &Client, prefix: &str) -> Result<Rows, String> {
     let reply = get(client, &format!("kv/{prefix}"), &[("recurse", "")])?;
     // Without an index, the status is from another program, such as a proxy.

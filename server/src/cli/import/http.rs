@@ -1,5 +1,6 @@
 //! Requests with a time limit, so that a dead connection cannot stop an import for good.
 
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ pub(super) fn send(
         let reply = client.runtime.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
         let reply =
             reply.map_err(|_| format!("{path}: timed out"))?.map_err(|it| it.to_string())?;
+        client.has_hidden.fetch_or(reply.is_filtered, Ordering::Relaxed);
         if reply.status != 429 {
             return Ok(reply);
         }

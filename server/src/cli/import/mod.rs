@@ -95,6 +95,9 @@ impl Import {
         let journal = Journal::open(&self.state_dir, &route, self.dry_run)?;
         let mut parts = Part::value_variants().to_vec();
         parts.retain(|it| source.has(*it) && (self.only.is_empty() || self.only.contains(it)));
+        if source.may_hide().map_err(source_error)? {
+            terminal.note("Warning: -source-token is no management token. Consul before 1.11 hides data from it silently.");
+        }
         let (report, versions) = Default::default();
         let mut importer =
             Importer { flags: self, source, target, parts, journal, report, versions };
@@ -153,7 +156,10 @@ impl Importer<'_> {
                     .to_owned(),
             );
         }
-        let permissions = Permissions { overwrite, prune: prune || follow };
+        let is_partial = self.source.has_hidden();
+        self.report.partial.insert(part, is_partial);
+        // An object that is hidden looks like one that was deleted.
+        let permissions = Permissions { overwrite, prune: (prune || follow) && !is_partial };
         let mut plan = Plan::new(&source, &target, &self.journal, permissions);
         let planned = plan.changes.len();
         if !dry_run {

@@ -15,6 +15,8 @@ pub(super) struct Report {
     changes: BTreeMap<(Kind, &'static str), usize>,
     /// At the last pass.
     omitted: BTreeMap<Id, Omission>,
+    /// Whether the source has hidden some objects of a part, at the last pass.
+    pub(super) partial: BTreeMap<Part, bool>,
 }
 
 impl Report {
@@ -83,7 +85,13 @@ impl Report {
                 "The source shows no data. Check -source-token, -source-prefix and -only",
             ));
         }
-        let has_failed = self.omitted.values().any(Omission::is_failure);
+        let mut has_failed = self.omitted.values().any(Omission::is_failure);
+        for (part, _) in self.partial.iter().filter(|it| *it.1) {
+            terminal.line(format!(
+                "\nThe source hides some of {part} from -source-token. Nothing of it was deleted."
+            ));
+            has_failed = true;
+        }
         terminal.line(match (is_dry_run, has_failed) {
             (true, _) => "\nThis was a dry run. Nothing was written.",
             (false, true) => "\nThe import is incomplete. Resolve the failures and run it again.",

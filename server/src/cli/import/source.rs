@@ -115,6 +115,21 @@ impl<'a> Source<'a> {
         part == Part::Kv || matches!(self.system, System::Consul(_) | System::Snapshot(_))
     }
 
+    /// Whether the source may hide data without saying so, as Consul does before 1.11.
+    pub(super) fn may_hide(&self) -> Result<bool, String> {
+        if let System::Consul(client) = &self.system {
+            consul::has_weak_token(client)
+        } else {
+            Ok(false)
+        }
+    }
+
+    /// Whether the source has said since the last call that it hides data from the token.
+    pub(super) fn has_hidden(&mut self) -> bool {
+        let System::Consul(client) = &mut self.system else { return false };
+        std::mem::take(client.has_hidden.get_mut())
+    }
+
     /// Begins a pass. Returns a text that changes with the part, if the source has one.
     pub(super) fn version(&mut self, part: Part) -> Result<Option<String>, String> {
         let prefix = &self.flags.source_prefix;

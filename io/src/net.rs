@@ -7,9 +7,10 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener, UnixStream};
 
@@ -104,6 +105,7 @@ impl Net for TokioNet {
     async fn bind(&self, addr: SocketAddr) -> io::Result<UdpSocket> {
         let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
         socket.set_reuse_port(true)?;
+        include_ipv4(&socket, addr)?;
         socket.set_nonblocking(true)?;
         socket.bind(&addr.into())?;
         UdpSocket::from_std(socket.into())
@@ -114,6 +116,7 @@ impl Net for TokioNet {
         // Without this, a restarted agent could not listen until the old connections have left
         // `TIME_WAIT`.
         socket.set_reuse_address(true)?;
+        include_ipv4(&socket, addr)?;
         socket.set_nonblocking(true)?;
         socket.bind(&addr.into())?;
         socket.listen(BACKLOG)?;
@@ -127,6 +130,28 @@ impl Net for TokioNet {
     async fn connect(&self, addr: SocketAddr) -> io::Result<(TcpStream, Peer)> {
         Ok((tls::open(addr).await?, Peer { address: addr }))
     }
+}
+
+/// Makes `::` stand for both families, also on a system with another default.
+fn include_ipv4(socket: &Socket, addr: SocketAddr) -> io::Result<()> {
+    if addr.ip() == Ipv6Addr::UNSPECIFIED { socket.set_only_v6(false) } else { Ok(()) }
+}
+
+/// Returns where to listen for `addr`, which is one of `all`. `0.0.0.0` becomes `::`, which includes it, unless the
+/// machine has no IPv6 or the others name an IPv6 address.
+pub fn with_ipv6(addr: SocketAddr, mut all: impl Iterator<Item = SocketAddr>) -> SocketAddr {
+    let is_wider = addr.ip() == Ipv4Addr::UNSPECIFIED
+        && all.all(|it| it.is_ipv4())
+        && std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+    if is_wider { (Ipv6Addr::UNSPECIFIED, addr.port()).into() } else { addr }
+}
+
+/// Sets the options of each TCP connection. Without keepalives, a NAT may forget a blocking query.
+pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
+    const PAUSE: Duration = Duration::from_secs(30);
+    stream.set_nodelay(true)?;
+    SockRef::from(stream)
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(PAUSE).with_interval(PAUSE))
 }
 
 impl Udp for UdpSocket {
@@ -168,8 +193,9 @@ impl Listener for TcpListener {
     type Stream = TcpStream;
 
     async fn accept(&self) -> io::Result<(TcpStream, Peer)> {
-        let (stream, address) = self.accept().await?;
-        stream.set_nodelay(true)?;
+        let (stream, mut address) = self.accept().await?;
+        address.set_ip(address.ip().to_canonical());
+        configure(&stream)?;
         Ok((stream, Peer { address }))
     }
 

@@ -45,6 +45,7 @@ use tribune_core::{Answer, Call, View};
 use tribune_state::acl::ANONYMOUS_SECRET;
 
 pub use self::recursor::Recursion;
+pub use self::udp::Wildcard;
 use self::wire::refuse;
 pub use self::wire::{Responder, Transport};
 use crate::handle::AgentHandle;
@@ -108,7 +109,7 @@ impl ReceivedQuestion {
 
 /// Returns the client at the address `from`. Its agent is unknown.
 fn caller_at(from: SocketAddr) -> QuerySource {
-    QuerySource { ip: Some(from.ip()), ..QuerySource::default() }
+    QuerySource { ip: Some(from.ip().to_canonical()), ..QuerySource::default() }
 }
 
 /// The current DNS settings. All DNS tasks share them, and a reload of the configuration replaces
@@ -427,6 +428,15 @@ impl Server {
 /// Answers the packets that arrive at `socket`, without end. Run it on its own thread with its own runtime.
 /// Otherwise a packet may have to wait until another thread wakes up.
 pub async fn serve_udp<U: Udp, S: Source>(socket: U, source: Arc<S>, seed: u64) {
+    serve_socket(socket, source, seed).await;
+}
+
+/// Like [`serve_udp`]. Each response comes from the address that its question was sent to.
+pub async fn serve_wildcard<S: Source>(socket: Wildcard, source: Arc<S>, seed: u64) {
+    serve_socket(socket, source, seed).await;
+}
+
+async fn serve_socket<S: Source>(socket: impl udp::Socket, source: Arc<S>, seed: u64) {
     if is_forwarding(&*source) {
         return udp::serve_forwarding(socket, source).await;
     }

@@ -1,5 +1,7 @@
 //! DNS over UDP.
 
+mod socket;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +16,12 @@ use super::{
     FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at, forward,
 };
 use crate::handle::AgentHandle;
-use crate::net::Udp;
+pub(super) use socket::Socket;
+pub use socket::Wildcard;
+use socket::{Asked, Route};
 
 /// Answers the packets that arrive at `socket`, without end.
-pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder<S>) {
+pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Responder<S>) {
     let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
     let mut packet = vec![0; PACKET_LEN_MAX];
     let mut responses = vec![(Vec::new(), SocketAddr::from(([0; 4], 0))); BATCH_MAX];
@@ -25,13 +29,19 @@ pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder
         let mut first = Some(receive(&*socket, &mut packet).await);
         let (start, mut count, mut ready) =
             (responder.source().agent().map(AgentHandle::now), 0, 0);
+        let mut asked = Asked::default();
         // Packets often arrive in bursts, whose responses need only one system call.
         for _ in 0..BATCH_MAX {
-            let Some((len, from)) = first.take().or_else(|| socket.try_recv(&mut packet).ok())
+            let Some((len, route)) = first.take().or_else(|| socket.try_receive(&mut packet).ok())
             else {
                 break;
             };
             count += 1;
+            if route.asked() != asked {
+                send_all(&*socket, &responses[..ready], asked).await;
+                (asked, ready) = (route.asked(), 0);
+            }
+            let from = route.client;
             let (packet, (response, to)) = (&packet[..len], &mut responses[ready]);
             response.clear();
             let answered =
@@ -42,12 +52,17 @@ pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder
                     let question = ReceivedQuestion::new(packet, Transport::Udp, from);
                     let fallback = Bytes::copy_from_slice(response);
                     let (source, socket) = (responder.source(), Arc::clone(&socket));
-                    spawn_answer(&mut tasks, source, socket, (question, elsewhere, fallback));
+                    spawn_answer(
+                        &mut tasks,
+                        source,
+                        (socket, asked),
+                        (question, elsewhere, fallback),
+                    );
                 }
                 None => (*to, ready) = (from, ready + 1),
             }
         }
-        send_all(&*socket, &responses[..ready]).await;
+        send_all(&*socket, &responses[..ready], asked).await;
         // Read the clock once for each batch, and record the average time of its questions.
         if let (Some(agent), Some(start)) = (responder.source().agent(), start) {
             let average = agent.now().since(start) / count;
@@ -58,10 +73,10 @@ pub(super) async fn serve<U: Udp, S: Source>(socket: U, mut responder: Responder
 
 /// Starts a task that answers a question with the help of other agents or recursors, so that other questions
 /// do not wait. Drops the question if there are too many such tasks.
-fn spawn_answer<U: Udp, S: Source>(
+fn spawn_answer<U: Socket, S: Source>(
     tasks: &mut JoinSet<()>,
     source: &Arc<S>,
-    socket: Arc<U>,
+    (socket, asked): (Arc<U>, Asked),
     (question, elsewhere, fallback): (ReceivedQuestion, Elsewhere, Bytes),
 ) {
     while tasks.try_join_next().is_some() {}
@@ -72,22 +87,22 @@ fn spawn_answer<U: Udp, S: Source>(
     tasks.spawn(async move {
         let response = ask_elsewhere(&source, &question, elsewhere, fallback).await;
         if !response.is_empty() {
-            send(&*socket, &response, question.from).await;
+            send_all(&*socket, &[(response.into(), question.from)], asked).await;
         }
     });
 }
 
 /// Answers the packets that arrive at the `socket` of a client agent, without end. Forwards each to a server.
-pub(super) async fn serve_forwarding<U: Udp, S: Source>(socket: U, source: Arc<S>) {
+pub(super) async fn serve_forwarding<U: Socket, S: Source>(socket: U, source: Arc<S>) {
     let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
     let mut packet = vec![0; PACKET_LEN_MAX];
     loop {
-        let (len, from) = receive(&*socket, &mut packet).await;
+        let (len, route) = receive(&*socket, &mut packet).await;
         while tasks.try_join_next().is_some() {}
         if FORWARDS_MAX <= tasks.len() {
             continue;
         }
-        let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, from);
+        let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, route.client);
         let (socket, source) = (Arc::clone(&socket), Arc::clone(&source));
         tasks.spawn(async move {
             let start = source.agent().map(AgentHandle::now);
@@ -96,16 +111,16 @@ pub(super) async fn serve_forwarding<U: Udp, S: Source>(socket: U, source: Arc<S
                 agent.meter().time(Timer::DnsQuery, agent.now().since(start));
             }
             if !response.is_empty() {
-                send(&*socket, &response, from).await;
+                send_all(&*socket, &[(response.into(), route.client)], route.asked()).await;
             }
         });
     }
 }
 
-/// Waits for a packet, and returns its length and its sender.
-async fn receive<U: Udp>(socket: &U, packet: &mut [u8]) -> (usize, SocketAddr) {
+/// Waits for a packet, and returns its length and its route.
+async fn receive<U: Socket>(socket: &U, packet: &mut [u8]) -> (usize, Route) {
     loop {
-        match socket.recv(packet).await {
+        match socket.receive(packet).await {
             Ok(received) => return received,
             Err(error) => debug!(%error, "cannot receive a DNS question"),
         }
@@ -113,30 +128,12 @@ async fn receive<U: Udp>(socket: &U, packet: &mut [u8]) -> (usize, SocketAddr) {
     }
 }
 
-/// Sends responses together. One that cannot be sent at once is sent alone.
-async fn send_all<U: Udp>(socket: &U, mut responses: &[(Vec<u8>, SocketAddr)]) {
-    while let [(response, to), rest @ ..] = responses {
-        if !rest.is_empty()
-            && let Ok(count @ 1..) = socket.try_send_many(responses)
-        {
-            responses = &responses[count..];
-        } else {
-            send(socket, response, *to).await;
-            responses = rest;
-        }
-    }
-}
-
-/// Sends a response. An error is only logged, because clients repeat a question that gets no response.
-async fn send<U: Udp>(socket: &U, response: &[u8], to: SocketAddr) {
-    let sent = match socket.try_send(response, to) {
-        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-            socket.send(response, to).await
-        }
-        sent => sent,
-    };
-    if let Err(error) = sent {
-        debug!(%error, %to, "cannot send a DNS response");
+/// Sends responses together. An error is only logged, because clients repeat a question that gets no response.
+async fn send_all<U: Socket>(socket: &U, mut responses: &[(Vec<u8>, SocketAddr)], asked: Asked) {
+    while let [(_, to), ..] = responses {
+        let sent = socket.respond(responses, asked).await;
+        let sent = sent.inspect_err(|error| debug!(%error, %to, "cannot send a DNS response"));
+        responses = &responses[sent.unwrap_or(1).max(1)..];
     }
 }
 

@@ -156,6 +156,11 @@ pub(super) fn refuse(packet: &[u8], rcode: Rcode) -> Vec<u8> {
         if let Some([query]) = message.as_ref().ok().map(|it| it.queries.as_slice()) {
             writer.question(query, "");
         }
+        if let Some(edns) =
+            Client::new(Transport::Udp, message.ok().and_then(|it| it.edns).as_ref()).edns
+        {
+            writer.opt(edns.len_max, 0, edns.dnssec_ok, None);
+        }
         writer.finish(Header { rcode: rcode as u8, ..header });
     }
     response

@@ -37,7 +37,7 @@ pub enum ConnectError {
 /// Opens a TCP connection. All outgoing TCP connections of the process use this function.
 pub(crate) async fn open(addr: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(addr).await?;
-    stream.set_nodelay(true)?;
+    crate::net::configure(&stream)?;
     Ok(stream)
 }
 
@@ -58,7 +58,7 @@ async fn first_open(
         match timeout(patience, attempts.join_next()).await {
             Ok(Some(Ok((address, Ok(stream))))) => return Ok((stream, Peer { address })),
             Ok(Some(Ok((address, Err(error))))) => {
-                last = ConnectError::Connect(address, reason(&error))
+                last = ConnectError::Connect(address, reason(&error));
             }
             Ok(None | Some(Err(_))) => return Err(last),
             Err(_) => {}

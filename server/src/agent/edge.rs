@@ -15,7 +15,7 @@ use tribune_base::rng::Rng;
 use tribune_io::dns::{self as dns_server, Catalog, Recursion, Server as DnsServer};
 use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api, Reloads};
-use tribune_io::net::{Net as _, TokioNet};
+use tribune_io::net::{Net as _, TokioNet, with_ipv6};
 use tribune_io::protection::{AuditLog, Protection, RateLimiter};
 use tribune_io::tls::HttpsListener;
 
@@ -59,8 +59,18 @@ impl Edge {
             date: true,
         });
         let mut http = JoinSet::new();
+        let tcp = |it: &Listen| if let Listen::Tcp(addr) = it { Some(*addr) } else { None };
         for listen in &config.http_listen {
-            listen_http(listen, &config.http.unix_socket, &api, &stop, &mut http).await?;
+            let all = config.http_listen.iter().filter_map(tcp);
+            let wider = tcp(listen).map(|it| Listen::Tcp(with_ipv6(it, all)));
+            listen_http(
+                wider.as_ref().unwrap_or(listen),
+                &config.http.unix_socket,
+                &api,
+                &stop,
+                &mut http,
+            )
+            .await?;
         }
         listen_https(config, live, &api, &stop, &mut http).await?;
         let recursion = Some(Arc::new(Recursion::default()));
@@ -69,6 +79,7 @@ impl Edge {
         let sockets = thread::available_parallelism().map_or(1, usize::from);
         let mut dns = Vec::new();
         for addr in &config.dns_listen {
+            let addr = &with_ipv6(*addr, config.dns_listen.iter().copied());
             let failed = |it: io::Error| cannot_listen("DNS", addr, "ports.dns", &it);
             let source = Arc::clone(&catalog);
             let tcp =
@@ -107,10 +118,18 @@ async fn answer_packets(addr: SocketAddr, source: Arc<Catalog>, seed: u64) -> io
     let (bound, result) = oneshot::channel();
     thread::Builder::new().name("dns".into()).spawn(move || {
         runtime.block_on(async move {
+            // The receiver is gone if the agent stops at this moment.
             match TokioNet.bind(addr).await {
+                Ok(socket) if addr.ip().is_unspecified() => match dns_server::Wildcard::new(socket)
+                {
+                    Ok(socket) => {
+                        _ = bound.send(Ok(()));
+                        dns_server::serve_wildcard(socket, source, seed).await;
+                    }
+                    Err(error) => _ = bound.send(Err(error)),
+                },
                 Ok(socket) => {
-                    // The receiver is gone if the agent stops at this moment.
-                    let _ = bound.send(Ok(()));
+                    _ = bound.send(Ok(()));
                     dns_server::serve_udp(socket, source, seed).await;
                 }
                 Err(error) => _ = bound.send(Err(error)),
@@ -152,6 +171,7 @@ async fn listen_https(
     tasks: &mut JoinSet<()>,
 ) -> Result<(), Failed> {
     for addr in &config.https_listen {
+        let addr = &with_ipv6(*addr, config.https_listen.iter().copied());
         let listener = TokioNet.listen(*addr).await;
         let listener = listener.map_err(|it| cannot_listen("HTTPS", addr, "ports.https", &it))?;
         let listener =

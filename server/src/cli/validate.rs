@@ -27,7 +27,8 @@ pub(crate) struct Validate {
 
 impl Validate {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let config = sources(&self.args, self.config_format)?.build(&Host::probe());
+        let host = Host { is_stand_in: true, ..Host::probe() };
+        let config = sources(&self.args, self.config_format)?.build(&host);
         let config = config.map_err(|error| format!("Config validation failed: {error}"))?;
         if !self.quiet {
             config.warnings.iter().for_each(|it| terminal.note(it));

@@ -10,6 +10,7 @@ use super::shell::Shell;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
 use crate::log;
+use crate::signal::StopSignals;
 use crate::watch::{self, HandlerError, Plan, PlanError, Step, Watcher};
 
 /// Wait for changes and run a program after each
@@ -63,7 +64,7 @@ impl Watch {
         }
         let program = self.shell.program(&self.args);
         let mut watcher = Watcher::new(client.api.clone(), plan);
-        client.runtime.block_on(async {
+        let watching = async {
             loop {
                 let change = match watcher.step().await {
                     Step::Changed(change) => change,
@@ -84,6 +85,13 @@ impl Watch {
                     };
                     Failure::new(format!("Error {what} handler: {error}"))
                 })?;
+            }
+        };
+        client.runtime.block_on(async {
+            let mut signals = StopSignals::new().map_err(|it| format!("Error watching: {it}"))?;
+            tokio::select! {
+                _ = signals.next() => Ok(()),
+                result = watching => result,
             }
         })
     }

@@ -1,12 +1,15 @@
 //! Resolves the addresses in the configuration.
 
+mod select;
+mod template;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use tribune_api::admission::Network;
+use template::TemplateError;
+pub(crate) use template::expand;
 
 use super::check::Checker;
-use super::host::Host;
 use super::runtime::{Listen, Ports};
 
 /// All addresses of an agent.
@@ -163,6 +166,10 @@ fn detect(checker: &mut Checker<'_>, bind: IpAddr) -> IpAddr {
     };
     match found.as_slice() {
         [address] => return *address,
+        [] if host.is_stand_in => {
+            checker.warn(format!("No {what} address found. An agent on this machine needs bind_addr or advertise_addr"));
+            return STAND_IN;
+        }
         [] => checker.report(
             "advertise_addr",
             format!(
@@ -214,6 +221,10 @@ fn words(checker: &mut Checker<'_>, path: &str) -> Option<Vec<String>> {
     let text = checker.settings.some_text(path)?;
     match expand(text, checker.host) {
         Ok(text) => Some(text.split_whitespace().map(str::to_owned).collect()),
+        Err(error @ TemplateError::NoAddress) if checker.host.is_stand_in => {
+            checker.warn(format!("{path}: {text}: {error}. An agent would not start here"));
+            Some(vec![STAND_IN.to_string()])
+        }
         Err(error) => {
             checker.report(path, format!("{path}: error parsing {text:?}: {error}"));
             Some(Vec::new())
@@ -221,98 +232,8 @@ fn words(checker: &mut Checker<'_>, path: &str) -> Option<Vec<String>> {
     }
 }
 
-/// The reason why a template cannot be expanded. The operator can write the address instead.
-#[derive(Debug, Eq, PartialEq, thiserror::Error)]
-pub(crate) enum TemplateError {
-    /// `{{` without `}}`.
-    #[error("unclosed template")]
-    Unclosed,
-    /// The template is not among the supported ones.
-    #[error(
-        "unsupported template {0:?}: use GetPrivateIP, GetPublicIP, GetInterfaceIP \"name\", or \
-         GetPrivateInterfaces | include \"network\" \"10.0.0.0/8\" | attr \"address\""
-    )]
-    Unsupported(String),
-    /// The machine has no such address.
-    #[error("template {0:?}: no such address on this machine")]
-    NoAddress(String),
-}
-
-/// Expands templates like `{{ GetPrivateIP }}`.
-pub(crate) fn expand(text: &str, host: &Host) -> Result<String, TemplateError> {
-    let Some((head, rest)) = text.split_once("{{") else { return Ok(text.to_owned()) };
-    let (template, tail) = rest.split_once("}}").ok_or(TemplateError::Unclosed)?;
-    let words: Vec<_> = template.split_whitespace().collect();
-    let v4 = |it: Vec<Ipv4Addr>| it.into_iter().map(IpAddr::from).collect::<Vec<_>>();
-    let found = match words.as_slice() {
-        ["GetPrivateIP"] => v4(host.private_v4().into_iter().take(1).collect()),
-        ["GetPrivateIPs"] => v4(host.private_v4()),
-        ["GetPublicIP"] => v4(host.public_v4().into_iter().take(1).collect()),
-        ["GetPublicIPs"] => v4(host.public_v4()),
-        ["GetInterfaceIP", name] => host.interface(unquoted(name)).into_iter().take(1).collect(),
-        ["GetInterfaceIPs", name] => host.interface(unquoted(name)),
-        [
-            source @ ("GetPrivateInterfaces" | "GetAllInterfaces"),
-            "|",
-            "include",
-            "\"network\"",
-            network,
-            "|",
-            "attr",
-            "\"address\"",
-        ] => {
-            let network = Network::parse(unquoted(network))
-                .ok_or_else(|| TemplateError::Unsupported(template.trim().to_owned()))?;
-            let is_private = *source == "GetPrivateInterfaces";
-            let addresses =
-                if is_private { host.private_v4() } else { host.v4.iter().copied().collect() };
-            v4(addresses).into_iter().filter(|it| network.contains(*it)).collect()
-        }
-        _ => return Err(TemplateError::Unsupported(template.trim().to_owned())),
-    };
-    if found.is_empty() {
-        return Err(TemplateError::NoAddress(template.trim().to_owned()));
-    }
-    let found: Vec<_> = found.iter().map(IpAddr::to_string).collect();
-    Ok(format!("{head}{}{}", found.join(" "), expand(tail, host)?))
-}
-
-fn unquoted(word: &str) -> &str {
-    word.trim_matches(['"', '\'', '`'])
-}
-
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// Stands for an address of another machine (RFC 5737).
+const STAND_IN: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 const UNIX: &str = "unix://";
 const NOT_ADVERTISED: &str = "Advertise address cannot be 0.0.0.0, :: or [::]";
-
-#[test]
-fn address_templates_are_expanded_or_rejected() {
-    let host = Host {
-        v4: ["10.0.0.7", "192.168.1.2", "8.8.4.4", "127.0.0.1"]
-            .map(|it| it.parse().unwrap())
-            .into(),
-        networks: vec![("eth1".into(), [192, 168, 1, 0].into(), [255, 255, 255, 0].into())],
-        ..Host::default()
-    };
-    let cases = [
-        ("1.2.3.4", Ok("1.2.3.4")),
-        ("{{ GetPrivateIP }}", Ok("10.0.0.7")),
-        ("{{GetPrivateIPs}}", Ok("10.0.0.7 192.168.1.2")),
-        ("{{ GetPublicIP }} ::1", Ok("8.8.4.4 ::1")),
-        ("{{ GetInterfaceIP \"eth1\" }}", Ok("192.168.1.2")),
-        ("{{ GetInterfaceIP \"lo\" }}", Ok("127.0.0.1")),
-        (
-            "{{ GetPrivateInterfaces | include \"network\" \"192.168.0.0/16\" | attr \"address\" }}",
-            Ok("192.168.1.2"),
-        ),
-        (
-            "{{ GetInterfaceIP \"eth9\" }}",
-            Err(TemplateError::NoAddress("GetInterfaceIP \"eth9\"".into())),
-        ),
-        ("{{ nope }}", Err(TemplateError::Unsupported("nope".into()))),
-        ("{{ GetPrivateIP", Err(TemplateError::Unclosed)),
-    ];
-    for (text, want) in cases {
-        assert_eq!(expand(text, &host), want.map(str::to_owned), "{text}");
-    }
-}

@@ -4,31 +4,83 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::SockaddrStorage;
+
 /// The properties of the machine that a configuration can refer to. Tests fill in the fields of other
 /// machines.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Host {
     /// The machine's name as the kernel reports it, with or without a domain.
     pub name: String,
-    /// Its IPv4 addresses.
+    /// The IPv4 addresses of its interfaces that are up.
     pub v4: BTreeSet<Ipv4Addr>,
-    /// Its IPv6 addresses, with their interfaces.
+    /// Their IPv6 addresses, with their interfaces.
     pub v6: Vec<(String, Ipv6Addr)>,
     /// The directly connected networks: interface, network address and mask.
     pub networks: Vec<(String, Ipv4Addr, Ipv4Addr)>,
+    /// The addresses of all interfaces, in the order of the kernel.
+    pub addresses: Vec<InterfaceAddress>,
+    /// Whether the configuration may be meant for another machine. A missing address is then only a warning.
+    pub is_stand_in: bool,
+}
+
+/// An address of a network interface.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct InterfaceAddress {
+    /// The name of the interface.
+    pub name: String,
+    /// The address.
+    pub ip: IpAddr,
+    /// The length of the network's prefix.
+    pub bits: u32,
+    /// Those of `up`, `broadcast`, `loopback`, `point-to-point` and `multicast` that the interface has.
+    pub flags: Vec<String>,
+    /// Whether the interface has the default route.
+    pub is_default: bool,
 }
 
 impl Host {
     /// Detects the properties of this machine. Those that cannot be detected stay empty, which is an error
     /// only if the configuration needs them.
     pub fn probe() -> Self {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        Self {
-            name: read("/proc/sys/kernel/hostname").trim().to_owned(),
-            v4: local_v4(&read("/proc/net/fib_trie")),
-            v6: local_v6(&read("/proc/net/if_inet6")),
-            networks: networks(&read("/proc/net/route")),
+        let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
+        let addresses = getifaddrs().into_iter().flatten().filter_map(|it| {
+            let bits = match ip_of(&it.netmask?)? {
+                IpAddr::V4(mask) => mask.to_bits().count_ones(),
+                IpAddr::V6(mask) => mask.to_bits().count_ones(),
+            };
+            let flags =
+                FLAGS.iter().filter(|flag| it.flags.contains(flag.0)).map(|it| it.1.to_owned());
+            // An address may have a label, such as `eth0:1`.
+            let name = it.interface_name.split(':').next()?.to_owned();
+            let is_default = default_interface(&routes) == Some(&name);
+            Some(InterfaceAddress {
+                name,
+                ip: ip_of(&it.address?)?,
+                bits,
+                flags: flags.collect(),
+                is_default,
+            })
+        });
+        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Self { name, ..Self::with(addresses.collect()) }
+    }
+
+    pub(super) fn with(addresses: Vec<InterfaceAddress>) -> Self {
+        let mut host = Self::default();
+        for it in addresses.iter().filter(|it| it.flags.iter().any(|it| it == "up")) {
+            match it.ip {
+                IpAddr::V4(ip) => {
+                    let mask = Ipv4Addr::from_bits(u32::MAX.unbounded_shl(32 - it.bits));
+                    host.v4.insert(ip);
+                    host.networks.push((it.name.clone(), ip & mask, mask));
+                }
+                IpAddr::V6(ip) => host.v6.push((it.name.clone(), ip)),
+            }
         }
+        Self { addresses, ..host }
     }
 
     /// Returns the IPv4 addresses that are not routed on the internet (RFC 6890), except loopback and
@@ -50,22 +102,14 @@ impl Host {
 
     /// Returns the addresses of one interface, IPv4 first.
     pub fn interface(&self, name: &str) -> Vec<IpAddr> {
-        if name == "lo" {
-            return vec![Ipv4Addr::LOCALHOST.into()];
-        }
-        let within = |address: &Ipv4Addr| {
-            let inside = |(interface, network, mask): &(String, Ipv4Addr, Ipv4Addr)| {
-                interface == name && *address & *mask == *network
-            };
-            self.networks.iter().any(inside)
-        };
-        let v4 = self.v4.iter().copied().filter(within).map(IpAddr::from);
-        let v6 = self.v6.iter().filter(|it| it.0 == name).map(|it| it.1.into());
-        v4.chain(v6).collect()
+        let mut found: Vec<_> =
+            self.addresses.iter().filter(|it| it.name == name).map(|it| it.ip).collect();
+        found.sort_by_key(IpAddr::is_ipv6);
+        found
     }
 }
 
-fn is_private(address: &Ipv4Addr) -> bool {
+pub(super) fn is_private(address: &Ipv4Addr) -> bool {
     let [a, b, ..] = address.octets();
     address.is_private()
         || address.is_documentation() // Used in test networks.
@@ -73,57 +117,43 @@ fn is_private(address: &Ipv4Addr) -> bool {
         || (a == 198 && (18..20).contains(&b)) // Benchmarks, RFC 2544.
 }
 
-/// Parses `/proc/net/fib_trie`, in which the line `/32 host LOCAL` follows each local address.
-fn local_v4(trie: &str) -> BTreeSet<Ipv4Addr> {
-    let lines = trie.lines().map(str::trim);
-    let pairs = lines.clone().zip(lines.skip(1));
-    let local = pairs.filter(|(_, next)| *next == "/32 host LOCAL");
-    local.filter_map(|(line, _)| line.strip_prefix("|-- ")?.parse().ok()).collect()
+fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
+    v4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
 }
 
-/// Parses `/proc/net/if_inet6`. A line consists of 32 hexadecimal digits, four numbers and the interface.
-fn local_v6(table: &str) -> Vec<(String, Ipv6Addr)> {
-    let row = |line: &str| {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let bits = u128::from_str_radix(words.first()?, 16).ok()?;
-        Some(((*words.get(5)?).to_owned(), Ipv6Addr::from_bits(bits)))
-    };
-    table.lines().filter_map(row).collect()
+/// Finds the default route with the least metric in `/proc/net/route`.
+fn default_interface(routes: &str) -> Option<&str> {
+    let default =
+        routes.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [name, "00000000", _, _, _, _, metric, "00000000", ..] => {
+                Some((metric.parse::<u64>().ok()?, name))
+            }
+            _ => None,
+        });
+    default.min_by_key(|it| it.0).map(|it| it.1)
 }
 
-/// Parses `/proc/net/route`. A line consists of interface, destination, gateway, flags, three numbers and
-/// mask. Addresses are eight hexadecimal digits in the machine's byte order.
-fn networks(table: &str) -> Vec<(String, Ipv4Addr, Ipv4Addr)> {
-    let address =
-        |word: &str| u32::from_str_radix(word, 16).ok().map(|it| Ipv4Addr::from(it.to_ne_bytes()));
-    let row = |line: &str| {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let gateway = address(words.get(2)?)?;
-        let (network, mask) = (address(words.get(1)?)?, address(words.get(7)?)?);
-        gateway.is_unspecified().then(|| (words[0].to_owned(), network, mask))
-    };
-    table.lines().filter_map(row).collect()
-}
+const FLAGS: [(InterfaceFlags, &str); 5] = [
+    (InterfaceFlags::IFF_UP, "up"),
+    (InterfaceFlags::IFF_BROADCAST, "broadcast"),
+    (InterfaceFlags::IFF_LOOPBACK, "loopback"),
+    (InterfaceFlags::IFF_POINTOPOINT, "point-to-point"),
+    (InterfaceFlags::IFF_MULTICAST, "multicast"),
+];
 
 #[test]
-fn addresses_are_parsed_from_the_tables_of_the_kernel() {
-    let trie = "Main:\n  +-- 0.0.0.0/0 3 0 5\n     |-- 10.1.2.0\n        /24 link UNICAST\n     \
-                |-- 10.1.2.3\n        /32 host LOCAL\n     |-- 127.0.0.1\n        /32 host LOCAL\n";
-    let v6 = "20010db8000000000000000000000001 02 40 00 80     eth0\n";
-    let route = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n\
-                 eth0\t00000000\t0101010A\t0003\t0\t0\t0\t00000000\n\
-                 eth0\t0002010A\t00000000\t0001\t0\t0\t0\t00FFFFFF\n";
-    let host = Host {
-        name: "a".into(),
-        v4: local_v4(trie),
-        v6: local_v6(v6),
-        networks: if cfg!(target_endian = "little") { networks(route) } else { return },
-    };
-    let v4 = Ipv4Addr::new(10, 1, 2, 3);
-    let v6 = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
-    assert_eq!(host.private_v4(), [v4]);
-    assert_eq!(host.public_v4(), [] as [Ipv4Addr; 0]);
-    assert_eq!(host.public_v6(), [v6]);
-    assert_eq!(host.interface("eth0"), [IpAddr::from(v4), IpAddr::from(v6)]);
-    assert_eq!(host.interface("eth1"), [] as [IpAddr; 0]);
+fn the_kernel_tells_the_interfaces_and_the_default_route() {
+    let routes = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n\
+                  wlan0\t00000000\t0101010A\t0003\t0\t0\t600\t00000000\n\
+                  eth0\t00000000\t0101010A\t0003\t0\t0\t100\t00000000\n\
+                  eth1\t0002010A\t00000000\t0001\t0\t0\t0\t00FFFFFF\n";
+    assert_eq!(default_interface(routes), Some("eth0"));
+    let host = Host::probe();
+    let loopback = host.addresses.iter().find(|it| it.ip == Ipv4Addr::LOCALHOST).unwrap();
+    assert_eq!(
+        (loopback.bits, &loopback.flags[..]),
+        (8, &["up", "loopback"].map(String::from)[..])
+    );
+    assert_eq!(host.interface(&loopback.name)[0], loopback.ip);
 }

@@ -37,7 +37,7 @@ mod tls;
 pub use catalog::Catalog;
 pub(crate) use definition::services_in;
 pub(crate) use effect::KeyUse;
-pub use host::Host;
+pub use host::{Host, InterfaceAddress};
 pub(crate) use key::{Kind, has_effect, kind_of};
 pub use runtime::{
     Autopilot, Check, Config, Definition, Dns, Encrypt, Gossip, Http, Join, JoinSource, Leave,

@@ -1,7 +1,7 @@
 //! Checks the sections of a configuration that are independent of each other: DNS, HTTP, Raft, gossip and
 //! limits.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -337,11 +337,11 @@ impl Checker<'_> {
         let mut recursors = Vec::new();
         for text in self.settings.texts("recursors") {
             let expanded = address::expand(&text, self.host).unwrap_or_else(|_| text.clone());
-            let ip = expanded.parse::<IpAddr>().map(|it| SocketAddr::new(it, 53));
-            match ip.or_else(|_| expanded.parse::<SocketAddr>()) {
-                Ok(address) if recursors.contains(&address) => {}
-                Ok(address) => recursors.push(address),
-                Err(_) => self.report("recursors", format!("Invalid recursor address: {text}")),
+            let found = expanded.to_socket_addrs().or_else(|_| (&*expanded, 53).to_socket_addrs());
+            match found.ok().and_then(|it| it.min_by_key(SocketAddr::is_ipv6)) {
+                Some(address) if recursors.contains(&address) => {}
+                Some(address) => recursors.push(address),
+                None => self.report("recursors", format!("Invalid recursor address: {text}")),
             }
         }
         recursors

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod acl;
+mod addresses;
 mod backup;
 mod bench;
 mod checks;

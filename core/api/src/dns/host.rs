@@ -19,7 +19,7 @@ pub(super) enum Target<'a> {
 /// Parses a registered address.
 pub(super) fn target(address: &str) -> Target<'_> {
     let host = || Target::Host(address.strip_suffix('.').unwrap_or(address));
-    address.parse().map_or_else(|_| host(), Target::Ip)
+    address.parse().map_or_else(|_| host(), |it: IpAddr| Target::Ip(it.to_canonical()))
 }
 
 /// The record for `address`.
@@ -80,7 +80,7 @@ fn tagged_for<T>(
 ) -> Option<&str> {
     let of_kind = |tag: &&str| {
         let address = address(tagged.get(*tag)?);
-        address.parse().is_ok_and(|it| wanted(kind, it)).then_some(address)
+        address.parse().is_ok_and(|it: IpAddr| wanted(kind, it.to_canonical())).then_some(address)
     };
     let lan = || ["lan_ipv6", "lan_ipv4"].iter().find_map(of_kind);
     if !wan_addresses {

@@ -90,11 +90,14 @@ enum Kind {
 
 /// Parses `name`, which is in lower case and without the last dot.
 pub fn parse<'a>(name: &'a str, config: &'a Config) -> Result<Parsed<'a>, NameError<'a>> {
-    if name == "arpa" || name.ends_with(".arpa") {
+    let zone = in_zone(name, config);
+    // The own zone may be below `home.arpa` (RFC 8375).
+    if (name == "arpa" || name.ends_with(".arpa")) && zone.is_none_or(|it| !it.1.ends_with(".arpa"))
+    {
         let lookup = Lookup::Reverse(reverse::parse(name));
         return Ok(Parsed { lookup, datacenter: None, domain: &config.domain });
     }
-    let (ours, domain) = in_zone(name, config).ok_or(NameError::OutsideDomain)?;
+    let (ours, domain) = zone.ok_or(NameError::OutsideDomain)?;
     let found = |(lookup, datacenter)| Parsed { lookup, datacenter, domain };
     below(ours).map(found).ok_or(NameError::Unknown { domain })
 }
@@ -170,6 +173,9 @@ fn of_kind(kind: Kind, path: &str) -> Option<Lookup<'_>> {
 
 /// Parses a name without a type: the short form of RFC 2782, or a datacenter.
 fn kindless(ours: &str) -> Option<(Lookup<'_>, Option<&str>)> {
+    if ours == "_tcp" {
+        return Some((Lookup::Inner, None));
+    }
     if !ours.starts_with('_') {
         return Some((Lookup::Inner, one_label(Some(ours))?));
     }
@@ -189,8 +195,9 @@ fn rfc_2782(path: &str) -> Option<(&str, Option<&str>)> {
     exact.then_some((name, tag))
 }
 
-/// Accepts one label or none. Names with more do not exist.
+/// Accepts one label or none, which `dc` may follow. Names with more do not exist.
 fn one_label(labels: Option<&str>) -> Option<Option<&str>> {
+    let labels = labels.map(|it| it.strip_suffix(".dc").unwrap_or(it));
     labels.is_none_or(|it| !it.contains('.')).then_some(labels)
 }
 
@@ -226,6 +233,8 @@ mod tests {
         let cases: &[Case<'_>] = &[
             ("web.service.consul", Some((service("web", None), None))),
             ("web.service.dc2.consul", Some((service("web", None), Some("dc2")))),
+            ("web.service.dc2.dc.consul", Some((service("web", None), Some("dc2")))),
+            ("_tcp.consul", Some((Lookup::Inner, None))),
             ("blue.web.service.consul", Some((service("web", Some("blue")), None))),
             // All labels left of the service are one tag.
             ("v1.2.web.service.consul", Some((service("web", Some("v1.2")), None))),

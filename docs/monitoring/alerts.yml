@@ -50,6 +50,11 @@ groups:
         for: 1m
         annotations:
           summary: "The disk of {{ $labels.subject }} is almost full."
+      - alert: TribuneStateLarge
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind=~"state_large|state_full"})
+        for: 1m
+        annotations:
+          summary: "The state is close to the quota of {{ $labels.subject }}, or has reached it."
       - alert: TribuneDiskSlow
         expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="disk_slow"})
         for: 2m

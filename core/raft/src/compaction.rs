@@ -14,7 +14,7 @@
 //! # How long a restart takes
 //!
 //! A restart reads the last snapshot and the log since. That log is at most as large as the snapshot (four
-//! times as large after quick growth), or `snapshot_bytes_max` if that is more, plus what is written while
+//! times as large after quick growth, up to [`Config::growing_log_max`]), or `snapshot_bytes_max` if that is more, plus what is written while
 //! the next snapshot is being saved.
 //!
 //! # Which entries are discarded
@@ -76,7 +76,8 @@ impl Node {
         let end = self.log.end(meta.last.index);
         let growth = len.saturating_sub(self.compaction.snapshot_len);
         let logged = end.saturating_sub(self.compaction.snapshot_end);
-        self.compaction.log_len_min = log_len_min(len, growth, logged);
+        self.compaction.log_len_min =
+            log_len_min(len, growth, logged).min(len.max(self.config.growing_log_max));
         self.compaction.snapshot_len = len;
         self.compaction.snapshot_end = end;
         self.compaction.saved_at = self.now;

@@ -49,6 +49,9 @@ pub struct Config {
     pub snapshot_interval: Duration,
     /// Bytes of the log after which a snapshot is due, unless the last snapshot was larger.
     pub snapshot_bytes_max: u64,
+    /// Bytes of the log after which a snapshot is due also while the state grows quickly. A restart holds the log
+    /// since the last snapshot in memory.
+    pub growing_log_max: u64,
     /// A snapshot of at most this size may be larger than the log since the last one.
     pub small_snapshot_len_max: u64,
     /// Bytes of committed entries in memory. With more, the log keeps only those that followers are
@@ -101,6 +104,7 @@ impl Config {
             snapshot_entries_min: 16_384,
             snapshot_interval: Duration::ZERO,
             snapshot_bytes_max: 64 << 20,
+            growing_log_max: u64::MAX,
             small_snapshot_len_max: 1 << 20,
             log_memory_max: 8 << 20,
             trailing_entries_max: 10_240,

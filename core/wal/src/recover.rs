@@ -189,6 +189,16 @@ impl Recovery {
         }
     }
 
+    /// Drops the entries of the segments before the one with entry `covered`, which a snapshot has replaced. This
+    /// bounds the memory of a recovery, also if the entries are large.
+    pub fn drop_covered(&mut self, covered: Index) {
+        let Some((_, from)) = self.segments.iter().rfind(|it| it.1 <= covered) else { return };
+        let count = self.entries.partition_point(|it| it.index < *from);
+        self.entries.drain(..count);
+        self.first = Index(self.first.0 + count as u64);
+        self.detached = self.detached.saturating_sub(count);
+    }
+
     /// Copies the payloads out of the segments, so that the caller can unmap them. Consecutive entries
     /// share an allocation.
     pub fn detach(&mut self) {

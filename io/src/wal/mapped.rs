@@ -34,11 +34,13 @@ pub struct Options {
     pub segment_len: u64,
     /// The first entry that the caller needs. Earlier ones are checked, but not returned.
     pub needed: Index,
+    /// The last entry of the snapshot. Segments that end before it are checked, but not returned.
+    pub covered: Index,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { segment_len: 64 << 20, needed: Index(0) }
+        Self { segment_len: 64 << 20, needed: Index(0), covered: Index(0) }
     }
 }
 
@@ -99,7 +101,7 @@ impl MappedWal {
         };
         make_durable(dir).map_err(failed(dir))?;
         let ids = files.list().map_err(failed(dir))?;
-        let mut recovered = read(&files, &ids, options.needed)?;
+        let mut recovered = read(&files, &ids, options)?;
         if let Some(damage) = recovered.damage {
             return Err(OpenError::Damaged { dir: dir.to_owned(), damage });
         }
@@ -197,8 +199,8 @@ fn make_durable(dir: &Path) -> io::Result<()> {
 }
 
 /// Recovers the log from the segments `ids`. None of them is still mapped afterwards.
-fn read(files: &Directory, ids: &[SegmentId], needed: Index) -> Result<Recovered, OpenError> {
-    let mut recovery = Recovery::starting_at(needed);
+fn read(files: &Directory, ids: &[SegmentId], options: Options) -> Result<Recovered, OpenError> {
+    let mut recovery = Recovery::starting_at(options.needed);
     for &id in ids {
         let bytes = files.file(id).and_then(|it| segment::map(&it));
         let bytes = bytes.map_err(|error| {
@@ -206,6 +208,7 @@ fn read(files: &Directory, ids: &[SegmentId], needed: Index) -> Result<Recovered
             OpenError::Io { path, error }
         })?;
         recovery.segment(id, &bytes);
+        recovery.drop_covered(options.covered);
         recovery.detach();
     }
     Ok(recovery.finish())

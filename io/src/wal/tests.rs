@@ -141,4 +141,4 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-const OPTIONS: Options = Options { segment_len: 1024, needed: Index(0) };
+const OPTIONS: Options = Options { segment_len: 1024, needed: Index(0), covered: Index(0) };

@@ -80,8 +80,17 @@ fn raft(config: &Config) -> tribune_raft::Config {
         snapshot_entries_min: config.raft.snapshot_threshold,
         snapshot_interval: config.raft.snapshot_interval,
         trailing_entries_max: config.raft.trailing_logs,
+        growing_log_max: state_max(config) as u64,
         ..timing
     }
+}
+
+/// The quota on the size of the state.
+fn state_max(config: &Config) -> usize {
+    config.limits.state_max_size.unwrap_or_else(|| {
+        let memory = tribune_io::memory::available().and_then(|it| usize::try_from(it).ok());
+        memory.map_or(usize::MAX, tribune_state::quota::default_for)
+    })
 }
 
 fn gossip(config: &Config) -> tribune_gossip::Config {
@@ -177,10 +186,7 @@ pub(super) fn context(config: &Config) -> Context {
         pretty_always: config.http.pretty,
         kv_value_max: config.limits.kv_max_value_size,
         txn_len_max: config.limits.txn_max_req_len,
-        state_max: config.limits.state_max_size.unwrap_or_else(|| {
-            let memory = tribune_io::memory::available().and_then(|it| usize::try_from(it).ok());
-            memory.map_or(usize::MAX, tribune_state::quota::default_for)
-        }),
+        state_max: state_max(config),
         limits: config.limits.work,
         query_wait_default: config.default_query_time,
         query_wait_max: config.max_query_time,

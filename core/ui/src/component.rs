@@ -65,9 +65,9 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
                     (first_names(&problem.places))
                     @if problem.health == Health::Maintenance {
                         " in maintenance"
-                        @if !problem.output.is_empty() { ": " (problem.output) }
+                        @if !problem.output.is_empty() { ": " (shortened(problem.output, 1)) }
                     } @else {
-                        " " code { (problem.output) }
+                        " " code { (shortened(problem.output, 1)) }
                     }
                 }
             }
@@ -76,6 +76,12 @@ pub(crate) fn problems(problems: &[Problem<'_>], columns: usize) -> Markup {
             tr.why { td colspan=(columns) { "and " (problems.len() - PROBLEMS_MAX) " more problems" } }
         }
     }
+}
+
+/// The beginning of a check's output, for lists: they repeat the checks of a node for each of its services.
+/// The outputs of `count` checks share the space.
+pub(crate) fn shortened(output: &str, count: usize) -> &str {
+    &output[..output.floor_char_boundary(OUTPUT_LEN_MAX / count)]
 }
 
 /// The first names of a list, and the number of the others.
@@ -156,6 +162,9 @@ pub(crate) fn milliseconds(duration: Duration) -> String {
         format!("{} ms", (micros + 500) / 1_000)
     }
 }
+
+/// The page of a node has the whole output.
+const OUTPUT_LEN_MAX: usize = 1 << 10;
 
 /// The maximum number of different problems in a list.
 const PROBLEMS_MAX: usize = 2;

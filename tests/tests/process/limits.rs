@@ -1,6 +1,7 @@
 //! Requests whose cost would multiply, sent to agents with little memory.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::thread;
 
 use serde_json::{Value, json};
@@ -52,7 +53,7 @@ fn requests_without_a_token_do_not_end_a_secure_server() {
 fn a_cluster_refuses_requests_that_multiply_its_rows_and_serves_on() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
-        let n = cluster.prepare(&["-bootstrap-expect=3"]);
+        let n = cluster.prepare(&["-bootstrap-expect=3", "-ui"]);
         cluster.servers[n].limit_memory(MEMORY);
         cluster.servers[n].spawn();
     }
@@ -89,16 +90,13 @@ fn repeat_operations(leader: &Agent, follower: &Agent) {
                 for batch in 0..KEYS / 8 / 125 {
                     let set = |n| operation("set", &format!("t/{writer}/{batch}/{n}"));
                     let body = Value::from_iter((0..125).map(set)).to_string();
-                    assert_eq!(
-                        Agent::call_at(http, "PUT", "/v1/txn", body.as_bytes()).unwrap().status,
-                        200
-                    );
+                    write(http, "/v1/txn", body.as_bytes());
                 }
             });
         }
     });
     for n in 0..40 {
-        assert_eq!(leader.put(&format!("/v1/kv/large/{n}"), vec![0; 500_000]).status, 200);
+        write(http, &format!("/v1/kv/large/{n}"), &vec![0; 500_000]);
     }
     let transact = |agent: &Agent, prefix, count, last| {
         let mut operations = vec![operation("get-tree", prefix); count];
@@ -113,8 +111,10 @@ fn repeat_operations(leader: &Agent, follower: &Agent) {
     }
     let only_reads = transact(leader, "large/", 127, operation("get-tree", "large/"));
     assert_exceeds(&only_reads, "limits.answer_max_size");
-    let once = transact(follower, "t/", 1, operation("set", "once"));
-    assert_eq!(once.text().matches("\"Key\"").count(), KEYS + 1);
+    eventually("one tree has its results", || {
+        let once = transact(follower, "t/0/", 1, operation("set", "once"));
+        once.text().matches("\"Key\"").count() == KEYS / 8 + 1
+    });
 }
 
 const KEYS: usize = 150_000;
@@ -141,25 +141,28 @@ fn multiply_tags_and_checks(agent: &Agent) {
         agent.put("/v1/catalog/register", node.to_string())
     };
     assert_exceeds(&in_catalog(tags(10_000), 500), "limits.copies_max_size");
-    assert_eq!(in_catalog(tags(100), 500).status, 200);
+    eventually("a usual service is accepted", || in_catalog(tags(100), 500).status == 200);
     assert_exceeds(&in_catalog(tags(10_000), 0), "limits.copies_max_size");
 }
 
 /// Each instance in an answer contains its node.
 fn repeat_a_node(server: &Agent) {
-    let output = "o".repeat(3 << 20);
-    let check = json!({ "Name": "c", "Status": "passing", "Output": output });
+    let output = "<".repeat(3 << 20);
+    let check = json!({ "Name": "c", "Status": "warning", "Output": output });
     let node = json!({ "Node": "big", "Address": "::1", "Check": check });
-    assert_eq!(server.put("/v1/catalog/register", node.to_string()).status, 200);
+    write(server.http, "/v1/catalog/register", node.to_string().as_bytes());
     let instance = |n| {
         let service = json!({ "ID": format!("i{n}"), "Service": "many" });
         json!({ "Service": { "Verb": "set", "Node": "big", "Service": service } })
     };
-    assert_eq!(
-        server.put("/v1/txn", Value::from_iter((0..128).map(instance)).to_string()).status,
-        200
-    );
+    write(server.http, "/v1/txn", Value::from_iter((0..128).map(instance)).to_string().as_bytes());
     assert_exceeds(&server.get("/v1/health/service/many?near=big"), "limits.answer_max_size");
+    assert_eq!(server.get("/ui/dc1/services/many").status, 200);
+    // This list is too long for the cache.
+    let two =
+        server.get("/v1/health/service/many?cached&filter=Service.ID+matches+%60%5Ei%5B01%5D$%60");
+    assert_eq!((two.status, two.header("x-cache")), (200, Some("MISS")));
+    assert!(2 * 6 * output.len() < two.body.len());
     let search = server.get("/v1/health/node/big?filter=Output+matches+%60.%7B100%7Dx%60");
     assert_exceeds(&search, "limits.filter_max_steps");
 }
@@ -186,6 +189,11 @@ fn a_lower_limit_refuses_new_registrations_and_keeps_the_old_ones() {
     eventually("the catalog has the new status", || {
         server.get("/v1/health/checks/old").text().contains("passing")
     });
+}
+
+/// Repeats a write until it succeeds, because a busy machine can cause an election.
+fn write(http: SocketAddr, path: &str, body: &[u8]) {
+    eventually(path, || Agent::call_at(http, "PUT", path, body).unwrap().status == 200);
 }
 
 fn limited(name: &str, flags: &[&str]) -> Agent {

@@ -1,8 +1,8 @@
 //! One node.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use tribune_state::Check;
 use tribune_ui::page::{Node, NodeService};
 use tribune_ui::{Health, List, Section};
 
@@ -22,9 +22,11 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
         return absent(frame, title, history, name, names, |links, it| links.node(it));
     };
     let (node, (_, checks)) = (found.node, cx.snapshot.node_checks(name));
-    let rows = |of: &dyn Fn(&Check) -> bool| {
-        let mut rows: Vec<_> =
-            checks.iter().filter(|it| of(it)).map(|it| check_row(it, cx)).collect();
+    let mut by_service = BTreeMap::<&str, Vec<_>>::new();
+    checks.iter().for_each(|it| by_service.entry(&it.service_id).or_default().push(*it));
+    let rows = |service: &str| {
+        let checks = by_service.get(service).into_iter().flatten();
+        let mut rows: Vec<_> = checks.map(|it| check_row(it, cx)).collect();
         rows.sort_by_key(|it| Reverse(it.health));
         rows
     };
@@ -32,12 +34,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
     let mut services: Vec<_> = found
         .services
         .iter()
-        .map(|it| NodeService {
-            name: &it.name,
-            id: &it.id,
-            port: it.port,
-            checks: rows(&|check| check.service_id == it.id && !check.is_of_node()),
-        })
+        .map(|it| NodeService { name: &it.name, id: &it.id, port: it.port, checks: rows(&it.id) })
         .collect();
     services.sort_by_key(|it| Reverse(it.checks.first().map_or(Health::Passing, |it| it.health)));
     let of_services = found.services.iter().flat_map(|it| cx.snapshot.service_history(&it.name));
@@ -56,7 +53,7 @@ pub(super) fn render(place: Place, name: &str, cx: &QueryContext<'_>) -> (u16, S
         agent: agent(&node.name, cx),
         health: worst.unwrap_or(Health::Passing),
         services,
-        checks: rows(&Check::is_of_node),
+        checks: rows(""),
         history: events(&changes, &found.services, cx),
         locks: locks(name, cx),
         meta: node

@@ -8,7 +8,7 @@ use super::keys::shell_word;
 use super::node::CheckRow;
 use crate::Page;
 use crate::action::{Action, checkbox, menu};
-use crate::component::{ago, copy, heading, live, terminal, time};
+use crate::component::{ago, copy, heading, live, shortened, terminal, time};
 use crate::frame::{Frame, Section};
 use crate::health::Health;
 use crate::history::{Event, Period, day, log};
@@ -190,6 +190,7 @@ impl Service<'_> {
         let links = &self.frame.links;
         let node = links.node(instance.node);
         let name = format!("{} on {}", instance.id, instance.node);
+        let shown = instance.failing.len().min(FAILING_MAX);
         let columns = if self.has_versions() { 7 } else { 6 };
         // The newest version, if it differs from that of most instances.
         let is_rare = self.versions.first().is_some_and(|it| Some(it.0) != instance.version);
@@ -218,12 +219,12 @@ impl Service<'_> {
                     td.w2.script { (day(&instance.day)) }
                     td.r.soft { (time(instance.changed)) }
                 }
-                @for check in &instance.failing {
+                @for check in &instance.failing[..shown] {
                     tr.why.w[check.health == Health::Warning] {
                         td {}
                         td colspan=(columns) {
                             (check.name) @if let Some(at) = check.changed { " · began " (ago(at)) }
-                            " " (check.output())
+                            " " (CheckRow { output: shortened(check.output, shown), ..*check }.output())
                         }
                     }
                 }
@@ -261,5 +262,8 @@ impl Service<'_> {
         }
     }
 }
+
+/// The failing checks that are shown for an instance. The page of its node has all.
+const FAILING_MAX: usize = 10;
 
 const ACTIONS: [Action; 3] = [Action::MaintenanceOn, Action::MaintenanceOff, Action::Deregister];

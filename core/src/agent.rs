@@ -2,6 +2,7 @@
 
 mod access;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_api::agent::{AgentCall, NodeFacts};
@@ -24,6 +25,7 @@ use crate::local::LocalSync;
 use crate::membership::claims::Claims;
 use crate::membership::user_event::UserEvents;
 use crate::membership::{Membership, PoolEvent, ServerTags};
+use crate::news::News;
 use crate::output::Output;
 use crate::pending::{Pending, PendingOperatorCall, PendingRead, RequestId, ServerRequest};
 use crate::pool_kind::PoolKind;
@@ -46,6 +48,7 @@ pub struct Agent {
     claims: Claims,
     events: UserEvents,
     tokens: Tokens,
+    news: News,
     /// The services and checks of this agent.
     local: LocalSync,
     /// `None` until the agent leaves or stops.
@@ -86,6 +89,7 @@ impl Agent {
             claims: Claims::default(),
             events: UserEvents::default(),
             tokens: Tokens::default(),
+            news: News::new(&cx, &store, &raft),
             local: LocalSync::new(cx.config(), registered, seed, now),
             leave: None,
             server: is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed))),
@@ -121,6 +125,7 @@ impl Agent {
                 _ => local.checked(now, run, outcome),
             },
             Input::Saved(change) => local.saved(cx, change),
+            Input::SaveFailed(reason) => local.save_error = Some(reason),
             Input::Stop => self.stop(),
             input @ (Input::Unchanged { .. }
             | Input::Rendered(_)
@@ -179,7 +184,7 @@ impl Agent {
         cx.handle_timeout();
         for id in cx.pending.overdue(now) {
             let pending = cx.pending.take(id).expect("a deadline belongs to a request");
-            cx.finish(id, pending.expire(local.services()));
+            cx.finish(id, pending.expire(local.services(), local.save_error.as_deref()));
         }
         events.handle_timeout(cx);
         if let Some(server) = server {
@@ -260,12 +265,13 @@ impl Agent {
         if let Some(server) = &mut self.server {
             let leaves = self.leave.as_ref().is_some_and(Leave::is_permanent);
             server.announce(&self.cx, &mut self.membership, leaves);
+            self.news.follow(&self.cx, server, &mut self.membership, &mut self.local);
         }
     }
 
     /// Executes a call of a client.
     fn request(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
-        let Self { cx, membership, events, local, server, .. } = self;
+        let Self { cx, membership, events, local, server, news, .. } = self;
         if cx.config().requests_max <= cx.pending.len() + events.len() + membership.request_count()
         {
             return cx.fail(id, Error::Overloaded);
@@ -321,7 +327,7 @@ impl Agent {
                 return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);
             }
             Call::Stats => {
-                Ok(stats::with_members(cx, membership, server.as_deref(), local.services()))
+                Ok(stats::with_members(cx, membership, server.as_deref(), local.services(), news))
             }
             Call::Report(address) => return cx.request_report(id, address),
             Call::ForceLeave { pool, node, prune } => {
@@ -362,7 +368,7 @@ impl Agent {
                 let reply = membership.on_exchange(cx.now(), pool, from, payload);
                 reply.ok_or(RpcError::Denied)
             }
-            (rpc::Call::Identify, Some(_)) => Ok(membership.identity()),
+            (rpc::Call::Identify, Some(_)) => Ok(membership.identity(self.news.evictions(cx))),
             (call, Some(server)) => return server.on_call(cx, id, peer, call),
             (_, None) => Err(RpcError::Denied),
         };
@@ -378,7 +384,10 @@ impl Agent {
                 membership.exchanged(cx.now(), pool, id, result.ok());
             }
             (Origin::Keyring(pool, id), _) => membership.on_keyring_confirmed(cx, pool, id, result),
-            (Origin::Claim(name), _) => {
+            (Origin::Claim(name), server) => {
+                if let (Ok(rpc::Reply::Identity(identity)), None) = (&result, server) {
+                    self.news.on_identity(cx, identity);
+                }
                 if let Some(member) = self.claims.on_reply(cx.now(), membership, &name, result.ok())
                 {
                     self.on_server_confirmed(&member);
@@ -471,8 +480,10 @@ impl Agent {
     /// A member of this datacenter has changed.
     fn on_member(&mut self, event: &MemberEvent) {
         if matches!(event.change, Change::Join | Change::Update) {
-            let needs_proof = self.cx.security().proves_roles()
-                && (self.server.is_some() || self.changes_acl(&event.member));
+            let has_news = self.server.is_some()
+                || self.news.on_member(&self.cx, &event.member, &mut self.local);
+            let needs_proof =
+                self.cx.security().proves_roles() && (has_news || self.changes_acl(&event.member));
             if needs_proof {
                 self.claims.insert(&mut self.cx, &event.member);
             } else {
@@ -534,11 +545,18 @@ impl Agent {
         };
         View {
             is_leaving: self.leave.is_some(),
+            logged: self.news.logged().cloned(),
+            exclusion: self.news.exclusion(&self.cx, self.server.as_deref()),
             started: config.started,
             tls: self.cx.security().tls,
             coordinates: Arc::clone(self.cx.directory.coordinates()),
             ..view
         }
+    }
+
+    /// The agents whose connections the shell has to refuse.
+    pub const fn evicted(&self) -> &Arc<BTreeSet<ServerId>> {
+        self.news.evicted()
     }
 
     /// The ids that this server's cluster has had, the current one last. Client agents call the servers of

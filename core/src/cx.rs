@@ -44,6 +44,8 @@ pub(crate) struct Cx {
     security_version: u64,
     /// The number of calls and messages that their senders were not allowed to send.
     denied_count: u64,
+    /// Whether the servers refuse this agent.
+    is_evicted: bool,
 }
 
 impl Cx {
@@ -54,6 +56,7 @@ impl Cx {
             security: Security::default(),
             security_version: 0,
             denied_count: 0,
+            is_evicted: false,
             config,
             now,
             is_unsettled: true,
@@ -179,12 +182,25 @@ impl Cx {
 
     /// Tells a client why its request failed.
     pub(crate) fn fail(&mut self, id: RequestId, error: Error) {
-        self.push(Output::Reply { id, result: Err(error) });
+        self.push(Output::Reply { id, result: Err(self.cause(error)) });
     }
 
     /// Replies to a client with a result.
     pub(crate) fn finish(&mut self, id: RequestId, result: Result<impl Into<Reply>, Error>) {
-        self.push(Output::Reply { id, result: result.map(Into::into) });
+        self.push(Output::Reply {
+            id,
+            result: result.map(Into::into).map_err(|it| self.cause(it)),
+        });
+    }
+
+    /// The error that names the cause of a failure. An evicted agent finds neither servers nor a leader.
+    pub(crate) fn cause(&self, error: Error) -> Error {
+        let is_cut_off = matches!(error, Error::NoServers | Error::NoClusterLeader);
+        if self.is_evicted && is_cut_off { Error::Evicted } else { error }
+    }
+
+    pub(crate) const fn is_evicted(&self) -> bool {
+        self.is_evicted
     }
 
     /// Until when a request waits for a leader. An agent that has forwarded it waits for `wait_max`. It can
@@ -288,6 +304,11 @@ impl Cx {
     }
 
     pub(crate) fn on_response(&mut self, id: CallId, result: Result<rpc::Reply, RpcError>) {
+        // New servers do not know the evictions of lost ones.
+        let is_served = matches!(result, Ok(rpc::Reply::Node(_) | rpc::Reply::Committed(_)));
+        let is_evicted = self.is_evicted && !is_served || matches!(result, Err(RpcError::Evicted));
+        self.security_version += u64::from(is_evicted != self.is_evicted);
+        self.is_evicted = is_evicted;
         self.with_calls(|calls, now, servers| calls.on_response(now, servers, id, result));
     }
 

@@ -154,4 +154,6 @@ pub enum Input {
     },
     /// All registrations of this agent up to this change are durable.
     Saved(ChangeSeq),
+    /// The registrations could not be written, for this reason. The shell tries again.
+    SaveFailed(String),
 }

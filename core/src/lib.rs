@@ -57,6 +57,7 @@ mod leave;
 mod local;
 mod membership;
 pub mod message;
+mod news;
 pub mod output;
 mod pending;
 mod pool_kind;

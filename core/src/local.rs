@@ -27,6 +27,8 @@ pub(crate) struct LocalSync {
     services: LocalServices,
     /// Whether the servers are in the permissive mode, in which each comparison shows them all tokens.
     is_permissive: bool,
+    /// Why the last attempt to write the registrations has failed.
+    pub(crate) save_error: Option<String>,
 }
 
 /// The registrations in the data directory and in the configuration.
@@ -46,7 +48,11 @@ impl LocalSync {
         let (files, services, checks) = registered;
         let mut local = LocalServices::new(config.agent.clone(), seed, now);
         local.restore(now, files, services, checks);
-        Self { services: local, is_permissive: config.context.acl.mode == Mode::Permissive }
+        Self {
+            services: local,
+            is_permissive: config.context.acl.mode == Mode::Permissive,
+            save_error: None,
+        }
     }
 
     /// The services and checks, for reading.
@@ -187,6 +193,7 @@ impl LocalSync {
 
     /// All registrations up to a change are on the disk.
     pub(crate) fn saved(&mut self, cx: &mut Cx, change: ChangeSeq) {
+        self.save_error = None;
         self.services.saved(cx.now(), change);
         self.settle(cx);
     }

@@ -232,6 +232,11 @@ impl Membership {
         self.lan.set_tags(now, tags);
     }
 
+    /// Changes those tags of this server in the pool of its datacenter that follow from its state.
+    pub(crate) fn set_state_tags(&mut self, now: Instant, tags: BTreeMap<String, String>) {
+        self.lan.set_state_tags(now, tags);
+    }
+
     /// The keys or the certificates of this agent have changed.
     pub(crate) fn set_security(&mut self, now: Instant, security: &Security) {
         iter::once(&mut self.lan)

@@ -75,7 +75,11 @@ impl Pending {
     }
 
     /// The result at the deadline of a request.
-    pub(crate) fn expire(self, local: &LocalServices) -> Result<Response, Error> {
+    pub(crate) fn expire(
+        self,
+        local: &LocalServices,
+        save_error: Option<&str>,
+    ) -> Result<Response, Error> {
         match self {
             Self::LocalChange(read) => Ok(read.answer(local)),
             // The catalog gets the change later. A change that is not on the disk may be lost.
@@ -83,8 +87,10 @@ impl Pending {
             Self::Leader(_) | Self::Confirmation(_) | Self::Apply { .. } => {
                 Err(Error::NoClusterLeader)
             }
-            Self::Settling { .. }
-            | Self::Commit { .. }
+            Self::Settling { .. } => {
+                Err(Error::Unsaved(save_error.unwrap_or("the disk is slow").to_owned()))
+            }
+            Self::Commit { .. }
             | Self::Renewal { .. }
             | Self::ForwardedWrite(..)
             | Self::ConfigurationChange

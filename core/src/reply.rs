@@ -57,6 +57,8 @@ pub enum Restart {
     Refused,
     /// A server has told this client agent who the caller is.
     Resolved(Box<Caller>),
+    /// The same from a server that has had no leader since its start.
+    Provisional(Box<Caller>),
     /// The request has waited, and its permissions may have changed meanwhile.
     Outdated,
 }

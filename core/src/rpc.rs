@@ -33,6 +33,7 @@ use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
 use tribune_base::id::{Index, NodeId};
 use tribune_base::secret::{Digest, Secret};
+use tribune_base::time::WallTime;
 use tribune_gossip::Tags;
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
@@ -313,6 +314,9 @@ pub struct ServerIdentity {
     /// Its member tags.
     #[n(3)]
     pub tags: Tags,
+    /// The evicted nodes whose certificates may still be valid, and until when.
+    #[n(4)]
+    pub evicted: Option<Vec<(NodeId, WallTime)>>,
 }
 
 /// The result of a committed entry.
@@ -375,6 +379,10 @@ pub enum RpcError {
     #[n(11)]
     #[error("the other agent did not answer in time")]
     DeadlineExceeded,
+    /// A server has refused the connection, because this agent is evicted. No response contains this.
+    #[n(12)]
+    #[error("this agent was evicted")]
+    Evicted,
 }
 
 /// One of up to three connections to a peer, so that long messages do not delay urgent ones.
@@ -507,7 +515,7 @@ impl RpcError {
 
     /// Whether a retry at another agent would fail too.
     pub const fn is_final(self) -> bool {
-        matches!(self, Self::DiskFull | Self::Denied | Self::Unsupported)
+        matches!(self, Self::DiskFull | Self::Denied | Self::Unsupported | Self::Evicted)
     }
 }
 
@@ -534,6 +542,7 @@ impl From<RpcError> for Error {
             RpcError::ConnectionLost => Self::ServerLost,
             RpcError::LeadershipLost => Self::LeadershipLost,
             RpcError::DeadlineExceeded => Self::Timeout,
+            RpcError::Evicted => Self::Evicted,
         }
     }
 }

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use tribune_acl::ClusterKeys;
 use tribune_base::time::WallTime;
+use tribune_state::Snapshot;
+use tribune_state::trust::KeyId;
 
 /// What the agent knows about its keys and certificates.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -14,6 +16,8 @@ pub struct Security {
     pub cluster_keys: ClusterKeys,
     /// The [version](tribune_state::trust::Keys::version) of these keys. Zero: it is not known yet.
     pub key_version: u64,
+    /// The id of the key with which a server of a secure cluster signs its own certificate.
+    pub signing_key: Option<KeyId>,
     /// TLS between agents.
     pub tls: TlsStatus,
 }
@@ -39,6 +43,12 @@ impl Security {
     /// Whether only servers can receive the calls for servers. If so, gossip is only a hint.
     pub(crate) const fn proves_roles(&self) -> bool {
         self.tls.verify_server_hostname
+    }
+
+    /// Whether this server signs with a key that its own state does not name, so that no other agent accepts it.
+    pub(crate) fn has_foreign_key(&self, state: &Snapshot) -> bool {
+        let named = state.all().cluster_keys().map_or(&[][..], |it| &it.ids);
+        self.signing_key.is_some_and(|it| !named.is_empty() && !named.contains(&it))
     }
 
     /// The member tags, which show operators how far each agent is.

@@ -129,6 +129,7 @@ impl Server {
             | Input::Call { .. }
             | Input::Checked { .. }
             | Input::Saved(_)
+            | Input::SaveFailed(_)
             | Input::Security(_)
             | Input::Stop => unreachable!("all agents handle {input:?} in the same way"),
         }
@@ -689,6 +690,11 @@ impl Server {
     /// The replicated state, as far as this server has applied it.
     pub(crate) const fn store(&self) -> &Store {
         self.replica.store()
+    }
+
+    /// The last entry that this server has applied.
+    pub(crate) const fn applied(&self) -> Index {
+        self.replica.applied()
     }
 
     /// The version of the [view](Self::view).

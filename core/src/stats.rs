@@ -11,6 +11,7 @@ use tribune_local::LocalServices;
 
 use crate::cx::Cx;
 use crate::membership::{Membership, ServerTags};
+use crate::news::News;
 use crate::pool_kind::PoolKind;
 use crate::reply::Reply;
 use crate::server::Server;
@@ -50,12 +51,20 @@ pub(crate) fn with_members(
     membership: &Membership,
     server: Option<&Server>,
     local: &LocalServices,
+    news: &News,
 ) -> Reply {
-    Reply::Stats(Box::new(Stats {
+    let state = server.map(|it| news.access(it));
+    let mut stats = Stats {
         lan_members: summarize(membership),
         failed_datacenters: failed_datacenters(membership),
         ..collect(cx, membership, server, local)
-    }))
+    };
+    // After a restart, gossip does not know the names of the servers that are still down.
+    for peer in stats.server.iter_mut().flat_map(|it| &mut it.servers).map(|it| &mut it.server) {
+        let recorded = || Some(state?.all().holder(peer.id.into())?.holder.name.clone());
+        peer.name = peer.name.clone().or_else(recorded);
+    }
+    Reply::Stats(Box::new(stats))
 }
 
 fn summarize(membership: &Membership) -> MemberSummary {

@@ -77,6 +77,17 @@ impl Tokens {
             Ok(Response { status: 200, body, .. })
                 if let Ok(rules) = cbor::decode::<TokenRules>(&body) =>
             {
+                if rules.is_provisional {
+                    let cached =
+                        self.fallback(cx, question.token).map(|it| Restart::Resolved(it.into()));
+                    if cx.pending.take(question.client).is_some() {
+                        cx.reply(
+                            question.client,
+                            cached.unwrap_or_else(|| Restart::Provisional(rules.caller().into())),
+                        );
+                    }
+                    return;
+                }
                 self.is_enforced = Some(!rules.is_permissive);
                 Ok(self.remember(question, rules.caller(), rules.expires))
             }
@@ -132,6 +143,14 @@ impl Tokens {
 }
 
 fn reply(cx: &mut Cx, client: RequestId, caller: Result<Caller, Error>) {
+    let caller = caller.map_err(|error| {
+        let error = cx.cause(error);
+        if matches!(error, Error::NoServers | Error::NoClusterLeader) {
+            Error::Unverified(error.into())
+        } else {
+            error
+        }
+    });
     cx.finish(client, caller.map(|it| Restart::Resolved(it.into())));
 }
 

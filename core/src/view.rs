@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tribune_acl::Caller;
 use tribune_api::coordinate::Coordinates;
+use tribune_api::diagnosis::Exclusion;
 use tribune_api::http::{Effective, ReadMeta};
 use tribune_api::plan::{Consistency, Context};
 use tribune_base::bug;
@@ -30,10 +31,15 @@ pub struct View {
     pub started: WallTime,
     /// The replicated state.
     pub snapshot: Snapshot,
+    /// The tokens and certificates at the end of the log with which this server has started, until it has applied
+    /// that log. Its last entries may not be committed.
+    pub logged: Option<Snapshot>,
     /// How fresh the state is.
     pub freshness: Freshness,
     /// TLS between agents.
     pub tls: TlsStatus,
+    /// Why the other agents refuse this one, if it knows that they do.
+    pub exclusion: Option<Exclusion>,
     /// The current Raft term.
     pub term: Term,
     /// The address of the leader, if it is known.
@@ -134,8 +140,10 @@ impl View {
             is_leaving: false,
             started: WallTime::default(),
             snapshot,
+            logged: None,
             freshness: Freshness::default(),
             tls: TlsStatus::default(),
+            exclusion: None,
             term: Term(0),
             leader_addr: None,
             peers: Arc::default(),

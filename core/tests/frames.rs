@@ -292,5 +292,6 @@ fn identity() -> ServerIdentity {
         id: NodeId(Uuid(1)),
         addr: ([10, 0, 0, 1], 8_301).into(),
         tags,
+        evicted: None,
     }
 }

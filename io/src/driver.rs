@@ -539,6 +539,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             let (now, meter) = (self.clock.now(), self.handle.meter());
             self.raft_times.applied(now, version.applied, version.leads, meter);
         }
+        self.rpc.follow_evictions(self.agent.evicted());
         let mut stop = false;
         while let Some(output) = self.outputs.pop_front() {
             stop |= matches!(output, Output::Stop);
@@ -602,6 +603,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                             %error,
                             "cannot write the registrations of services and checks; trying again"
                         );
+                        _ = messages.send(ToAgent::Report(Input::SaveFailed(error.to_string())));
                         tokio::time::sleep(SAVE_RETRY).await;
                     }
                     let _ = messages.send(ToAgent::Report(Input::Saved(seq)));

@@ -155,6 +155,7 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     meter.raise(Counter::GossipUnreadable, gossip::unreadable_count());
     let measured = meter.read(agent.now());
     let mut observed = agent.observer().lock();
+    observed.journal.set_exclusion(agent.view().exclusion);
     for (address, reason) in meter.take_refusals() {
         observed.journal.record(agent.now(), Incident::Refused { address, reason });
     }

@@ -26,7 +26,7 @@ use crate::http::Response;
 use crate::json::{Json, object};
 
 pub use cluster::{Contact, contacts, diagnose};
-pub use journal::{Incident, Journal};
+pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;
 
 /// The problems that an agent has found.
@@ -122,6 +122,11 @@ impl Finding {
     /// Whether this explains why the agent has no leader.
     pub fn is_outage(&self) -> bool {
         ["no_cluster", "no_leader", "no_quorum", "no_servers"].contains(&self.kind.as_str())
+    }
+
+    /// Whether other agents refuse the subject, which then cannot tell which of them are running.
+    pub fn is_exclusion(&self) -> bool {
+        ["evicted", "cluster_key"].contains(&self.kind.as_str())
     }
 
     /// Whether this is about a port of a server that another agent cannot reach.

@@ -193,6 +193,27 @@ pub enum Error {
     #[error("No known Consul servers")]
     NoServers,
 
+    /// This client agent has no server to ask about a token that it does not know. Nothing changed.
+    #[error(
+        "{0}: this agent cannot verify the token. Its recovery token needs no server: see recovery.token in \
+         its data directory, or acl.tokens.agent_recovery"
+    )]
+    Unverified(Box<Self>),
+
+    /// The servers refuse this agent. Nothing changed. A retry fails too.
+    #[error(
+        "this agent was evicted, so the servers refuse it. It can join again only with an empty data \
+         directory and a join token"
+    )]
+    Evicted,
+
+    /// A change of this agent's services, checks or tokens is not on its disk yet, for this reason.
+    #[error(
+        "this agent cannot write to its data_dir: {0}. The change is in effect, but a restart undoes it \
+         until the agent has written it"
+    )]
+    Unsaved(String),
+
     /// The connection to the server broke. It may have executed the request.
     #[error(
         "rpc error making call: EOF; a write may still take effect, read back before repeating it"
@@ -318,6 +339,9 @@ impl Error {
             | Self::Membership(_)
             | Self::NoClusterLeader
             | Self::NoServers
+            | Self::Unverified(_)
+            | Self::Evicted
+            | Self::Unsaved(_)
             | Self::ServerLost
             | Self::AnswerTooLong { .. }
             | Self::Join(_)

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tribune_base::time::{Duration, Instant};
+use tribune_base::id::NodeId;
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Member, Status};
 
 use super::{Membership, ServerTags};
@@ -81,9 +82,15 @@ impl Claims {
 
 impl Membership {
     /// The reply of this server to [`Call::Identify`].
-    pub(crate) fn identity(&self) -> Reply {
+    pub(crate) fn identity(&self, evicted: Option<Vec<(NodeId, WallTime)>>) -> Reply {
         let Member { name, id, addr, tags, .. } = self.lan.local().clone();
-        Reply::Identity(Box::new(ServerIdentity { name: name.to_string(), id, addr, tags }))
+        Reply::Identity(Box::new(ServerIdentity {
+            name: name.to_string(),
+            id,
+            addr,
+            tags,
+            evicted,
+        }))
     }
 }
 

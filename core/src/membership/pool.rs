@@ -45,6 +45,8 @@ pub(crate) struct Gossip {
     events: VecDeque<PoolEvent>,
     /// The member tags about keys and certificates, which all other changes of the tags keep.
     security_tags: BTreeMap<String, String>,
+    /// The same for the tags that follow from the state of a server.
+    state_tags: BTreeMap<String, String>,
 }
 
 /// An event in a pool that other components of the agent handle.
@@ -111,6 +113,7 @@ impl Gossip {
             encryption,
             events: VecDeque::new(),
             security_tags: BTreeMap::new(),
+            state_tags: BTreeMap::new(),
         }
     }
 
@@ -175,6 +178,7 @@ impl Gossip {
     pub(super) fn set_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
         let mut tags = shared(tags);
         tags.extend(shared(&self.security_tags));
+        tags.extend(shared(&self.state_tags));
         self.pool.set_tags(now, tags);
     }
 
@@ -182,6 +186,19 @@ impl Gossip {
     pub(super) fn set_security(&mut self, now: Instant, security: &Security) {
         self.queries.set_tls(security.tls);
         let before = std::mem::replace(&mut self.security_tags, security.tags());
+        self.replace_tags(now, &before);
+    }
+
+    /// Changes the tags that follow from the state of this server.
+    pub(super) fn set_state_tags(&mut self, now: Instant, tags: BTreeMap<String, String>) {
+        let before = std::mem::replace(&mut self.state_tags, tags);
+        if before != self.state_tags {
+            self.replace_tags(now, &before);
+        }
+    }
+
+    /// Announces the current tags in place of those from `before`.
+    fn replace_tags(&mut self, now: Instant, before: &BTreeMap<String, String>) {
         let tags = self.pool.local().tags.iter().map(|it| (it.0.to_string(), it.1.to_string()));
         let others = tags.filter(|(name, _)| !before.contains_key(name)).collect();
         self.set_tags(now, &others);

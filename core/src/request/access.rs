@@ -8,6 +8,7 @@
 use std::cell::Cell;
 
 use tribune_acl::{Caller, Visibility};
+use tribune_api::acl::internal::TokenRules;
 use tribune_api::acl::{self, Prepared, Target, internal};
 use tribune_api::agent::AgentCall;
 use tribune_api::error::Error;
@@ -19,7 +20,7 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
 use tribune_state::acl::{ANONYMOUS, Kind};
-use tribune_state::{Command, txn};
+use tribune_state::{Command, Snapshot, txn};
 
 use super::{Arrival, Step, forward};
 use crate::call::Call;
@@ -34,6 +35,8 @@ pub struct Attempt {
     is_confirmed: bool,
     /// The caller, as a server has described it to this client agent.
     resolved: Option<Box<Caller>>,
+    /// Whether that server has had no leader since its start.
+    is_provisional: bool,
     /// Whether the request has waited for a change already.
     has_waited: bool,
     /// How often the leader has refused the write.
@@ -52,7 +55,12 @@ impl Attempt {
         match reason {
             Restart::Confirmed => self.is_confirmed = true,
             Restart::Refused => (self.refusals, self.is_confirmed) = (self.refusals + 1, false),
-            Restart::Resolved(caller) => self.resolved = Some(caller),
+            Restart::Resolved(caller) => {
+                (self.resolved, self.is_provisional) = (Some(caller), false);
+            }
+            Restart::Provisional(caller) => {
+                (self.resolved, self.is_provisional) = (Some(caller), true);
+            }
             Restart::Outdated => self.has_waited = true,
         }
     }
@@ -95,15 +103,17 @@ impl<A: Answers> Arrival<'_, A> {
                 return Step::Done(refusal.into());
             }
         }
-        let is_known = found.is_some();
-        let mut caller =
-            Caller { address: request.remote, ..found.unwrap_or_else(Caller::powerless) };
+        let (is_known, mut plan, mut caller) = self.plan_for(request, token, found, is_confirmed);
         attempt.accessor = caller.accessor;
-        let mut plan = self.plan(request, &caller);
+        let is_local =
+            plan.authority() == Authority::Agent || view.is_server && plan.is_for_outages();
         match plan.authority() {
-            Authority::Agent if let Some(recovery) = context.acl.recovery(token, &context.node) => {
+            _ if is_local && let Some(recovery) = context.acl.recovery(token, &context.node) => {
                 caller = recovery;
                 plan = self.plan(request, &caller);
+            }
+            Authority::Agent if attempt.is_provisional && !plan.is_for_outages() => {
+                return Step::Done(Error::NoClusterLeader.into());
             }
             Authority::Agent if !view.is_server && !is_known => return confirm(),
             Authority::Agent if self.distrusts_state() && !is_confirmed => return confirm(),
@@ -127,8 +137,7 @@ impl<A: Answers> Arrival<'_, A> {
         }
         if let Some(refusal) = plan.refusal(&caller, state, context) {
             // The agent's own endpoints do not wait for a leader.
-            let is_final =
-                is_confirmed || plan.authority() == Authority::Agent && view.leader_addr.is_none();
+            let is_final = is_confirmed || is_local && view.leader_addr.is_none();
             return if is_final { Step::Done(refusal.into()) } else { confirm() };
         }
         if !is_confirmed && needs_confirmation(&plan) {
@@ -149,6 +158,65 @@ impl<A: Answers> Arrival<'_, A> {
         attempt.is_confirmed
             || self.view.snapshot.has_acl()
                 && self.view.satisfies(self.now, Consistency::Default, None)
+    }
+
+    /// Plans a request for the caller that was `found`, or for the one in the log of a server that has restarted.
+    /// Also returns whether the token is known.
+    fn plan_for(
+        &self,
+        request: &Request<'_>,
+        token: Option<Digest>,
+        found: Option<Caller>,
+        is_confirmed: bool,
+    ) -> (bool, Plan, Caller) {
+        let planned = |found: Option<Caller>| {
+            let is_known = found.is_some();
+            let caller =
+                Caller { address: request.remote, ..found.unwrap_or_else(Caller::powerless) };
+            (is_known, self.plan(request, &caller), caller)
+        };
+        let (view, (mut is_known, plan, caller)) = (self.view, planned(found));
+        if view.is_server && !is_confirmed {
+            if self.is_orphan()
+                && (plan.is_for_outages() || self.is_for_other_agent(request, &plan))
+            {
+                return planned(self.logged_caller(token, &plan));
+            }
+            if plan.authority() == Authority::Agent && view.context.acl.mode == acl::Mode::Enforcing
+            {
+                // A restart must not revive a token that was deleted after the last snapshot.
+                is_known &= view.logged.as_ref().is_none_or(|it| it.confirms(&caller));
+            }
+        }
+        (is_known, plan, caller)
+    }
+
+    /// Whether this server has had no leader since its start.
+    fn is_orphan(&self) -> bool {
+        let view = self.view;
+        view.leader_addr.is_none() && !view.satisfies(self.now, Consistency::Stale, None)
+    }
+
+    /// Whether another agent decides about the request in the end.
+    fn is_for_other_agent(&self, request: &Request<'_>, plan: &Plan) -> bool {
+        matches!(plan, Plan::OtherAgent(_))
+            || request.path == internal::RULES
+                && matches!(plan, Plan::Read(_))
+                && !self.distrusts_state()
+    }
+
+    fn newest_tokens(&self) -> &Snapshot {
+        self.view.logged.as_ref().unwrap_or(&self.view.snapshot)
+    }
+
+    /// The caller at a server that has had no leader since its start.
+    fn logged_caller(&self, token: Option<Digest>, plan: &Plan) -> Option<Caller> {
+        let (state, context) = (self.newest_tokens(), &*self.view.context);
+        context.acl.caller(state, token, self.view.wall(self.now)).or_else(|| {
+            // All that this caller may not do waits for the first leader.
+            let founder = context.acl.founder(state, token, &context.node);
+            founder.filter(|it| plan.is_for_outages() && plan.refusal(it, state, context).is_none())
+        })
     }
 
     /// Whether this server may have missed a revocation, and its down policy forbids it to go on.
@@ -241,10 +309,16 @@ impl<A: Answers> Arrival<'_, A> {
         } else if let Plan::Read(read) = &mut plan
             && let Query::Acl(query) = &read.query
         {
-            if matches!(query, acl::Query::Rules(_))
+            if let acl::Query::Rules(token) = *query
                 && view.leader_addr.is_none()
                 && !self.distrusts_state()
             {
+                if self.is_orphan() {
+                    let mode = view.context.acl.mode;
+                    return Step::Done(
+                        TokenRules::provisional(token, self.newest_tokens(), mode).into(),
+                    );
+                }
                 read.consistency = Consistency::Stale;
             } else if self.is_secret_of_primary(query, &caller) {
                 return self.to_primary(request, plan.wait());

@@ -11,6 +11,7 @@
 //! Certificates have wall-clock times, so this table compares the leader's time stamps.
 
 mod apply;
+mod logged;
 #[cfg(test)]
 mod tests;
 

@@ -110,13 +110,17 @@ impl<N: Net> Conn<N> {
                 }
                 Err(error) => {
                     self.log_failure(&error);
-                    self.fail_requests();
+                    let is_evicted =
+                        matches!(error, HandshakeError::Refused(HandshakeRefusal::OwnEviction));
+                    let reason = if is_evicted { RpcError::Evicted } else { RpcError::Unsent };
+                    self.fail_requests(reason);
                     let pause = self.pause(failures, &error);
                     failures += 1;
                     sleep(pause).await;
                     if self.queue.is_closed() {
                         return;
                     }
+                    self.fail_requests(reason);
                     self.drop_late_messages();
                 }
             }
@@ -265,6 +269,10 @@ impl<N: Net> Conn<N> {
             match cbor::decode(&payload) {
                 Ok(Frame::Response { id, result }) => {
                     if self.pending.remove(&id) {
+                        // Only the handshake of a server tells this agent that it is evicted.
+                        let result = result.map_err(|it| {
+                            if it == RpcError::Evicted { RpcError::Denied } else { it }
+                        });
                         let _ = self.results.send((id, result));
                     }
                 }
@@ -322,14 +330,14 @@ impl<N: Net> Conn<N> {
         false
     }
 
-    /// Reports all waiting requests as unsent, so that their callers can try another agent.
-    fn fail_requests(&mut self) {
+    /// Reports why the waiting requests are not sent, so that their callers can try another agent.
+    fn fail_requests(&mut self, reason: RpcError) {
         while let Ok(queued) = self.queue.try_recv() {
             self.waiting.push_back(queued);
         }
         for queued in std::mem::take(&mut self.waiting) {
             match queued.kind {
-                Kind::Request(id) => self.report(id, RpcError::Unsent),
+                Kind::Request(id) => self.report(id, reason),
                 Kind::Cancel(_) => {}
                 Kind::Message => self.waiting.push_back(queued),
             }
@@ -338,7 +346,6 @@ impl<N: Net> Conn<N> {
 
     /// Drops messages that have waited for too long, because newer ones have replaced them.
     fn drop_late_messages(&mut self) {
-        self.fail_requests();
         let (now, limits) = (Instant::now(), &self.rpc.0.limits);
         let before = self.waiting.len();
         self.waiting.retain(|it| !it.is_late(now, limits));

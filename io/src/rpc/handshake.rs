@@ -74,7 +74,7 @@ impl Rpc {
         } else {
             Stream::Plain(stream)
         };
-        let ours = self.send_preamble(policy, &mut stream, cross_datacenter).await?;
+        let ours = self.send_preamble(policy, &mut stream, cross_datacenter, false).await?;
         let mut incoming = BytesMut::new();
         match Preamble::read(&mut stream, &mut incoming).await {
             Err(HandshakeError::Magic) if incoming[0] == TLS_ALERT[0] => {
@@ -115,7 +115,9 @@ impl Rpc {
         };
         let theirs = Preamble::read(&mut stream, &mut incoming).await?;
         // The peer gets the preamble even if it is refused, so that it can log the reason too.
-        let ours = self.send_preamble(&policy, &mut stream, theirs.cross_datacenter).await?;
+        let evicts = policy.evicted.contains(&theirs.server);
+        let ours =
+            self.send_preamble(&policy, &mut stream, theirs.cross_datacenter, evicts).await?;
         policy.authenticate((stream, incoming), &ours, theirs, false).await.map(Accepted::Calls)
     }
 
@@ -146,9 +148,12 @@ impl Rpc {
         policy: &Policy,
         stream: &mut impl net::Stream,
         cross_datacenter: bool,
+        evicts: bool,
     ) -> io::Result<Preamble> {
-        let challenge = policy.guard(cross_datacenter).prove(&[]);
-        let ours = Preamble { challenge, ..self.0.own_preamble.for_connection(cross_datacenter) };
+        let (challenge, evicts) =
+            (policy.guard(cross_datacenter).prove(&[]), evicts.then_some(true));
+        let ours =
+            Preamble { challenge, evicts, ..self.0.own_preamble.for_connection(cross_datacenter) };
         stream.write_all(&ours.encode()).await?;
         stream.flush().await?;
         Ok(ours)
@@ -171,6 +176,9 @@ impl Policy {
         let peer = peer.map_err(HandshakeRefusal::from)?;
         if self.evicted.contains(&theirs.server) {
             return Err(HandshakeRefusal::Evicted.into());
+        }
+        if theirs.evicts == Some(true) && peer.role == Role::Server {
+            return Err(HandshakeRefusal::OwnEviction.into());
         }
         let (guard, mut proof) = (self.guard(ours.cross_datacenter), Bytes::new());
         if theirs.challenge.is_some()

@@ -133,9 +133,14 @@ impl Rpc {
 
     /// Refuses these agents, and ends their connections.
     pub fn set_evicted(&self, evicted: BTreeSet<ServerId>) {
-        self.0.policy.send_if_modified(|it| {
-            std::mem::replace(&mut it.evicted, Arc::new(evicted)) != it.evicted
-        });
+        self.follow_evictions(&Arc::new(evicted));
+    }
+
+    /// The same for a set that rarely changes.
+    pub(crate) fn follow_evictions(&self, evicted: &Arc<BTreeSet<ServerId>>) {
+        if !Arc::ptr_eq(&self.0.policy.borrow().evicted, evicted) {
+            self.0.policy.send_modify(|it| it.evicted = Arc::clone(evicted));
+        }
     }
 
     /// Passes requests for certificates to a task. Only the first call has an effect.

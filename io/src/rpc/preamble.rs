@@ -39,6 +39,9 @@ pub struct Preamble {
     /// frame that proves the key.
     #[cbor(n(6), with = "cbor::bytes", has_nil)]
     pub challenge: Option<Bytes>,
+    /// `Some(true)`: this listener refuses the dialer, because the dialer is evicted.
+    #[n(7)]
+    pub evicts: Option<bool>,
 }
 
 /// The preamble of this agent. Its cluster ids change when the agent creates or joins a cluster.
@@ -109,6 +112,9 @@ pub enum HandshakeRefusal {
     /// An operator has evicted the peer.
     #[error("the peer was evicted")]
     Evicted,
+    /// An operator has evicted this agent.
+    #[error("this agent was evicted")]
+    OwnEviction,
     /// One side does not use TLS, and the other requires it.
     #[error("the connection does not use TLS, which `verify_incoming` of its listener requires")]
     Plain,
@@ -182,6 +188,7 @@ impl Preamble {
             cross_datacenter: false,
             clusters: Vec::new(),
             challenge: None,
+            evicts: None,
         }
     }
 

@@ -66,7 +66,8 @@ impl Readiness {
     /// Logs what this agent waits for.
     async fn explain(&self) {
         let findings = observer::diagnose(&self.agent).await.unwrap_or_default().findings;
-        match findings.iter().find(|it| it.is_outage() || it.is_closed_port()) {
+        match findings.iter().find(|it| it.is_exclusion() || it.is_outage() || it.is_closed_port())
+        {
             Some(finding) => diagnosis::log(finding),
             None => warn!("this agent knows no leader, so requests wait or fail"),
         }

@@ -233,7 +233,13 @@ impl State {
             verify_incoming: settings.verify_incoming,
             verify_server_hostname: settings.verify_server_hostname,
         };
-        Security { cluster_keys: self.authorities.keys.clone(), key_version: self.key_version, tls }
+        let signing_key = self.authorities.ids.first().copied().filter(|_| tls.is_renewed);
+        Security {
+            cluster_keys: self.authorities.keys.clone(),
+            key_version: self.key_version,
+            signing_key,
+            tls,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Clusters that are their own certificate authority.
 
 mod disaster;
+mod outage;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -7,13 +7,14 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_base::{bug, cbor, json};
+use tribune_state::Snapshot;
 use tribune_state::acl::{Body, Row, RowKey};
 
 use super::{Mode, Query};
 use crate::ask::Ask;
 use crate::error::Error;
 use crate::evaluate::{Answer, QueryContext};
-use crate::http::{Content, Method, OwnedRequest, Request};
+use crate::http::{Content, Method, OwnedRequest, Request, Response};
 use crate::plan::Plan;
 
 /// The path for [`TokenRules`].
@@ -38,6 +39,10 @@ pub struct TokenRules {
     /// When the token expires.
     #[n(5)]
     pub expires: Option<WallTime>,
+    /// Whether the rules are from a log that no leader has confirmed. They apply only to
+    /// [some plans](Plan::is_for_outages).
+    #[cbor(n(6), default)]
+    pub is_provisional: bool,
 }
 
 /// The changes of the primary datacenter's global rows. They contain no secret, not even a sealed one.
@@ -75,9 +80,19 @@ impl TokenRules {
     }
 
     pub(super) fn answer(token: Option<Digest>, cx: &QueryContext<'_>) -> Result<Answer, Error> {
-        let state = cx.snapshot.snapshot();
-        let mut it =
-            Self { is_permissive: cx.context.acl.mode == Mode::Permissive, ..Self::default() };
+        let it = Self::of(token, cx.snapshot.snapshot(), cx.context.acl.mode)?;
+        Ok(Answer::new(Content::None, cbor::encode(&it)))
+    }
+
+    /// The response of a server that has had no leader since its start. `state` has the tokens of its log.
+    pub fn provisional(token: Option<Digest>, state: &Snapshot, mode: Mode) -> Response {
+        let body = Self::of(token, state, mode)
+            .map(|it| cbor::encode(&Self { is_provisional: true, ..it }));
+        body.map_or_else(Response::from, |body| Response { body, ..Response::empty(200) })
+    }
+
+    fn of(token: Option<Digest>, state: &Snapshot, mode: Mode) -> Result<Self, Error> {
+        let mut it = Self { is_permissive: mode == Mode::Permissive, ..Self::default() };
         if let Some(token) = token {
             let (row, _) = state.token(&token).ok_or(Error::UnknownToken)?;
             (it.accessor, it.expires) = (Some(row.id), row.token().and_then(|it| it.expires));
@@ -85,7 +100,7 @@ impl TokenRules {
                 (it.rules, it.default) = (rules, state.acl_status().settings.default);
             }
         }
-        Ok(Answer::new(Content::None, cbor::encode(&it)))
+        Ok(it)
     }
 
     /// The caller with the token.

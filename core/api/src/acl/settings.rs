@@ -235,7 +235,7 @@ fn operator_of(node: &str, access: Access) -> Caller {
     let mut rules = Rules::default();
     rules.add(Resource::Agent, node.as_bytes(), Scope::Exact, access);
     rules.add(Resource::Node, b"", Scope::Prefix, Access::Read);
-    rules.add(Resource::Operator, b"", Scope::Prefix, Access::Read);
+    rules.add(Resource::Operator, b"", Scope::Exact, Access::Read);
     Permissions::new(&rules, Access::Deny).into()
 }
 

@@ -60,7 +60,9 @@ pub fn diagnose(stats: &Stats, own: &Report, others: &[Contact]) -> Diagnosis {
     let all = Servers { stats, all: itself.iter().chain(others).collect() };
     let mut findings = own.findings.clone();
     findings.extend(others.iter().flat_map(|it| &it.report).flat_map(|it| it.findings.clone()));
-    findings.extend(all.availability());
+    if !own.findings.iter().any(Finding::is_exclusion) {
+        findings.extend(all.availability());
+    }
     findings.extend(all.split());
     findings.extend(clocks(&own.node, others));
     findings.extend(members(stats));

@@ -18,8 +18,19 @@ pub struct Journal {
     pub(super) closed_ports: Vec<Finding>,
     /// Why the last scheduled backup has failed.
     pub(super) backup_error: Option<String>,
+    /// Why the other agents refuse this one.
+    pub(super) exclusion: Option<Exclusion>,
     /// Whether this server may lack entries that it has acknowledged.
     pub(super) is_log_incomplete: bool,
+}
+
+/// Why the other agents refuse an agent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Exclusion {
+    /// An operator has evicted it.
+    Evicted,
+    /// It is a server whose cluster key is not the one that its log names.
+    ForeignKey,
 }
 
 /// An event that may be a sign of a problem.
@@ -51,6 +62,11 @@ impl Journal {
     pub fn sample(&mut self, now: Instant, total: Measures) {
         while self.samples.pop_front_if(|it| WINDOW < now.since(it.0)).is_some() {}
         self.samples.push_back((now, Measures { requests: Vec::new(), ..total }));
+    }
+
+    /// Stores whether the other agents refuse this one.
+    pub const fn set_exclusion(&mut self, exclusion: Option<Exclusion>) {
+        self.exclusion = exclusion;
     }
 
     /// A scheduled backup has ended, with this error if it failed.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tribune_base::time::{Duration, Instant, WallTime};
 
 use super::Severity::{Critical, Warning};
-use super::{Finding, Incident, Journal, NAMES_MAX, Report};
+use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report};
 use crate::agent::{Counter, Distribution, Measures, ProcessStats, ServerStats, Stats, Timer};
 
 impl Journal {
@@ -15,6 +15,7 @@ impl Journal {
             (&*stats.node, stats.server.as_ref(), self.recent(&process.total));
         let flushes = recent.times(Timer::RaftPersist);
         let mut findings = self.closed_ports.clone();
+        findings.extend(self.exclusion.map(|it| exclusion(node, it)));
         findings.extend(disk_space(stats, process));
         if let Some(server) = server {
             findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));
@@ -112,6 +113,21 @@ impl Journal {
         let advice = "Check that backup.directory is writable and has free space.";
         Some(Warning.finding("backup_failed", node, problem, advice))
     }
+}
+
+fn exclusion(node: &str, reason: Exclusion) -> Finding {
+    if reason == Exclusion::ForeignKey {
+        let problem = format!(
+            "The file cluster.key of {node} is damaged or belongs to another cluster: its key is not the one \
+             that the log names. Other agents refuse this server."
+        );
+        let advice = "Copy cluster.key from the data directory of another server, and restart this one. \
+                      If no copy is left, run `tribune cluster-key rotate`.";
+        return Critical.finding("cluster_key", node, problem, advice);
+    }
+    let problem = format!("{node} was evicted, so the servers refuse it.");
+    let advice = "To admit it again, start it with an empty data directory and a join token.";
+    Critical.finding("evicted", node, problem, advice)
 }
 
 fn disk_space(stats: &Stats, process: &ProcessStats) -> Option<Finding> {

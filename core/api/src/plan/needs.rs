@@ -54,6 +54,25 @@ impl Plan {
         }
     }
 
+    /// Whether an operator needs the plan to see and end an outage. For these, a server that has had no leader
+    /// since its start also accepts the tokens in its log.
+    pub fn is_for_outages(&self) -> bool {
+        matches!(
+            self,
+            Self::Agent(
+                AgentCall::Diagnose { .. }
+                    | AgentCall::Members { .. }
+                    | AgentCall::Metrics(_)
+                    | AgentCall::Itself { .. }
+                    | AgentCall::Host { .. }
+                    | AgentCall::Log(_)
+                    | AgentCall::Reload
+                    | AgentCall::Leave
+            ) | Self::Pool(PoolCall::Join { .. } | PoolCall::ForceLeave { .. })
+                | Self::Operator { call: OperatorCall::RaftConfiguration { stale: true }, .. }
+        )
+    }
+
     /// Whether the plan can give its caller access that would outlast the permissive mode.
     pub fn grants_access(&self) -> bool {
         matches!(self, Self::Agent(AgentCall::SetToken(..)) | Self::Pool(PoolCall::Keyring(_)))

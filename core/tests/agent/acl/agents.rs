@@ -4,9 +4,10 @@ use serde_json::json;
 use tribune_api::acl::{AgentToken, DownPolicy, Mode, Settings};
 use tribune_api::agent::AgentCall;
 use tribune_api::http::Method::{Delete, Put};
+use tribune_base::secret::Secret;
 
 use super::{ROOT, closed, cluster, text};
-use crate::world::secs;
+use crate::world::{World, secs};
 
 #[test]
 fn a_service_enters_and_leaves_the_catalog_with_its_own_token() {
@@ -186,4 +187,32 @@ fn a_service_without_a_token_is_reported_by_the_permissive_mode_and_can_be_remov
     servers.iter().for_each(|it| world.configure(it, closed()));
     world.send("c9", ROOT, Put, "agent/service/deregister/old", "");
     assert!(!text(&world.get("c9", ROOT, "catalog/services")).contains("old"));
+}
+
+#[test]
+fn a_restart_without_a_leader_does_not_revive_a_token_from_the_snapshot() {
+    let (mut world, servers) = (cluster(), ["n1", "n2", "n3"]);
+    world.snapshots_every(50);
+    world.join("c9", "n1");
+    servers.iter().for_each(|it| world.configure(it, closed()));
+    world.run(secs(5));
+    let [kept, deleted] = [(); 2].map(|()| world.token(r#"agent_prefix "" { policy = "read" }"#));
+    let is_saved = |world: &World, index| index <= world.agent("n1").raft().snapshot().last.index;
+    let created = world.agent(&world.leader_of(1).unwrap()).store().index();
+    while !is_saved(&world, created) {
+        assert_eq!(world.send("n1", ROOT, Put, "kv/a", "").status, 200);
+    }
+    world.revoke(&deleted);
+    world.run(secs(1));
+    servers.iter().for_each(|it| world.stop(it));
+    world.start("n1");
+    world.configure("n1", closed());
+    assert!(world.agent("n1").store().view().token(&Secret(&*deleted.secret).digest()).is_some());
+    for path in ["agent/self", "agent/services"] {
+        assert_eq!(
+            [&kept, &deleted].map(|it| world.get("n1", &it.secret, path).status),
+            [200, 500],
+            "{path}"
+        );
+    }
 }

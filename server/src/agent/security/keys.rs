@@ -102,13 +102,8 @@ impl Credentials {
                 }
             }
         };
-        // A step can take long, and an eviction must not wait for it.
-        let evictions = async {
+        let changes = async {
             loop {
-                let state = agent.view().snapshot.clone();
-                let evicted = state.all().holders().filter(|it| it.is_evicted);
-                self.rpc.set_evicted(evicted.map(|it| it.holder.id.into()).collect());
-                drop(state);
                 agent.trust_changed().await;
                 self.changed.notify_one();
             }
@@ -129,7 +124,7 @@ impl Credentials {
                 }
             }
         };
-        tokio::join!(steps, evictions, renewals);
+        tokio::join!(steps, changes, renewals);
     }
 
     /// Takes one step, if one is due. Returns whether it did.

@@ -44,6 +44,12 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
     );
     let nodes = founder.cli("catalog nodes", &[]);
     assert!(nodes.contains("c1") && !nodes.contains("c2"), "{nodes}");
+    // Without a reason, an agent compares its rows with the catalog after a minute or more.
+    let is_back = |_| {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        founder.cli("catalog services", &[]).contains("web")
+    };
+    assert!((0..200).any(is_back), "{}", kept.log());
     assert_eq!(founder.cli("snapshot restore", &[&backup]), "Restored snapshot\n");
     let status = founder.cli("cluster-key status", &[]);
     assert!(status.lines().any(|it| it.contains("c2") && it.contains("evicted")), "{status}");

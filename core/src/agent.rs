@@ -329,7 +329,10 @@ impl Agent {
             Call::Stats => {
                 Ok(stats::with_members(cx, membership, server.as_deref(), local.services(), news))
             }
-            Call::Report(address) => return cx.request_report(id, address),
+            Call::Report(address) => return cx.request_report(id, address, rpc::Request::Report),
+            Call::ReportFor(address, token) => {
+                return cx.request_report(id, address, rpc::Request::ReportFor(token));
+            }
             Call::ForceLeave { pool, node, prune } => {
                 membership.force_leave(cx, pool, &node, prune)
             }

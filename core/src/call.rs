@@ -67,6 +67,8 @@ pub enum Call {
     Stats,
     /// Ask the server at this address for its report.
     Report(SocketAddr),
+    /// The same for an operator with this token.
+    ReportFor(SocketAddr, Digest),
     /// Treat a failed member as one that has left.
     ForceLeave {
         /// The pool.
@@ -128,6 +130,7 @@ impl Call {
             | Self::ClusterKeys(_)
             | Self::Stats
             | Self::Report(_)
+            | Self::ReportFor(..)
             | Self::ForceLeave { .. }
             | Self::FireEvent(_)
             | Self::Events(_)

@@ -120,7 +120,7 @@ impl Config {
     pub(crate) fn wait_max(&self, request: &Request, wait: Duration) -> Duration {
         match request {
             Request::Dns(_) => DNS_MAX,
-            Request::Report => REPORT_MAX,
+            Request::Report | Request::ReportFor(_) => REPORT_MAX,
             request if request.changes() => self.write_max,
             // The receiver adds up to a sixteenth, so that not all clients return at the same time.
             Request::Http(_) | Request::Query(_) => wait + wait / 16 + self.hold_max,

@@ -273,8 +273,8 @@ impl Cx {
     }
 
     /// Asks the server at `address` for its report, for a client.
-    pub(crate) fn request_report(&mut self, id: RequestId, address: SocketAddr) {
-        let forward = Forward { request: Request::Report, recipient: Recipient::AnyServer };
+    pub(crate) fn request_report(&mut self, id: RequestId, address: SocketAddr, request: Request) {
+        let forward = Forward { request, recipient: Recipient::AnyServer };
         let deadline = self.now + self.config.wait_max(&forward.request, Duration::ZERO);
         self.pending.wait(id, Pending::Forwarded, Instant::NEVER);
         self.call(Call::Forward(forward), Target::Address(address), Origin::Client(id), deadline);

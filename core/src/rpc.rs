@@ -243,8 +243,12 @@ pub enum Request {
     #[n(3)]
     Query(#[n(0)] Box<RemoteQuery>),
     /// A request for the [report](tribune_api::diagnosis::Report) of a server, which is the body of the response.
+    /// A client agent gets the problems of the server only if the anonymous token may see them.
     #[n(30)]
     Report,
+    /// The same for an operator with this token.
+    #[n(31)]
+    ReportFor(#[n(0)] Digest),
 }
 
 /// The agents that may answer a forwarded request. Others refuse it, so that no request travels
@@ -433,7 +437,7 @@ impl Request {
     pub fn changes(&self) -> bool {
         match self {
             Self::Http(request) => request.changes(),
-            Self::Dns(_) | Self::Query(_) | Self::Report => false,
+            Self::Dns(_) | Self::Query(_) | Self::Report | Self::ReportFor(_) => false,
         }
     }
 }

@@ -178,6 +178,13 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
             Call::Forward(Forward { request: Request::Report, recipient: Recipient::AnyServer }),
         ),
         (
+            "ask for a report with a token",
+            Call::Forward(Forward {
+                request: Request::ReportFor(Secret("t").digest()),
+                recipient: Recipient::AnyServer,
+            }),
+        ),
+        (
             "propose",
             Call::Propose(vec![Proposal {
                 entry: command.clone(),

@@ -401,7 +401,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                     self.handle.meter().count(Counter::RpcRequest, 1);
                     let wait = Duration::from_millis(wait_ms.into());
                     let id = IncomingId { connection, call: id };
-                    self.forwarded.start(from, id, wait, forward, &responses);
+                    self.forwarded.start((from, peer.clone()), id, wait, forward, &responses);
                 }
                 Frame::Request { id, call, .. } => match self.decrypt(call) {
                     Some(call) => {

@@ -14,9 +14,10 @@ use tribune_api::http::{self, Response};
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
+use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{
-    CallId, Forward, IncomingId, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
+    CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
 };
 use tribune_core::{Answer, Attempt, Call, Step};
 
@@ -51,7 +52,7 @@ impl ForwardedRequests {
     /// Answers a request of the agent `from`, which waits for `wait`. Call inside a runtime.
     pub(crate) fn start(
         &mut self,
-        from: ServerId,
+        (from, peer): (ServerId, Peer),
         id: IncomingId,
         wait: Duration,
         forward: Forward,
@@ -75,7 +76,7 @@ impl ForwardedRequests {
         let runtime = if changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
-            responses.send(id.call, answer(&agent, &dns, from, forward, wait).await);
+            responses.send(id.call, answer(&agent, &dns, (from, &peer), forward, wait).await);
             id
         };
         let task = self.tasks.spawn_on(answer, &runtime);
@@ -113,7 +114,7 @@ impl ForwardedRequests {
 async fn answer(
     agent: &AgentHandle,
     dns: &Settings,
-    from: ServerId,
+    (from, peer): (ServerId, &Peer),
     Forward { request, recipient }: Forward,
     wait: Duration,
 ) -> Result<Reply, RpcError> {
@@ -123,10 +124,8 @@ async fn answer(
             answer_http(agent, from, &request.as_request(), &recipient, wait).await
         }
         Request::Query(query) => answer_query(agent, &query, wait).await,
-        Request::Report => {
-            let body = Box::pin(observer::report(agent)).await.map(|it| cbor::encode(&it));
-            return Reply::to_forward(body.map(|body| Response { body, ..Response::empty(200) }));
-        }
+        Request::Report => Box::pin(answer_report(agent, peer, None)).await,
+        Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
         Request::Dns(question) => {
             let body = dns::answer_forwarded(agent, dns, *question, &recipient).await;
             return Reply::to_forward(Ok(Response { body, ..Response::empty(200) }));
@@ -157,6 +156,18 @@ async fn answer_http(
         execute(agent, step, wait).await
     }));
     guard(agent, request, origin, answer).await
+}
+
+async fn answer_report(
+    agent: &AgentHandle,
+    peer: &Peer,
+    token: Option<Digest>,
+) -> Result<Answer, Error> {
+    let mut report = observer::report(agent).await?;
+    if !agent.arrival(&agent.view(), None).shows_problems(peer, token) {
+        report = report.without_problems();
+    }
+    Ok(Response { body: cbor::encode(&report), ..Response::empty(200) }.into())
 }
 
 async fn answer_query(

@@ -207,7 +207,10 @@ pub(crate) struct CallCounts {
 impl CallCounts {
     pub(crate) fn started(&mut self, id: CallId, call: &calls::Call, meter: &Meter) {
         if let calls::Call::Exchange { .. }
-        | calls::Call::Forward(Forward { request: Request::Report, .. }) = call
+        | calls::Call::Forward(Forward {
+            request: Request::Report | Request::ReportFor(_),
+            ..
+        }) = call
         {
             self.probes.insert(id);
             // A call that was cancelled may never end.

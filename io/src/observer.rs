@@ -20,6 +20,7 @@ use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::operator::OperatorReply;
 use tribune_base::cbor;
+use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::{Answer, Call, Event, PoolKind, Reply};
 use tribune_gossip::Change;
@@ -95,8 +96,8 @@ pub(crate) async fn execute(
     mut call: Call,
     wait_max: Option<Duration>,
 ) -> Result<Reply, Error> {
-    if let Call::Agent(call, ..) = &mut call
-        && let Some(response) = Box::pin(answer(agent, call)).await?
+    if let Call::Agent(call, caller) = &mut call
+        && let Some(response) = Box::pin(answer(agent, call, caller.token)).await?
     {
         return Ok(response.into());
     }
@@ -115,7 +116,11 @@ pub(crate) async fn execute(
 }
 
 /// Answers a call about the process. `None`: the agent has to answer it.
-async fn answer(agent: &AgentHandle, call: &mut AgentCall) -> Result<Option<Response>, Error> {
+async fn answer(
+    agent: &AgentHandle,
+    call: &mut AgentCall,
+    token: Option<Digest>,
+) -> Result<Option<Response>, Error> {
     #[allow(clippy::wildcard_enum_match_arm)] // Most calls are about services and checks.
     let response = match call {
         AgentCall::Metrics(call) => {
@@ -125,7 +130,7 @@ async fn answer(agent: &AgentHandle, call: &mut AgentCall) -> Result<Option<Resp
             let (stats, process) = numbers(agent).await?;
             call.response(&stats, &process)
         }
-        AgentCall::Diagnose { pretty } => diagnose(agent).await?.response(*pretty),
+        AgentCall::Diagnose { pretty } => diagnose_for(agent, token).await?.response(*pretty),
         AgentCall::Host { pretty } => {
             let dir = agent.observer().lock().settings.data_dir.clone();
             let host = spawn_blocking(move || machine::describe(dir.as_deref())).await;
@@ -197,8 +202,17 @@ pub async fn report(agent: &AgentHandle) -> Result<Report, Error> {
 ///
 /// The agent is stopping or overloaded.
 pub async fn diagnose(agent: &AgentHandle) -> Result<Diagnosis, Error> {
+    let mut diagnosis = diagnose_for(agent, None).await?;
+    diagnosis.findings.retain(|it| !it.is_withheld());
+    Ok(diagnosis)
+}
+
+/// The diagnosis for an operator with this token. A server needs none to ask the others.
+async fn diagnose_for(agent: &AgentHandle, token: Option<Digest>) -> Result<Diagnosis, Error> {
+    let token = token.filter(|_| !agent.view().is_server);
     let servers = diagnosis::contacts(&numbers(agent).await?.0);
-    let running: JoinSet<_> = servers.into_iter().map(|it| contact(agent.clone(), it)).collect();
+    let running: JoinSet<_> =
+        servers.into_iter().map(|it| contact(agent.clone(), it, token)).collect();
     let mut contacts = running.join_all().await;
     contacts.sort_by(|a, b| a.server.name.cmp(&b.server.name));
     let (stats, process) = numbers(agent).await?;
@@ -212,10 +226,18 @@ fn wall(agent: &AgentHandle) -> WallTime {
     agent.view().wall(agent.now())
 }
 
-async fn contact(agent: AgentHandle, server: ServerMember) -> Contact {
+async fn contact(agent: AgentHandle, server: ServerMember, token: Option<Digest>) -> Contact {
     let (agent, start) = (&agent, wall(&agent));
     let ask = |address: Option<SocketAddr>| async move {
-        let response = Answer::from(agent.submit(Call::Report(address?)).await.ok()?).response;
+        let address = address?;
+        let mut reply = agent
+            .submit(token.map_or(Call::Report(address), |it| Call::ReportFor(address, it)))
+            .await;
+        // A server of an earlier release takes no token.
+        if token.is_some() && matches!(reply, Err(Error::BadRequest(_))) {
+            reply = agent.submit(Call::Report(address)).await;
+        }
+        let response = Answer::from(reply.ok()?).response;
         Some((cbor::decode::<Report>(&response.body).ok()?, wall(agent)))
     };
     let (answer, closed) = match tokio::join!(ask(Some(server.address)), ask(server.gossip)) {

@@ -101,6 +101,18 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
+impl Report {
+    /// The part that each agent of the datacenter may see. Gossip and `/v1/status` show as much.
+    #[must_use]
+    pub fn without_problems(self) -> Self {
+        let problem = format!("{} has not shown its own problems.", self.node);
+        let advice =
+            "Use a token of the cluster with operator:read, or run the diagnosis at a server.";
+        let findings = vec![Severity::Notice.finding("withheld", &self.node, problem, advice)];
+        Self { flush: None, findings, ..self }
+    }
+}
+
 impl Diagnosis {
     /// The response of the endpoint.
     pub fn response(&self, pretty: bool) -> Response {
@@ -127,6 +139,11 @@ impl Finding {
     /// Whether other agents refuse the subject, which then cannot tell which of them are running.
     pub fn is_exclusion(&self) -> bool {
         ["evicted", "cluster_key"].contains(&self.kind.as_str())
+    }
+
+    /// Whether this stands for the findings that a server has not shown.
+    pub fn is_withheld(&self) -> bool {
+        self.kind == "withheld"
     }
 
     /// Whether this is about a port of a server that another agent cannot reach.

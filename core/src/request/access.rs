@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-use tribune_acl::{Caller, Visibility};
+use tribune_acl::{Caller, Resource, Visibility};
 use tribune_api::acl::internal::TokenRules;
 use tribune_api::acl::{self, Prepared, Target, internal};
 use tribune_api::agent::AgentCall;
@@ -26,7 +26,7 @@ use super::{Arrival, Step, forward};
 use crate::call::Call;
 use crate::render::Answers;
 use crate::reply::Restart;
-use crate::rpc::{self, Recipient};
+use crate::rpc::{self, Group, Peer, Recipient};
 
 /// What the attempts of one request have found out. The shell keeps it until the response.
 #[derive(Clone, Debug, Default)]
@@ -147,6 +147,10 @@ impl<A: Answers> Arrival<'_, A> {
         if matches!(plan, Plan::Agent(_)) && self.from.is_none() {
             caller.secret = request.token.map(|it| it.owned().into());
         }
+        // The servers show their own problems only to a token that may see them.
+        if matches!(plan, Plan::Agent(AgentCall::Diagnose { .. })) && caller.accessor.is_some() {
+            caller.token = token;
+        }
         if attempt.has_waited {
             stop_waiting(&mut plan);
         }
@@ -189,6 +193,16 @@ impl<A: Answers> Arrival<'_, A> {
             }
         }
         (is_known, plan, caller)
+    }
+
+    /// Whether a peer may see the problems of this server. `token` is that of the operator at a client agent.
+    pub fn shows_problems(&self, peer: &Peer, token: Option<Digest>) -> bool {
+        let caller =
+            self.view.context.acl.caller(self.newest_tokens(), token, self.view.wall(self.now));
+        let may_read =
+            |it: Caller| it.permissions.check(|it| it.read(Resource::Operator, "")).is_ok();
+        peer.is_in(&Group::<&str>::Servers)
+            || !self.distrusts_state() && caller.is_some_and(may_read)
     }
 
     /// Whether this server has had no leader since its start.

@@ -107,7 +107,7 @@ impl World {
                 arrival.step(&request.as_request(), &mut it.attempt, &mut || ids.next().unwrap())
             }
             rpc::Request::Query(query) => arrival.remote_query(query, &it.attempt),
-            rpc::Request::Report => panic!("only processes diagnose"),
+            rpc::Request::Report | rpc::Request::ReportFor(_) => panic!("only processes diagnose"),
             rpc::Request::Dns(_) => panic!("no agent here has a DNS server"),
         };
         if let Some(text) = it.attempt.tolerated.take() {

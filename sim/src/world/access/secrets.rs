@@ -45,7 +45,7 @@ impl Run {
             rpc::Request::Http(it) => (&it.token, it.remote),
             rpc::Request::Query(it) => (&it.token, None),
             rpc::Request::Dns(it) => (&it.token, None),
-            rpc::Request::Report => return,
+            rpc::Request::Report | rpc::Request::ReportFor(_) => return,
         };
         let now = self.indexes();
         let began = client.map_or(now, |it| self.requests[Request::serial_of(it)].indexes);
@@ -72,7 +72,7 @@ fn without_tokens(call: &Call) -> Bytes {
             rpc::Request::Http(it) if it.path != RULES => (it.token, it.body) = Default::default(),
             rpc::Request::Dns(it) => it.token = None,
             rpc::Request::Query(it) => it.token = None,
-            rpc::Request::Http(_) | rpc::Request::Report => {}
+            rpc::Request::Http(_) | rpc::Request::Report | rpc::Request::ReportFor(_) => {}
         }
     }
     cbor::encode(&call)

@@ -67,7 +67,7 @@ impl World {
                 arrival.step(&http.as_request(), &mut it.attempt, &mut || host.new_id(n))
             }
             Request::Query(query) => arrival.remote_query(query, &it.attempt),
-            request @ (Request::Dns(_) | Request::Report) => {
+            request @ (Request::Dns(_) | Request::Report | Request::ReportFor(_)) => {
                 unreachable!("{request:?} has no attempts")
             }
         };

@@ -93,7 +93,10 @@ impl World {
                 self.serve_http(n, sender, &it.as_request(), from);
             }
             rpc::Request::Dns(it) => self.serve_dns(n, sender, it),
-            request @ (rpc::Request::Http(_) | rpc::Request::Query(_) | rpc::Request::Report) => {
+            request @ (rpc::Request::Http(_)
+            | rpc::Request::Query(_)
+            | rpc::Request::Report
+            | rpc::Request::ReportFor(_)) => {
                 self.serve_with_token(n, sender, request.clone(), from.cloned());
             }
         }

@@ -18,6 +18,22 @@ fn restart(agent: &mut Agent) {
     eventually("the agent listens", || agent.try_call("GET", "/", b"").is_ok());
 }
 
+/// The server names the damaged file, and not a lost quorum.
+fn damage_and_repair_key(server: &mut Agent, root: &str, key_file: &std::path::Path) {
+    let path = server.data().join("cluster.key");
+    let mut key = fs::read(&path).unwrap();
+    key[0] = if key[0] == b'B' { b'C' } else { b'B' };
+    fs::write(&path, key).unwrap();
+    restart(server);
+    let found = diagnose(server, root);
+    assert!(
+        found.contains("cluster.key of n1 is damaged") && !found.contains("no_quorum"),
+        "{found}"
+    );
+    eventually("the log names the file", || server.log().contains("cluster.key of n1 is damaged"));
+    fs::copy(key_file, path).unwrap();
+}
+
 #[test]
 fn the_first_server_that_is_back_names_the_missing_ones_to_operators_only() {
     let flags = ["-server", "-secure", "-bootstrap-expect=3", IMPATIENT];
@@ -93,31 +109,27 @@ fn the_first_server_that_is_back_names_the_missing_ones_to_operators_only() {
     assert_eq!(status(&client, "GET", "agent/self", &recovery), 500);
     client.kill();
 
-    let path = server.data().join("cluster.key");
-    let mut key = fs::read(&path).unwrap();
-    key[0] = if key[0] == b'B' { b'C' } else { b'B' };
-    fs::write(&path, key).unwrap();
-    restart(server);
-    let found = diagnose(server, &root);
-    assert!(
-        found.contains("cluster.key of n1 is damaged") && !found.contains("no_quorum"),
-        "{found}"
-    );
-    eventually("the log names the file", || server.log().contains("cluster.key of n1 is damaged"));
-    fs::copy(key_file, path).unwrap();
+    damage_and_repair_key(server, &root, &key_file);
     [&mut *server, &mut second].into_iter().for_each(restart);
     founder.wait_for(&founder.server);
 }
 
 #[test]
 fn a_client_agent_shows_no_more_than_its_caller_may_see_and_names_its_own_faults() {
-    let founder = Founder::start();
+    let founder = Founder::start_with(&[r#"-hcl=backup { directory = "/proc/backups" }"#]);
     let recovery = r#"-hcl=acl { tokens { agent_recovery = "help" } }"#;
     let [kept, evicted] =
         ["c1", "c2"].map(|it| spawn(it, &[&founder.join[0], &founder.join[1], recovery]));
     founder.wait_for(&kept);
     founder.wait_for(&evicted);
     assert!(!kept.data().join("recovery.token").exists());
+    eventually("an operator sees the server's problem", || {
+        diagnose(&kept, &founder.token).contains("backup_failed")
+    });
+    let forwarded = founder.cli("operator diagnose", &["-node=c1"]);
+    assert!(forwarded.contains("backup_failed") && !forwarded.contains("withheld"), "{forwarded}");
+    let found = diagnose(&kept, "help");
+    assert!(found.contains("withheld") && !found.contains("backup_failed"), "{found}");
 
     let folder = kept.data().join("services");
     fs::remove_dir(&folder).unwrap();

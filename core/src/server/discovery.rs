@@ -83,7 +83,9 @@ impl Discovery {
         let pause = if has_leader { JOIN_INTERVAL } else { JOIN_INTERVAL_LEADERLESS };
         if self.joined_at.is_none_or(|it| it + pause <= now) && !is_leaving {
             self.joined_at = Some(now);
-            membership.join_members(now, addresses_to_join(cx, consensus));
+            let mut addrs = addresses_to_join(cx, consensus);
+            addrs.extend(addresses_to_remind(cx, consensus));
+            membership.join_members(now, addrs);
         }
     }
 
@@ -174,6 +176,18 @@ fn answering_holder(
     }
     let known = cx.directory.own_server(id)?.address();
     (**known != *address && answers(id)).then(|| (id, known.to_string()))
+}
+
+/// The addresses of the known servers, if several elections have failed. Those servers may send their votes to a
+/// former address of this one, and a join corrects that.
+fn addresses_to_remind(cx: &Cx, consensus: &Consensus) -> Vec<SocketAddr> {
+    let raft = consensus.raft();
+    let silence = cx.now().since(raft.leader_contact().unwrap_or_default());
+    if raft.leader().is_some() || silence < raft.config().election_timeout * 4 {
+        return Vec::new();
+    }
+    let known = raft.configuration().members().filter_map(|it| cx.directory.own_server(it));
+    known.filter(|it| it.is_alive()).filter_map(|it| it.address().parse().ok()).collect()
 }
 
 /// The addresses in the Raft configuration at which a missing server may listen. That may be the former address

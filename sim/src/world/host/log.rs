@@ -3,6 +3,7 @@
 use tribune_base::time::Duration;
 use tribune_core::{Event, Input, Output, PoolKind};
 
+use super::config::{host_at, server_id};
 use super::{HostEvent, Subject, World};
 use crate::oracle::Before;
 use crate::trace::Place;
@@ -17,7 +18,13 @@ impl World {
                 self.oracle.detection.on_member(n, name, self.now);
             } else if let Output::Event(Event::MembersChanged { change }) = output {
                 let oracle = &mut self.oracle;
-                oracle.addresses.on_change(&mut oracle.report, &self.hosts[n].after(n), change);
+                let server_at = |address| host_at(&self.hosts, address).map(server_id);
+                oracle.addresses.on_change(
+                    &mut oracle.report,
+                    &self.hosts[n].after(n),
+                    change,
+                    server_at,
+                );
             } else if matches!(output, Output::Event(Event::LogRepaired)) {
                 self.disks[n].on_repaired();
             }

@@ -28,6 +28,8 @@ pub(super) struct Discovery {
     announced: Announced,
     /// The members that claim the id or the address of a server that still answers.
     disputed: BTreeMap<Arc<str>, Member>,
+    /// The last claim that was reported as a conflict, and when.
+    reported: Option<((ServerId, String), Instant)>,
 }
 
 /// The member tags that change while a server runs.
@@ -46,6 +48,7 @@ impl Discovery {
             joined_at: None,
             announced: Announced::default(),
             disputed: BTreeMap::new(),
+            reported: None,
         }
     }
 
@@ -129,8 +132,13 @@ impl Discovery {
         let is_other = id != consensus.raft().id();
         let Some(tags) = ServerTags::of(member).filter(|_| is_other) else { return false };
         if let Some(known) = answering_holder(cx, consensus, &self.disputed, id, &tags.address) {
-            if self.disputed.insert(Arc::clone(&member.name), member.clone()).is_none() {
-                cx.event(Event::Conflict { known, claimed: (id, tags.address) });
+            let (claimed, now) = ((id, tags.address), cx.now());
+            let is_new = self.disputed.insert(Arc::clone(&member.name), member.clone()).is_none();
+            // A server refutes its copy once, and the copy then repeats its claim.
+            let is_repeated = |it: &(_, Instant)| it.0 == claimed && now < it.1 + JOIN_INTERVAL;
+            if is_new && !self.reported.as_ref().is_some_and(is_repeated) {
+                self.reported = Some((claimed.clone(), now));
+                cx.event(Event::Conflict { known, claimed });
             }
             return false;
         }

@@ -546,12 +546,15 @@ impl Server {
             self.replica.advance(entry.id.index);
             match entry.payload {
                 Payload::Command(commands) => {
-                    let applied = self.replica.apply(entry.id, &commands);
+                    // Only a proposer needs the rows of a transaction. They may have grown since its admission.
+                    let proposer = self.writes.committed(entry.id);
+                    let results = proposer.map(|_| cx.config().context.limits.doubled().answer);
+                    let applied = self.replica.apply(entry.id, &commands, results);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
                         self.locks.on_change(cx, &mut self.consensus, topic);
                     }
-                    if let Some(proposer) = self.writes.committed(entry.id) {
+                    if let Some(proposer) = proposer {
                         let index = self.replica.view().index();
                         self.on_outcomes(cx, local, proposer, index, applied.outcomes);
                     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tribune_acl::{Access, Caller, Needs, Resource};
 use tribune_api::error::Error;
+use tribune_api::limits::Limit;
 use tribune_base::id::{Index, LogId};
 use tribune_base::secret::Digest;
 use tribune_state::{Applied, Command, Entry, Permit, Snapshot, Store, acl, catalog};
@@ -30,14 +31,14 @@ impl Replica {
         self.applied = to;
     }
 
-    /// Executes the commands of the entry `at`.
+    /// Executes the commands of the entry `at`. `results` limits the rows in the outcomes. `None`: they have none.
     ///
     /// # Panics
     ///
     /// This release does not know the entry. Without it, the state would differ from that of other servers.
-    pub(crate) fn apply(&mut self, at: LogId, entry: &Bytes) -> Applied {
+    pub(crate) fn apply(&mut self, at: LogId, entry: &Bytes, results: Option<Limit>) -> Applied {
         let entry = Entry::decode(entry).unwrap_or_else(|error| panic!("entry {at}: {error}"));
-        self.store.apply(at.index, &entry)
+        self.store.apply_within(at.index, &entry, results)
     }
 
     /// The caller with this token, or the anonymous one. `None`: the token is not valid.

@@ -14,11 +14,14 @@ mod world;
 
 use allocation_counter::measure;
 use tribune_api::http::Method;
+use tribune_api::plan::WriteAnswer;
 use tribune_base::rng::Rng;
-use tribune_state::Command;
+use tribune_core::Call;
+use tribune_state::{Command, Entry, txn};
 
 use crate::sample::Sample;
 use crate::server::{ROOT, Server};
+use crate::world::{World, kv_set, secs, write_call};
 
 /// A request takes at most `REQUEST_FACTOR` times its length, plus `ROWS_FACTOR` times the length of the rows
 /// that it may read, plus `FIXED`. A refused request may read no rows.
@@ -80,6 +83,51 @@ fn the_parameters_of_a_read_do_not_multiply_its_rows() {
         assert!(trial.grow(&mut server, read, usize::MAX) < 400, "{path} is invalid");
     }
     trial.finish();
+}
+
+/// An earlier release has admitted the transaction.
+#[test]
+fn followers_and_a_replay_apply_a_transaction_without_building_its_results() {
+    let mut world = World::of(3);
+    world.run(secs(5));
+    let (leader, follower) = (world.leader().unwrap(), world.follower());
+    let write = |commands: Vec<Command>| {
+        let Call::Write(mut write) = write_call(kv_set("", "")) else { unreachable!() };
+        (write.entry, write.answer) = (Entry { atomic: true, ..commands.into() }, WriteAnswer::Txn);
+        Call::Write(write)
+    };
+    let value = "v".repeat(1_000);
+    world.call(&leader, write((0..2_000).map(|n| kv_set(&format!("t/{n}"), &value)).collect()));
+    world.run(secs(1));
+
+    world.pause(&follower);
+    let mut commands = vec![txn::Command::Read(txn::Read::GetTree("t/".into())).into(); 127];
+    commands.push(kv_set("done", ""));
+    let sent = world.call(&leader, write(commands));
+    world.run(secs(1) / 10);
+    let response = world.reply(sent);
+    let text = String::from_utf8_lossy(&response.body);
+    assert_eq!(response.status, 500);
+    assert!(text.contains("has taken effect") && text.contains("limits.answer_max_size"), "{text}");
+
+    let has_key =
+        |world: &World| world.agent(&follower).view().snapshot.all().kv_get(b"done").1.is_some();
+    assert!(!has_key(&world));
+    let catching_up = measure(|| {
+        world.resume(&follower);
+        world.run(secs(1) / 10);
+    });
+    assert!(has_key(&world));
+    assert!(catching_up.bytes_max < 256 << 10, "{catching_up:?}");
+
+    world.stop(&follower);
+    let replay = measure(|| {
+        world.start(&follower);
+        world.run(secs(2));
+    });
+    assert!(has_key(&world));
+    // The state, and the entry that has written it.
+    assert!(replay.bytes_max < 6 << 20, "{replay:?}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_state::quota;
 
 use super::Severity::{Critical, Warning};
 use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report};
@@ -20,6 +21,7 @@ impl Journal {
         if let Some(server) = server {
             findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));
             findings.extend(self.incomplete_log(node));
+            findings.extend(state_size(node, server));
             findings.extend(self.elections(now));
             findings.extend(self.flapping(now));
             if server.leads {
@@ -143,6 +145,23 @@ fn disk_space(stats: &Stats, process: &ProcessStats) -> Option<Finding> {
     let (free, total) = (disk.free >> 20, disk.total >> 20);
     let problem = format!("The disk of {node} has only {free} of {total} MiB left.");
     is_low.then(|| Warning.finding("disk_low", node, problem, advice))
+}
+
+fn state_size(node: &str, server: &ServerStats) -> Option<Finding> {
+    let (size, max) = (server.state.size(), server.state_max);
+    let mib = |bytes: usize| bytes as f64 / f64::from(1 << 20);
+    let problem = format!(
+        "The state takes {:.1} MiB, and the quota of {node} is {:.1} MiB.",
+        mib(size),
+        mib(max)
+    );
+    let advice =
+        "Delete data, or give the servers more memory. If limits.state_max_size is set, raise it.";
+    if quota::is_full(size, max) {
+        let problem = format!("{problem} As the leader, it refuses writes that add data.");
+        return Some(Critical.finding("state_full", node, problem, advice));
+    }
+    (quota::is_tight(size, max)).then(|| Warning.finding("state_large", node, problem, advice))
 }
 
 fn slow_disk(node: &str, flushes: &Distribution, process: &ProcessStats) -> Option<Finding> {

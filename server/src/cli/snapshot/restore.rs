@@ -60,7 +60,7 @@ impl Restore {
 
 fn show(differences: &[Difference], terminal: &mut Terminal<'_>) {
     for Difference { action, kind, name } in differences {
-        terminal.line(format!("{action} {kind} {name}"));
+        terminal.item(format!("{action} {kind} {name}"));
     }
     let [create, update, delete] = ["create", "update", "delete"]
         .map(|action| differences.iter().filter(|it| it.action == action).count());

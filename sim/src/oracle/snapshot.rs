@@ -75,10 +75,9 @@ pub(crate) fn check_start(report: &mut Report, truth: &Truth, server: usize, dis
         it.id.index <= covered
             && truth.get(it.id.index).is_some_and(|committed| committed.id != it.id)
     };
-    // A log that conflicts with an installed snapshot will be replaced as a whole. Its entry at the
-    // index of the snapshot has another term then.
-    let agrees = disk.term(covered).is_none()
-        || truth.get(covered).map(|it| it.id.term) == disk.term(covered);
+    // A log that conflicts with the snapshot will be replaced as a whole. Its entry at the index of the
+    // snapshot has another term then, or it ends before: the snapshot can be durable before the log.
+    let agrees = truth.get(covered).map(|it| it.id.term) == disk.term(covered);
     let found = if agrees { disk.entries().iter().find(wrong) } else { None };
     report.require(found.is_none(), "WA-2", || {
         format!(

@@ -49,11 +49,11 @@ fn an_output_that_is_not_read_stops_nothing() {
     };
     eventually("the agent is ready", || put("/v1/kv/a", ""));
     // Each check adds its id to the log. Together they fill the pipe several times.
-    let id = |n: usize| format!("{}{n}", "c".repeat(2_000));
-    for n in 0..100 {
+    let id = |n: usize| format!("{}{n}", "c".repeat(1_000));
+    for n in 0..200 {
         let check = json!({ "ID": id(n), "Name": "c", "TTL": "1ms", "Status": "passing" });
         assert!(put("/v1/agent/check/register", &check.to_string()) && put("/v1/kv/a", ""), "{n}");
     }
     let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
-    assert!(lines.any(|it| it.unwrap().contains(&id(99))));
+    assert!(lines.any(|it| it.unwrap().contains(&id(199))));
 }

@@ -37,8 +37,11 @@ fn a_server_with_little_memory_refuses_growth_and_restarts() {
 fn a_cluster_warns_early_and_keeps_working_when_it_is_full() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
-        let n =
-            cluster.prepare(&["-bootstrap-expect=3", "-hcl=limits { state_max_size = 1000000 }"]);
+        let n = cluster.prepare(&[
+            "-bootstrap-expect=3",
+            "-ui",
+            "-hcl=limits { state_max_size = 1000000 }",
+        ]);
         cluster.servers[n].limit_memory(512 << 20);
         cluster.servers[n].spawn();
     }

@@ -360,11 +360,6 @@ const METRICS: &[Metric] = &[
         "The size of the state.",
         Gauge(|it| Some(it.server()?.state.size() as f64)),
     ),
-    Metric(
-        "state.quota_bytes",
-        "The size at which the state stops growing.",
-        Gauge(|it| Some(it.server()?.state_max as f64)),
-    ),
     Metric("state.kv_entries", "Keys.", Gauge(|it| Some(it.server()?.state.key_count() as f64))),
     Metric(
         "state.mass_failures",
@@ -375,6 +370,11 @@ const METRICS: &[Metric] = &[
         "state.nodes",
         "Nodes in the catalog.",
         Gauge(|it| Some(it.server()?.state.node_count() as f64)),
+    ),
+    Metric(
+        "state.quota_bytes",
+        "The size at which the state stops growing.",
+        Gauge(|it| Some(it.server()?.state_max as f64)),
     ),
     Metric(
         "state.service_instances",

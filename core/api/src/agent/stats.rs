@@ -145,7 +145,7 @@ pub struct ServerStats {
     pub autopilot: Option<(bool, usize)>,
     /// The replicated state, whose rows are counted.
     pub state: Snapshot,
-    /// The quota on the size of the state, in bytes.
+    /// The quota on the size of the state, in bytes. Zero: there is none.
     pub state_max: usize,
 }
 

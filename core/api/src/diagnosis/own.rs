@@ -148,7 +148,7 @@ fn disk_space(stats: &Stats, process: &ProcessStats) -> Option<Finding> {
 }
 
 fn state_size(node: &str, server: &ServerStats) -> Option<Finding> {
-    let (size, max) = (server.state.size(), server.state_max);
+    let (size, max) = (server.state.size(), Some(server.state_max).filter(|it| 0 < *it)?);
     let mib = |bytes: usize| bytes as f64 / f64::from(1 << 20);
     let problem = format!(
         "The state takes {:.1} MiB, and the quota of {node} is {:.1} MiB.",

@@ -112,6 +112,8 @@ fn a_new_output_without_a_new_status_is_deferred() {
         check.observe(at(now), outcome(status, output), &config, &mut rng)
     };
     assert_eq!(observe(&mut check, 0, Status::Passing, ""), Change::Nothing);
+    // The first output is sent at once.
+    assert_eq!(observe(&mut check, 0, Status::Passing, "first"), Change::Now);
     assert_eq!(observe(&mut check, 1, Status::Passing, "a"), Change::Later);
     let deferred = check.deferred.unwrap();
     assert!(at(1 + 150) <= deferred && deferred < at(1 + 450), "{deferred:?}");

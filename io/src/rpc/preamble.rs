@@ -138,7 +138,7 @@ pub enum HandshakeError {
     #[error(transparent)]
     Io(io::Error),
     /// One side has refused the certificate or the algorithms of the other.
-    #[error("the TLS handshake failed: {0}")]
+    #[error("the TLS handshake failed: {}", crate::tls::describe(.0))]
     Tls(rustls::Error),
     /// The listener cannot use TLS.
     #[error("the peer does not accept TLS: it needs `cert_file` and `key_file`")]

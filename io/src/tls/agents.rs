@@ -74,8 +74,9 @@ impl AgentTls {
         };
         let mut lenient = trust.clone();
         (lenient.grace, lenient.is_required) = (GRACE, false);
-        let calls = settings.server_config(material, Arc::new(trust.clone()), PROTOCOL)?;
-        let enrollment = settings.server_config(material, Arc::new(lenient), enroll::PROTOCOL)?;
+        let calls = settings.server_config(material, Arc::new(trust.clone()), &[PROTOCOL])?;
+        let enrollment =
+            settings.server_config(material, Arc::new(lenient), &[enroll::PROTOCOL])?;
         Ok(Self {
             settings,
             domain: domain.to_owned(),

@@ -5,13 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
 use tribune_base::time::WallTime;
 
 use super::certificate::Certificate;
+use super::settings::PROVIDER;
+use super::trust::Trust;
 use super::verify::{AnyCertificate, TrustedCertificates};
 
 /// The PEM files of a TLS configuration. Without `ca_file` and `ca_path`, the system's authorities are
@@ -107,6 +110,19 @@ impl Material {
         Certificate::parse(self.identity.as_ref()?.0.first()?)
     }
 
+    /// Presents the agent's own certificate. The library would also refuse those that it cannot verify itself,
+    /// although other programs accept them.
+    pub(super) fn presenter(&self) -> Result<Option<Arc<SingleCertAndKey>>, FilesError> {
+        let Some((chain, key)) = &self.identity else { return Ok(None) };
+        let key = PROVIDER.key_provider.load_private_key(key.clone_key());
+        let key = key.map_err(FilesError::Mismatch)?;
+        let parsed = x509_parser::parse_x509_certificate(&chain[0]).ok();
+        if parsed.as_ref().map(|it| it.1.public_key().raw) != key.public_key().as_deref() {
+            return Err(FilesError::Mismatch(InconsistentKeys::KeyMismatch.into()));
+        }
+        Ok(Some(Arc::new(CertifiedKey::new(chain.clone(), key).into())))
+    }
+
     /// When the last of the trusted authorities expires.
     pub fn authority_expires(&self) -> Option<WallTime> {
         self.trusted.iter().filter_map(|it| Certificate::parse(it)).map(|it| it.expires).max()
@@ -115,9 +131,9 @@ impl Material {
 
 impl Files {
     pub(super) fn load(&self) -> Result<Configs, FilesError> {
-        let Material { trusted, identity, .. } = self.read()?;
-        let trusted = if trusted.is_empty() { system() } else { trusted };
-        Configs::new(trusted, identity).map_err(FilesError::Mismatch)
+        let material = self.read()?;
+        let own = material.presenter()?;
+        Ok(Configs::new(if material.trusted.is_empty() { system() } else { material.trusted }, own))
     }
 
     pub(super) fn read(&self) -> Result<Material, FilesError> {
@@ -160,33 +176,30 @@ impl FilesError {
 impl Configs {
     /// Trusts the system's authorities, and has no certificate for the agent.
     pub(super) fn system() -> Self {
-        Self::new(system(), None).expect("this fails only for an invalid certificate of the agent")
+        Self::new(system(), None)
     }
 
-    fn new(
-        trusted: Vec<CertificateDer<'static>>,
-        identity: Option<Identity>,
-    ) -> Result<Self, rustls::Error> {
-        let provider = Arc::new(default_provider());
-        let builder = || {
-            ClientConfig::builder_with_provider(Arc::clone(&provider))
+    fn new(trusted: Vec<CertificateDer<'static>>, own: Option<Arc<SingleCertAndKey>>) -> Self {
+        let config = |verifier: Arc<dyn ServerCertVerifier>| {
+            let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
                 .with_safe_default_protocol_versions()
+                .expect("the library supports its default versions")
+                .dangerous()
+                .with_custom_certificate_verifier(verifier);
+            let mut config = match own.clone() {
+                Some(own) => builder.with_client_cert_resolver(own),
+                None => builder.with_no_client_auth(),
+            };
+            // A resumed handshake does not verify the certificate again (RFC 8446, section 2.2).
+            config.resumption = Resumption::disabled();
+            Arc::new(config)
         };
-        let trusted = Arc::new(TrustedCertificates::new(trusted, Arc::clone(&provider)));
-        let verified = builder()?.dangerous().with_custom_certificate_verifier(trusted);
-        let any = Arc::new(AnyCertificate(Arc::clone(&provider)));
-        let unverified = builder()?.dangerous().with_custom_certificate_verifier(any);
-        let (mut verified, mut unverified) = match identity {
-            None => (verified.with_no_client_auth(), unverified.with_no_client_auth()),
-            Some((chain, key)) => (
-                verified.with_client_auth_cert(chain.clone(), key.clone_key())?,
-                unverified.with_client_auth_cert(chain, key.clone_key())?,
-            ),
-        };
-        // A resumed handshake does not verify the certificate again (RFC 8446, section 2.2).
-        verified.resumption = Resumption::disabled();
-        unverified.resumption = Resumption::disabled();
-        Ok(Self { verified: Arc::new(verified), unverified: Arc::new(unverified) })
+        let trust = Trust::new(&Material { trusted, ..Material::default() }, false);
+        let trust = trust.expect("no certificate is required, and there is no revocation list");
+        Self {
+            verified: config(Arc::new(TrustedCertificates(trust))),
+            unverified: config(Arc::new(AnyCertificate)),
+        }
     }
 }
 
@@ -204,7 +217,7 @@ impl super::Connector {
     pub(crate) fn trusting(certificates: &[Vec<u8>]) -> Self {
         let configs = (!certificates.is_empty()).then(|| {
             let trusted = certificates.iter().map(|it| it.clone().into()).collect();
-            Configs::new(trusted, None).expect("the agent presents no certificate").into()
+            Configs::new(trusted, None).into()
         });
         Self { configs }
     }

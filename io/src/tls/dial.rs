@@ -120,7 +120,7 @@ pub(super) fn explain(error: &io::Error, host: &str) -> String {
             "tls: {error}. The server may want a client certificate, or offers only what Tribune lacks: TLS \
              before 1.2, CBC ciphers, RSA key exchange, or a P-521 key with TLS 1.2"
         ),
-        rustls::Error::InvalidCertificate(error) => match error {
+        rustls::Error::InvalidCertificate(cause) => match cause {
             Certificate::UnknownIssuer => {
                 "x509: certificate signed by unknown authority".to_owned()
             }
@@ -128,11 +128,12 @@ pub(super) fn explain(error: &io::Error, host: &str) -> String {
             | Certificate::ExpiredContext { .. }
             | Certificate::NotValidYet
             | Certificate::NotValidYetContext { .. } => {
-                format!("x509: certificate has expired or is not yet valid: {error}")
+                format!("x509: certificate has expired or is not yet valid: {cause}")
             }
             Certificate::NotValidForName | Certificate::NotValidForNameContext { .. } => {
-                format!("x509: certificate is not valid for {host}: {error}")
+                format!("x509: certificate is not valid for {host}: {cause}")
             }
+            Certificate::Other(_) => format!("x509: {}", super::describe(error)),
             other => format!("x509: {other}"),
         },
         other => format!("tls: {other}"),

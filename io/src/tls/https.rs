@@ -19,7 +19,7 @@ use tribune_base::time::Duration;
 
 use super::agents::{HANDSHAKES_MAX, paced};
 use super::trust::Trust;
-use super::{Material, Settings, SettingsError};
+use super::{Material, Settings, SettingsError, describe};
 use crate::net::{Listener, Peer};
 use crate::rpc::LogThrottle;
 
@@ -53,9 +53,16 @@ impl Https {
     /// The material is invalid, or insufficient for the settings.
     pub fn new(settings: &Settings, material: &Material) -> Result<Self, SettingsError> {
         // A browser asks its user for a certificate, even if that is optional.
-        let clients =
-            if settings.verify_incoming { Trust::new(material, true)? } else { Trust::default() };
-        Ok(Self(settings.server_config(material, Arc::new(clients), b"http/1.1")?))
+        let clients = if settings.verify_incoming {
+            Trust::new(material, true)?.with_hints()
+        } else {
+            Trust::default()
+        };
+        Ok(Self(settings.server_config(
+            material,
+            Arc::new(clients),
+            &[b"http/1.1", b"http/1.0"],
+        )?))
     }
 
     async fn accept(self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
@@ -89,7 +96,9 @@ impl Listener for HttpsListener {
                 if error.kind() != io::ErrorKind::UnexpectedEof
                     && log_throttle.is_due(&ip.to_string())
                 {
-                    warn!(%ip, "the TLS handshake of an HTTPS client failed: {error}");
+                    let cause = error.get_ref().and_then(|it| it.downcast_ref());
+                    let cause = cause.map_or_else(|| error.to_string(), describe);
+                    warn!(%ip, "the TLS handshake of an HTTPS client failed: {cause}");
                 }
             })
         };

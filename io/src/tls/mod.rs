@@ -11,6 +11,7 @@ mod dial;
 pub mod enroll;
 mod https;
 pub mod issue;
+mod refusal;
 mod settings;
 mod trust;
 mod verify;
@@ -34,6 +35,7 @@ pub use credentials::{Files, FilesError, Material};
 pub use dial::ConnectError;
 pub(crate) use dial::{lookup, open, reason};
 pub use https::{Accepting, Https, HttpsListener};
+pub(crate) use refusal::describe;
 pub use settings::{Settings, SettingsError, cipher_suite};
 
 /// Opens connections. Trusts the certificate authorities in its [`Files`], or else those of the system.

@@ -5,15 +5,19 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateRevocationListDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, SupportedCipherSuite};
 use tribune_base::bug;
+use webpki::EndEntityCert;
 
 use super::credentials::{Files, FilesError, Material};
+use super::refusal::flaw;
+use super::trust::{Purpose, Trust};
 
 /// The settings of TLS between agents, or of HTTPS.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -67,14 +71,51 @@ impl Settings {
         Ok(material)
     }
 
+    /// Checks the agent's own certificate without opening a listener.
+    ///
+    /// # Errors
+    ///
+    /// The certificate does not match its key, or has a format that no agent or command could verify.
+    pub fn check(&self, material: &Material) -> Result<(), FilesError> {
+        self.presenter(material).map(drop)
+    }
+
+    fn presenter(&self, material: &Material) -> Result<Option<Arc<SingleCertAndKey>>, FilesError> {
+        if let (Some(path), Some((chain, _))) = (&self.files.cert_file, &material.identity) {
+            let refused = |it| FilesError::new(path, format!("the certificate {}", flaw(&it)));
+            EndEntityCert::try_from(&chain[0]).map_err(refused)?;
+        }
+        material.presenter()
+    }
+
+    /// Why another agent with the same settings would refuse this agent's certificate. `served` is the datacenter
+    /// and the domain of a server.
+    pub fn objection(&self, material: &Material, served: Option<(&str, &str)>) -> Option<String> {
+        let (chain, _) = material.identity.as_ref().filter(|_| !material.trusted.is_empty())?;
+        let trust = Trust::new(material, false).ok()?;
+        if let Err(error) =
+            trust.verify_for(Purpose::Client, &chain[0], &chain[1..], UnixTime::now())
+        {
+            return Some(format!("the certificate {}", flaw(&error)));
+        }
+        let (datacenter, domain) = served.filter(|_| self.verify_server_hostname)?;
+        let is_named = material.certificate()?.server_datacenters(domain).contains(&datacenter);
+        (!is_named).then(|| {
+            format!(
+                "the certificate lacks the name server.{datacenter}.{domain}, which verify_server_hostname \
+                 requires. Issue it again with that subjectAltName: a wildcard or a common name does not count"
+            )
+        })
+    }
+
     /// The configuration for incoming connections. `None`: the agent has no certificate.
     pub(super) fn server_config(
         &self,
         material: &Material,
         clients: Arc<dyn ClientCertVerifier>,
-        protocol: &[u8],
+        protocols: &[&[u8]],
     ) -> Result<Option<Arc<ServerConfig>>, FilesError> {
-        let Some((chain, key)) = &material.identity else { return Ok(None) };
+        let Some(own) = self.presenter(material)? else { return Ok(None) };
         let mut provider = default_provider();
         provider.cipher_suites.retain(|it| {
             let is_listed = self.cipher_suites.contains(&it.suite().into());
@@ -87,9 +128,8 @@ impl Settings {
             .with_protocol_versions(versions)
             .expect("the suites of TLS 1.3 are always enabled")
             .with_client_cert_verifier(clients)
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(FilesError::Mismatch)?;
-        config.alpn_protocols = vec![protocol.to_vec()];
+            .with_cert_resolver(own);
+        config.alpn_protocols = protocols.iter().map(|it| it.to_vec()).collect();
         if !resumes {
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;

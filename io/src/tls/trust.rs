@@ -1,6 +1,7 @@
-//! Verifies that a trusted authority has signed the certificate of an agent or a client. The caller checks the
+//! Verifies that a certificate is trusted, or that a trusted authority has signed it. The caller checks the
 //! names in it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
@@ -9,25 +10,28 @@ use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::version::TLS13;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
-    SignatureScheme,
-};
+use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 use tribune_state::trust::KeyId;
 use webpki::{
-    CertRevocationList, EndEntityCert, KeyUsage, OwnedCertRevocationList, RevocationOptionsBuilder,
+    CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter,
+    KeyUsage, OwnedCertRevocationList, RequiredEkuNotFoundContext, RevocationOptionsBuilder,
     UnknownStatusPolicy,
 };
 
 use super::credentials::{FilesError, Material};
+use super::refusal::convert;
 use super::settings::{PROVIDER, SettingsError};
 
 /// Decides which certificates are trusted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trust {
+    trusted: Vec<CertificateDer<'static>>,
+    /// The names and keys of `trusted`.
     anchors: Vec<TrustAnchor<'static>>,
+    /// The names by which a client chooses among its certificates.
+    hints: Vec<DistinguishedName>,
     revoked: Arc<[CertRevocationList<'static>]>,
     /// The authority with this key is trusted too, if the other side presents its certificate.
     pub(super) pinned: Option<KeyId>,
@@ -36,6 +40,13 @@ pub(super) struct Trust {
     pub(super) grace: Duration,
     /// Whether the other side of an incoming connection needs a certificate.
     pub(super) is_required: bool,
+}
+
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Purpose {
+    Server,
+    Client,
 }
 
 impl Trust {
@@ -49,7 +60,17 @@ impl Trust {
         let lists =
             material.revoked.iter().map(|it| OwnedCertRevocationList::from_der(it).map(Into::into));
         let revoked = lists.collect::<Result<_, _>>().map_err(SettingsError::Revocations)?;
-        Ok(Self { anchors, revoked, is_required, ..Self::default() })
+        let trusted = material.trusted.clone();
+        Ok(Self { trusted, anchors, revoked, is_required, ..Self::default() })
+    }
+
+    /// Names the authorities to clients, unless they are too many for a handshake.
+    pub(super) fn with_hints(mut self) -> Self {
+        let names = self.anchors.iter().map(|it| &it.subject);
+        if names.clone().map(|it| it.len()).sum::<usize>() <= HINTS_LEN_MAX {
+            self.hints = names.map(|it| DistinguishedName::in_sequence(it)).collect();
+        }
+        self
     }
 
     /// The configuration for connections to other agents.
@@ -63,10 +84,8 @@ impl Trust {
             .expect("the library supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(self));
-        let mut config = match &material.identity {
-            Some((chain, key)) => builder
-                .with_client_auth_cert(chain.clone(), key.clone_key())
-                .map_err(FilesError::Mismatch)?,
+        let mut config = match material.presenter()? {
+            Some(own) => builder.with_client_cert_resolver(own),
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
@@ -82,29 +101,58 @@ impl Trust {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let verify = |usage| self.verify_for(usage, leaf, chain, now);
-        verify(KeyUsage::server_auth())
-            .or_else(|error| verify(KeyUsage::client_auth()).or(Err(error)))
+        let verify = |purpose| self.verify_for(purpose, leaf, chain, now);
+        verify(Purpose::Server)
+            .or_else(|error| verify(Purpose::Client).or(Err(error)))
+            .map_err(convert)
     }
 
-    fn verify_for(
+    pub(super) fn verify_for(
         &self,
-        usage: KeyUsage,
+        purpose: Purpose,
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<(), Error> {
-        let presented = chain.iter().filter_map(|it| webpki::anchor_from_trusted_cert(it).ok());
-        let mut anchors: Vec<_> = presented.filter(|it| self.pinned == Some(key_id(it))).collect();
-        anchors.extend_from_slice(&self.anchors);
+    ) -> Result<(), webpki::Error> {
+        use webpki::Error::{CaUsedAsEndEntity, UnknownIssuer};
+        // The library has checked the dates before it returns one of these errors.
+        let error = match self.verify_chain(purpose, leaf, chain, now) {
+            Err(error @ (CaUsedAsEndEntity | UnknownIssuer)) => error,
+            verified => return verified,
+        };
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else { return Err(error) };
+        // `openssl req -x509` creates certificates that are also authorities, and operators trust them directly.
+        if !self.trusted.iter().any(|it| it == leaf) {
+            return Err(if parsed.issuer() == parsed.subject() { UnknownIssuer } else { error });
+        }
+        let listed = parsed.extended_key_usage().map_err(|_| webpki::Error::BadDer)?;
+        let fits = listed.is_none_or(|it| match purpose {
+            Purpose::Server => it.value.any || it.value.server_auth,
+            Purpose::Client => it.value.any || it.value.client_auth,
+        });
+        if fits { Ok(()) } else { Err(purpose.missing()) }
+    }
+
+    fn verify_chain(
+        &self,
+        purpose: Purpose,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let mut anchors = Cow::<[TrustAnchor<'_>]>::from(&self.anchors);
+        if let Some(pinned) = self.pinned {
+            let presented = chain.iter().filter_map(|it| webpki::anchor_from_trusted_cert(it).ok());
+            anchors.to_mut().extend(presented.filter(|it| pinned == key_id(it)));
+        }
         let lists: Vec<_> = self.revoked.iter().collect();
         // An authority without a list has revoked nothing.
         let revoked = RevocationOptionsBuilder::new(&lists).ok();
         let revoked = revoked.map(|it| it.with_status_policy(UnknownStatusPolicy::Allow).build());
-        let leaf = EndEntityCert::try_from(leaf).map_err(convert)?;
+        let leaf = EndEntityCert::try_from(leaf)?;
         let algorithms = PROVIDER.signature_verification_algorithms.all;
         let verify = |at| {
-            leaf.verify_for_usage(algorithms, &anchors, chain, at, usage, revoked, None).map(drop)
+            leaf.verify_for_usage(algorithms, &anchors, chain, at, purpose, revoked, None).map(drop)
         };
         match verify(now) {
             Err(webpki::Error::CertExpired { not_after, .. })
@@ -118,25 +166,38 @@ impl Trust {
             }
             verified => verified,
         }
-        .map_err(convert)
+    }
+}
+
+impl Purpose {
+    /// The error for a certificate that is only for other purposes.
+    fn missing(self) -> webpki::Error {
+        let required = match self {
+            Self::Server => KeyUsage::server_auth(),
+            Self::Client => KeyUsage::client_auth(),
+        };
+        let context = RequiredEkuNotFoundContext { required, present: Vec::new() };
+        webpki::Error::RequiredEkuNotFoundContext(context)
+    }
+}
+
+/// Unlike the library's own validator, this one knows `anyExtendedKeyUsage` (RFC 5280, section 4.2.1.12).
+impl ExtendedKeyUsageValidator for Purpose {
+    fn validate(&self, listed: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        let own = match self {
+            Self::Server => KeyUsage::SERVER_AUTH_REPR,
+            Self::Client => KeyUsage::CLIENT_AUTH_REPR,
+        };
+        let listed = listed.collect::<Result<Vec<_>, _>>()?;
+        let mut ids = listed.iter().map(KeyPurposeId::to_decoded_oid);
+        let fits = listed.is_empty() || ids.any(|it| it == own || it == ANY_PURPOSE);
+        if fits { Ok(()) } else { Err(self.missing()) }
     }
 }
 
 /// The hash of an authority's public key.
 pub(super) fn key_id(authority: &TrustAnchor<'_>) -> KeyId {
     Digest::of(&[&authority.subject_public_key_info])
-}
-
-/// Converts an error, so that the other side gets the alert for its cause.
-#[allow(clippy::wildcard_enum_match_arm)] // The enum of the library has many variants.
-fn convert(error: webpki::Error) -> Error {
-    Error::InvalidCertificate(match error {
-        webpki::Error::CertExpired { .. } => CertificateError::Expired,
-        webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
-        webpki::Error::CertRevoked => CertificateError::Revoked,
-        webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
-        other => CertificateError::Other(OtherError(Arc::new(other))),
-    })
 }
 
 /// The methods of a verifier that check the signature of the handshake. Two traits of the library have them.
@@ -195,7 +256,7 @@ impl ClientCertVerifier for Trust {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -204,9 +265,14 @@ impl ClientCertVerifier for Trust {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_for(KeyUsage::client_auth(), leaf, chain, now)
-            .map(|()| ClientCertVerified::assertion())
+        self.verify_for(Purpose::Client, leaf, chain, now).map_err(convert)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     verify_signatures!();
 }
+
+const ANY_PURPOSE: &[usize] = &[2, 5, 29, 37, 0];
+
+/// Clients limit the size of the message that has these names.
+const HINTS_LEN_MAX: usize = 16 << 10;

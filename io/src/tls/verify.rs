@@ -1,36 +1,19 @@
 //! Verifies the certificates of servers.
 
-use std::sync::Arc;
-
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::verify_server_name;
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
+use super::refusal::convert;
 use super::settings::PROVIDER;
-use super::trust::verify_signatures;
+use super::trust::{Purpose, Trust, verify_signatures};
 
-/// Accepts certificates that a trusted authority has signed, and trusted self-signed certificates.
+/// Accepts trusted certificates that have the name of the server.
 #[derive(Debug)]
-pub(super) struct TrustedCertificates {
-    trusted: Vec<CertificateDer<'static>>,
-    /// `None` if there is no trusted certificate.
-    authorities: Option<Arc<WebPkiServerVerifier>>,
-}
-
-impl TrustedCertificates {
-    pub(super) fn new(
-        trusted: Vec<CertificateDer<'static>>,
-        provider: Arc<CryptoProvider>,
-    ) -> Self {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-        Self { trusted, authorities: authorities.build().ok() }
-    }
-}
+pub(super) struct TrustedCertificates(pub(super) Trust);
 
 impl ServerCertVerifier for TrustedCertificates {
     fn verify_server_cert(
@@ -38,22 +21,10 @@ impl ServerCertVerifier for TrustedCertificates {
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(authorities) = &self.authorities else {
-            return Err(CertificateError::UnknownIssuer.into());
-        };
-        let verified = authorities.verify_server_cert(certificate, chain, name, ocsp, now);
-        if !verified.as_ref().is_err_and(is_authority) {
-            return verified;
-        }
-        // `openssl req -x509` creates self-signed certificates that are also authorities. Operators configure
-        // them as trusted, but the library refuses them as certificates of servers. It has already checked
-        // their dates.
-        if !self.trusted.iter().any(|it| it == certificate) {
-            return Err(CertificateError::UnknownIssuer.into());
-        }
+        self.0.verify_for(Purpose::Server, certificate, chain, now).map_err(convert)?;
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -61,15 +32,9 @@ impl ServerCertVerifier for TrustedCertificates {
     verify_signatures!();
 }
 
-/// Whether a certificate was refused only because it belongs to an authority.
-fn is_authority(error: &Error) -> bool {
-    let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
-    other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity)
-}
-
 /// Accepts any certificate, for `tls_skip_verify`.
 #[derive(Debug)]
-pub(super) struct AnyCertificate(pub(super) Arc<CryptoProvider>);
+pub(super) struct AnyCertificate;
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -104,6 +69,6 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        PROVIDER.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -193,6 +193,34 @@ impl Checker<'_> {
         for (_, path, message) in problems.into_iter().filter(|it| it.0) {
             self.report(path, message);
         }
+        self.check_certificates(config);
+    }
+
+    /// Verifies the agent's own certificates as its peers will. They may trust other authorities, and a build
+    /// machine may lack the files, so only a certificate that can never work is an error.
+    fn check_certificates(&mut self, config: &Config) {
+        let Tls { rpc, https, .. } = &config.tls;
+        let served = config.server.then_some((&*config.datacenter, &*config.dns.domain));
+        let has_own_https = !config.https_listen.is_empty() && https.files != rpc.files;
+        let listeners = [Some(("internal_rpc", rpc)), has_own_https.then_some(("https", https))];
+        for (group, settings) in listeners.into_iter().flatten() {
+            let Some(file) = &settings.files.cert_file else { continue };
+            let path = self.tls_path(group, "cert_file");
+            let material = match settings.read() {
+                Ok(material) => material,
+                Err(error) => {
+                    self.warn(format!("{path} cannot be checked: {error}"));
+                    continue;
+                }
+            };
+            if let Err(error) = settings.check(&material) {
+                self.report(path, error.to_string());
+            } else if group != "https"
+                && let Some(reason) = settings.objection(&material, served)
+            {
+                self.warn(format!("other agents will refuse {}: {reason}", file.display()));
+            }
+        }
     }
 
     /// The files of a listener: `internal_rpc` or `https`.

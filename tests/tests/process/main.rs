@@ -6,6 +6,7 @@ mod acl;
 mod addresses;
 mod backup;
 mod bench;
+mod certificates;
 mod checks;
 mod clocks;
 mod cluster;

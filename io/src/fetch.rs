@@ -122,6 +122,14 @@ impl Request {
     }
 }
 
+impl Response {
+    /// Describes the response to `request`, like the output of a check.
+    pub fn summary(&self, request: &Request) -> String {
+        let (Self { status, reason, body }, Request { method, url, .. }) = (self, request);
+        format!("HTTP {method} {url}: {} {reason} Output: {body}", status.as_u16())
+    }
+}
+
 impl Hop {
     /// Changes the request as a redirection requires (RFC 9110, section 15.4). Removes secrets if the host changes.
     fn redirect(&mut self, status: StatusCode, location: &str) -> Result<(), String> {

@@ -5,7 +5,7 @@ use tribune_local::{CheckOutcome, CheckSpec};
 use tribune_state::Status;
 
 use super::critical;
-use crate::fetch::{Request, Response};
+use crate::fetch::Request;
 use crate::tls::Connector;
 
 /// Executes an HTTP check.
@@ -34,17 +34,13 @@ pub(super) async fn run(
         }
     }
     match request.send(connector, timeout).await {
-        Ok(Response { status, reason, body }) => {
-            let (code, Request { method, url, .. }) = (status.as_u16(), request);
-            let status = match code {
+        Ok(response) => {
+            let status = match response.status.as_u16() {
                 200..300 => Status::Passing,
                 429 => Status::Warning,
                 _ => Status::Critical,
             };
-            CheckOutcome {
-                status,
-                output: format!("HTTP {method} {url}: {code} {reason} Output: {body}"),
-            }
+            CheckOutcome { status, output: response.summary(&request) }
         }
         Err(error) => critical(error.to_string()),
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
-use tribune_io::fetch::{Request, Response};
+use tribune_io::fetch::Request;
 use tribune_io::tail;
 use tribune_io::tls::Connector;
 use tribune_local::definition::Tls;
@@ -149,11 +149,8 @@ impl Http {
         };
         let failed = |text| (String::new(), Err(HandlerError::Http(text)));
         match request.send(&Connector::default(), self.timeout).await {
-            Ok(Response { status, reason, body }) => {
-                let (code, Self { method, url, .. }) = (status.as_u16(), self);
-                let output = format!("HTTP {method} {url}: {code} {reason} Output: {body}");
-                if status.is_success() { (output, Ok(())) } else { failed(output) }
-            }
+            Ok(response) if response.status.is_success() => (response.summary(&request), Ok(())),
+            Ok(response) => failed(response.summary(&request)),
             Err(error) => failed(error.to_string()),
         }
     }

@@ -1,25 +1,35 @@
-//! A web server as the target of health checks, which tests can stop and restart.
+//! A web server as the target of health checks and logins, which tests can stop and restart.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-/// A web server that answers all requests with status 200. It stops when the value is dropped.
+/// A web server that gives all requests the same response, at first with status 200. It stops when the value is
+/// dropped.
 #[derive(Debug)]
 pub struct Web {
     /// The listen address, which stays the same after a restart.
     pub addr: SocketAddr,
+    response: Arc<Mutex<String>>,
     running: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
 }
 
 impl Web {
     /// Starts the server on an unused port.
     pub fn start() -> Self {
-        let mut web = Self { addr: ([127, 0, 0, 1], 0).into(), running: None };
+        let mut web =
+            Self { addr: ([127, 0, 0, 1], 0).into(), response: Arc::default(), running: None };
+        web.answer("200 OK", "ok");
         web.restart();
         web
+    }
+
+    /// Sets the response to later requests.
+    pub fn answer(&self, status: &str, body: &str) {
+        let response = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        *self.response.lock().expect("the server does not panic") = response;
     }
 
     /// Starts the server again on the same port.
@@ -27,7 +37,7 @@ impl Web {
         let listener = TcpListener::bind(self.addr).expect("the port is unused");
         self.addr = listener.local_addr().expect("the socket is bound");
         let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+        let (stopped, response) = (Arc::clone(&stop), Arc::clone(&self.response));
         let thread = thread::spawn(move || {
             for stream in listener.incoming() {
                 if stopped.load(Ordering::SeqCst) {
@@ -35,7 +45,8 @@ impl Web {
                 }
                 let Ok(mut stream) = stream else { continue };
                 let _ = stream.read(&mut [0; 4_096]);
-                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok");
+                let response = response.lock().expect("the test has not panicked").clone();
+                let _ = stream.write_all(response.as_bytes());
             }
         });
         self.running = Some((stop, thread));

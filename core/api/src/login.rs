@@ -191,7 +191,7 @@ impl Server<'_> {
             })?;
             config[CREDENTIAL] = secret.0.into();
         }
-        Config::parse(&method.kind, &config)
+        Config::parse_for(&method.kind, &config, &self.context.acl)
     }
 }
 

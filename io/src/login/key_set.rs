@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tracing::warn;
 use tribune_api::login::{Keys, Site};
 
 use super::fetch;
@@ -17,60 +19,86 @@ pub(super) struct KeySets(Arc<Mutex<BTreeMap<Keys, Cached>>>);
 /// The keys of an issuer, or why it has not sent them.
 type Loaded = Result<Arc<[PublicKey]>, String>;
 
+/// The result of a request in progress.
+type Loading = watch::Receiver<Option<Loaded>>;
+
 #[derive(Debug)]
 struct Cached {
     keys: Loaded,
+    /// From then on, a login waits for a request.
     expires: Instant,
+    /// Until then, the keys are used again if that request fails.
+    kept_until: Instant,
     /// From then on, a login may cause a request although the keys have not expired.
     refresh_from: Instant,
-    /// The result of the request in progress.
-    loading: Option<watch::Receiver<Option<Loaded>>>,
+    loading: Option<Loading>,
 }
 
 impl KeySets {
-    /// Returns the keys for verifying `jwt`. A JWT whose key is in the cache never waits for the issuer.
-    pub(super) async fn keys(&self, source: &Keys, jwt: &Jwt<'_>) -> Loaded {
-        let mut loading = {
-            let (mut sets, now) = (self.lock(), Instant::now());
-            // This also removes the keys of deleted auth methods.
-            sets.retain(|_, it| it.loading.is_some() || now < it.expires);
-            let empty =
-                || Cached { keys: Ok([].into()), expires: now, refresh_from: now, loading: None };
-            let cached = sets.entry(source.clone()).or_insert_with(empty);
+    /// Returns the payload of `jwt`, if a key of the issuer has signed it. A JWT whose key is in the cache and has
+    /// not expired never waits for the issuer.
+    pub(super) async fn verify(
+        &self,
+        source: &Keys,
+        jwt: &Jwt<'_>,
+    ) -> Result<Option<Value>, String> {
+        let current = || self.with(source, |it, now| (now < it.expires).then(|| it.keys.clone()));
+        let known = current().transpose()?;
+        let payload = known.as_ref().and_then(|it| jwt.verify(it));
+        let loading = self.refresh(source, payload.is_none());
+        if payload.is_some() {
+            return Ok(payload);
+        }
+        let mut failure = None;
+        if let Some(mut loading) = loading {
+            let loaded = loading.wait_for(Option::is_some).await.map_err(|it| it.to_string())?;
+            failure = loaded.clone().and_then(Result::err);
+        }
+        let is_new = |it: &Arc<_>| known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, it));
+        match (current().transpose()?.filter(is_new).and_then(|it| jwt.verify(&it)), failure) {
+            (None, Some(reason)) => Err(reason),
+            (payload, _) => Ok(payload),
+        }
+    }
+
+    /// Starts a request if one is due. `is_unknown`: no cached key has signed the JWT of the login.
+    fn refresh(&self, source: &Keys, is_unknown: bool) -> Option<Loading> {
+        self.with(source, |cached, now| {
             let is_valid = now < cached.expires;
-            let keys = if is_valid { cached.keys.clone()? } else { [].into() };
-            let fits = keys.iter().any(|it| jwt.fits(it));
-            let is_wanted = !fits || cached.expires < now + REFRESH_INTERVAL;
-            if cached.loading.is_none() && is_wanted && cached.refresh_from <= now {
+            let is_wanted = is_unknown || cached.expires < now + REFRESH_INTERVAL;
+            if cached.loading.is_none() && (!is_valid || is_wanted && cached.refresh_from <= now) {
                 if is_valid {
                     cached.refresh_from = now + REFRESH_INTERVAL;
                 }
                 cached.loading = Some(self.start_loading(source.clone()));
             }
-            match &cached.loading {
-                Some(loading) if !fits => loading.clone(),
-                Some(_) | None => return Ok(keys),
-            }
-        };
-        let loaded = loading.wait_for(Option::is_some).await.map_err(|error| error.to_string())?;
-        loaded.clone().expect("the wait ends with a result")
+            cached.loading.clone()
+        })
     }
 
     /// Asks the issuer in a task of its own, which continues if the client disconnects.
-    fn start_loading(&self, source: Keys) -> watch::Receiver<Option<Loaded>> {
+    fn start_loading(&self, source: Keys) -> Loading {
         let (this, (result, loading)) = (self.clone(), watch::channel(None));
         tokio::spawn(async move {
-            let (keys, now) = (load(&source).await, Instant::now());
-            let mut sets = this.lock();
-            let cached = sets.get_mut(&source).expect("an entry stays during its request");
-            if keys.is_ok() || cached.expires <= now {
-                cached.expires = now + if keys.is_ok() { AGE_MAX } else { ERROR_AGE_MAX };
-                cached.keys.clone_from(&keys);
-            }
-            cached.loading = None;
-            result.send_replace(Some(keys));
+            let loaded = load(&source).await;
+            this.with(&source, |cached, now| cached.store(&loaded, now));
+            result.send_replace(Some(loaded));
         });
         loading
+    }
+
+    fn with<T>(&self, source: &Keys, action: impl FnOnce(&mut Cached, Instant) -> T) -> T {
+        let (mut sets, now) = (self.lock(), Instant::now());
+        // This also removes the keys of deleted auth methods.
+        sets.retain(|_, it| it.loading.is_some() || now < it.kept_until);
+        let empty = || Cached {
+            keys: Ok([].into()),
+            expires: now,
+            kept_until: now,
+            refresh_from: now,
+            loading: None,
+        };
+        action(sets.entry(source.clone()).or_insert_with(empty), now)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Keys, Cached>> {
@@ -78,17 +106,45 @@ impl KeySets {
     }
 }
 
-async fn load(source: &Keys) -> Result<Arc<[PublicKey]>, String> {
+impl Cached {
+    fn store(&mut self, loaded: &Loaded, now: Instant) {
+        self.loading = None;
+        match loaded {
+            Ok(_) => (self.expires, self.kept_until) = (now + AGE_MAX, now + OUTAGE_MAX),
+            Err(reason) if self.keys.is_ok() && now < self.kept_until => {
+                warn!(reason, "the issuer has no usable answer, so logins use its last keys");
+                // The next request begins in the last minute, so frequent logins never wait for one.
+                self.expires = (now + 2 * REFRESH_INTERVAL).max(self.expires).min(self.kept_until);
+                return;
+            }
+            Err(_) => [self.expires, self.kept_until] = [now + ERROR_AGE_MAX; 2],
+        }
+        self.keys.clone_from(loaded);
+    }
+}
+
+async fn load(source: &Keys) -> Loaded {
     let site = match source {
         Keys::Static(all) => {
-            return Ok(all.iter().filter_map(|it| PublicKey::from_der(it)).collect());
+            let keys = all.iter().enumerate().filter_map(|(n, it)| {
+                PublicKey::from_der(it).or_else(|| ignore("JWTValidationPubKeys", &n.into()))
+            });
+            return Ok(keys.collect());
         }
         Keys::Set(site) => site,
         Keys::Discovery(issuer) => &discover(issuer).await?,
     };
     let set = fetch(site, None, None).await?;
     let keys = set["keys"].as_array().ok_or_else(|| format!("{} is not a key set", site.url))?;
-    Ok(keys.iter().filter_map(PublicKey::from_jwk).collect())
+    let keys = keys.iter().filter(|it| it["use"] != "enc");
+    Ok(keys
+        .filter_map(|it| PublicKey::from_jwk(it).or_else(|| ignore(&site.url, &it["kid"])))
+        .collect())
+}
+
+fn ignore(set: &str, key: &Value) -> Option<PublicKey> {
+    warn!(set, %key, "logins ignore a key: it is malformed, or its type or algorithm is not supported");
+    None
 }
 
 async fn discover(issuer: &Site) -> Result<Site, String> {
@@ -104,12 +160,13 @@ async fn discover(issuer: &Site) -> Result<Site, String> {
         ..issuer.clone()
     };
     let is_downgrade = issuer.url.starts_with("https:") && !site.url.starts_with("https:");
-    if is_downgrade || !site.is_protected() {
+    if is_downgrade || !(site.is_protected() || site.is_plain() && issuer.is_plain()) {
         return Err(format!("the jwks_uri {:?} is not an https URL", site.url));
     }
     Ok(site)
 }
 
 const AGE_MAX: Duration = Duration::from_mins(5);
+const OUTAGE_MAX: Duration = Duration::from_hours(1);
 const ERROR_AGE_MAX: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);

@@ -86,10 +86,10 @@ impl Verifier {
         match config {
             Config::Jwt(source, rules) => {
                 let jwt = Jwt::parse(bearer, rules)?;
-                let keys = self.key_sets.keys(source, &jwt).await.map_err(VerifyError::Issuer)?;
-                let payload = jwt
-                    .verify(&keys)
-                    .ok_or("no known key successfully validated the token signature")?;
+                let payload =
+                    self.key_sets.verify(source, &jwt).await.map_err(VerifyError::Issuer)?;
+                let payload =
+                    payload.ok_or("no known key successfully validated the token signature")?;
                 rules.check(&payload, clock::wall()).map_err(VerifyError::Invalid)
             }
             Config::Kubernetes(api, reviewer) => {

@@ -45,11 +45,17 @@ impl PublicKey {
 
     /// Reads a key of a key set. `None`: it is not a public key for signatures of a known type.
     pub fn from_jwk(jwk: &Value) -> Option<Self> {
-        let key = DecodingKey::from_jwk(&Jwk::deserialize(jwk).ok()?).ok()?;
+        let mut jwk = jwk.clone();
+        jwk.as_object_mut()?.retain(|_, it| *it != "" && !it.is_null());
+        let key = if jwk["kty"] == "RSA" {
+            DecodingKey::from_rsa_raw_components(&integer(&jwk["n"])?, &integer(&jwk["e"])?)
+        } else {
+            DecodingKey::from_jwk(&Jwk::deserialize(&jwk).ok()?).ok()?
+        };
         let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
         let is_usable =
             key.family() != AlgorithmFamily::Hmac && jwk.get("use").is_none_or(|it| it == "sig");
-        is_usable.then(|| Self { key, id: jwk["kid"].as_str().map(str::to_owned), algorithm })
+        is_usable.then(|| Self { key, id: key_id(&jwk), algorithm })
     }
 }
 
@@ -67,7 +73,7 @@ impl<'a> Jwt<'a> {
         let algorithm =
             header["alg"].as_str().filter(|it| rules.allows(it)).and_then(|it| it.parse().ok());
         let algorithm = algorithm.ok_or("the algorithm of the JWT is not supported")?;
-        Ok(Self { text, algorithm, key_id: header["kid"].as_str().map(str::to_owned) })
+        Ok(Self { text, algorithm, key_id: key_id(&header) })
     }
 
     /// Returns the payload, if one of the keys has signed it.
@@ -84,7 +90,7 @@ impl<'a> Jwt<'a> {
     }
 
     /// Whether the header describes this key.
-    pub(super) fn fits(&self, key: &PublicKey) -> bool {
+    fn fits(&self, key: &PublicKey) -> bool {
         key.key.family() == self.algorithm.family()
             && key.algorithm.is_none_or(|it| it == self.algorithm)
             && (key.id.is_none() || self.key_id.is_none() || key.id == self.key_id)
@@ -93,9 +99,20 @@ impl<'a> Jwt<'a> {
 
 fn header(jwt: &str) -> Option<Value> {
     let [header, _, _] = *jwt.split('.').collect::<Vec<_>>() else { return None };
-    let padding = "=".repeat(header.len().next_multiple_of(4) - header.len());
-    serde_json::from_slice(
-        &base64_decode(&(header.replace('-', "+").replace('_', "/") + &padding)).ok()?,
-    )
-    .ok()
+    serde_json::from_slice(&decode(header)?).ok()
+}
+
+fn key_id(object: &Value) -> Option<String> {
+    object["kid"].as_str().filter(|it| !it.is_empty()).map(str::to_owned)
+}
+
+/// Reads a part of an RSA key. Issuers in Java put a zero before it as its sign, against RFC 7518, section 6.3.1.1.
+fn integer(value: &Value) -> Option<Vec<u8>> {
+    Some(decode(value.as_str()?)?.into_iter().skip_while(|it| *it == 0).collect())
+}
+
+/// Decodes Base64 with the alphabet for URLs.
+fn decode(text: &str) -> Option<Vec<u8>> {
+    let padding = "=".repeat(text.len().next_multiple_of(4) - text.len());
+    base64_decode(&(text.replace('-', "+").replace('_', "/") + &padding)).ok()
 }

@@ -153,6 +153,27 @@ async fn an_unknown_key_is_fetched_once_a_minute_and_a_removed_one_expires() {
 }
 
 #[tokio::test]
+async fn the_last_keys_work_for_an_hour_while_the_issuer_fails() {
+    let (issuer, verifier) = (Issuer::start().await, Verifier::default());
+    let config =
+        json!({ "JWKSURL": format!("{}/keys", issuer.url), "JWKSCACert": issuer.certificate });
+    let config = Config::parse("jwt", &config).unwrap();
+    let login = async |jwt: &str| verifier.verify(&config, jwt).await.map(drop);
+    let (other, jwt) = (issuer.rotate("0"), issuer.rotate("1"));
+    assert_eq!(login(&jwt).await, Ok(()));
+    issuer.publish("/keys", json!("down"));
+    for minutes in [6, 50] {
+        advance(minutes).await;
+        assert_eq!(login(&jwt).await, Ok(()));
+        assert!(matches!(login(&other).await, Err(VerifyError::Issuer(_))));
+    }
+    advance(4).await;
+    assert!(matches!(login(&jwt).await, Err(VerifyError::Issuer(_))));
+    advance(1).await;
+    assert_eq!(login(&issuer.rotate("2")).await, Ok(()));
+}
+
+#[tokio::test]
 async fn a_login_with_a_known_key_does_not_wait_for_a_silent_issuer() {
     let (issuer, verifier) = (Issuer::start().await, Verifier::default());
     let config =

@@ -61,6 +61,7 @@ impl Checker<'_> {
                 .unwrap_or_else(|| self.span("acl_ttl", "30s")),
             key_list_policy: self
                 .flag("acl.enable_key_list_policy", self.flag("acl_enable_key_list_policy", false)),
+            plain_key_sets: self.flag("acl.enable_plain_http_key_sets", false),
             readable_secrets: self.flag("acl.readable_secrets", true),
             persists_tokens,
             primary,

@@ -311,6 +311,7 @@ pub(crate) const KEYS: &[Key] = &[
     unneeded("acl.role_ttl", Duration),
     unneeded("acl.disabled_ttl", Duration),
     reloaded("acl.enable_key_list_policy", Bool),
+    reloaded("acl.enable_plain_http_key_sets", Bool),
     unneeded("acl.enable_token_replication", Bool),
     reloaded("acl.enable_token_persistence", Bool),
     ignored("acl.msp_disable_bootstrap", Bool),

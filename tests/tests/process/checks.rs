@@ -1,6 +1,7 @@
 //! Tests of checks that involve the catalog, with agents as processes.
 
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::web::Web;
 
 fn register(agent: &Agent, node: &str, status: &str) {
     let check = format!(r#"{{"Name":"up","ServiceID":"db","Status":"{status}"}}"#);
@@ -36,4 +37,24 @@ fn by_default_a_mass_failure_is_only_reported() {
         metrics.text().lines().any(|it| it.contains("state_mass_failures") && it.ends_with(" 1"))
     );
     eventually("the leader logs it", || agent.log().contains("mass failure: most instances"));
+}
+
+#[test]
+fn checks_connect_without_a_proxy_and_the_agent_says_so() {
+    let (web, proxy, mut agent) = (Web::start(), Web::start(), Agent::prepare(&["-dev"]));
+    proxy.answer("502 Bad Gateway", "");
+    let binary = std::mem::replace(&mut agent.binary, "env".into());
+    let start = [format!("HTTP_PROXY=http://{}", proxy.addr), binary.display().to_string()];
+    agent.arguments.splice(..0, start);
+    agent.spawn();
+    agent.wait_until_ready();
+    eventually("the agent warns", || agent.log().contains("HTTP_PROXY is ignored"));
+    let port = web.addr.port();
+    for (name, target) in [("TCP", format!(":{port}")), ("HTTP", format!("http://:{port}/"))] {
+        let check = format!(r#"{{"Name":"{name}","{name}":"{target}","Interval":"1s"}}"#);
+        assert_eq!(agent.put("/v1/agent/check/register", check).status, 200);
+    }
+    eventually("both pass", || {
+        agent.get("/v1/agent/checks").text().matches("passing").count() == 2
+    });
 }

@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::web::Web;
+
+use crate::certificates::Pki;
 
 const KEY: &str = "MCowBQYDK2VwAyEANZiAauexcrCSKTBKUpHXk2ptoTrHMXRNXavX16aEJ7M=";
 
@@ -60,6 +65,69 @@ fn write(agent: &Agent, key: &str, token: &Value) -> u16 {
     agent
         .put(&format!("/v1/kv/{key}?token={}", token["SecretID"].as_str().unwrap()), "hunter2")
         .status
+}
+
+/// A new RSA key as a careless issuer publishes it, and a JWT that it has signed.
+fn issue(key_id: &str) -> (Value, String) {
+    let (pki, encode) = (Pki::new(), |it: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(it));
+    pki.openssl("genrsa -out key 2048");
+    // The modulus is followed by the five bytes of the exponent, and begins with a zero as its sign.
+    let der = pki.openssl("rsa -in key -pubout -outform DER");
+    let modulus = &der[der.len() - 5 - 257..der.len() - 5];
+    let key = json!({ "kty": "RSA", "kid": "1", "alg": "", "n": encode(modulus), "e": "AQAB" });
+    let header = json!({ "alg": "RS256", "kid": key_id }).to_string();
+    let message = format!("{}.{}", encode(header.as_bytes()), JWT.split('.').nth(1).unwrap());
+    fs::write(pki.file("message"), &message).unwrap();
+    (key, format!("{message}.{}", encode(&pki.openssl("dgst -sha256 -sign key message"))))
+}
+
+/// Creates the auth method `m` with a key set, and a rule for it. Returns the refusal, if there is one.
+fn trust(server: &Agent, url: &str) -> Option<String> {
+    let method = json!({ "Name": "m", "Type": "jwt", "Config": { "JWKSURL": url } });
+    let created = server.put("/v1/acl/auth-method", method.to_string());
+    if created.status != 200 {
+        return Some(format!("{} {}", created.status, created.text()));
+    }
+    run(server, "acl binding-rule create -method m -bind-type service -bind-name web");
+    None
+}
+
+#[test]
+fn a_careless_key_set_works_also_after_it_has_reused_the_id_of_a_key() {
+    let (server, issuer) = (start("n1", &["-dev"]), Web::start());
+    assert_eq!(trust(&server, &format!("http://{}", issuer.addr)), None);
+    let unknown = json!({ "kty": "EC", "crv": "secp256k1", "kid": "koblitz" });
+    let ((old_key, old), (new_key, new)) = (issue(""), issue("1"));
+    issuer.answer("200 OK", &json!({ "keys": [unknown, old_key] }).to_string());
+    login(&server, &old).unwrap();
+    eventually("the log names the unusable key", || server.log().contains("koblitz"));
+    issuer.answer("200 OK", &json!({ "keys": [new_key] }).to_string());
+    login(&server, &new).unwrap();
+    assert_eq!(login(&server, &old), Err(403));
+}
+
+#[test]
+fn a_key_set_without_tls_needs_the_setting_that_the_error_names() {
+    let (issuer, (key, jwt)) = (Web::start(), issue("1"));
+    issuer.answer("200 OK", &json!({ "keys": [key] }).to_string());
+    // This address reaches the issuer, and is not that of loopback.
+    let (url, setting) =
+        (format!("http://0.0.0.0:{}", issuer.addr.port()), "enable_plain_http_key_sets");
+    let refusal = trust(&start("n1", &["-dev"]), &url).unwrap();
+    assert!(
+        refusal.starts_with("400 ") && refusal.contains(&format!("acl.{setting}")),
+        "{refusal}"
+    );
+    let server = start("n1", &["-dev", &format!("-hcl=acl {{ {setting} = true }}")]);
+    assert_eq!(trust(&server, &url), None);
+    login(&server, &jwt).unwrap();
+    // Kubernetes gets a secret, so it still needs TLS.
+    let pem = "-----BEGIN CERTIFICATE-----\nMAEA\n-----END CERTIFICATE-----";
+    let config = json!({ "Host": url, "CACert": pem, "ServiceAccountJWT": "a.b.c" });
+    let method = json!({ "Name": "k", "Type": "kubernetes", "Config": config }).to_string();
+    eventually("the method is refused", || {
+        server.put("/v1/acl/auth-method", &method).text().contains("must be an https URL")
+    });
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub struct Settings {
     pub token_ttl: Duration,
     /// Whether a list of keys needs the access `list` to its prefix.
     pub key_list_policy: bool,
+    /// Whether an auth method may fetch its keys from another machine without TLS.
+    pub plain_key_sets: bool,
     /// Whether the state keeps sealed copies of new secrets.
     pub readable_secrets: bool,
     /// Whether tokens that clients give to the agent are written to [`Self::TOKENS_FILE`].
@@ -124,6 +126,7 @@ impl Default for Settings {
             down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
             key_list_policy: false,
+            plain_key_sets: false,
             readable_secrets: true,
             persists_tokens: false,
             primary: None,

@@ -8,6 +8,8 @@ use tribune_base::json::base64_decode;
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 
+use crate::acl::Settings;
+use crate::acl::draft::require;
 use crate::body::{self, Field};
 use crate::error::Error;
 
@@ -61,8 +63,12 @@ impl Config {
     ///
     /// It is invalid. The text says what to correct.
     pub fn parse(kind: &str, config: &Value) -> Result<Self, Error> {
+        Self::parse_for(kind, config, &Settings::default())
+    }
+
+    pub(super) fn parse_for(kind: &str, config: &Value, acl: &Settings) -> Result<Self, Error> {
         let parsed = match kind {
-            "jwt" => jwt(&Field::body(config)),
+            "jwt" => jwt(&Field::body(config), acl),
             "kubernetes" => kubernetes(&Field::body(config)),
             _ => Err(Error::bad("Type should be one of: [jwt kubernetes]")),
         };
@@ -71,29 +77,49 @@ impl Config {
 }
 
 impl Site {
-    fn new((field, url): (&str, String), (pem_field, pem): (&str, &str)) -> Result<Self, Error> {
+    fn new(url: String, (pem_field, pem): (&str, &str)) -> Result<Self, Error> {
         let authorities =
             decode_pem(pem, &["CERTIFICATE"]).filter(|it| it.is_empty() == pem.is_empty());
         let authorities = authorities
             .ok_or_else(|| Error::bad(format!("{pem_field} is not a certificate in PEM format")))?;
-        let site = Self { url, authorities };
-        if site.is_protected() {
-            Ok(site)
-        } else {
-            Err(Error::bad(format!("{field} must be an https URL, or an http URL of this machine")))
-        }
+        Ok(Self { url, authorities })
+    }
+
+    /// A site that publishes keys. It gets no secret, so the operator may trust the network instead of TLS.
+    fn of_keys(
+        (field, url): (&str, String),
+        pem: (&str, &str),
+        acl: &Settings,
+    ) -> Result<Self, Error> {
+        let site = Self::new(url, pem)?;
+        require(site.is_protected() || site.is_plain(), format!("{field} {UNPROTECTED}"))?;
+        require(
+            !site.is_plain() || acl.plain_key_sets,
+            format!(
+                "{field} {UNPROTECTED}, unless the servers have acl.enable_plain_http_key_sets = true"
+            ),
+        )?;
+        Ok(site)
     }
 
     /// Whether other machines are unable to forge the responses of this site.
     pub fn is_protected(&self) -> bool {
-        let Some((scheme, rest)) = self.url.split_once("://") else { return false };
+        matches!(self.origin(), Some(("https", _) | ("http", true)))
+    }
+
+    /// Whether this site is another machine without TLS.
+    pub fn is_plain(&self) -> bool {
+        self.origin() == Some(("http", false))
+    }
+
+    /// The scheme, and whether the host is this machine. `None`: the URL has no host, or has credentials.
+    fn origin(&self) -> Option<(&str, bool)> {
+        let (scheme, rest) = self.url.split_once("://")?;
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let host = crate::admission::without_port(authority);
         let is_local =
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
-        !host.is_empty()
-            && !authority.contains('@')
-            && (scheme == "https" || scheme == "http" && is_local)
+        (!host.is_empty() && !authority.contains('@')).then_some((scheme, is_local))
     }
 
     /// Returns the site with `path` appended to its URL.
@@ -111,7 +137,7 @@ impl ClaimRules {
     }
 }
 
-fn jwt(config: &Field<'_>) -> Result<Config, Error> {
+fn jwt(config: &Field<'_>, acl: &Settings) -> Result<Config, Error> {
     let (mut rules, mut pems) = (ClaimRules::default(), Vec::new());
     let [mut set, mut set_ca, mut issuer, mut issuer_ca] = [const { String::new() }; 4];
     config.each("Config", |name, field| {
@@ -148,10 +174,13 @@ fn jwt(config: &Field<'_>) -> Result<Config, Error> {
     rules.issuers.retain(|it| !it.is_empty());
     let keys = match (pems.is_empty(), set.is_empty(), issuer.is_empty()) {
         (false, true, true) => Keys::Static(public_keys(&pems)?),
-        (true, false, true) => Keys::Set(Site::new(("JWKSURL", set), ("JWKSCACert", &set_ca))?),
-        (true, true, false) => Keys::Discovery(Site::new(
+        (true, false, true) => {
+            Keys::Set(Site::of_keys(("JWKSURL", set), ("JWKSCACert", &set_ca), acl)?)
+        }
+        (true, true, false) => Keys::Discovery(Site::of_keys(
             ("OIDCDiscoveryURL", issuer),
             ("OIDCDiscoveryCACert", &issuer_ca),
+            acl,
         )?),
         _ => return Err(Error::bad(ONE_SOURCE)),
     };
@@ -178,7 +207,9 @@ fn kubernetes(config: &Field<'_>) -> Result<Config, Error> {
         ));
     }
     let url = if host.contains("://") { host } else { format!("https://{host}") };
-    Ok(Config::Kubernetes(Site::new(("Config.Host", url), ("Config.CACert", &pem))?, Secret(token)))
+    let api = Site::new(url, ("Config.CACert", &pem))?;
+    require(api.is_protected(), format!("Config.Host {UNPROTECTED}"))?;
+    Ok(Config::Kubernetes(api, Secret(token)))
 }
 
 /// A list of texts, or a single one.
@@ -234,6 +265,8 @@ fn decode_pem(text: &str, labels: &[&str]) -> Option<Vec<Vec<u8>>> {
     };
     text.split("-----BEGIN ").skip(1).map(decode).collect()
 }
+
+const UNPROTECTED: &str = "must be an https URL, or an http URL of this machine";
 
 const ONE_SOURCE: &str = "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' \
     must be set for type \"jwt\"";

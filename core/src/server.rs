@@ -10,6 +10,7 @@ pub mod bootstrap;
 pub(crate) mod consensus;
 mod discovery;
 mod failover;
+mod intentions;
 mod leadership;
 mod lock;
 mod operator;

@@ -15,6 +15,7 @@ mod stats;
 use tribune_local::{CheckDefinition, ServiceDefinition};
 use tribune_state::Status;
 
+pub(crate) use self::render::AgentService;
 use crate::acl::{AgentToken, Credential};
 use crate::ask::{Ask, parse_bool};
 use crate::body::{self, Field};
@@ -44,7 +45,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         plan(AgentCall::Members { wan, filter, pretty: ask.pretty() })
     }),
     (Get, "/v1/agent/services", |ask| {
-        plan(AgentCall::Services { filter: ask.filter(Rows::Services)?, pretty: ask.pretty() })
+        plan(AgentCall::Services { filter: ask.filter(Rows::AgentServices)?, pretty: ask.pretty() })
     }),
     (Get, "/v1/agent/service/", |ask| {
         let (id, pretty, (_, wait)) = (ask.rest_text(), ask.pretty(), ask.waiting()?);

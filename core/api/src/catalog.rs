@@ -2,6 +2,7 @@
 
 pub(crate) mod definition;
 mod gateway;
+pub(crate) mod place;
 pub(crate) mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use tribune_state::{
     self as state, Instance, Node, NodeServices, Service, ServiceAddress, Snapshot, Weights,
 };
 
+use self::place::{locality, ports, socket_path};
 use crate::ask::Ask;
 use crate::body;
 use crate::endpoint::Endpoint;
@@ -166,11 +168,14 @@ object! { Service, it =>
     "TaggedAddresses"?: it.tagged_addresses,
     "Meta": it.meta,
     "Port": it.port,
+    "Ports"?: ports(it),
+    "SocketPath"?: socket_path(it),
     "Weights": it.weights,
     "EnableTagOverride": it.enable_tag_override,
     "Locality"?: locality(it),
     "Proxy": proxy(it),
     "Connect": Or(connect(it), "{}"),
+    "PeerName": "",
     "CreateIndex": it.create,
     "ModifyIndex": it.modify,
 }
@@ -191,6 +196,8 @@ object! { Instance<'_>, it =>
     "ServiceWeights": it.service.weights,
     "ServiceMeta": Or(it.service.meta.as_ref(), "{}"),
     "ServicePort": it.service.port,
+    "ServicePorts"?: ports(it.service),
+    "ServiceSocketPath"?: socket_path(it.service),
     "ServiceEnableTagOverride": it.service.enable_tag_override,
     "ServiceLocality"?: locality(it.service),
     "ServiceProxy": proxy(it.service),
@@ -220,11 +227,6 @@ impl Translate for ById<'_> {
 /// The field `Proxy` of a service.
 pub(crate) fn proxy(service: &Service) -> Raw<&str> {
     Raw(service.mesh.as_ref().and_then(|it| it.proxy.as_deref()).unwrap_or(NO_PROXY))
-}
-
-/// The field `Locality` of a service, unless it is empty.
-pub(crate) fn locality(service: &Service) -> Option<Raw<&str>> {
-    service.mesh.as_ref()?.locality.as_deref().map(Raw)
 }
 
 /// The field `Connect` of a service, unless it is empty.

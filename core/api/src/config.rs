@@ -1,13 +1,16 @@
 //! `/v1/config/*`: configuration entries, which Tribune stores for its clients and does not act on.
 
+pub mod intentions;
 pub(crate) mod kind;
+
+use std::borrow::Cow;
 
 use serde_json::Value;
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_local::definition::{DecodeError, Shape, UnknownFields};
 use tribune_state::Topic;
-use tribune_state::mesh::{self, Command, ConfigEntry, PROXY_DEFAULTS};
+use tribune_state::mesh::{self, Command, ConfigEntry, PROXY_DEFAULTS, SERVICE_INTENTIONS};
 
 use crate::ask::Ask;
 use crate::body;
@@ -38,10 +41,11 @@ impl Evaluate for Query {
     }
 
     fn needs(&self, _: &Context, needs: &mut Needs<'_>) {
-        if let Self::One { kind, name } = self
-            && kind != PROXY_DEFAULTS
-        {
-            needs.read(Resource::Service, name);
+        let Self::One { kind, name } = self else { return };
+        match kind.as_str() {
+            PROXY_DEFAULTS => {}
+            SERVICE_INTENTIONS => needs.read(Resource::Intention, name),
+            _ => needs.read(Resource::Service, name),
         }
     }
 
@@ -50,16 +54,24 @@ impl Evaluate for Query {
             Self::One { kind, name } => {
                 let absent =
                     || Error::not_found(format!("Config entry not found for {kind:?} / {name:?}"));
-                let entry = cx.snapshot.config_entry(kind, name).ok_or_else(absent)?;
-                Ok(Json::of(&document(entry)).into())
+                let entry = match kind.as_str() {
+                    SERVICE_INTENTIONS => intentions::one(cx.snapshot, name).map(Cow::Owned),
+                    _ => cx.snapshot.config_entry(kind, name).map(Cow::Borrowed),
+                };
+                Ok(Json::of(&document(&*entry.ok_or_else(absent)?)).into())
             }
             Self::List { kind, filter } => {
+                let is_wanted = |it: &str| kind.is_empty() || it == kind;
+                let stored = cx.snapshot.config_entries();
+                let stored =
+                    stored.filter(|it| is_wanted(&it.kind) && it.kind != SERVICE_INTENTIONS);
+                let views = is_wanted(SERVICE_INTENTIONS).then(|| intentions::all(cx.snapshot));
                 let entries =
-                    cx.snapshot.config_entries().filter(|it| kind.is_empty() || it.kind == *kind);
+                    stored.map(document).chain(views.into_iter().flatten().map(|it| document(&it)));
                 let filter = filter.as_ref().map(|it| kind::shape(kind).map(|shape| (it, shape)));
                 let filter = filter.transpose()?;
                 // A parsed entry is much larger than its text, so only one exists at a time.
-                let wanted = entries.map(document).filter(|it| {
+                let wanted = entries.filter(|it| {
                     filter.is_none_or(|(filter, shape)| {
                         filter.accepts_within(&Document(shape, it), cx.steps)
                     })
@@ -155,6 +167,10 @@ pub fn parse(value: &Value) -> Result<ConfigEntry, Error> {
     let name = |it: &Value| {
         it["Name"].as_str().map(str::to_owned).ok_or_else(|| Error::bad("Name is required"))
     };
+    if kind == SERVICE_INTENTIONS {
+        name(&entry)?;
+        intentions::read(&entry)?;
+    }
     Ok(ConfigEntry {
         kind: kind.to_owned(),
         name: name(&entry)?,

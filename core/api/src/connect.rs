@@ -225,13 +225,17 @@ fn decode(ask: &Ask<'_>) -> Result<Intention, Error> {
     for (name, namespace) in [&mut it.source, &mut it.destination].into_iter().zip(namespaces) {
         *name = service(&(namespace + name)).to_owned();
     }
-    match action.as_str() {
-        "allow" | "deny" => Ok(Intention { allows: action == "allow", ..it }),
+    Ok(Intention { allows: allows(&action)?, ..it })
+}
+
+pub(crate) fn allows(action: &str) -> Result<bool, Error> {
+    match action {
+        "allow" | "deny" => Ok(action == "allow"),
         _ => Err(invalid("Action must be set to 'allow' or 'deny'".to_owned())),
     }
 }
 
-fn validated(it: Intention) -> Result<Box<Intention>, Error> {
+pub(crate) fn validated(it: Intention) -> Result<Box<Intention>, Error> {
     for (field, name) in [("SourceName", &it.source), ("DestinationName", &it.destination)] {
         let [namespace, name] = split_name(name);
         if name.is_empty() {
@@ -247,6 +251,6 @@ fn validated(it: Intention) -> Result<Box<Intention>, Error> {
     Ok(it.into())
 }
 
-fn invalid(reason: String) -> Error {
+pub(crate) fn invalid(reason: String) -> Error {
     Error::bad(error::list(&[reason]))
 }

@@ -79,6 +79,7 @@ modules! {
     operator Operator,
     acl Acl,
     internal Internal,
+    peerings Peerings,
     agent,
     event,
     openapi,
@@ -98,9 +99,14 @@ pub(crate) fn plan(
     if request.path == "/" && matches!(request.method, Method::Get | Method::Head) {
         return Ok(Plan::Answer(Response::text(200, "Consul Agent")));
     }
-    let (route, rest) = match find(request.path)? {
-        Found::Route(route, rest) => (route, rest),
-        Found::Moved(path) => return Ok(Plan::Answer(redirect(path, request.query))),
+    let (route, rest) = match find(request.path) {
+        Ok(Found::Route(route, rest)) => (route, rest),
+        Ok(Found::Moved(path)) => return Ok(Plan::Answer(redirect(path, request.query))),
+        // Old clients use the removed endpoints to learn whether access control is on.
+        Err(Error::UnknownPath) if !context.acl.is_on() && request.path.starts_with("/v1/acl/") => {
+            return Err(Error::NoAcl);
+        }
+        Err(error) => return Err(error),
     };
     if !context.acl.is_on() && needs_acl(route.path) {
         return Err(Error::NoAcl);
@@ -262,9 +268,9 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/v1/connect", "the data plane of the service mesh is"),
     ("/v1/agent/connect", "the data plane of the service mesh is"),
     ("/v1/discovery-chain", "the data plane of the service mesh is"),
-    ("/v1/operator/usage", "usage reports are"),
     ("/v1/peering", "peering is"),
-    ("/v1/peerings", "peering is"),
+    ("/v1/exported-services", "peering is"),
+    ("/v1/imported-services", "peering is"),
     ("/debug/pprof", "profiles in the format of Go are"),
 ];
 

@@ -152,6 +152,7 @@ pub(crate) fn check_fields(it: &Check, kind: &str, definition: &impl Render, jso
         "ServiceName": it.service_name,
         "ServiceTags": it.service_tags,
         "Type": kind,
+        "ExposedPort": 0_u64,
         "Definition": definition,
         "CreateIndex": it.create,
         "ModifyIndex": it.modify,

@@ -94,6 +94,7 @@ pub mod login;
 pub mod openapi;
 pub mod operator;
 pub mod page;
+pub mod peerings;
 pub mod plan;
 mod pretty;
 pub mod query;

@@ -6,6 +6,7 @@
 mod render;
 mod settings;
 mod trust;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -40,6 +41,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         Ok(ask.other_datacenter("").unwrap_or(here))
     }),
     (Get, "/v1/operator/kv/replication", |ask| call(ask, OperatorCall::KvReplication)),
+    (Get, "/v1/operator/usage", usage::read),
     (Get, "/v1/operator/keyring", keyring::list),
     (Post, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Install)),
     (Put, "/v1/operator/keyring", |ask| keyring::change(ask, KeyringOperation::Use)),

@@ -153,6 +153,7 @@ impl ServiceDefinition {
             }
         }
         service.mesh.complete_upstreams();
+        service.port = service.mesh.port_or_default(service.port);
         service.checks = single;
         service.checks.append(&mut several);
         Ok(service)
@@ -184,6 +185,8 @@ impl ServiceDefinition {
                 self.mesh.is_sidecar = field.bool()?;
             }
             "locality" => self.mesh.read_locality(field.value, policy)?,
+            "socketpath" => self.mesh.read_socket_path(field.value)?,
+            "ports" => self.mesh.read_ports(field.value, policy)?,
             _ => decode::unknown(name, policy)?,
         }
         Ok(())

@@ -72,7 +72,8 @@ impl LeaderContext<'_> {
         entry: impl Into<Entry>,
         proposer: Proposer,
     ) -> Result<Index, ProposeError> {
-        let mut entry = entry.into();
+        let entry = entry.into();
+        let mut entry = self.writes.expand(self.replica, &entry).unwrap_or(entry);
         assert!(entry.format() <= self.replica.view().format(), "a duty has used a new format");
         self.writes.propose(self.cx, self.consensus, Permit::for_duty(&mut entry), proposer)
     }

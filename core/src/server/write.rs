@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::slice;
 
 use bytes::Bytes;
+use tribune_api::config::intentions::needs_expansion;
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::bug;
@@ -15,6 +16,7 @@ use tribune_state::quota::Quota;
 use tribune_state::{Command, Entry, Outcome, Permit, Refusal, acl, catalog};
 
 use super::consensus::Consensus;
+use super::intentions;
 use super::replica::Replica;
 use crate::cx::Cx;
 use crate::local::LocalSync;
@@ -42,6 +44,7 @@ pub(crate) struct Writes {
     /// The results of [`commit_lock`](Self::commit_lock).
     lock_results: VecDeque<(RequestId, CommandResult)>,
     quota: Quota,
+    mesh: intentions::Unapplied,
 }
 
 impl Writes {
@@ -55,11 +58,11 @@ impl Writes {
         write: Write,
         leader_deadline: Instant,
     ) {
-        if can_authorize(cx, consensus) {
+        if can_propose(cx, consensus, &write.entry) {
             self.propose_write(cx, consensus, replica, id, write, leader_deadline);
         } else if consensus.other_leader().is_some() {
-            let proposal =
-                Proposal { entry: write.entry.encode(), token: write.caller.token, sync: None };
+            let entry = intentions::guarded(&write.entry).as_ref().unwrap_or(&write.entry).encode();
+            let proposal = Proposal { entry, token: write.caller.token, sync: None };
             self.forward(proposal, Proposer::Client(id));
             let deadline = cx.now() + cx.config().hold_max;
             cx.pending.wait(id, Pending::ForwardedWrite(write, leader_deadline), deadline);
@@ -83,7 +86,9 @@ impl Writes {
         if let Err(error) = check_format(cx, consensus, replica, &write.entry) {
             return cx.fail(id, error.into());
         }
-        let Ok(mut permit) = replica.authorize(cx, &mut write.entry, write.caller.token) else {
+        let mut expanded = self.expand(replica, &write.entry);
+        let entry = expanded.as_mut().unwrap_or(&mut write.entry);
+        let Ok(mut permit) = replica.authorize(cx, entry, write.caller.token) else {
             return cx.reply(id, Restart::Refused);
         };
         if let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut()) {
@@ -107,12 +112,22 @@ impl Writes {
         &mut self,
         cx: &Cx,
         consensus: &mut Consensus,
-        permit: Permit<'_>,
+        mut permit: Permit<'_>,
         proposer: Proposer,
     ) -> Result<Index, ProposeError> {
+        let of_mesh =
+            intentions::is_of_mesh(permit.entry_mut()).then(|| permit.entry_mut().clone());
         let at = consensus.propose(cx, permit)?;
+        if let Some(entry) = of_mesh {
+            self.mesh.push(at.index, Entry { stamp: cx.wall(), ..entry });
+        }
         self.add(at, proposer);
         Ok(at.index)
+    }
+
+    /// The entry that this leader proposes instead of `entry`, if there is one.
+    pub(crate) fn expand(&mut self, replica: &Replica, entry: &Entry) -> Option<Entry> {
+        self.mesh.expand(replica.view(), entry)
     }
 
     /// Checks that the state has room for the next entry of this leader.
@@ -260,6 +275,7 @@ impl Writes {
 
     /// This server no longer leads. The next leader may still commit its uncommitted entries.
     pub(crate) fn on_leadership_lost(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+        self.mesh = intentions::Unapplied::default();
         for proposer in std::mem::take(&mut self.proposed).into_values() {
             match proposer {
                 Proposer::Client(id) => {
@@ -386,13 +402,14 @@ impl Writes {
         proposal: &Proposal,
         proposer: Proposer,
     ) -> Result<Option<Committed>, RpcError> {
-        if !can_authorize(cx, consensus) {
+        let entry = decode(&proposal.entry)?;
+        if !can_propose(cx, consensus, &entry) {
             return Err(RpcError::NotLeader);
         }
         if consensus.is_disk_full() {
             return Err(RpcError::DiskFull);
         }
-        let mut entry = decode(&proposal.entry)?;
+        let mut entry = self.expand(replica, &entry).unwrap_or(entry);
         check_format(cx, consensus, replica, &entry)?;
         if let Some(caller) = proposal.sync.as_ref().filter(|_| cx.acl().is_on()) {
             // The first tokens are in the log, and an agent repeats a refused change only after a minute.
@@ -456,9 +473,11 @@ impl Writes {
     }
 }
 
-/// Whether this server leads and knows all tokens. A new leader may not have applied the last revocation yet.
-fn can_authorize(cx: &Cx, consensus: &Consensus) -> bool {
-    if cx.acl().is_on() && !bug!(A04) { consensus.leads() } else { consensus.raft().is_leader() }
+/// Whether this server leads, and knows all tokens and intentions if it needs them. A new leader may not have
+/// applied the last revocation yet.
+fn can_propose(cx: &Cx, consensus: &Consensus, entry: &Entry) -> bool {
+    let needs_state = cx.acl().is_on() && !bug!(A04) || needs_expansion(entry);
+    if needs_state { consensus.leads() } else { consensus.raft().is_leader() }
 }
 
 /// Checks that all servers of the Raft configuration can apply an entry.

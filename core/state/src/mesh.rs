@@ -12,7 +12,9 @@ use tribune_base::cbor;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::tree::Tree;
 
-pub use self::entry::{ConfigEntry, INGRESS_GATEWAY, PROXY_DEFAULTS, Route, TERMINATING_GATEWAY};
+pub use self::entry::{
+    ConfigEntry, INGRESS_GATEWAY, PROXY_DEFAULTS, Route, SERVICE_INTENTIONS, TERMINATING_GATEWAY,
+};
 pub use self::intention::{Intention, split_name};
 use crate::catalog::{Name, fold};
 use crate::outcome::{Outcome, Refusal};

@@ -103,10 +103,26 @@ pub struct Failover {
     /// The number of datacenters to query first, the nearest ones.
     #[n(0)]
     pub nearest_n: u64,
-    /// The datacenters to query after those.
+    /// The datacenters to query after those. See also [`targets`](Self::targets).
     #[n(1)]
     pub datacenters: Option<Vec<String>>,
 }
+
+impl Failover {
+    /// Fails over to the datacenters in the field `Targets` of the API.
+    pub fn to_targets(datacenters: Vec<String>) -> Self {
+        Self { nearest_n: 0, datacenters: Some([vec![TARGETS.to_owned()], datacenters].concat()) }
+    }
+
+    /// The datacenters, if the client has listed them as `Targets`.
+    pub fn targets(&self) -> Option<&[String]> {
+        let (first, rest) = self.datacenters.as_ref()?.split_first()?;
+        (first == TARGETS).then_some(rest)
+    }
+}
+
+/// Marks a list of targets. No datacenter can have this name, so servers of all releases skip it.
+const TARGETS: &str = "(Targets)";
 
 /// A change of the prepared queries.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]

@@ -29,7 +29,6 @@ fn nearest(parent: &Command, name: &str) -> Option<String> {
 /// Commands of the original that this release does not have.
 const UNAVAILABLE: &[&str] = &[
     "tribune connect",
-    "tribune operator usage",
     "tribune peering",
     "tribune resource",
     "tribune services exported-services",

@@ -25,14 +25,15 @@ pub(super) fn by_id(local: &LocalServices, id: &str, text: bool, pretty: bool) -
             pretty,
         );
     };
-    response(code(health.status), health.status.as_str(), || Ok(Json::of(&health)), text, pretty)
+    let json = || Ok(Json::of(&Health(&health, local)));
+    response(code(health.status), health.status.as_str(), json, text, pretty)
 }
 
 pub(super) fn by_name(local: &LocalServices, name: &str, text: bool, pretty: bool) -> Response {
     let all = local.health_of_services_named(name);
     // Each service repeats the checks of the node.
     let limit = local.config().limits.answer;
-    let json = || Json::of(&Capped(&all, limit)).within(limit);
+    let json = || Json::of(&Capped(all.iter().map(|it| Health(it, local)), limit)).within(limit);
     match all.iter().map(|it| it.status).max() {
         Some(worst) => response(code(worst), worst.as_str(), json, text, pretty),
         None => response(404, &format!("ServiceName {name} Not Found"), json, text, pretty),
@@ -66,10 +67,13 @@ const fn code(status: Status) -> u16 {
     }
 }
 
-object! { ServiceHealth<'_>, it =>
-    "AggregatedStatus": it.status.as_str(),
-    "Service": AgentService::of(it.service),
-    "Checks": it.checks.iter().map(|it| LocalCheck(it)).collect::<Vec<_>>(),
+/// The health of a service, and its agent.
+struct Health<'a>(&'a ServiceHealth<'a>, &'a LocalServices);
+
+object! { Health<'_>, it =>
+    "AggregatedStatus": it.0.status.as_str(),
+    "Service": AgentService::of(it.0.service, &it.1.config().datacenter),
+    "Checks": it.0.checks.iter().map(|it| LocalCheck(it)).collect::<Vec<_>>(),
 }
 
 /// The original shows no type here, and a definition whose fields are all present and empty.

@@ -4,7 +4,7 @@ use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
 
-use super::{AgentCall, NodeFacts, health, itself, needs, render};
+use super::{AgentCall, AgentService, NodeFacts, health, itself, needs, render};
 use crate::error::Error;
 use crate::http::Response;
 use crate::json::Json;
@@ -39,8 +39,9 @@ pub fn perform(
             filtered(render::members(members, filter.as_ref(), steps, visibility), pretty)
         }
         AgentCall::Services { filter, pretty } => {
+            let visible = local.services().filter(|it| sees((Resource::Service, &it.name)));
             let services: Vec<_> =
-                local.services().filter(|it| sees((Resource::Service, &it.name))).collect();
+                visible.map(|it| AgentService::of(it, &local.config().datacenter)).collect();
             filtered(render::services(&services, filter.as_ref(), steps), pretty)
         }
         AgentCall::Checks { filter, pretty } => {

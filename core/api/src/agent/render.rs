@@ -5,15 +5,20 @@ use tribune_base::hash::fnv1a;
 use tribune_state::{Check, Service};
 
 use super::Member;
-use crate::catalog::{connect, locality, proxy};
+use crate::catalog::place::{locality, ports, socket_path};
+use crate::catalog::{connect, proxy};
 use crate::filter::{Filter, Row};
 use crate::json::{Json, Map, Or, object};
 use crate::limits::Steps;
 
 /// The answer to `/v1/agent/services`: an object by id.
-pub(super) fn services(services: &[&Service], filter: Option<&Filter>, steps: &Steps) -> Json {
-    let wanted = services.iter().filter(|it| accepts(filter, **it, steps));
-    Json::of(&Map(wanted.map(|it| (&it.id, AgentService::of(it)))))
+pub(super) fn services(
+    services: &[AgentService<'_>],
+    filter: Option<&Filter>,
+    steps: &Steps,
+) -> Json {
+    let wanted = services.iter().filter(|it| accepts(filter, *it, steps));
+    Json::of(&Map(wanted.map(|it| (&it.service.id, it))))
 }
 
 /// The answer to `/v1/agent/checks`: an object by id.
@@ -37,22 +42,24 @@ pub(super) fn members(
 }
 
 /// The answer to `/v1/agent/service/<id>`, with a hash of its other fields.
-pub(super) fn service_with_hash(service: &Service) -> (Json, String) {
-    let json = Json::of(&AgentService::of(service)).into_bytes();
+pub(super) fn service_with_hash(service: AgentService<'_>) -> (Json, String) {
+    let json = Json::of(&service).into_bytes();
     // Without the closing brace, before which the hash is inserted.
     let hash = format!("{:016x}", fnv1a(&json[..json.len() - 1]));
-    (Json::of(&AgentService { service, hash: &hash }), hash)
+    (Json::of(&AgentService { hash: &hash, ..service }), hash)
 }
 
 /// A service as its agent shows it. Its fields have another order than in the catalog.
-pub(super) struct AgentService<'a> {
-    service: &'a Service,
+#[derive(Clone, Copy)]
+pub(crate) struct AgentService<'a> {
+    pub(crate) service: &'a Service,
+    pub(crate) datacenter: &'a str,
     hash: &'a str,
 }
 
 impl<'a> AgentService<'a> {
-    pub(super) const fn of(service: &'a Service) -> Self {
-        Self { service, hash: "" }
+    pub(crate) const fn of(service: &'a Service, datacenter: &'a str) -> Self {
+        Self { service, datacenter, hash: "" }
     }
 }
 
@@ -63,13 +70,16 @@ object! { AgentService<'_>, it =>
     "Tags": it.service.tags,
     "Meta": Or(it.service.meta.as_ref(), "{}"),
     "Port": it.service.port,
+    "Ports"?: ports(it.service),
     "Address": it.service.address,
+    "SocketPath"?: socket_path(it.service),
     "TaggedAddresses"?: it.service.tagged_addresses,
     "Weights": it.service.weights,
     "EnableTagOverride": it.service.enable_tag_override,
     "ContentHash"?: it.hash,
     "Proxy"?: (!it.service.kind.is_empty()).then(|| proxy(it.service)),
     "Connect"?: connect(it.service),
+    "Datacenter": it.datacenter,
     "Locality"?: locality(it.service),
 }
 

@@ -3,9 +3,10 @@
 use tribune_base::time::Duration;
 use tribune_local::LocalServices;
 
-use super::render;
+use super::render::{self, AgentService};
 use crate::error::Error;
 use crate::http::Response;
+use crate::json::Json;
 
 /// A request for one service of the agent.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -23,16 +24,20 @@ pub struct ServiceRead {
 impl ServiceRead {
     /// The response with the service as it is now.
     pub fn answer(&self, local: &LocalServices) -> Response {
-        let Some(service) = local.service(&self.id) else {
+        let Some((json, hash)) = self.render(local) else {
             return Error::not_found(format!("unknown service ID: {}", self.id)).into();
         };
-        let (json, hash) = render::service_with_hash(service);
         json.response(self.pretty).with_header("X-Consul-ContentHash", hash)
     }
 
     /// Whether the client already has this answer.
     pub fn is_known(&self, local: &LocalServices) -> bool {
         let Some(seen) = &self.seen else { return false };
-        local.service(&self.id).is_some_and(|it| render::service_with_hash(it).1 == *seen)
+        self.render(local).is_some_and(|it| it.1 == *seen)
+    }
+
+    fn render(&self, local: &LocalServices) -> Option<(Json, String)> {
+        let service = AgentService::of(local.service(&self.id)?, &local.config().datacenter);
+        Some(render::service_with_hash(service))
     }
 }

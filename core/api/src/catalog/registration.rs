@@ -112,11 +112,13 @@ pub(crate) fn service(field: &Field<'_>) -> Result<Service, Error> {
             // Only transactions use it.
             "modifyindex" => service.modify = Index(field.uint("uint64")?),
             "locality" => mesh.read_locality(field.raw(), UnknownFields::Refused)?,
-            "socketpath" => return Ok(field.is_unset()),
+            "socketpath" => mesh.read_socket_path(field.raw())?,
+            "ports" => mesh.read_ports(field.raw(), UnknownFields::Refused)?,
             _ => return Ok(is_ignorable(name, field)),
         }
         Ok(true)
     })?;
+    service.port = mesh.port_or_default(service.port);
     mesh.validate(&service.kind, service.port).map_err(|it| Error::bad(it.to_string()))?;
     service.mesh = mesh.row(&service.kind);
     Ok(service)

@@ -6,7 +6,9 @@ use tribune_local::definition::Shape::{
 use tribune_local::definition::mesh::{
     ACCESS_LOGS, EXPOSE, EXTENSION, MESH_GATEWAY, TRANSPARENT_PROXY,
 };
-use tribune_state::mesh::{INGRESS_GATEWAY, PROXY_DEFAULTS, TERMINATING_GATEWAY};
+use tribune_state::mesh::{
+    INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_INTENTIONS, TERMINATING_GATEWAY,
+};
 
 use crate::error::Error;
 
@@ -24,6 +26,7 @@ pub(crate) const ALL: &[(&str, Shape)] = &[
     ("service-resolver", RESOLVER),
     ("service-router", ROUTER),
     ("service-splitter", SPLITTER),
+    (SERVICE_INTENTIONS, INTENTIONS),
     (PROXY_DEFAULTS, ALL_PROXIES),
     (INGRESS_GATEWAY, INGRESS),
     (TERMINATING_GATEWAY, TERMINATING),
@@ -38,7 +41,6 @@ const UNSUPPORTED: &[&str] = &[
     "inline-certificate",
     "jwt-provider",
     "mesh",
-    "service-intentions",
     "tcp-route",
 ];
 
@@ -77,6 +79,29 @@ const UPSTREAM: Shape = Object(&[
     ("PassiveHealthCheck", Opaque),
     ("MeshGateway", MESH_GATEWAY),
     ("BalanceOutboundConnections", Text),
+]);
+
+pub(super) const INTENTIONS: Shape = Object(&[
+    ("Kind", Text),
+    ("Name", Text),
+    ("Sources", List(&SOURCE)),
+    ("JWT", Object(&[("Providers", List(&Opaque))])),
+    ("Meta", Map(&Text)),
+]);
+
+const SOURCE: Shape = Object(&[
+    ("Name", Text),
+    ("Peer", Text),
+    ("SamenessGroup", Text),
+    ("Action", Text),
+    ("Permissions", List(&Opaque)),
+    ("Precedence", Int),
+    ("Type", Text),
+    ("Description", Text),
+    ("LegacyID", Text),
+    ("LegacyMeta", Map(&Text)),
+    ("LegacyCreateTime", Text),
+    ("LegacyUpdateTime", Text),
 ]);
 
 const ALL_PROXIES: Shape = Object(&[

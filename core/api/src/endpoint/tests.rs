@@ -54,7 +54,8 @@ fn a_path_leads_to_an_endpoint_a_redirect_or_an_error() {
 #[test]
 fn an_endpoint_that_only_the_original_has_is_not_a_404() {
     let cases = [
-        ("/v1/peerings", "501 peering is not supported by this release of Tribune"),
+        ("/v1/peering/a", "501 peering is not supported by this release of Tribune"),
+        ("/v1/exported-services", "501 peering is not supported by this release of Tribune"),
         ("/v1/txns", "404 Invalid URL path: not a recognized HTTP API endpoint"),
     ];
     for (path, want) in cases {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 use tribune_local::definition::Shape;
-use tribune_local::definition::mesh::PROXY;
+use tribune_local::definition::mesh::{PORTS, PROXY};
 use tribune_state::mesh::{Intention, split_name};
 use tribune_state::{Check, HealthInstance, Instance, Node, Service, ServiceAddress};
 
-use crate::agent::Member;
-use crate::catalog::connect;
+use crate::agent::{AgentService, Member};
+use crate::catalog::{connect, place};
 use crate::connect::action;
 
 /// A row of an answer.
@@ -49,6 +49,7 @@ pub(crate) enum Rows {
     Nodes,
     Instances,
     Services,
+    AgentServices,
     Checks,
     HealthInstances,
     Members,
@@ -63,6 +64,7 @@ pub(super) fn with_sample<T>(rows: Rows, call: impl FnOnce(&dyn Row) -> T) -> T 
         Rows::Nodes => call(&node),
         Rows::Instances => call(&Instance { node: &node, service: &service }),
         Rows::Services => call(&service),
+        Rows::AgentServices => call(&AgentService::of(&service, "")),
         Rows::Checks => call(&check),
         Rows::HealthInstances => {
             call(&HealthInstance { node: &node, service: &service, checks: vec![&check] })
@@ -82,6 +84,7 @@ impl Row for Node {
             "Node" => Some(text(&self.name)),
             "Address" => Some(text(&self.address)),
             "Datacenter" => Some(text(&self.datacenter)),
+            "PeerName" => Some(text("")),
             _ => None,
         }
     }
@@ -89,8 +92,11 @@ impl Row for Node {
 
 impl Row for Service {
     fn parsed_len(&self, path: &[String]) -> usize {
-        let proxy = self.mesh.as_ref().and_then(|it| it.proxy.as_ref());
-        proxy.filter(|_| path.iter().take(2).any(|it| it.ends_with("Proxy"))).map_or(0, String::len)
+        let names = |field| path.iter().take(2).any(|it| it.ends_with(field));
+        let proxy =
+            self.mesh.as_ref().and_then(|it| it.proxy.as_deref()).filter(|_| names("Proxy"));
+        let place = place::stored(self).filter(|_| names("Ports") || names("SocketPath"));
+        proxy.or(place).map_or(0, str::len)
     }
 
     fn field(&self, path: &[String]) -> Option<Value<'_>> {
@@ -107,7 +113,12 @@ impl Row for Service {
                     self.mesh.as_ref().and_then(|it| serde_json::from_str(it.proxy.as_ref()?).ok());
                 in_document(PROXY, &proxy.unwrap_or_default(), rest)
             }
+            ("Ports", _) => in_document(PORTS, &place::ports(self).unwrap_or_default(), rest),
+            ("SocketPath", _) => {
+                in_document(Shape::Text, &place::socket_path(self).unwrap_or_default(), rest)
+            }
             (_, [_, ..]) => None,
+            ("PeerName", _) => Some(text("")),
             ("Kind", _) => Some(text(&self.kind)),
             ("ID", _) => Some(text(&self.id)),
             ("Service", _) => Some(text(&self.name)),
@@ -117,6 +128,16 @@ impl Row for Service {
             ("EnableTagOverride", _) => Some(Value::Bool(self.enable_tag_override)),
             _ => None,
         }
+    }
+}
+
+impl Row for AgentService<'_> {
+    fn parsed_len(&self, path: &[String]) -> usize {
+        self.service.parsed_len(path)
+    }
+
+    fn field(&self, path: &[String]) -> Option<Value<'_>> {
+        if path == ["Datacenter"] { Some(text(self.datacenter)) } else { self.service.field(path) }
     }
 }
 
@@ -158,6 +179,8 @@ impl Row for Check {
             "ServiceName" => text(&self.service_name),
             "ServiceTags" => Value::List(&self.service_tags),
             "Type" => text(&self.kind),
+            "ExposedPort" => Value::Number(0),
+            "PeerName" => text(""),
             _ => return None,
         })
     }

@@ -4,9 +4,10 @@ use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_state::autopilot::{Autopilot, Row};
-use tribune_state::{Topic, autopilot, trust};
+use tribune_state::{Topic, autopilot, catalog, trust};
 
 use super::trust::{cluster_key, join_tokens};
+use super::usage;
 use crate::ask::Ask;
 use crate::body::{self, Field};
 use crate::error::Error;
@@ -23,6 +24,8 @@ pub enum Query {
     JoinTokens,
     /// The cluster keys and their holders.
     ClusterKey,
+    /// The numbers of nodes, services and instances.
+    Usage,
 }
 
 impl Evaluate for Query {
@@ -30,6 +33,7 @@ impl Evaluate for Query {
         match self {
             Self::Autopilot => autopilot::Topic.into(),
             Self::JoinTokens | Self::ClusterKey => trust::Topic.into(),
+            Self::Usage => catalog::Topic::All.into(),
         }
     }
 
@@ -43,6 +47,7 @@ impl Evaluate for Query {
             Self::Autopilot => Json::of(cx.snapshot.autopilot().1.unwrap_or(&default)),
             Self::JoinTokens => join_tokens(cx.snapshot),
             Self::ClusterKey => cluster_key(cx.snapshot)?,
+            Self::Usage => usage::answer(cx.snapshot, &cx.context.datacenter),
         };
         Ok(json.into())
     }

@@ -10,6 +10,7 @@ use tribune_state::prepared_query::{Failover, ServiceQuery, Template};
 use super::template;
 use crate::acl::HIDDEN;
 use crate::body::{self, Field};
+use crate::catalog::registration::is_ignorable;
 use crate::error::Error;
 use crate::limits::Limits;
 
@@ -95,7 +96,7 @@ fn read_service(field: &Field<'_>) -> Result<ServiceQuery, Error> {
             "nodemeta" => service.node_meta = field.map()?,
             "servicemeta" => service.service_meta = field.map()?,
             "connect" => service.connect = field.bool()?,
-            _ => return Ok(false),
+            _ => return is_own_cluster(name, field),
         }
         Ok(true)
     })?;
@@ -103,7 +104,7 @@ fn read_service(field: &Field<'_>) -> Result<ServiceQuery, Error> {
 }
 
 fn read_failover(field: &Field<'_>) -> Result<Failover, Error> {
-    let mut failover = Failover::default();
+    let (mut failover, mut targets) = (Failover::default(), Vec::new());
     field.each("structs.QueryDatacenterOptions", |name, field| {
         match name {
             "nearestn" => {
@@ -113,14 +114,43 @@ fn read_failover(field: &Field<'_>) -> Result<Failover, Error> {
             }
             "datacenters" if field.is_null() => {}
             "datacenters" => failover.datacenters = Some(field.strings()?),
-            // Later releases of the original fail over to peered clusters, which this one does not
-            // have.
-            "targets" => return Ok(field.is_unset()),
+            "targets" => {
+                let list = field.list("[]structs.QueryFailoverTarget")?;
+                targets = list.iter().map(read_target).collect::<Result<_, _>>()?;
+            }
             _ => return Ok(false),
         }
         Ok(true)
     })?;
-    Ok(failover)
+    if targets.is_empty() {
+        return Ok(failover);
+    }
+    if failover.nearest_n != 0 || failover.datacenters.is_some_and(|it| !it.is_empty()) {
+        return Err(invalid("Targets cannot be populated with NearestN or Datacenters"));
+    }
+    Ok(Failover::to_targets(targets))
+}
+
+/// Returns the datacenter of a target.
+fn read_target(field: &Field<'_>) -> Result<String, Error> {
+    let mut datacenter = String::new();
+    field.each("structs.QueryFailoverTarget", |name, field| {
+        match name {
+            "datacenter" => datacenter = field.string()?,
+            _ => return is_own_cluster(name, field),
+        }
+        Ok(true)
+    })?;
+    Ok(datacenter)
+}
+
+/// Whether this is a field that could select other clusters, and does not.
+fn is_own_cluster(name: &str, field: &Field<'_>) -> Result<bool, Error> {
+    match name {
+        "peer" | "samenessgroup" if field.string()?.is_empty() => Ok(true),
+        "peer" | "samenessgroup" => Err(Error::Unsupported("peering is")),
+        _ => Ok(is_ignorable(name, field)),
+    }
 }
 
 fn read_ttl(field: &Field<'_>) -> Result<String, Error> {

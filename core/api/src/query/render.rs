@@ -38,7 +38,15 @@ object! { ServiceQuery, it =>
     "Connect": it.connect,
 }
 
-object! { Failover, it => "NearestN": it.nearest_n, "Datacenters": it.datacenters }
+object! { Failover, it =>
+    "NearestN": it.nearest_n,
+    "Datacenters": it.datacenters.as_ref().filter(|_| it.targets().is_none()),
+    "Targets"?: it.targets().into_iter().flatten().map(Target).collect::<Vec<_>>(),
+}
+
+struct Target<'a>(&'a String);
+
+object! { Target<'_>, it => "Peer": "", "Datacenter": it.0 }
 
 // The last four fields describe how fresh the answer is. The headers of the response are more precise,
 // so the body always has the values of the original's leader.

@@ -7,6 +7,7 @@ use tribune_api::agent::{
     self, AgentCall, Counter, Distribution, Measures, Member, MemberStatus, NodeFacts, PoolStats,
     ProcessStats, Resources, ServerStats, Stats, Timer,
 };
+use tribune_api::config::intentions;
 use tribune_api::coordinate::{Coordinates, NodeCoordinate};
 use tribune_api::endpoint;
 use tribune_api::error::Error;
@@ -75,7 +76,8 @@ impl Server {
                 });
                 write.set_author(request, &self.context, self.store.view());
                 let index = self.store.index().next();
-                let applied = self.store.apply(index, &write.entry);
+                let expanded = intentions::expand(self.store.view(), &write.entry);
+                let applied = self.store.apply(index, &expanded.unwrap_or(write.entry));
                 write.answer.response(index, applied.outcomes, write.pretty)
             }
             Plan::Lock(lock) => Response::text(599, format!("waits for {:?}", lock.request.wait)),

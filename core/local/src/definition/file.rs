@@ -136,6 +136,11 @@ mod tests {
             ("weights { warning = 0 }", r#"{"Weights": {"Passing": 1, "Warning": 0}}"#),
             (r#"{"meta": [{"a": "b"}], "port": 80.0}"#, r#"{"Meta": {"a": "b"}, "Port": 80}"#),
             (r#"meta = { a = "1" } meta { A = "2" }"#, r#"{"Meta": {"a": "1", "A": "2"}}"#),
+            (r#"socket_path = "/run/a""#, r#"{"SocketPath": "/run/a"}"#),
+            (
+                r#"ports { name = "a" port = 1 } ports { name = "b" port = 2 default = true }"#,
+                r#"{"Port": 2, "Ports": [{"Name": "a", "Port": 1}, {"Name": "b", "Port": 2, "Default": true}]}"#,
+            ),
             (r#"tags = ["a"] Tags = ["b"]"#, r#"{"Tags": ["a", "b"]}"#),
             (
                 r#"tagged_addresses "lan" { port = 1 } tagged_addresses = { lan = { address = "a" } }"#,

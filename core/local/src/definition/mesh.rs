@@ -1,7 +1,10 @@
-//! The fields of a service definition that concern the service mesh: `Proxy`, `Connect` and `Locality`.
+//! The fields of a service definition that concern the service mesh: `Proxy`, `Connect`, `Locality`, `SocketPath`
+//! and `Ports`.
+
+use std::collections::BTreeSet;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tribune_base::time::Duration;
 use tribune_state::catalog::Mesh;
 
@@ -18,6 +21,11 @@ pub struct MeshDefinition {
     proxy: Option<Box<Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<Box<Value>>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    socket_path: String,
+    /// The items of a list of the shape [`PORTS`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<Value>,
     #[serde(skip_serializing_if = "write::is_default")]
     connect: Connect,
     /// Whether the agent has registered the service for another one, and removes it with that one.
@@ -69,6 +77,32 @@ impl MeshDefinition {
         Ok(())
     }
 
+    /// Reads the field `SocketPath`.
+    ///
+    /// # Errors
+    ///
+    /// It has another type.
+    pub fn read_socket_path(&mut self, value: &Value) -> Result<(), DecodeError> {
+        self.socket_path = Field { value, at: ".SocketPath" }.string()?;
+        Ok(())
+    }
+
+    /// Reads the field `Ports`.
+    ///
+    /// # Errors
+    ///
+    /// A field is unknown, or has another type.
+    pub fn read_ports(&mut self, value: &Value, policy: UnknownFields) -> Result<(), DecodeError> {
+        self.ports = as_items(&PORTS.read(value, ".Ports", policy)?).to_vec();
+        Ok(())
+    }
+
+    /// The port of a service with this `Port`. Without one, it is the default among its `Ports`.
+    pub fn port_or_default(&self, port: i64) -> i64 {
+        let default = self.ports.iter().find(|it| it["Default"] == true);
+        default.filter(|_| port == 0).and_then(|it| it["Port"].as_i64()).unwrap_or(port)
+    }
+
     /// Reads the field `Connect`.
     ///
     /// # Errors
@@ -106,9 +140,11 @@ impl MeshDefinition {
     pub fn validate(&self, kind: &str, port: i64) -> Result<(), InvalidService> {
         let (is_proxy, sidecar) = (kind == CONNECT_PROXY, self.connect.sidecar.as_ref());
         let upstreams = self.proxy.as_ref().map_or(&[][..], |it| as_items(&it["Upstreams"]));
-        let problem = if is_proxy && self.destination(kind).is_none() {
+        let problem = if let Some(problem) = self.problem_of_ports(port) {
+            problem
+        } else if is_proxy && self.destination(kind).is_none() {
             "Proxy.DestinationServiceName must be non-empty for Connect proxy services"
-        } else if is_proxy && port == 0 {
+        } else if is_proxy && port == 0 && self.socket_path.is_empty() {
             "Port must be set for a Connect proxy"
         } else if is_proxy && self.connect.native {
             "A Proxy cannot also be Connect Native, only typical services"
@@ -126,6 +162,25 @@ impl MeshDefinition {
         Err(InvalidService::Mesh(problem))
     }
 
+    fn problem_of_ports(&self, port: i64) -> Option<&'static str> {
+        let names: BTreeSet<_> = self.ports.iter().filter_map(|it| it["Name"].as_str()).collect();
+        let is_valid =
+            |it: &Value| it["Port"].as_i64().is_some_and(|it| (1..=65_535).contains(&it));
+        Some(if self.ports.is_empty() {
+            return None;
+        } else if names.len() != self.ports.len() {
+            "Each of the Ports needs a Name of its own"
+        } else if !self.ports.iter().all(is_valid) {
+            "Each of the Ports needs a Port from 1 to 65535"
+        } else if self.ports.iter().filter(|it| it["Default"] == true).count() != 1 {
+            "Exactly one of the Ports must be the Default"
+        } else if port != self.port_or_default(0) {
+            "Port differs from the Default among the Ports: leave it out"
+        } else {
+            return None;
+        })
+    }
+
     /// The name of the service behind a proxy. `None` for services of other kinds.
     pub fn destination(&self, kind: &str) -> Option<&str> {
         self.proxy.as_ref().filter(|_| kind == CONNECT_PROXY)?["DestinationServiceName"].as_str()
@@ -136,10 +191,23 @@ impl MeshDefinition {
         let row = Mesh {
             destination: self.destination(kind).unwrap_or_default().to_owned(),
             native: self.connect.native,
-            locality: self.locality.as_ref().map(ToString::to_string),
+            locality: self.place(),
             proxy: self.proxy.as_ref().map(ToString::to_string),
         };
         (row != Mesh::default()).then(|| row.into())
+    }
+
+    /// The value of [`Mesh::locality`].
+    fn place(&self) -> Option<String> {
+        let mut place: Map<_, _> =
+            self.locality.as_ref().and_then(|it| it.as_object()).cloned().unwrap_or_default();
+        if !self.socket_path.is_empty() {
+            place.insert("SocketPath".to_owned(), self.socket_path.as_str().into());
+        }
+        if !self.ports.is_empty() {
+            place.insert("Ports".to_owned(), self.ports.as_slice().into());
+        }
+        (!place.is_empty()).then(|| Value::from(place).to_string())
     }
 }
 
@@ -160,6 +228,9 @@ impl ServiceDefinition {
         let mut proxy = it.mesh.proxy.take().map_or_else(|| json!({}), |it| *it);
         fill(&mut proxy["DestinationServiceName"], || self.name.as_str().into());
         fill(&mut proxy["DestinationServiceID"], || self.id().into());
+        if self.port == 0 && !self.mesh.socket_path.is_empty() {
+            fill(&mut proxy["LocalServiceSocketPath"], || self.mesh.socket_path.as_str().into());
+        }
         if proxy.get("LocalServiceSocketPath").is_none() {
             fill(&mut proxy["LocalServiceAddress"], || LOOPBACK.into());
             fill(&mut proxy["LocalServicePort"], || self.port.into());
@@ -226,6 +297,10 @@ pub const PROXY: Shape = Object(&[
 ]);
 
 const LOCALITY: Shape = Object(&[("Region", Always(&Text)), ("Zone", Always(&Text))]);
+
+/// The field `Ports` of a service.
+pub const PORTS: Shape =
+    List(&Object(&[("Name", Text), ("Port", Int), ("Default", Always(&Bool))]));
 
 const UPSTREAM: Shape = Object(&[
     ("DestinationType", Always(&Text)),

@@ -95,7 +95,8 @@ pub struct Mesh {
     /// The field `Proxy` of the API, as JSON.
     #[n(2)]
     pub proxy: Option<String>,
-    /// The field `Locality` of the API, as JSON.
+    /// The field `Locality` of the API, as JSON. The object also holds the service's `SocketPath` and `Ports`,
+    /// because servers of all releases store it unchanged.
     #[n(3)]
     pub locality: Option<String>,
 }

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use tribune_acl::{Needs, Resource};
 use tribune_base::id::Index;
 
-use super::{Key, Topic, WILDCARD, key};
+use super::{Key, Topic, WILDCARD, intention, key};
 use crate::catalog::{self, HealthInstance};
 use crate::outcome::Reply;
 use crate::reader::Reader;
@@ -18,6 +18,8 @@ pub const PROXY_DEFAULTS: &str = "proxy-defaults";
 pub const INGRESS_GATEWAY: &str = "ingress-gateway";
 /// The kind of the entries and services for connections out of the mesh.
 pub const TERMINATING_GATEWAY: &str = "terminating-gateway";
+/// The kind of the entry with the intentions of one destination.
+pub const SERVICE_INTENTIONS: &str = "service-intentions";
 
 /// The central settings of a service, a gateway or all proxies.
 #[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
@@ -60,7 +62,9 @@ impl ConfigEntry {
 }
 
 pub(super) fn needs(kind: &str, name: &str, needs: &mut Needs<'_>) {
-    if kind.starts_with("service-") {
+    if kind == SERVICE_INTENTIONS {
+        intention::needs(name, needs);
+    } else if kind.starts_with("service-") {
         needs.write(Resource::Service, name);
     } else {
         needs.write(Resource::Mesh, "");
@@ -146,6 +150,10 @@ impl<'a> Reader<'a> {
     }
 
     fn sees_entry(self, entry: &ConfigEntry) -> bool {
-        entry.kind == PROXY_DEFAULTS || self.sees(Resource::Service, &entry.name)
+        match entry.kind.as_str() {
+            PROXY_DEFAULTS => true,
+            SERVICE_INTENTIONS => self.sees(Resource::Intention, &entry.name),
+            _ => self.sees(Resource::Service, &entry.name),
+        }
     }
 }

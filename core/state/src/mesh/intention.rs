@@ -126,6 +126,14 @@ impl<'a> Reader<'a> {
             .filter(move |it| self.sees_intention(it))
     }
 
+    /// The intentions whose destination the caller may see, by source and destination.
+    pub fn intentions_of_visible_destinations(self) -> impl Iterator<Item = &'a Intention> {
+        self.state
+            .all()
+            .intentions()
+            .filter(move |it| self.sees(Resource::Intention, &it.destination))
+    }
+
     /// The intention with this id.
     pub fn intention(self, id: Uuid) -> Option<&'a Intention> {
         let (source, destination) = self.state.mesh.ids.get(&id)?;

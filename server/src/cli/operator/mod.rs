@@ -5,6 +5,7 @@ mod diagnose;
 mod raft;
 mod settings;
 mod tls;
+mod usage;
 
 use clap::Subcommand;
 
@@ -23,6 +24,9 @@ pub(crate) enum Operator {
     #[command(subcommand)]
     Raft(raft::Raft),
     Tls(tls::Tls),
+    /// Show how much of the cluster is in use
+    #[command(subcommand)]
+    Usage(usage::Usage),
 }
 
 impl Operator {
@@ -32,6 +36,7 @@ impl Operator {
             Self::Tls(command) => command.run(terminal),
             Self::Diagnose(command) => command.run(terminal),
             Self::Raft(command) => command.run(terminal),
+            Self::Usage(usage::Usage::Instances(command)) => command.run(terminal),
         }
     }
 }

@@ -48,7 +48,8 @@ pub(super) const ADDED_HEADERS: &[&str] = &[
     "X-Fencing-Token",
 ];
 
-pub(super) const ADDED_FIELDS: &[&str] = &["LastIndex", "TTLRemaining", "TransparentProxy"];
+pub(super) const ADDED_FIELDS: &[&str] =
+    &["Datacenter", "ExposedPort", "LastIndex", "PeerName", "TTLRemaining", "TransparentProxy"];
 
 fn additions(consul: &str, own: &str) -> Option<String> {
     let is_added = |name: &str| {

@@ -449,6 +449,7 @@ impl Agent {
         match event {
             PoolEvent::Member(event) => {
                 cx.event(Event::member(pool, &event));
+                let event = membership.under_other_name(pool, &event).unwrap_or(event);
                 match pool {
                     PoolKind::Lan => self.on_member(&event),
                     PoolKind::Wan => membership.on_wan_member(cx, &event),

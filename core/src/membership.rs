@@ -283,6 +283,24 @@ impl Membership {
         cx.directory.set_coordinates(Coordinates { nodes: self.lan.coordinates(), datacenters });
     }
 
+    /// If `event` is the end of a name whose server lives on under another one: the update to handle instead.
+    pub(crate) fn under_other_name(
+        &self,
+        pool: PoolKind,
+        event: &MemberEvent,
+    ) -> Option<MemberEvent> {
+        let MemberEvent { member: gone, change } = event;
+        if matches!(change, Change::Join | Change::Update) || ServerTags::of(gone).is_none() {
+            return None;
+        }
+        let pool = self.pool(pool).ok().filter(|it| it.local().id != gone.id)?;
+        let is_same =
+            |it: &&Member| it.id == gone.id && it.name != gone.name && it.status == Status::Alive;
+        let member =
+            pool.members().filter(is_same).find(|it| ServerTags::of(it).is_some())?.clone();
+        Some(MemberEvent { member, change: Change::Update })
+    }
+
     /// A member of the WAN pool has changed. The servers of this datacenter are known from the LAN pool.
     pub(crate) fn on_wan_member(&mut self, cx: &mut Cx, event: &MemberEvent) {
         let MemberEvent { member, change, .. } = event;

@@ -129,6 +129,12 @@ fn report_change(change: &Change) {
 fn report_agent(event: &agent::Event) {
     use agent::Event;
     match event {
+        Event::CheckMoved { check, from, to } => {
+            warn!(
+                target: TARGET, check, from, to,
+                "a service has lost its check to another one: the id of a check must be unique on its node"
+            );
+        }
         Event::IntervalRaised { check, from, to } => {
             warn!(
                 target: TARGET, check, ?from, ?to,

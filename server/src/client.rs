@@ -305,7 +305,16 @@ where
 /// Encodes path and parameters. The parameters are sorted by name.
 fn uri<'a>(path: &str, query: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let mut uri = String::new();
-    encode(path, b"/$&+,:;=@", &mut uri);
+    let mut separator = "";
+    // The agent redirects a path with the segments `.` and `..` or an empty one, unless they are escaped.
+    for (n, segment) in path.split('/').enumerate() {
+        uri.push_str(separator);
+        match segment {
+            "." | ".." => uri.push_str(&segment.replace('.', "%2E")),
+            _ => encode(segment, b"$&+,:;=@", &mut uri),
+        }
+        separator = if segment.is_empty() && n != 0 { "%2F" } else { "/" };
+    }
     let mut by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, value) in query {
         by_name.entry(name).or_default().push(value);

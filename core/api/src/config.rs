@@ -150,13 +150,14 @@ pub fn parse(value: &Value) -> Result<ConfigEntry, Error> {
     let kind = value["Kind"].as_str().or_else(|| value["kind"].as_str());
     let kind = kind
         .ok_or_else(|| Error::bad("Payload does not contain a kind/Kind key at the top level"))?;
-    let mut entry =
-        kind::shape(kind)?.read(value, "", UnknownFields::Refused).map_err(|error| {
-            let DecodeError::UnknownField(name) = error else {
-                return Error::bad(error.to_string());
-            };
-            Error::bad(error::list(&[format!("invalid config key {name:?}")]))
-        })?;
+    let (shape, mut value) = (kind::shape(kind)?, value.clone());
+    shape.coerce(&mut value);
+    let mut entry = shape.read(&value, "", UnknownFields::Refused).map_err(|error| {
+        let DecodeError::UnknownField(name) = error else {
+            return Error::bad(error.to_string());
+        };
+        Error::bad(error::list(&[format!("invalid config key {name:?}")]))
+    })?;
     entry["Kind"] = kind.into();
     if kind == PROXY_DEFAULTS {
         entry["Name"] = "global".into();

@@ -125,6 +125,8 @@ pub enum Event {
     IntervalRaised { check: String, from: Duration, to: Duration },
     /// The time after which a critical service is deregistered was below the minimum, and was raised to it.
     DeregisterAfterRaised { check: String, from: Duration, to: Duration },
+    /// A check has replaced one with the same id, whose service has lost it. The empty id stands for the node.
+    CheckMoved { check: String, from: String, to: String },
     /// The status of a check has changed, or a check that started as critical has its first output.
     StatusChanged { check: String, from: Status, to: Status, output: String },
     /// A service was critical for too long, and was deregistered.

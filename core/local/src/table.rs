@@ -30,6 +30,8 @@ pub(crate) struct LocalService {
     pub(crate) origin: Origin,
     /// The row for the API and the catalog.
     pub(crate) row: Service,
+    /// Whether the registration is from before the start of the agent, and so older than the tags in the catalog.
+    pub(crate) is_restored: bool,
 }
 
 /// The source of a registration.

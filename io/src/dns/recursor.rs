@@ -77,8 +77,7 @@ pub(super) async fn complete<S: Source>(
         return response;
     }
     let Ok(request) = Message::from_vec(&question.packet) else { return response };
-    let authoritative = response[2] & AUTHORITATIVE != 0;
-    let unknown = !authoritative && rcode(&response) == Rcode::ServFail as u8;
+    let unknown = response[2] & AUTHORITATIVE == 0;
     let mut response = if is_for_recursors(&request, unknown, &config) {
         recursion.forward(question, &request, &config).await
     } else {

@@ -53,22 +53,30 @@ impl Checker<'_> {
             ..tribune_local::Config::new(&config.node_name, NodeId(Uuid(0)), "")
         };
         let mut local = LocalServices::new(settings, 0, Instant::START);
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut seen_checks) = (BTreeSet::new(), BTreeSet::new());
+        let repeated_check = |id| {
+            format!(
+                "check {id:?}: defined more than once, and only the last definition counts. The id of a check must be unique on its node"
+            )
+        };
         self.try_each(["service", "services"], |value| {
             let service = ServiceDefinition::from_value(value, UnknownFields::Refused)?;
             let id = service.id().to_owned();
+            let checks = service.named_checks().into_iter().map(|it| it.id);
+            let repeated: Vec<_> = checks.filter(|it| !seen_checks.insert(it.clone())).collect();
             let done = local.register_service(Instant::START, service, Origin::Config, false);
             done.map_err(|error| InvalidDefinition::Refused(format!("{id:?}: {error}")))?;
             let is_second = !seen.insert(id.clone());
             let warning = "defined more than once, and only the last definition counts. Give each instance an \
                  `id` of its own: the default is the name";
-            Ok(is_second.then(|| format!("service {id:?}: {warning}")))
+            let of_service = is_second.then(|| format!("service {id:?}: {warning}"));
+            Ok(of_service.or_else(|| repeated.into_iter().next().map(repeated_check)))
         });
         self.try_each(["check", "checks"], |value| {
             let check = CheckDefinition::from_value(value, UnknownFields::Refused)?;
             let id = if check.id.is_empty() { &check.name } else { &check.id }.clone();
             match local.register_check(Instant::START, check, Origin::Config) {
-                Ok(_) => Ok(None),
+                Ok(_) => Ok((!seen_checks.insert(id.clone())).then(|| repeated_check(id))),
                 // A client may have registered the service. In that case, the data directory has it.
                 Err(RegisterError::UnknownService(service)) => Ok(Some(format!(
                     "check {id:?} is of service {service:?}, which no configuration file defines: it \
@@ -86,10 +94,15 @@ impl Checker<'_> {
     ) {
         let settings = self.settings;
         for path in paths {
-            for definition in settings.definitions(path) {
+            let all = settings.definitions(path);
+            for (n, definition) in all.iter().enumerate() {
                 match register(&definition.value) {
                     Ok(warning) => warning.into_iter().for_each(|it| self.warn(it)),
                     Err(error) => {
+                        let is_beside = |it: &&Definition| source(it) == source(definition);
+                        let position = all[..n].iter().filter(is_beside).count();
+                        let item = path.ends_with('s').then(|| format!("{path}[{position}]"));
+                        let path = item.as_deref().unwrap_or(path);
                         self.report_at(&definition.origin, error.explain(path, &definition.value));
                     }
                 }
@@ -122,6 +135,11 @@ impl Checker<'_> {
         }
         watches
     }
+}
+
+/// Returns the origin of a definition without its line.
+fn source(definition: &Definition) -> &str {
+    definition.origin.rsplit_once(':').map_or(&definition.origin, |it| it.0)
 }
 
 /// Returns the path of the outermost field `name` in `value`, such as `.checks[0].script`.

@@ -28,6 +28,7 @@ pub struct Sources {
     paths: Vec<PathBuf>,
     texts: Vec<Text>,
     problems: Vec<Problem>,
+    warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -131,6 +132,7 @@ impl Sources {
         config
             .warnings
             .extend(self.texts.iter().flat_map(|it| replaced_values(&it.origin, &it.text)));
+        config.warnings.extend(self.warnings.clone());
         config.auto_reload =
             settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
         Ok(config)
@@ -165,8 +167,19 @@ impl Sources {
         match names {
             Err(error) => self.unreadable(path, &error),
             Ok(mut paths) => {
-                paths.retain(known);
                 paths.sort();
+                let is_misspelt = |it: &&PathBuf| {
+                    !known(it)
+                        && format_of(it.as_os_str().to_ascii_lowercase().as_ref()).is_some()
+                        && it.is_file()
+                };
+                self.warnings.extend(paths.iter().filter(is_misspelt).map(|it| {
+                    format!(
+                        "{} is skipped, because its extension is not in lower case",
+                        it.display()
+                    )
+                }));
+                paths.retain(known);
                 paths.iter().for_each(|it| self.file(it));
             }
         }

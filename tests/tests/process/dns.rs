@@ -1,5 +1,7 @@
 //! Tests of DNS settings: each agent applies its own, even if another agent has the data.
 
+use std::net::UdpSocket;
+
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::dns;
@@ -88,5 +90,49 @@ fn a_follower_that_may_not_give_stale_answers_asks_its_leader() {
     assert_eq!(cluster.servers[0].put("/v1/catalog/register", node).status, 200);
     for follower in &cluster.servers[1..] {
         assert_eq!(resolve(follower, "a.node.consul"), (0, 1, Some(0)));
+    }
+}
+
+#[test]
+fn names_and_addresses_are_understood_in_their_rarer_forms() {
+    let agent = Agent::start(&["-dev", "-alt-domain=consul.home.arpa"]);
+    let body = r#"{"Node": "e", "Address": "10.0.0.1", "Service": {"Service": "web", "Address": "::ffff:127.0.1.9"}}"#;
+    assert_eq!(agent.put("/v1/catalog/register", body).status, 200);
+    for name in ["web.service.consul", "web.service.dc1.dc.consul", "web.service.consul.home.arpa"]
+    {
+        let answer = agent.dns(&dns::question(name));
+        assert!(
+            dns::answer_count(&answer) == 1 && answer.ends_with(&[0, 4, 127, 0, 1, 9]),
+            "{name}: {answer:?}"
+        );
+    }
+    assert_eq!(resolve(&agent, "3.0.0.127.in-addr.arpa"), (3, 0, None));
+}
+
+#[test]
+fn a_recursor_may_have_a_name() {
+    let recursor = format!("-recursor=localhost:{}", dns::recursor().port());
+    assert_eq!(resolve(&Agent::start(&["-dev", &recursor]), "example.com"), (0, 1, Some(9)));
+    let agent = Agent::start(&["-dev", r#"-hcl=recursors = ["localhost"]"#]);
+    assert_eq!(resolve(&agent, "n1.node.consul").1, 1);
+}
+
+#[test]
+fn a_failure_has_an_opt_record_if_the_question_has_one() {
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let recursor = format!("-recursor={}", silent.local_addr().unwrap());
+    let agent =
+        Agent::start(&["-dev", &recursor, r#"-hcl=dns_config { recursor_timeout = "50ms" }"#]);
+    for name in ["example.com", "3.0.0.127.in-addr.arpa"] {
+        let mut question = dns::question(name);
+        let opt = question.len();
+        question[11] = 1;
+        question.extend([0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0]);
+        let answer = agent.dns(&question);
+        assert_eq!(
+            (dns::rcode(&answer), answer[11], &answer[opt..opt + 3]),
+            (2, 1, &[0, 0, 41][..]),
+            "{name}"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Output;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tribune_tests::agent::Agent;
 
 /// Saves `content` as `name`, and runs a command with the file as its last argument.
@@ -46,6 +46,9 @@ fn an_agent_keeps_all_values_of_a_repeated_name() {
         services = [{ name = "b" }]
         log_level = "warn"
         log_level = "info"
+        retry_join = ["127.0.0.1:1"]
+        retry_join = ["127.0.0.1:2"]
+        check { id = "top" ttl = "1m" }
     "#;
     fs::write(agent.dir().join("a.hcl"), utf16(hcl)).unwrap();
     fs::write(
@@ -53,14 +56,18 @@ fn an_agent_keeps_all_values_of_a_repeated_name() {
         r#"{"service": {"name": "c"}, "service": {"name": "d"}}"#,
     )
     .unwrap();
+    fs::write(agent.dir().join("e.JSON"), r#"{"service": {"name": "e"}}"#).unwrap();
     agent.add_argument(format!("-config-dir={}", agent.dir().display()));
     agent.spawn();
     agent.wait_until_ready();
     assert_eq!(agent.get("/v1/kv/a?token=unknown").status, 403);
     assert_eq!(names(&agent, "/v1/agent/services"), ["a", "b", "c", "d"]);
-    assert_eq!(names(&agent, "/v1/agent/checks"), ["service:a:1", "service:a:2"]);
+    assert_eq!(names(&agent, "/v1/agent/checks"), ["service:a:1", "service:a:2", "top"]);
+    assert!(agent.log().contains("e.JSON is skipped"), "{}", agent.log());
     let meta = &json(&agent, "/v1/agent/self")["Meta"];
     assert_eq!([&meta["a"], &meta["b"]], ["1", "2"]);
+    let joins = &json(&agent, "/v1/agent/self")["DebugConfig"]["RetryJoinLAN"];
+    assert_eq!(*joins, json!(["127.0.0.1:1", "127.0.0.1:2"]));
     assert!(
         agent.log().contains("log_level is set in line 8 and again in line 9"),
         "{}",
@@ -69,6 +76,9 @@ fn an_agent_keeps_all_values_of_a_repeated_name() {
 
     let (code, text) = run(&agent, "validate", "c.hcl", "node_name = \"a\"\nnode_name = [\"b\"]");
     assert!(code == Some(1) && text.contains("lines 1 and 2: 'node_name'"), "{text}");
+    let script = r#"data_dir = "d" bind_addr = "127.0.0.1" services = [{ name = "a" }, { name = "b" check { script = "x" } }]"#;
+    let (code, text) = run(&agent, "validate", "c.hcl", script);
+    assert!(code == Some(1) && text.contains("services[1].check.script"), "{text}");
 }
 
 #[test]
@@ -80,6 +90,27 @@ fn services_are_registered_from_files_as_the_agent_reads_them() {
     assert_eq!(register("b.hcl", &utf16(two)).0, Some(0));
     assert_eq!(names(&agent, "/v1/agent/services"), ["a", "b"]);
     assert_eq!(json(&agent, "/v1/agent/checks")["service:b:1"]["Name"], "z");
+    let forms = [
+        (r#"service { name = "c" checks { ttl = "1m" } }"#, "/Service", json!("c")),
+        (
+            r#"service { name = "c" weights { passing = 3 } }"#,
+            "/Weights",
+            json!({ "Passing": 3, "Warning": 1 }),
+        ),
+        (r#"{"service": [{"name": "c", "meta": [{"a": "b"}]}]}"#, "/Meta", json!({ "a": "b" })),
+        (r#"{"service": {"name": "c", "port": 80.0}}"#, "/Port", json!(80)),
+        (r#"service { name = "c" socket_path = "/run/c" }"#, "/SocketPath", json!("/run/c")),
+        (
+            r#"service { name = "c" ports = [{ name = "http" port = 80 default = true }] }"#,
+            "/Ports",
+            json!([{ "Name": "http", "Port": 80, "Default": true }]),
+        ),
+    ];
+    for (file, field, want) in forms {
+        assert_eq!(register("c.hcl", file.as_bytes()).0, Some(0), "{file}");
+        assert_eq!(json(&agent, "/v1/agent/service/c").pointer(field), Some(&want), "{file}");
+    }
+    assert_eq!(names(&agent, "/v1/agent/checks"), ["service:b:1", "service:b:2", "service:c"]);
     let refused: [(_, &[u8], _); 4] = [
         ("c.json", br#"{"Name": "c", "Port": 80}"#, "invalid config key Name"),
         ("c.hcl", b"datacenter = \"dc1\"", "no `service` or `services`"),

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::agent::{Agent, binary, eventually, signal};
 
 /// A child process that is killed when the value is dropped.
 struct Running(Child);
@@ -138,4 +138,16 @@ fn an_agent_refuses_to_start_with_an_invalid_watch() {
     assert_eq!(agent.wait(), Some(1));
     let log = agent.log();
     assert!(log.contains("Failed to parse watch: Unsupported watch type: zz"), "{log}");
+}
+
+#[test]
+fn an_interrupt_ends_a_watch_with_success() {
+    let agent = Agent::dev();
+    let mut child = Command::new(binary());
+    child.args(["watch", "-type=key", "-key=colour", "cat"]).stdout(Stdio::piped());
+    let mut watch = Running(child.env("CONSUL_HTTP_ADDR", agent.http.to_string()).spawn().unwrap());
+    let mut lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "null");
+    signal(&watch.0, "INT");
+    assert_eq!(watch.0.wait().unwrap().code(), Some(0));
 }

@@ -7,7 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use tribune_base::id::Index;
+use tribune_base::cbor;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::Digest;
 use tribune_local::definition::UnknownFields;
 use tribune_state::catalog::{Name, fold};
 use tribune_state::mesh::{Command, ConfigEntry, Intention, SERVICE_INTENTIONS};
@@ -144,8 +146,16 @@ fn replace(
     let kept: BTreeSet<_> = wanted.iter().map(|it| fold(&it.source)).collect();
     let removed = intentions_to(rows, name).filter(|it| !kept.contains(&fold(&it.source)));
     let removed = removed.map(|it| Command::DeleteIntention(it.id));
-    let stored = store(name, new.cloned(), None);
-    removed.chain(wanted.into_iter().map(Command::SetIntention)).chain([stored]).collect()
+    // `SetIntention` would give all new intentions of one log entry the same id.
+    let put = |it: Box<Intention>| match rows.intention_between(&it.source, name) {
+        Some(_) => Command::SetIntention(it),
+        None => {
+            let seed = cbor::encode(&(rows.snapshot().index(), name, &it.source));
+            let id = Digest::of(&[&seed]).0.iter().fold(0, |id, it| id << 8 | u128::from(*it));
+            Command::CreateIntention(Intention { id: Uuid::from_entropy(id), ..*it }.into())
+        }
+    };
+    removed.chain(wanted.into_iter().map(put)).chain([store(name, new.cloned(), None)]).collect()
 }
 
 /// If `command` takes an intention out of a stored entry: the command, and the update of that entry.

@@ -237,7 +237,7 @@ fn of_node(zone: &Zone<'_>, kind: RecordKind, node: &Node, rng: &mut Rng, answer
 /// Answers with the name of the node that has this address, or else of a service.
 fn reverse(zone: &Zone<'_>, kind: RecordKind, address: Option<IpAddr>) -> Answer {
     let Some(name) = address.and_then(|it| name_of(zone, it)) else {
-        return elsewhere(Rcode::ServFail);
+        return elsewhere(Rcode::NxDomain);
     };
     let mut answer = Answer { authoritative: true, ..Answer::default() };
     if matches!(kind, RecordKind::Ptr | RecordKind::Any) {

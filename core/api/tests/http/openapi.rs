@@ -21,8 +21,8 @@ fn every_public_endpoint_is_described() {
 
 #[test]
 fn every_parameter_that_an_endpoint_reads_is_described() {
-    // Parameters that agents send to themselves, a misspelling, and two that are always refused.
-    let private = ["later", "piece", "step", "seperator", "dry-run", "peer"];
+    // Parameters that agents send to themselves, a misspelling, and three that are always refused.
+    let private = ["later", "piece", "step", "seperator", "dry-run", "peer", "global"];
     let (document, source) = (openapi::document().to_string(), source(&package().join("src")));
     let read =
         Regex::new(r#"(?:ask|self)\s*\.(?:has|params?|filled|number|bytes)\("(.+?)"\)"#).unwrap();

@@ -26,8 +26,12 @@ pub fn service(value: &mut Value) {
     }
     checks.iter_mut().for_each(convert_check);
     if !checks.is_empty() {
-        fields.retain(|name, it| !it.is_null() || normalized(name) != "checks");
-        add_up(fields.entry("checks").or_insert(Value::Null), checks.into());
+        // A single check keeps its name, for error messages.
+        let is_single = checks.len() == 1 && field(fields, "checks").is_none();
+        let (name, checks) =
+            if is_single { ("check", checks.remove(0)) } else { ("checks", checks.into()) };
+        fields.retain(|other, it| !it.is_null() || normalized(other) != name);
+        add_up(fields.entry(name).or_insert(Value::Null), checks);
     }
     if let Some(weights) = field(fields, "weights").and_then(merge_spellings) {
         for name in ["passing", "warning"] {

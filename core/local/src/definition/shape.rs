@@ -84,6 +84,48 @@ impl Shape {
         })
     }
 
+    /// Gives the numbers, flags and texts in `value` the types of their fields, if that loses nothing: `"80"` and
+    /// `80.0` become `80`. [`read`](Self::read) reports the others.
+    pub fn coerce(self, value: &mut Value) {
+        match (self, &mut *value) {
+            (Self::Always(shape), _) => shape.coerce(value),
+            (Self::List(shape), Value::Array(items)) => {
+                items.iter_mut().for_each(|it| shape.coerce(it))
+            }
+            (Self::List(shape), _) => shape.coerce(value),
+            (Self::Map(_) | Self::Object(_), Value::Array(blocks)) => {
+                blocks.iter_mut().for_each(|it| self.coerce(it))
+            }
+            (Self::Map(shape), Value::Object(map)) => {
+                map.values_mut().for_each(|it| shape.coerce(it))
+            }
+            (Self::Object(fields), Value::Object(object)) => {
+                for (name, value) in object {
+                    let name = decode::normalized(name);
+                    let field = fields.iter().find(|it| it.0.eq_ignore_ascii_case(&name));
+                    field.into_iter().for_each(|it| it.1.coerce(value));
+                }
+            }
+            (Self::Int | Self::Float | Self::Bool, Value::String(text)) => {
+                if let Ok(it @ (Value::Number(_) | Value::Bool(_))) = text.parse() {
+                    *value = it;
+                }
+            }
+            (Self::Int, Value::Number(number)) => {
+                if let Some(whole) =
+                    number.as_f64().filter(|it| it.fract() == 0.0 && it.abs() < 9e15)
+                {
+                    *value = (whole as i64).into();
+                }
+            }
+            // `1.10` would become `1.1`.
+            (Self::Text, Value::Number(number)) if !number.is_f64() => {
+                *value = number.to_string().into()
+            }
+            _ => {}
+        }
+    }
+
     /// Whether a field with this value, which [`read`](Self::read) has returned, is left out.
     pub(super) fn omits(self, value: &Value) -> bool {
         let default = || self.read(&Value::Null, "", UnknownFields::Refused);

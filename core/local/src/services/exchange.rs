@@ -182,12 +182,12 @@ impl LocalServices {
     }
 
     fn adopt_tags(&mut self, id: &str, tags: Vec<String>) {
-        // A change of the agent that the catalog does not have yet takes precedence.
-        if self.sync.dirty().contains_key(&Key::Service(id.to_owned())) {
-            return;
-        }
         let service =
             self.tables.services.get_mut(id).expect("the comparison has found the service");
+        // A change of the agent that the catalog does not have yet takes precedence.
+        if !service.is_restored && self.sync.dirty().contains_key(&Key::Service(id.to_owned())) {
+            return;
+        }
         service.row.tags = tags;
         self.tables.refresh_checks_of(id);
         self.event(Event::TagsAdopted { service: id.to_owned() });

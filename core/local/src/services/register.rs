@@ -329,7 +329,8 @@ impl LocalServices {
             return;
         }
         self.write_file(origin, persist::service_path(&id), || persist::service(&definition));
-        let old = self.tables.services.insert(id.clone(), LocalService { definition, origin, row });
+        let service = LocalService { definition, origin, row, is_restored: false };
+        let old = self.tables.services.insert(id.clone(), service);
         let row = &self.tables.services[&id].row;
         if old.is_none_or(|it| it.row != *row) {
             self.sync.mark(Key::Service(id.clone()), self.change);
@@ -407,8 +408,12 @@ impl LocalServices {
 
     fn insert_check(&mut self, check: LocalCheck) {
         let id = check.row.id.clone();
+        let to = check.row.service_id.clone();
         if let Some(old) = self.tables.insert_check(check) {
             self.stop(&old);
+            if old.row.service_id != to {
+                self.event(Event::CheckMoved { check: id.clone(), from: old.row.service_id, to });
+            }
         }
         self.sync.mark(Key::Check(id.clone()), self.change);
         self.aliases_stale = true;

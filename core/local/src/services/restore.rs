@@ -52,6 +52,7 @@ impl LocalServices {
         for service in config_services {
             self.restore_service(now, service, Origin::Config);
         }
+        self.tables.services.values_mut().for_each(|it| it.is_restored = true);
         for check in config_checks {
             self.restore_check(now, check, Origin::Config);
         }

@@ -101,8 +101,9 @@ impl Instances {
         rows: impl Iterator<Item = (impl ToString, String, u64)>,
     ) -> String {
         let first = usize::from(!self.all_datacenters);
-        let rows = rows
-            .map(|(name, cell, count)| [name.to_string(), cell, count.to_string()][first..].to_vec());
+        let rows = rows.map(|(name, cell, count)| {
+            [name.to_string(), cell, count.to_string()][first..].to_vec()
+        });
         table::titled(&["Datacenter", title, "Service instances"][first..], rows)
     }
 }

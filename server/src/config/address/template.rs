@@ -181,6 +181,7 @@ mod tests {
             ("GetInterfaceIP eth1", "8.8.4.4"),
             ("GetInterfaceIP 'lo'", "127.0.0.1"),
             (r#"GetInterfaceIP "^tun""#, "10.1.0.1"),
+            (r#"GetInterfaceIP "^eth""#, "10.0.0.50"),
             (r#"or (GetInterfaceIP "none") (GetInterfaceIP `eth1`)"#, "8.8.4.4"),
             (r#"GetPrivateInterfaces | attr "address""#, "10.0.0.50"),
             (

@@ -218,7 +218,11 @@ fn an_unknown_command_is_reported_with_the_most_similar_one() {
         ("agnet", 127, "Unknown command \"tribune agnet\". Did you mean \"tribune agent\"?"),
         ("qqq", 127, "Unknown command \"tribune qqq\"."),
         ("peering list", 127, "\"tribune peering\" is not available in this release."),
-        ("operator usage", 1, "\"tribune operator usage\" is not available in this release."),
+        (
+            "services imported-services",
+            1,
+            "\"tribune services imported-services\" is not available in this release.",
+        ),
         (
             "kv delte a",
             1,

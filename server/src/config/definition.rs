@@ -101,7 +101,9 @@ impl Checker<'_> {
                     Err(error) => {
                         let is_beside = |it: &&Definition| source(it) == source(definition);
                         let position = all[..n].iter().filter(is_beside).count();
-                        let item = path.ends_with('s').then(|| format!("{path}[{position}]"));
+                        let is_malformed = matches!(error, InvalidDefinition::Malformed(_));
+                        let item = (is_malformed && path.ends_with('s'))
+                            .then(|| format!("{path}[{position}]"));
                         let path = item.as_deref().unwrap_or(path);
                         self.report_at(&definition.origin, error.explain(path, &definition.value));
                     }

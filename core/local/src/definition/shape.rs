@@ -90,14 +90,14 @@ impl Shape {
         match (self, &mut *value) {
             (Self::Always(shape), _) => shape.coerce(value),
             (Self::List(shape), Value::Array(items)) => {
-                items.iter_mut().for_each(|it| shape.coerce(it))
+                items.iter_mut().for_each(|it| shape.coerce(it));
             }
             (Self::List(shape), _) => shape.coerce(value),
             (Self::Map(_) | Self::Object(_), Value::Array(blocks)) => {
-                blocks.iter_mut().for_each(|it| self.coerce(it))
+                blocks.iter_mut().for_each(|it| self.coerce(it));
             }
             (Self::Map(shape), Value::Object(map)) => {
-                map.values_mut().for_each(|it| shape.coerce(it))
+                map.values_mut().for_each(|it| shape.coerce(it));
             }
             (Self::Object(fields), Value::Object(object)) => {
                 for (name, value) in object {
@@ -120,7 +120,7 @@ impl Shape {
             }
             // `1.10` would become `1.1`.
             (Self::Text, Value::Number(number)) if !number.is_f64() => {
-                *value = number.to_string().into()
+                *value = number.to_string().into();
             }
             _ => {}
         }

@@ -181,7 +181,6 @@ mod tests {
             ("GetInterfaceIP eth1", "8.8.4.4"),
             ("GetInterfaceIP 'lo'", "127.0.0.1"),
             (r#"GetInterfaceIP "^tun""#, "10.1.0.1"),
-            (r#"GetInterfaceIP "^eth""#, "10.0.0.50"),
             (r#"or (GetInterfaceIP "none") (GetInterfaceIP `eth1`)"#, "8.8.4.4"),
             (r#"GetPrivateInterfaces | attr "address""#, "10.0.0.50"),
             (
@@ -219,6 +218,16 @@ mod tests {
             );
         }
         assert_eq!(expand("{{GetPublicIP}} ::1", &host).as_deref(), Ok("8.8.4.4 ::1"));
+    }
+
+    #[test]
+    fn the_name_of_an_interface_is_a_pattern_and_its_ipv4_address_comes_first() {
+        for (addresses, name) in
+            [("eth0 10.0.0.50/24", "^eth"), ("eth0 fe80::5/64, eth0 10.0.0.50/32", "eth0")]
+        {
+            let found = expand(&format!("{{{{ GetInterfaceIP {name:?} }}}}"), &host(addresses));
+            assert_eq!(found.as_deref(), Ok("10.0.0.50"), "{addresses}");
+        }
     }
 
     #[test]

@@ -477,7 +477,9 @@ impl Reply {
             Ok(response) => response,
             Err(Error::NoClusterLeader) => return Err(RpcError::NoLeader),
             Err(Error::Overloaded) => return Err(RpcError::Overloaded),
-            Err(Error::ShuttingDown) => return Err(RpcError::ShuttingDown),
+            Err(Error::ShuttingDown | Error::ReadInterrupted) => {
+                return Err(RpcError::ShuttingDown);
+            }
             Err(error) => error.into(),
         };
         Ok(Self::Response(Box::new(response)))

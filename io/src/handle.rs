@@ -251,10 +251,14 @@ impl AgentHandle {
     ) -> Result<Reply, Error> {
         let id = RequestId(self.shared.next_id.fetch_add(1, Ordering::Relaxed));
         // A write that is in progress when the agent stops may already be on the disk.
-        let unanswered = if call.changes() { Error::LeadershipLost } else { Error::ShuttingDown };
+        let (unsent, unanswered) = if call.changes() {
+            (Error::ShuttingDown, Error::LeadershipLost)
+        } else {
+            (Error::ReadInterrupted, Error::ReadInterrupted)
+        };
         let (client, reply) = oneshot::channel();
         let message = ToAgent::Request { id, call, wait_max, client };
-        self.shared.messages.send(message).map_err(|_| Error::ShuttingDown)?;
+        self.shared.messages.send(message).map_err(|_| unsent)?;
         let mut cancel = CancelOnDrop { shared: Some(&self.shared), id };
         let result = reply.await.map_err(|_| unanswered)?;
         cancel.shared = None;

@@ -289,6 +289,11 @@ pub enum Error {
     #[error("the agent is shutting down; ask another one")]
     ShuttingDown,
 
+    /// The agent has stopped before it answered a read. The status is 500, because Go's client repeats no other:
+    /// a holder that watches its lock would give it up whenever its agent restarts.
+    #[error("{}", Self::ShuttingDown)]
+    ReadInterrupted,
+
     /// A quorum did not confirm the leader for a consistent read. Retry.
     #[error("Not ready to serve consistent reads")]
     NotReady,
@@ -353,6 +358,7 @@ impl Error {
             | Self::AgentUnreachable
             | Self::LeadershipLost
             | Self::Timeout
+            | Self::ReadInterrupted
             | Self::NotReady => 500,
             Self::Unsupported(_) => 501,
             Self::DiskFull

@@ -65,6 +65,27 @@ fn a_server_at_its_connection_limit_refuses_clients_and_serves_open_connections(
     eventually("clients are served again", || agent.is_ready());
 }
 
+/// The holder of a lock in Go watches it with such a read, and gives it up after any status but 500.
+#[test]
+fn a_stopping_agent_ends_a_waiting_read_with_a_status_that_clients_repeat() {
+    let agent = Agent::dev();
+    agent.put("/v1/kv/lock", "");
+    let path = format!("/v1/kv/lock?consistent&index={}", agent.get("/v1/kv/lock").index());
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| agent.get(&path));
+        eventually("the read waits", || {
+            let metrics = agent.get("/v1/agent/metrics?format=prometheus");
+            metrics.text().contains("consul_rpc_queries_blocking 1")
+        });
+        agent.signal("TERM");
+        let ended = waiting.join().unwrap();
+        assert_eq!(
+            (ended.status, ended.text()),
+            (500, "the agent is shutting down; ask another one")
+        );
+    });
+}
+
 #[test]
 fn pipelined_requests_are_answered_in_order() {
     let agent = Agent::dev();

@@ -91,6 +91,11 @@ impl Edge {
             }
             info!(address = %addr, "Started DNS server");
         }
+        if let Some(addr) = config.http_listen.iter().find_map(tcp).filter(|_| config.ui.enabled) {
+            let is_any = addr.ip().is_unspecified();
+            let host = if is_any { format!("localhost:{}", addr.port()) } else { addr.to_string() };
+            info!("The web interface is at http://{host}{}", config.ui.content_path);
+        }
         Ok(Self { http, _dns: dns })
     }
 

@@ -72,6 +72,14 @@ fn a_blocking_query_for_a_key_returns_when_the_key_changes() {
 }
 
 #[test]
+fn a_development_agent_prints_the_address_of_its_web_interface() {
+    let agent = Agent::start(&["-dev", "-ui-content-path=/web/"]);
+    let line = format!("The web interface is at http://{}/web/\n", agent.http);
+    eventually("the agent prints the address", || agent.log().contains(&line));
+    assert!(agent.get("/web/").status < 400);
+}
+
+#[test]
 fn the_command_line_reads_what_it_writes() {
     let agent = Agent::dev();
     let put = agent.cli(&["kv", "put", "app/colour", "blue"]);

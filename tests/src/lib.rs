@@ -12,4 +12,5 @@ pub mod dns;
 pub mod files;
 pub mod network;
 pub mod ports;
+pub mod secure;
 pub mod web;

@@ -142,7 +142,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &["acl", "api", "base", "core", "gossip", "io", "raft", "state", "wal"],
         &["bytes", "flate2", "libfuzzer-sys", "tokio"],
     ),
-    ("tests", &[], &["rustix"]),
+    ("tests", &[], &["rustix", "serde_json"]),
 ];
 
 /// Packages that the table must not allow in `core/`, because they do I/O or are not deterministic.

@@ -1,0 +1,110 @@
+//! A secure cluster, and the programs beside its client agent.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::{env, thread};
+
+use serde_json::Value;
+use tribune_tests::agent::{Agent, Response, root, scratch};
+use tribune_tests::dns;
+use tribune_tests::secure::Founder;
+
+/// A server, a client agent, and the directory in which programs run.
+pub(crate) struct Site {
+    pub(crate) founder: Founder,
+    pub(crate) client: Agent,
+    pub(crate) dir: PathBuf,
+}
+
+/// A program that runs until the value is dropped. If the test fails, the end of its log is shown.
+pub(crate) struct Daemon {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Site {
+    pub(crate) fn start() -> Self {
+        let founder = Founder::start();
+        let site = Self { client: founder.join_client("c1"), founder, dir: scratch() };
+        let token = site.founder.new_token(
+            r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#,
+        );
+        site.call("PUT", "/v1/agent/token/dns", &format!(r#"{{"Token":"{token}"}}"#));
+        site
+    }
+
+    /// Sends a request with the management token to the client agent, which must accept it.
+    pub(crate) fn call(&self, method: &str, path: &str, body: &str) -> Response {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let path = format!("{path}{separator}token={}", self.founder.token);
+        let response = self.client.call(method, &path, body.as_bytes());
+        assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
+        response
+    }
+
+    pub(crate) fn read(&self, path: &str) -> Value {
+        self.call("GET", path, "").text().parse().unwrap()
+    }
+
+    /// Returns whether the client agent has an address for this name.
+    pub(crate) fn resolves(&self, name: &str) -> bool {
+        0 < dns::answer_count(&self.client.dns(&dns::question(name)))
+    }
+
+    pub(crate) fn write(&self, file: &str, text: &str) {
+        fs::write(self.dir.join(file), text).unwrap();
+    }
+
+    /// Prepares an installed program. `line` has its name and its arguments. It inherits no environment.
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut words = line.split(' ');
+        let program = installed().join("bin").join(words.next().unwrap());
+        assert!(program.exists(), "{} is missing: use tests/run-programs", program.display());
+        let mut command = Command::new(program);
+        command.args(words).current_dir(&self.dir).stdin(Stdio::null()).env_clear();
+        command.env("PATH", "/usr/bin:/bin").env("HOME", &self.dir).env("TMPDIR", &self.dir);
+        command.env("CHECKPOINT_DISABLE", "1");
+        command.env("DOCKER_HOST", self.no_docker());
+        command.env("CONSUL_HTTP_ADDR", self.client.http.to_string());
+        command
+    }
+
+    /// The address of a socket that does not exist.
+    pub(crate) fn no_docker(&self) -> String {
+        format!("unix://{}/no-docker.sock", self.dir.display())
+    }
+
+    pub(crate) fn spawn(&self, line: &str) -> Daemon {
+        let log = self.dir.join("daemon.log");
+        let file = File::create(&log).unwrap();
+        let child = self.command(line).stdout(file.try_clone().unwrap()).stderr(file).spawn();
+        Daemon { child: child.unwrap(), log }
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+        if thread::panicking() {
+            let log = fs::read_to_string(&self.log).unwrap_or_default();
+            let lines: Vec<_> = log.lines().collect();
+            eprintln!("{}", lines[lines.len().saturating_sub(60)..].join("\n"));
+        }
+    }
+}
+
+/// Runs a command that must succeed, and returns its output.
+#[track_caller]
+pub(crate) fn output(command: &mut Command) -> String {
+    let ended = command.output().unwrap();
+    let [out, err] = [ended.stdout, ended.stderr].map(|it| String::from_utf8(it).unwrap());
+    assert!(ended.status.success(), "{:?}: {}\n{out}\n{err}", command.get_args(), ended.status);
+    out
+}
+
+/// The directory into which `tests/run-programs` installs.
+pub(crate) fn installed() -> PathBuf {
+    root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into())).join("programs")
+}

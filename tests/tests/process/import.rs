@@ -1,5 +1,8 @@
 //! `tribune import` and `tribune config migrate`. The files in `import/` were recorded from the real systems.
 
+mod newer;
+mod servers;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;

@@ -22,13 +22,22 @@ pub(super) fn normalize(kind: Kind, body: &mut Value) {
             Kind::Check => "ServiceName ServiceTags Interval Timeout",
             Kind::Role | Kind::BindingRule | Kind::Query => "ID",
             Kind::Intention => "ID Precedence SourceType",
+            // A snapshot repeats the protocol that is in `Config`.
+            Kind::ConfigEntry if body["Kind"] == "proxy-defaults" => "Protocol",
             Kind::AuthMethod | Kind::Key | Kind::ConfigEntry => "",
         },
     );
+    // The catalog accepts these fields and does not store them, so their copy would look changed.
+    if let Some(definition) = body.get_mut("Definition") {
+        remove(definition, "SessionName OSService");
+    }
     if let Ok(time) = DateTime::parse_from_rfc3339(text(body, "ExpirationTime")) {
         body["ExpirationTime"] = json!(format!("{:?}", time.to_utc().trunc_subsecs(0)));
     }
     simplify(body);
+    if kind == Kind::Service && body.get("Weights").is_none() {
+        body["Weights"] = json!({ "Passing": 1, "Warning": 1 });
+    }
     body.sort_all_objects();
 }
 
@@ -72,6 +81,7 @@ fn is_default(name: &str, value: &Value) -> bool {
             (name, it.as_str()),
             (_, "")
                 | ("Namespace" | "Partition" | "SourceNS" | "DestinationNS", "default")
+                | ("SourcePartition" | "DestinationPartition", "default")
                 | ("DestinationType", "service")
                 | ("TemplateID", _)
         ),

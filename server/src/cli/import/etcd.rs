@@ -4,13 +4,15 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tribune_base::json::{base64, base64_decode};
 
+use super::consul::fails_with;
 use super::http;
 use super::object::{items, text};
-use super::source::Entry;
+use super::source::{Entry, State};
 use crate::cli::client::Client;
 
-/// Gets a token for the next requests. `credentials` is `user:password`.
-pub(super) fn log_in(client: &mut Client, credentials: &str) -> Result<(), String> {
+/// Gets a token for the next requests, which expires after a few minutes. `credentials` is `user:password`.
+pub(super) fn log_in(client: &mut Client, credentials: Option<&str>) -> Result<(), String> {
+    let Some(credentials) = credentials else { return Ok(()) };
     let (name, password) =
         credentials.split_once(':').ok_or("the token for etcd must be user:password")?;
     client.api.headers.clear();
@@ -29,24 +31,31 @@ pub(super) fn read(client: &Client, prefix: &str) -> Result<Vec<Entry>, String> 
     read_pages(prefix, |request| post(client, RANGE, request))
 }
 
-/// Reads all pages at the revision of the first one.
+/// Reads all pages at the revision of the first one. Begins again if etcd has discarded that revision.
 fn read_pages(
     prefix: &str,
     mut range: impl FnMut(&Value) -> Result<Value, String>,
 ) -> Result<Vec<Entry>, String> {
     let (start, end) = bounds(prefix);
-    let mut request = json!({ "key": start, "range_end": end, "limit": 1000 });
-    let mut entries = Vec::new();
+    let first = json!({ "key": start, "range_end": end, "limit": 1000 });
+    let (mut request, mut entries, mut attempts) = (first.clone(), Vec::new(), 1);
     loop {
-        let page = range(&request)?;
+        let page = match range(&request) {
+            Err(error) if error.contains("has been compacted") && attempts < ATTEMPTS_MAX => {
+                (request, entries, attempts) = (first.clone(), Vec::new(), attempts + 1);
+                continue;
+            }
+            page => page?,
+        };
         let revision = page["header"].get("revision").ok_or("the answer is not from etcd")?;
         if entries.is_empty() {
             request["revision"] = revision.clone();
         }
         for it in items(&page["kvs"]) {
             let key = base64_decode(text(it, "key")).map_err(|it| it.to_string())?;
-            let is_ephemeral = !matches!(text(it, "lease"), "" | "0");
-            entries.push(Entry { key, value: text(it, "value").to_owned(), is_ephemeral });
+            let has_lease = !matches!(text(it, "lease"), "" | "0");
+            let state = if has_lease { State::Ephemeral } else { State::Permanent };
+            entries.push(Entry { key, value: text(it, "value").to_owned(), state });
         }
         let Some(last) = entries.last().filter(|_| page["more"] == true) else {
             return Ok(entries);
@@ -66,10 +75,19 @@ fn bounds(prefix: &str) -> (String, String) {
 
 fn post(client: &Client, path: &str, body: &Value) -> Result<Value, String> {
     let reply = http::send(client, &Method::POST, path, &[], body.to_string().into())?;
-    reply.json().map_err(|it| format!("{path}: {it}"))
+    let remedy = if reply.status == 404 {
+        ". The import needs the JSON gateway of etcd 3.4 or later: set `enable-grpc-gateway: true` in its \
+         configuration file"
+    } else if fails_with(&reply, "CommonName of client") {
+        ". Use a -source-client-cert without a common name (CN), and give user:password as -source-token"
+    } else {
+        ""
+    };
+    reply.json().map_err(|it| format!("{path}: {it}{remedy}"))
 }
 
 const RANGE: &str = "/v3/kv/range";
+const ATTEMPTS_MAX: usize = 10;
 
 #[test]
 fn each_page_continues_after_the_last_key_at_the_first_revision() {
@@ -84,10 +102,32 @@ fn each_page_continues_after_the_last_key_at_the_first_revision() {
         Ok(pages[requests.len() - 1].parse().unwrap())
     })
     .unwrap();
-    let found: Vec<_> = entries.iter().map(|it| (&*it.value, it.is_ephemeral)).collect();
+    let found: Vec<_> =
+        entries.iter().map(|it| (&*it.value, it.state == State::Ephemeral)).collect();
     assert_eq!(found, [("MQ==", false), ("", true), ("", false)]);
     assert_eq!(
         requests[2],
         json!({ "key": "L2IA", "range_end": "MA==", "limit": 1000, "revision": "4" })
     );
+}
+
+#[test]
+fn a_compaction_between_two_pages_begins_the_read_again() {
+    let read = |compactions: usize| {
+        let mut revision = 0;
+        read_pages("/", |request| {
+            if request.get("revision").is_none() {
+                revision += 1;
+                let key = json!({ "key": "L2E=", "value": revision.to_string() });
+                Ok(json!({ "header": { "revision": revision }, "kvs": [key], "more": true }))
+            } else if revision <= compactions {
+                Err("400 (etcdserver: mvcc: required revision has been compacted)".to_owned())
+            } else {
+                Ok(json!({ "header": { "revision": revision } }))
+            }
+        })
+        .map(|all| all.into_iter().map(|it| it.value).collect::<Vec<_>>())
+    };
+    assert_eq!(read(2), Ok(vec!["3".to_owned()]));
+    assert!(read(usize::MAX).unwrap_err().contains("compacted"));
 }

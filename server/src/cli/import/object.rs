@@ -59,6 +59,8 @@ pub(super) struct Object {
     pub(super) handle: String,
     /// Whether a session or an agent controls it.
     pub(super) is_held: bool,
+    /// Whether the source does not show the keys below this one.
+    pub(super) hides_children: bool,
     pub(super) omission: Option<Omission>,
 }
 
@@ -130,7 +132,18 @@ impl Kind {
             Self::ConfigEntry => format!("{}/{}", exact("Kind"), folded("Name")),
             Self::Intention => format!("{} => {}", folded("SourceName"), folded("DestinationName")),
         };
-        Id { kind: self, name }
+        let scopes = self.scopes(body).map(|(field, it)| format!(" ({field} {it})"));
+        Id { kind: self, name: name + &scopes.collect::<String>() }
+    }
+
+    /// The fields that put an object outside of the default namespace of its own cluster, with their values.
+    fn scopes(self, body: &Value) -> impl Iterator<Item = (&'static str, &str)> {
+        // A node has services of all namespaces.
+        let fields = SCOPES.split(' ').filter(move |it| self != Self::Node || *it != "Namespace");
+        let is_default = |field: &str, it: &str| {
+            it.is_empty() || it == "default" && !field.contains("Peer") && !field.contains("Group")
+        };
+        fields.map(|it| (it, text(body, it))).filter(move |it| !is_default(it.0, it.1))
     }
 }
 
@@ -178,11 +191,18 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
     for (kind, body) in rows {
         let (id, index) = (kind.id(&body), body["ModifyIndex"].as_u64().unwrap_or(0));
         let is_held = !text(&body, "Session").is_empty();
-        let object = if kind == Kind::Key {
+        // A wildcard includes the default namespace.
+        let is_foreign = kind.scopes(&body).any(|it| it.1 != "*");
+        let mut object = if kind == Kind::Key {
             Object::key(text(&body, "Value"), body["Flags"].as_u64().unwrap_or(0))
         } else {
             convert(&id, body)
         };
+        if is_foreign {
+            object.omission = Some(Omission::failed(
+                "it belongs to a namespace, a partition, a peer or a sameness group, which Tribune lacks",
+            ));
+        }
         objects.insert(id, Object { index, is_held, ..object });
     }
     for id in agents {
@@ -319,6 +339,8 @@ impl fmt::Display for Part {
 
 /// The fields in which tokens and roles refer to other objects.
 const LINKS: [(&str, Kind); 2] = [("Policies", Kind::Policy), ("Roles", Kind::Role)];
+const SCOPES: &str = "Namespace Partition SourceNS SourcePartition SourcePeer SourceSamenessGroup \
+    DestinationNS DestinationPartition";
 pub(super) const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 /// The beginning of reserved ids.
 const BUILT_IN: &str = "00000000-0000-0000-0000-0000000000";

@@ -107,6 +107,8 @@ impl<'a> Plan<'a> {
                 let can_be_hidden = matches!(id.kind.part(), Part::Acl | Part::Kv | Part::Catalog);
                 let obstacle = if !may.prune {
                     Some(Omission::Skipped("the source no longer has it. -prune deletes the copy"))
+                } else if is_below_hidden(id, source) {
+                    Some(Omission::failed("the source hides the tree that it was in"))
                 } else if source.is_empty() && can_be_hidden && !may.overwrite {
                     Some(Omission::failed(
                         "the source looks empty. If it really is, -overwrite deletes the copy",
@@ -149,6 +151,11 @@ impl<'a> Plan<'a> {
             self.add(change, obstacle);
         }
     }
+}
+
+fn is_below_hidden(id: &Id, source: &Objects) -> bool {
+    let mut parents = id.name.match_indices('/').map(|it| id.name[..it.0].to_owned());
+    parents.any(|name| source.get(&Id { kind: id.kind, name }).is_some_and(|it| it.hides_children))
 }
 
 /// The value that no other object of the kind may have, apart from the name.

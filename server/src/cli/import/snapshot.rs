@@ -82,14 +82,16 @@ fn registration(it: &Value) -> Option<(Kind, Value)> {
     }
     let node = json!({
         "ID": it["ID"], "Node": it["Node"], "Address": it["Address"],
-        "TaggedAddresses": it["TaggedAddresses"], "Meta": it["NodeMeta"],
+        "TaggedAddresses": it["TaggedAddresses"], "Meta": it["NodeMeta"], "Partition": it["Partition"],
     });
     service_row(it, &it["Service"]).or(Some((Kind::Node, node)))
 }
 
 fn key(record: &Packed) -> Value {
-    let value = base64(record["Value"].as_slice().unwrap_or_default());
-    json!({ "Key": to_json(&record["Key"]), "Flags": record["Flags"].as_u64(), "Value": value })
+    let fields = ["Key", "Flags", "Namespace", "Partition"].map(|it| (it, to_json(&record[it])));
+    let mut key = Value::from_iter(fields);
+    key["Value"] = base64(record["Value"].as_slice().unwrap_or_default()).into();
+    key
 }
 
 fn token(record: &Packed) -> Result<Value> {
@@ -123,7 +125,10 @@ fn split_intentions(entry: Value) -> Vec<(Kind, Value)> {
     }
     let intention = |it: &Value| {
         json!({
-            "SourceName": it["Name"], "SourcePeer": it["Peer"], "DestinationName": entry["Name"],
+            "SourceName": it["Name"], "SourceNS": it["Namespace"], "SourcePartition": it["Partition"],
+            "SourcePeer": it["Peer"], "SourceSamenessGroup": it["SamenessGroup"],
+            "DestinationName": entry["Name"], "DestinationNS": entry["Namespace"],
+            "DestinationPartition": entry["Partition"],
             "Action": it["Action"], "Permissions": it["Permissions"], "JWT": entry["JWT"],
             "Description": it["Description"], "Meta": it["LegacyMeta"],
         })

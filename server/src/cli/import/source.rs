@@ -21,10 +21,10 @@ pub(super) struct SourceFlags {
     /// A file of `consul snapshot save`.
     #[arg(long, value_name = "path")]
     pub(super) snapshot: Option<String>,
-    /// The client address of an etcd server.
+    /// The client addresses of etcd servers, separated by commas.
     #[arg(long, value_name = "address")]
     etcd: Option<String>,
-    /// The client address of a ZooKeeper server.
+    /// The client addresses of ZooKeeper servers, separated by commas, and perhaps a root: a:2181,b:2181/app.
     #[arg(long, value_name = "address")]
     zookeeper: Option<String>,
     /// Copy only the keys with this prefix.
@@ -67,8 +67,15 @@ enum System {
     Consul(Client),
     /// The objects that have not been read yet.
     Snapshot(Objects),
-    Etcd(Client),
-    ZooKeeper(Client),
+    Etcd(Servers),
+    /// With the root of all paths.
+    ZooKeeper(Servers, String),
+}
+
+/// Servers that have the same data.
+struct Servers {
+    /// The first one is in use. Invariant: not empty.
+    clients: Vec<Client>,
 }
 
 /// A key of etcd or a node of ZooKeeper.
@@ -76,7 +83,35 @@ pub(super) struct Entry {
     pub(super) key: Vec<u8>,
     /// In base64.
     pub(super) value: String,
-    pub(super) is_ephemeral: bool,
+    pub(super) state: State,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum State {
+    Permanent,
+    /// It ends with its lease or session.
+    Ephemeral,
+    /// The user may read neither its value nor the names of its children.
+    Unreadable,
+}
+
+impl Servers {
+    /// Tries each server until one succeeds, and stays with that one.
+    fn ask<T>(
+        &mut self,
+        mut request: impl FnMut(&mut Client) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let mut errors = Vec::new();
+        for _ in 0..self.clients.len() {
+            match request(&mut self.clients[0]) {
+                Ok(answer) => return Ok(answer),
+                Err(error) => errors.push(error),
+            }
+            self.clients.rotate_left(1);
+        }
+        errors.dedup();
+        Err(errors.join("; "))
+    }
 }
 
 impl<'a> Source<'a> {
@@ -93,8 +128,11 @@ impl<'a> Source<'a> {
                     objects.map_err(|it| format!("Error reading the snapshot {path}: {it}"))?,
                 )
             }
-            (None, None, Some(address), None) => System::Etcd(flags.client(address)?),
-            (None, None, None, Some(address)) => System::ZooKeeper(flags.client(address)?),
+            (None, None, Some(address), None) => System::Etcd(flags.servers(address.split(','))?),
+            (None, None, None, Some(address)) => {
+                let (servers, root) = zookeeper::parse(address);
+                System::ZooKeeper(flags.servers(servers.iter())?, root.to_owned())
+            }
             _ => {
                 return Err(
                     "Must specify one of -consul, -snapshot, -etcd and -zookeeper".to_owned()
@@ -103,8 +141,9 @@ impl<'a> Source<'a> {
         };
         let credentials = match &mut system {
             // The token is the only header.
-            System::Etcd(client) | System::ZooKeeper(client) => {
-                client.api.headers.pop().map(|it| it.1)
+            System::Etcd(servers) | System::ZooKeeper(servers, _) => {
+                let all = servers.clients.iter_mut().map(|it| it.api.headers.pop());
+                all.fold(None, Option::or).map(|it| it.1)
             }
             System::Consul(_) | System::Snapshot(_) => None,
         };
@@ -135,30 +174,30 @@ impl<'a> Source<'a> {
         let prefix = &self.flags.source_prefix;
         match &mut self.system {
             System::Consul(client) => consul::version(client, part, prefix),
-            System::Etcd(client) => {
-                // Its tokens expire after a few minutes.
-                if let Some(credentials) = &self.credentials {
-                    etcd::log_in(client, credentials)?;
-                }
+            System::Etcd(servers) => servers.ask(|client| {
+                etcd::log_in(client, self.credentials.as_deref())?;
                 etcd::revision(client, prefix).map(Some)
-            }
-            System::Snapshot(_) | System::ZooKeeper(_) => Ok(None),
+            }),
+            System::Snapshot(_) | System::ZooKeeper(..) => Ok(None),
         }
     }
 
     /// Reads a part. Keys have the names that they get in the target.
     pub(super) fn read(&mut self, part: Part) -> Result<Objects, String> {
         let (flags, prefix) = (self.flags, &self.flags.source_prefix);
+        let credentials = self.credentials.as_deref();
         let is_wanted =
             |id: &Id| id.kind.part() == part && (part != Part::Kv || id.name.starts_with(prefix));
         let objects = match &mut self.system {
             System::Consul(client) => consul::read(client, part, prefix)?,
             System::Snapshot(objects) => objects.extract_if(.., |id, _| is_wanted(id)).collect(),
-            System::Etcd(client) => flags.keys(etcd::read(client, prefix)?),
-            System::ZooKeeper(client) => {
-                let entries = zookeeper::read(client, self.credentials.as_deref(), prefix);
-                flags.keys(entries.map_err(|it| it.to_string())?)
-            }
+            System::Etcd(servers) => flags.keys(servers.ask(|client| {
+                etcd::log_in(client, credentials)?;
+                etcd::read(client, prefix)
+            })?),
+            System::ZooKeeper(servers, root) => flags.keys(servers.ask(|client| {
+                zookeeper::read(client, credentials, root, prefix).map_err(|it| it.to_string())
+            })?),
         };
         Ok(if part == Part::Kv { flags.rename(objects) } else { objects })
     }
@@ -190,11 +229,21 @@ impl SourceFlags {
 
     fn keys(&self, entries: Vec<Entry>) -> Objects {
         let key = |it: Entry| {
-            let omission = (it.is_ephemeral && !self.ephemeral).then_some(Omission::Skipped(
-                "it ends with its lease or session. -ephemeral copies it",
-            ));
+            let omission = match it.state {
+                State::Ephemeral if !self.ephemeral => Some(Omission::Skipped(
+                    "it ends with its lease or session. -ephemeral copies it",
+                )),
+                State::Unreadable => Some(Omission::failed(
+                    "the source denies access to it and its children. Give user:password as -source-token",
+                )),
+                State::Permanent | State::Ephemeral => None,
+            };
             let name = String::from_utf8_lossy(&it.key).into_owned();
-            (Id { kind: Kind::Key, name }, Object { omission, ..Object::key(&it.value, 0) })
+            let hides_children = it.state == State::Unreadable;
+            (
+                Id { kind: Kind::Key, name },
+                Object { omission, hides_children, ..Object::key(&it.value, 0) },
+            )
         };
         entries.into_iter().map(key).collect()
     }
@@ -214,6 +263,14 @@ impl SourceFlags {
             renamed.insert(id, object);
         }
         renamed
+    }
+
+    fn servers(&self, addresses: impl Iterator<Item = impl AsRef<str>>) -> Result<Servers, String> {
+        Ok(Servers {
+            clients: addresses
+                .map(|it| self.client(it.as_ref().trim()))
+                .collect::<Result<_, _>>()?,
+        })
     }
 
     /// The environment describes the target, whose token must not reach the source.
@@ -241,7 +298,8 @@ impl SourceFlags {
 #[test]
 fn keys_without_a_distinct_and_printable_name_are_not_copied() {
     let flags = SourceFlags { etcd: Some(String::new()), ..SourceFlags::default() };
-    let entry = |it: &[u8]| Entry { key: it.to_vec(), value: String::new(), is_ephemeral: false };
+    let entry =
+        |it: &[u8]| Entry { key: it.to_vec(), value: String::new(), state: State::Permanent };
     let keys = flags
         .rename(flags.keys([&b"/"[..], b"/a", b"a", b"/b", b"c\n", b"\xff"].map(entry).into()));
     let copied: Vec<_> =

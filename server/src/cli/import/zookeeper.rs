@@ -8,21 +8,44 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tribune_base::json::base64;
 
-use super::source::Entry;
+use super::source::{Entry, State};
 use crate::cli::client::Client;
 use crate::client::Endpoint;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Reads the nodes whose paths begin with `prefix`. `credentials` is `user:password`.
-pub(super) fn read(client: &Client, credentials: Option<&str>, prefix: &str) -> Result<Vec<Entry>> {
+/// The user may not read this node.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: permission denied. Give user:password as -source-token")]
+struct Denied(String);
+
+/// Splits a connection string, such as `a:2181,b/app`, into its servers and the root of all paths.
+pub(super) fn parse(address: &str) -> (Vec<String>, &str) {
+    let start = address.rfind("://").map_or(0, |it| it + 3);
+    let (servers, root) =
+        address.split_at(address[start..].find('/').map_or(address.len(), |it| start + it));
+    let has_port = |it: &str| it.rsplit_once(':').is_some_and(|it| it.1.parse::<u16>().is_ok());
+    let complete = |it: &str| if has_port(it) { it.to_owned() } else { format!("{it}:2181") };
+    (servers.split(',').map(str::trim).map(complete).collect(), root.trim_end_matches('/'))
+}
+
+/// Reads the nodes below `root` whose paths from there begin with `prefix`. `credentials` is `user:password`.
+pub(super) fn read(
+    client: &Client,
+    credentials: Option<&str>,
+    root: &str,
+    prefix: &str,
+) -> Result<Vec<Entry>> {
     let api = &client.api;
     let tls = matches!(api.endpoint, Endpoint::Tls(_)).then_some(&api.tls);
     client.runtime.block_on(async {
         let (stream, _) =
             tokio::time::timeout(TIMEOUT, api.connector.connect(api.endpoint.host(), tls))
                 .await??;
-        Session::open(stream, credentials).await?.walk(prefix).await
+        let prefix = format!("{root}/{}", prefix.trim_start_matches('/'));
+        let mut entries = Session::open(stream, credentials).await?.walk(&prefix).await?;
+        entries.iter_mut().for_each(|it| _ = it.key.drain(..root.len()));
+        Ok(entries)
     })
 }
 
@@ -53,7 +76,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 
     async fn walk(mut self, prefix: &str) -> Result<Vec<Entry>> {
-        let prefix = format!("/{}", prefix.trim_start_matches('/'));
         let root =
             prefix.rsplit_once('/').map(|it| it.0).filter(|it| !it.is_empty()).unwrap_or("/");
         let (mut pending, mut entries) = (vec![root.to_owned()], Vec::new());
@@ -65,23 +87,38 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 self.queue(GET_CHILDREN, &without_watch);
             }
             for path in paths {
-                let answers = (self.answer(&path).await?, self.answer(&path).await?);
-                let (Some(mut data), Some(mut children)) = answers else { continue };
+                let data = match self.answer(&path).await {
+                    Err(error) if !error.is::<Denied>() => return Err(error),
+                    data => data,
+                };
+                let (mut data, mut children) = match (data, self.answer(&path).await) {
+                    (Ok(Some(data)), Ok(Some(children))) => (data, children),
+                    (Ok(_), Ok(_)) => continue,
+                    (_, Err(error)) | (Err(error), _) if path == root || !error.is::<Denied>() => {
+                        return Err(error);
+                    }
+                    _ => {
+                        let key = path.into_bytes();
+                        entries.push(Entry { key, value: String::new(), state: State::Unreadable });
+                        continue;
+                    }
+                };
                 for _ in 0..children.try_get_i32()? {
                     let child = format!(
                         "{}/{}",
                         path.trim_end_matches('/'),
                         str::from_utf8(&take(&mut children)?)?
                     );
-                    if child.starts_with(&prefix) && child != "/zookeeper" {
+                    if child.starts_with(prefix) && child != "/zookeeper" {
                         pending.push(child);
                     }
                 }
                 let value = base64(&take(&mut data)?);
                 // The owning session follows two transaction ids, two times and three versions.
-                let is_ephemeral = data.get(44..52).ok_or(MALFORMED)? != [0; 8];
+                let has_owner = data.get(44..52).ok_or(MALFORMED)? != [0; 8];
+                let state = if has_owner { State::Ephemeral } else { State::Permanent };
                 if path != root {
-                    entries.push(Entry { key: path.into_bytes(), value, is_ephemeral });
+                    entries.push(Entry { key: path.into_bytes(), value, state });
                 }
             }
         }
@@ -106,10 +143,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         match frame.try_get_i32()? {
             0 => Ok(Some(frame)),
             -101 => Ok(None),
-            -102 => {
-                Err(format!("{subject}: permission denied. Give user:password as -source-token")
-                    .into())
-            }
+            -102 => Err(Denied(subject.to_owned()).into()),
             code => Err(format!("{subject}: ZooKeeper's error {code}").into()),
         }
     }

@@ -6,6 +6,7 @@
 //! ```
 
 mod sink;
+mod syslog;
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -26,7 +27,8 @@ use tribune_io::monitor::{Line, Monitor};
 use tribune_io::rotate::RotatingFile;
 
 use crate::config::Log;
-use sink::{Stream, Syslog};
+use sink::Stream;
+use syslog::Syslog;
 
 /// Starts to write events to standard output, and to the configured file and syslog. Call it once.
 ///
@@ -34,11 +36,17 @@ use sink::{Stream, Syslog};
 ///
 /// The file cannot be opened. The log then goes to the other destinations.
 pub fn init(log: &Log) -> Result<(), String> {
-    let output = Stream::start(io::stdout(), log.json);
+    let json = log.json;
+    let warning = move |it: Fields| it.line("WARN", "agent", json) + "\n";
+    let output = Stream::start(io::stdout(), warning);
     _ = OUTPUT.set(output.map_err(|it| format!("threads cannot be started: {it}"))?);
     let (own_filter, handle) = reload::Layer::new(filter(log.level));
-    let syslog = log.syslog_facility.map(|it| Syslog::new(SYSLOG_PATH.into(), it));
-    let lines = Lines { json: log.json, syslog }.with_filter(own_filter);
+    if let Some(facility) = log.syslog_facility {
+        let warning = move |it| syslog::message(facility, tracing::Level::WARN, &warning(it));
+        let syslog = Syslog::new(SYSLOG_PATH.into()).and_then(|it| Stream::start(it, warning));
+        _ = SYSLOG.set(syslog.map_err(|it| format!("enable_syslog: {it}"))?);
+    }
+    let lines = Lines { json, facility: log.syslog_facility }.with_filter(own_filter);
     // Each client that follows the log chooses its own level.
     let (followed, followed_handle) = reload::Layer::new(Targets::new());
     let monitor = Monitor::new(move |level| {
@@ -52,7 +60,7 @@ pub fn init(log: &Log) -> Result<(), String> {
     }
     if let Some(rotation) = &log.file {
         let failed = |it| format!("log_file: cannot write {}: {it}", rotation.path.display());
-        let file = RotatingFile::open(rotation.clone()).and_then(|it| Stream::start(it, log.json));
+        let file = RotatingFile::open(rotation.clone()).and_then(|it| Stream::start(it, warning));
         _ = FILE.set(file.map_err(failed)?);
     }
     if log.syslog_facility.is_some()
@@ -63,9 +71,9 @@ pub fn init(log: &Log) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until the output and the file have all lines. The process does so before it ends.
+/// Waits until the destinations have all lines. The process does so before it ends.
 pub fn flush() {
-    [&OUTPUT, &FILE].into_iter().filter_map(OnceLock::get).for_each(Stream::flush);
+    [&OUTPUT, &FILE, &SYSLOG].into_iter().filter_map(OnceLock::get).for_each(Stream::flush);
 }
 
 /// Returns the log of this process, for clients that follow it. `None` before [`init`].
@@ -106,6 +114,8 @@ static OUTPUT: OnceLock<Stream> = OnceLock::new();
 
 static FILE: OnceLock<Stream> = OnceLock::new();
 
+static SYSLOG: OnceLock<Stream> = OnceLock::new();
+
 const SYSLOG_PATH: &str = "/dev/log";
 
 /// Passes events on to the clients that follow the log.
@@ -127,7 +137,8 @@ impl<S: Subscriber> Layer<S> for Followers {
 /// Writes events to all destinations.
 struct Lines {
     json: bool,
-    syslog: Option<Syslog>,
+    /// The facility for syslog.
+    facility: Option<u8>,
 }
 
 impl<S: Subscriber> Layer<S> for Lines {
@@ -136,10 +147,8 @@ impl<S: Subscriber> Layer<S> for Lines {
         if let Some(output) = OUTPUT.get() {
             output.add_and_wait(line.clone());
         }
-        if let Some(syslog) = &self.syslog {
-            // Syslog has its own fields for the time and the level.
-            let rest = line.split_once(']').filter(|_| !self.json).map_or(&*line, |it| it.1);
-            syslog.send(*event.metadata().level(), rest.trim());
+        if let Some((daemon, facility)) = SYSLOG.get().zip(self.facility) {
+            daemon.add_and_wait(syslog::message(facility, *event.metadata().level(), &line));
         }
         if let Some(file) = FILE.get() {
             file.add(line);

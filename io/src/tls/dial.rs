@@ -156,3 +156,11 @@ async fn an_address_that_does_not_answer_does_not_hold_up_the_next() {
         first_open(addresses.into(), ConnectError::Lookup(String::new())).await.unwrap();
     assert_eq!(peer.address, addresses[1]);
 }
+
+#[tokio::test]
+async fn both_ends_of_a_connection_send_keepalives() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let dialed = open(listener.local_addr().unwrap()).await.unwrap();
+    let (accepted, _) = crate::net::Listener::accept(&listener).await.unwrap();
+    assert!([dialed, accepted].iter().all(|it| socket2::SockRef::from(it).keepalive().unwrap()));
+}

@@ -1,5 +1,6 @@
 //! Tests of checks that involve the catalog, with agents as processes.
 
+use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::web::Web;
 
@@ -9,6 +10,14 @@ fn register(agent: &Agent, node: &str, status: &str) {
         r#"{{"Node":"{node}","Address":"192.0.2.1","Service":{{"Service":"db"}},"Check":{check}}}"#
     );
     assert_eq!(agent.put("/v1/catalog/register", body).status, 200);
+}
+
+/// Starts the agent with an environment variable, as `NAME=value`.
+fn spawn_with(agent: &mut Agent, variable: &str) {
+    let binary = std::mem::replace(&mut agent.binary, "env".into());
+    agent.arguments.splice(..0, [variable.to_owned(), binary.display().to_string()]);
+    agent.spawn();
+    agent.wait_until_ready();
 }
 
 #[test]
@@ -43,11 +52,7 @@ fn by_default_a_mass_failure_is_only_reported() {
 fn checks_connect_without_a_proxy_and_the_agent_says_so() {
     let (web, proxy, mut agent) = (Web::start(), Web::start(), Agent::prepare(&["-dev"]));
     proxy.answer("502 Bad Gateway", "");
-    let binary = std::mem::replace(&mut agent.binary, "env".into());
-    let start = [format!("HTTP_PROXY=http://{}", proxy.addr), binary.display().to_string()];
-    agent.arguments.splice(..0, start);
-    agent.spawn();
-    agent.wait_until_ready();
+    spawn_with(&mut agent, &format!("HTTP_PROXY=http://{}", proxy.addr));
     eventually("the agent warns", || agent.log().contains("HTTP_PROXY is ignored"));
     let port = web.addr.port();
     for (name, target) in [("TCP", format!(":{port}")), ("HTTP", format!("http://:{port}/"))] {
@@ -57,4 +62,24 @@ fn checks_connect_without_a_proxy_and_the_agent_says_so() {
     eventually("both pass", || {
         agent.get("/v1/agent/checks").text().matches("passing").count() == 2
     });
+}
+
+#[test]
+fn the_children_of_a_script_end_with_its_timeout_also_without_a_path() {
+    let mut agent = Agent::prepare(&["-dev", "-enable-script-checks"]);
+    spawn_with(&mut agent, "PATH=/nowhere");
+    let args = ["/bin/sh", "-c", "/bin/sleep 100 & echo $!; wait"];
+    let check = format!(r#"{{"Name":"a","Args":{args:?},"Interval":"1s","Timeout":"1s"}}"#);
+    assert_eq!(agent.put("/v1/agent/check/register", check).status, 200);
+    let mut child = None;
+    eventually("the script is too slow", || {
+        let checks: Value = agent.get("/v1/agent/checks").text().parse().unwrap();
+        child =
+            checks["a"]["Output"].as_str().and_then(|it| it.lines().last()?.parse::<u32>().ok());
+        child.is_some()
+    });
+    agent.put("/v1/agent/check/deregister/a", "");
+    // A zombie has no command line.
+    let command = format!("/proc/{}/cmdline", child.unwrap());
+    eventually("its child ends", || std::fs::read(&command).unwrap_or_default().is_empty());
 }

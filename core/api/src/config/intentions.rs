@@ -71,7 +71,7 @@ fn view(rows: Reader<'_>, mut intentions: Vec<&Intention>) -> Option<ConfigEntry
 }
 
 /// The intentions that an entry describes.
-pub(super) fn read(entry: &Value) -> Result<Vec<Box<Intention>>, Error> {
+pub(super) fn read(entry: &Value) -> Result<Vec<Intention>, Error> {
     if entry.get("JWT").is_some() {
         return Err(Error::Unsupported("intentions with JWT are"));
     }
@@ -83,7 +83,7 @@ pub(super) fn read(entry: &Value) -> Result<Vec<Box<Intention>>, Error> {
         let source = text(it, "Name").to_owned();
         if it.get("Permissions").is_some() {
             return Err(Error::Unsupported("intentions with Permissions are"));
-        } else if it.get("Peer").or(it.get("SamenessGroup")).is_some() {
+        } else if it.get("Peer").is_some() || it.get("SamenessGroup").is_some() {
             return Err(Error::Unsupported("peering is"));
         } else if !["", "consul"].contains(&text(it, "Type")) {
             return Err(invalid("Type must be set to 'consul'".to_owned()));
@@ -98,6 +98,7 @@ pub(super) fn read(entry: &Value) -> Result<Vec<Box<Intention>>, Error> {
             meta: serde_json::from_value(it["LegacyMeta"].clone()).unwrap_or_default(),
             ..Intention::default()
         })
+        .map(|it| *it)
     };
     sources(entry).map(intention).collect()
 }
@@ -147,12 +148,12 @@ fn replace(
     let removed = intentions_to(rows, name).filter(|it| !kept.contains(&fold(&it.source)));
     let removed = removed.map(|it| Command::DeleteIntention(it.id));
     // `SetIntention` would give all new intentions of one log entry the same id.
-    let put = |it: Box<Intention>| match rows.intention_between(&it.source, name) {
-        Some(_) => Command::SetIntention(it),
+    let put = |it: Intention| match rows.intention_between(&it.source, name) {
+        Some(_) => Command::SetIntention(it.into()),
         None => {
             let seed = cbor::encode(&(rows.snapshot().index(), name, &it.source));
             let id = Digest::of(&[&seed]).0.iter().fold(0, |id, it| id << 8 | u128::from(*it));
-            Command::CreateIntention(Intention { id: Uuid::from_entropy(id), ..*it }.into())
+            Command::CreateIntention(Intention { id: Uuid::from_entropy(id), ..it }.into())
         }
     };
     removed.chain(wanted.into_iter().map(put)).chain([store(name, new.cloned(), None)]).collect()

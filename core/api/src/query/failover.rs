@@ -237,6 +237,9 @@ mod tests {
         // Datacenters that are listed twice, unknown, or this one are skipped.
         let named = &["near", "dc9", "dc1", "farther", "farther"];
         assert_eq!(order(&store(1, named)), ["near", "farther"]);
+        let targets = Elsewhere::to_targets(vec!["far".into(), "near".into()]).datacenters.unwrap();
+        let targets: Vec<_> = targets.iter().map(String::as_str).collect();
+        assert_eq!(order(&store(0, &targets)), ["far", "near"]);
     }
 
     #[test]

@@ -412,7 +412,8 @@ fn every_question_has_the_answer_of_the_table() {
             let got: BTreeSet<_> = lines("@", &answer).into_iter().collect();
             let want = want.iter().map(|it| (*it).to_owned()).collect();
             assert_eq!((answer.rcode, got), (rcode, want), "{name} {kind:?}");
-            let ours = !matches!(rcode, Rcode::Refused | Rcode::ServFail);
+            let is_unknown_address = rcode == Rcode::NxDomain && name.ends_with(".arpa");
+            let ours = !matches!(rcode, Rcode::Refused | Rcode::ServFail) && !is_unknown_address;
             assert_eq!(answer.authoritative, ours, "{name} {kind:?}");
             // A recursor is asked for names and hosts of other zones.
             let host = kind != Cname && lines("@", &answer).iter().any(|it| it.ends_with(".com"));

@@ -39,11 +39,14 @@ fn the_provider_reads_back_what_it_has_written() {
         tofu("tofu apply -auto-approve");
         assert_eq!(site.call("GET", "/v1/kv/shop/colour?raw", "").text(), "blue");
         assert_eq!(site.read("/v1/config/service-defaults/shop")["Protocol"], "http");
+        assert_eq!(site.read("/v1/connect/intentions")[0]["SourceName"], "web");
+        let failover = &site.read("/v1/query")[0]["Service"]["Failover"];
+        assert_eq!(failover["Targets"][0]["Datacenter"], "dc2");
         // The exit code is 2 if the plan has a change.
         tofu("tofu plan -detailed-exitcode");
 
         tofu("tofu destroy -auto-approve");
-        for list in ["/v1/query", "/v1/config/service-defaults"] {
+        for list in ["/v1/query", "/v1/connect/intentions", "/v1/config/service-defaults"] {
             assert_eq!(site.read(list), serde_json::json!([]), "{list}");
         }
     });
@@ -89,6 +92,19 @@ resource "consul_acl_token" "shop" {
 resource "consul_prepared_query" "shop" {
   name    = "shop"
   service = "shop"
+  failover {
+    targets { datacenter = "dc2" }
+  }
+}
+
+resource "consul_config_entry_service_intentions" "shop" {
+  name = "shop"
+  sources {
+    name       = "web"
+    action     = "allow"
+    type       = "consul"
+    precedence = 9
+  }
 }
 
 resource "consul_config_entry_service_defaults" "shop" {

@@ -68,7 +68,7 @@ fn the_documentation_lists_the_senders_and_recipients_of_all_frames() {
     let rows: BTreeSet<_> = routes
         .map(|it| format!("| {} | {} | {} |\n", it.name, it.senders, it.recipients))
         .collect();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tls.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/roles.md");
     let page = fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(HEAD).unwrap();
     let want = format!(

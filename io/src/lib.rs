@@ -1,8 +1,9 @@
 //! Runs an [`Agent`](tribune_core::Agent): connects it to sockets, disk, clock, random numbers and
 //! processes.
 //!
-//! This crate executes the agent's outputs and returns the results as inputs. The agent makes all
-//! decisions. The crate is generic over the network and the disk: production uses [`net::TokioNet`]
+//! This crate executes the agent's outputs and returns the results as inputs. The agent makes the
+//! decisions, except for the steps of a backup's upload and the freshness of DNS answers.
+//! The crate is generic over the network and the disk: production uses [`net::TokioNet`]
 //! and [`wal::MappedWal`], and tests use simulated ones. All other code is the same in both.
 //!
 //! ```text

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Config ──────────> settings ──┐
-//!   data directory ──> restore ───┴──> [ Node ] in its own thread <── [ edge ] HTTP, DNS
+//!   data directory ──> restore ───┴──> [ Driver ] in its own thread <── [ edge ] HTTP, DNS
 //! ```
 
 mod backups;

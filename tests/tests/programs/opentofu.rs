@@ -1,4 +1,4 @@
-//! OpenTofu keeps its state in keys, and manages Tribune with the provider for Consul.
+//! `tofu` keeps its state in keys, and manages Tribune with the provider for Consul.
 
 use std::fs;
 

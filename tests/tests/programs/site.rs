@@ -84,6 +84,7 @@ impl Site {
 }
 
 impl Drop for Daemon {
+    #[allow(clippy::print_stderr, reason = "the log explains the failure of a test")]
     fn drop(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();

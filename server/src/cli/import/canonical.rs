@@ -38,6 +38,13 @@ pub(super) fn normalize(kind: Kind, body: &mut Value) {
     if kind == Kind::Service && body.get("Weights").is_none() {
         body["Weights"] = json!({ "Passing": 1, "Warning": 1 });
     }
+    // The catalog shows the default among `Ports` as `Port` too.
+    let ports = body.get("Ports").and_then(Value::as_array).filter(|_| kind == Kind::Service);
+    if let Some(default) = ports.into_iter().flatten().find(|it| it["Default"] == true)
+        && body.get("Port").is_none()
+    {
+        body["Port"] = default["Port"].clone();
+    }
     body.sort_all_objects();
 }
 

@@ -11,6 +11,7 @@ use super::{get, import, value};
 
 const CATALOG: u8 = 0;
 const KEY: u8 = 2;
+const QUERY: u8 = 7;
 const CONFIG_ENTRY: u8 = 22;
 
 /// Encodes a value in MessagePack.
@@ -104,6 +105,10 @@ fn objects_of_other_namespaces_and_peers_are_reported_and_replace_no_local_one()
 #[test]
 fn fields_of_newer_releases_are_copied_once() {
     let target = Agent::dev();
+    let socket = json!({ "ID": "a", "Service": "a", "SocketPath": "/run/a" });
+    let port = json!({ "Name": "http", "Port": 80, "Default": true });
+    let ports = json!({ "ID": "b", "Service": "b", "Ports": [port] });
+    let failover = json!({ "Targets": [{ "Datacenter": "dc2", "Peer": "" }] });
     let check = json!({ "Node": "rds", "CheckID": "c", "Name": "c", "Status": "passing", "Type": "session",
         "Definition": { "SessionName": "leader" } });
     let records = [
@@ -114,6 +119,9 @@ fn fields_of_newer_releases_are_copied_once() {
         ),
         (CATALOG, json!({ "Node": "rds", "Address": "192.0.2.1" })),
         (CATALOG, json!({ "Node": "rds", "Check": check })),
+        (CATALOG, json!({ "Node": "rds", "Service": socket })),
+        (CATALOG, json!({ "Node": "rds", "Service": ports })),
+        (QUERY, json!({ "Name": "q", "Service": { "Service": "a", "Failover": failover } })),
     ];
     save(&target, &records);
     import(&target, "-snapshot=new.snap", 0);
@@ -121,6 +129,9 @@ fn fields_of_newer_releases_are_copied_once() {
     assert!(!again.contains("changed"), "{again}");
     for (path, field, want) in [
         ("config/proxy-defaults/global", "/Config/protocol", json!("http")),
+        ("catalog/node/rds", "/Services/a/SocketPath", json!("/run/a")),
+        ("catalog/node/rds", "/Services/b/Ports/0", port),
+        ("query", "/0/Service/Failover/Targets/0/Datacenter", json!("dc2")),
         ("health/node/rds", "/0/Status", json!("passing")),
     ] {
         assert_eq!(get(&target, path).pointer(field), Some(&want), "{path}");

@@ -291,6 +291,15 @@ impl Method {
 }
 
 impl Response {
+    /// Gives a redirect to the right form of a path the parameters that the client has sent. Those of a [`Request`]
+    /// lack the token.
+    pub fn redirect_with(&mut self, query: &str) {
+        let locations = self.headers.iter_mut().filter(|it| it.0 == "Location");
+        for (_, location) in locations.filter(|_| self.status == 301 && !query.is_empty()) {
+            *location = format!("{}?{query}", location.split('?').next().unwrap_or_default());
+        }
+    }
+
     /// A response without a body.
     pub const fn empty(status: u16) -> Self {
         Self {

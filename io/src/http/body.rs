@@ -8,7 +8,6 @@ use bytes::{Bytes, BytesMut};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, timeout_at};
 use tribune_api::error::Error;
-use tribune_api::http::Method;
 use tribune_core::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
@@ -18,13 +17,12 @@ use crate::protection::BodyShare;
 /// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
 /// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long.
 pub(super) async fn collect(
-    method: Method,
     body: &mut Incoming,
     max: u64,
     setting: &'static str,
     mut share: BodyShare<'_>,
 ) -> Result<Bytes, Error> {
-    if body.is_end_stream() || matches!(method, Method::Get | Method::Head | Method::Options) {
+    if body.is_end_stream() {
         return Ok(Bytes::new());
     }
     let announced = body.size_hint().lower();

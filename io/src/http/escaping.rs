@@ -5,67 +5,48 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use percent_encoding::percent_encode_byte;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::framing::Framing;
 use super::receive::Phase;
 
-/// A connection whose first request line may have unescaped characters: `?filter=Node=="n1"`.
+/// A connection whose request lines may have unescaped characters: `?filter=Node=="n1"`.
 ///
 /// `curl` sends such characters without escaping them. The original accepts these requests, but hyper
-/// rejects them without an explanation. Clients that reuse a connection escape correctly, so this reader
-/// checks only the first bytes of a connection.
+/// rejects them without an explanation.
 #[derive(Debug)]
 pub(super) struct EscapingReader<S> {
     stream: S,
     phase: Phase,
-    /// `None` before the first read, then the bytes that did not fit into the reader's buffer.
-    rest: Option<Bytes>,
+    framing: Framing,
+    /// Escaped bytes that the reader has not taken yet.
+    rest: Bytes,
 }
 
 impl<S> EscapingReader<S> {
     /// Returns a reader of `stream` that notifies `phase` when bytes arrive.
-    pub(super) const fn new(stream: S, phase: Phase) -> Self {
-        Self { stream, phase, rest: None }
+    pub(super) fn new(stream: S, phase: Phase) -> Self {
+        Self { stream, phase, framing: Framing::default(), rest: Bytes::new() }
     }
 }
 
-impl<S: AsyncRead + Unpin> EscapingReader<S> {
-    /// Reads from the stream without escaping.
-    fn poll_receive(
-        &mut self,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let start = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        if start < buf.filled().len() {
-            self.phase.received();
+/// Returns the next bytes of a connection with their request lines escaped, or `None` if that changes nothing.
+fn escaped(framing: &mut Framing, bytes: &[u8]) -> Option<Vec<u8>> {
+    let (mut out, mut copied) = (Vec::new(), 0);
+    framing.advance(bytes, |line| {
+        for at in line.filter(|at| needs_escape(bytes[*at])) {
+            out.extend(&bytes[copied..at]);
+            out.extend(percent_encode_byte(bytes[at]).bytes());
+            copied = at + 1;
         }
-        Poll::Ready(Ok(()))
-    }
-}
-
-/// Returns `head` with its request line escaped, or `None` if that changes nothing.
-fn escaped(head: &[u8]) -> Option<Vec<u8>> {
-    let line = head.split(|it| *it == b'\n').next().unwrap_or_default();
-    if !line.iter().any(|it| needs_escape(*it)) {
-        return None;
-    }
-    let mut out = Vec::with_capacity(head.len() + 64);
-    for byte in line {
-        if needs_escape(*byte) {
-            out.extend(format!("%{byte:02X}").into_bytes());
-        } else {
-            out.push(*byte);
-        }
-    }
-    out.extend(&head[line.len()..]);
-    Some(out)
+    });
+    (copied != 0).then(|| [&out, &bytes[copied..]].concat())
 }
 
 /// Returns whether `byte` is invalid in a request target (RFC 3986, section 2), but some clients send it.
 const fn needs_escape(byte: u8) -> bool {
-    matches!(byte, b'"' | b'<' | b'>' | b'`')
+    matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..)
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for EscapingReader<S> {
@@ -74,23 +55,21 @@ impl<S: AsyncRead + Unpin> AsyncRead for EscapingReader<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(rest) = &mut self.rest {
-            if !rest.is_empty() {
-                let len = rest.len().min(buf.remaining());
-                buf.put_slice(&rest.split_to(len));
-                return Poll::Ready(Ok(()));
+        if self.rest.is_empty() {
+            let start = buf.filled().len();
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+            if start < buf.filled().len() {
+                self.phase.received();
             }
-            return self.poll_receive(cx, buf);
+            let Some(escaped) = escaped(&mut self.framing, &buf.filled()[start..]) else {
+                return Poll::Ready(Ok(()));
+            };
+            buf.set_filled(start);
+            self.rest = escaped.into();
         }
-        let start = buf.filled().len();
-        ready!(self.poll_receive(cx, buf))?;
-        let Some(head) = escaped(&buf.filled()[start..]) else {
-            self.rest = Some(Bytes::new());
-            return Poll::Ready(Ok(()));
-        };
-        buf.set_filled(start);
-        self.rest = Some(head.into());
-        self.poll_read(cx, buf)
+        let len = self.rest.len().min(buf.remaining());
+        buf.put_slice(&self.rest.split_to(len));
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -125,27 +104,25 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EscapingReader<S> {
 }
 
 #[tokio::test]
-async fn unescaped_characters_in_the_request_line_are_escaped() {
+async fn each_request_line_is_escaped_and_nothing_else_however_the_bytes_arrive() {
     use tokio::io::{AsyncReadExt as _, BufReader};
 
-    let cases = [
-        (
-            "GET /?filter=Node==\"n1\" HTTP/1.1\r\nA: \"b\"\r\n\r\n",
-            "GET /?filter=Node==%22n1%22 HTTP/1.1\r\nA: \"b\"\r\n\r\n",
-        ),
-        ("PUT /v1/kv/<a>` HTTP/1.1\r\n\r\n<", "PUT /v1/kv/%3Ca%3E%60 HTTP/1.1\r\n\r\n<"),
-        ("GET /?a=%22 HTTP/1.1\r\n\r\n", "GET /?a=%22 HTTP/1.1\r\n\r\n"),
-        ("", ""),
-    ];
-    for (sent, want) in cases {
-        // The buffer has room for the original request, but not for the escaped one.
-        let room = sent.len().max(1);
-        let mut text = Vec::new();
-        let mut reader =
-            BufReader::with_capacity(room, EscapingReader::new(sent.as_bytes(), Phase::default()));
+    // `^` is a quote in a request line.
+    let requests = concat!(
+        "GET /?filter=Node==^n1^ HTTP/1.1\r\nA: \"b\"\r\n\r\n",
+        "\r\nPUT /^ HTTP/1.1\r\ncontent-LENGTH:  12 \r\n\r\n\r\n\r\nGET /\"\r\n",
+        "PUT /^ HTTP/1.1\nContent-Length: 1\nTransfer-Encoding: gzip, Chunked\n\n",
+        "A ;x=\"\"\r\n0\r\n\r\n\"\"\"\"\"\r\n1\r\n\"\r\n0\r\nA: \"\"\r\n\r\n",
+        "GET /^ HTTP/1.1\r\nContent-Length: 0\r\n\r\n",
+        "PUT /^ HTTP/1.1\r\nContent-Length: x\r\n\r\nGET /\" HTTP/1.1\r\n\r\n",
+    );
+    let sent = requests.replace('^', "\"");
+    for room in 1..=sent.len() {
+        let reader = EscapingReader::new(sent.as_bytes(), Phase::default());
+        let (mut reader, mut text) = (BufReader::with_capacity(room, reader), Vec::new());
         while let Ok(byte) = reader.read_u8().await {
             text.push(byte);
         }
-        assert_eq!(String::from_utf8_lossy(&text), want);
+        assert_eq!(String::from_utf8_lossy(&text), requests.replace('^', "%22"), "{room}");
     }
 }

@@ -5,6 +5,7 @@ mod body;
 pub(crate) mod cached;
 mod convert;
 mod escaping;
+mod framing;
 mod limit;
 mod pieces;
 mod receive;
@@ -25,6 +26,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -215,6 +218,39 @@ async fn handle(
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
     let (head, mut incoming) = request.into_parts();
+    let (method, path) = (convert::method(&head.method), head.uri.path());
+    let (body_max, setting) = if path.starts_with("/v1/kv/") {
+        (api.agent.view().context.kv_value_max as u64, "limits.kv_max_value_size")
+    } else {
+        (BODY_LEN_MAX, "This release, and no configuration,")
+    };
+    // A backup has any length, so it is not collected.
+    let is_restore = method == Method::Put && path == snapshot::PATH;
+    let body = if is_restore {
+        Ok(Bytes::new())
+    } else {
+        body::collect(&mut incoming, body_max, setting, api.agent.protection().body_share()).await
+    };
+    let is_read = body.is_ok();
+    // These bodies mean nothing. They are read only because the next request comes after them.
+    let is_ignored = matches!(method, Method::Get | Method::Head | Method::Options);
+    let body = if is_ignored { Ok(Bytes::new()) } else { body };
+    let mut response = respond(head, body, is_restore.then_some(incoming), from, api, guard).await;
+    if !is_read || is_restore && !response.status().is_success() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+/// `backup` is the body of a restore, which is still to be read.
+async fn respond(
+    head: Parts,
+    body: Result<Bytes, Error>,
+    backup: Option<Incoming>,
+    from: SocketAddr,
+    api: &Arc<Api>,
+    guard: ResponseGuard,
+) -> hyper::Response<ResponseBody> {
     let method = convert::method(&head.method);
     let path = match api.admission().locate(head.uri.path()) {
         Ok(path) => path,
@@ -223,22 +259,9 @@ async fn handle(
         }
     };
     let headers = convert::RequestHeaders::new(&head.headers);
-    let (query, token) = acl::split_token(head.uri.query().unwrap_or_default());
+    let sent = head.uri.query().unwrap_or_default();
+    let (query, token) = acl::split_token(sent);
     let parameters = headers.parameters(&query);
-    let is_value = head.uri.path().starts_with("/v1/kv/");
-    let (body_max, setting) = if is_value {
-        (api.agent.view().context.kv_value_max as u64, "limits.kv_max_value_size")
-    } else {
-        (BODY_LEN_MAX, "This release, and no configuration,")
-    };
-    // A backup has any length, so it is not collected.
-    let is_restore = method == Method::Put && *path == *snapshot::PATH;
-    let body = if is_restore {
-        Ok(Bytes::new())
-    } else {
-        body::collect(method, &mut incoming, body_max, setting, api.agent.protection().body_share())
-            .await
-    };
     let token = ui::token(&path, &head.headers, body.as_deref().unwrap_or_default(), api).or(token);
     let request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| headers.token().map(Secret)),
@@ -252,8 +275,8 @@ async fn handle(
             body?;
             api.admission().admit_sender(&request, &headers.sender)?;
             api.admission().admit(&request)?;
-            if is_restore {
-                return Ok(Box::pin(restore::restore(&request, incoming, api)).await.into());
+            if let Some(backup) = backup {
+                return Ok(Box::pin(restore::restore(&request, backup, api)).await.into());
             }
             let start = api.agent.now();
             let answer = if path.starts_with("/ui/") {
@@ -270,6 +293,7 @@ async fn handle(
         protection::guard(&api.agent, &request, origin, execute).await.unwrap_or_else(Answer::from)
     };
     let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
+    answer.response.redirect_with(sent);
     let status = answer.response.status;
     if 500 <= status {
         api.agent.meter().count(Counter::HttpErrors, 1);

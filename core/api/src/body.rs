@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-use tribune_base::duration;
 use tribune_base::time::Duration;
+use tribune_base::{duration, json};
 use tribune_local::definition::{self, DecodeError};
 
 use crate::error::Error;
@@ -104,6 +104,18 @@ impl<'a> Field<'a> {
             return Ok(String::new());
         }
         self.value.as_str().map(ToOwned::to_owned).ok_or_else(|| self.mismatch("string"))
+    }
+
+    /// A text in Base64, or a list of numbers.
+    pub(crate) fn bytes(&self) -> Result<Vec<u8>, Error> {
+        let Value::Array(items) = self.value else {
+            return json::base64_decode(&self.string()?).map_err(|it| Error::bad(it.to_string()));
+        };
+        let byte = |it| {
+            let number = self.inside(it).uint("uint8")?;
+            u8::try_from(number).map_err(|_| self.error(format!("number {number}"), "uint8"))
+        };
+        items.iter().map(byte).collect()
     }
 
     pub(crate) fn bool(&self) -> Result<bool, Error> {

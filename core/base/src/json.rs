@@ -56,6 +56,26 @@ fn errors_in_base64_have_a_position() {
     assert_eq!(base64_decode("aG\r\nk=\n"), Ok(b"hi".to_vec()));
 }
 
+/// The text of a document without a byte order mark, and with U+FFFD for each byte that is not UTF-8 and for each
+/// escaped half of a surrogate pair that stands alone.
+pub fn repair(document: &[u8]) -> String {
+    let text = crate::text::decode(document).unwrap_or_else(|_| String::from_utf8_lossy(document));
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let (mut repaired, mut rest) = (String::with_capacity(text.len()), &*text);
+    while let Some(at) = rest.find('\\') {
+        let escape = &rest[at..];
+        let (kept, replaced) = match (unit(escape), escape.get(6..).and_then(unit)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => (12, 0),
+            (Some(0xd800..0xe000), _) => (0, 6),
+            _ => (1 + usize::from(escape.starts_with(r"\\")), 0),
+        };
+        repaired.push_str(&rest[..at + kept]);
+        repaired.extend((replaced != 0).then_some(char::REPLACEMENT_CHARACTER));
+        rest = &escape[kept + replaced..];
+    }
+    repaired + rest
+}
+
 /// Appends `text` to `out` as a JSON string with quotes.
 ///
 /// This also escapes `<`, `>`, `&` and the two Unicode line separators, so that the bytes are those of the
@@ -137,5 +157,20 @@ fn base64_is_decoded_to_the_same_bytes() {
         let mut out = Vec::new();
         base64_into(bytes, &mut out);
         assert_eq!(base64_decode(str::from_utf8(&out).unwrap()).unwrap(), bytes);
+    }
+}
+
+#[test]
+fn a_repair_replaces_only_broken_characters() {
+    let cases: [(&[u8], &str); 6] = [
+        (br#""ok \ud83d""#, "\"ok \u{fffd}\""),
+        (br"\ude00\ud83d\ud83d\ude00\u00e9", "\u{fffd}\u{fffd}\\ud83d\\ude00\\u00e9"),
+        (br"\\ud83d \n \ud8", r"\\ud83d \n \ud8"),
+        (b"caf\xe9", "caf\u{fffd}"),
+        (b"\xef\xbb\xbf{}", "{}"),
+        ("\\é\\".as_bytes(), "\\é\\"),
+    ];
+    for (document, want) in cases {
+        assert_eq!(repair(document), want);
     }
 }

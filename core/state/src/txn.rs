@@ -323,6 +323,11 @@ fn change_keys(tx: &mut Tx<'_>, command: &kv::Command) -> Outcome {
         Acquire, Cas, Delete, DeleteCas, DeleteTree, Enqueue, Expire, Limit, ReapTombstones,
         Release, Set, Withdraw,
     };
+    if let Acquire { session, .. } | Release { session, .. } = command
+        && *session == SessionId::default()
+    {
+        return refuse("missing session".to_owned());
+    }
     let reply = <kv::Table as table::Table>::apply(tx, command)?;
     let is_met = reply != Reply::Unmet || bug!(T03);
     match command {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 use tribune_base::id::{Index, NodeId, SessionId, Uuid};
-use tribune_base::json;
 use tribune_state::catalog::{Row, RowName};
 use tribune_state::txn::{Command, Read};
 use tribune_state::{Check, Node, Service, kv};
@@ -96,10 +95,7 @@ fn keys(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
         match name {
             "verb" => verb = field.string()?,
             "key" => key = field.string()?,
-            "value" => {
-                let bytes = json::base64_decode(&field.string()?);
-                value = bytes.map_err(|it| Error::bad(it.to_string()))?.into();
-            }
+            "value" => value = field.bytes()?.into(),
             "flags" => flags = field.uint("uint64")?,
             "index" => index = Index(field.uint("uint64")?),
             "session" => session = field.string()?,
@@ -113,11 +109,10 @@ fn keys(field: &Field<'_>, _: &Context) -> Result<Operation, Error> {
     }
     let read = |it| Ok(Command::Read(it));
     let write = |it| Ok(Command::Kv(it));
-    let locks = matches!(verb.as_str(), "lock" | "unlock");
     let session = match session.parse::<Uuid>() {
         Ok(id) => Some(SessionId(id)),
-        Err(_) if session.is_empty() && !locks => None,
-        Err(_) if session.is_empty() => return Ok(Err("missing session".to_owned())),
+        // The state refuses a lock without a session, together with the other operations that fail.
+        Err(_) if session.is_empty() => None,
         Err(error) => return Ok(Err(format!("failed session lookup: index error: {error}"))),
     };
     Ok(match verb.as_str() {

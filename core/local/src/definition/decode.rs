@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 use tribune_base::duration::{self, DurationError};
+use tribune_base::json;
 use tribune_base::time::Duration;
 
 /// The reason why a definition could not be read. The API adds the prefix `Request decode failed: `.
@@ -50,7 +52,8 @@ pub enum UnknownFields {
     Skipped,
 }
 
-/// Parses JSON.
+/// Parses JSON as tolerantly as Go's decoder: broken characters become U+FFFD, and text after the value is
+/// ignored. A heartbeat must not be lost because its output was cut within a character.
 ///
 /// # Errors
 ///
@@ -59,7 +62,8 @@ pub fn parse(text: &[u8]) -> Result<Value, DecodeError> {
     if text.trim_ascii().is_empty() {
         return Err(DecodeError::Empty);
     }
-    serde_json::from_slice(text).map_err(|error| {
+    let first = |text: &[u8]| Value::deserialize(&mut serde_json::Deserializer::from_slice(text));
+    first(text).or_else(|_| first(json::repair(text).as_bytes())).map_err(|error| {
         if error.is_eof() { DecodeError::Truncated } else { DecodeError::Syntax(error.to_string()) }
     })
 }

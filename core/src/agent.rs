@@ -55,6 +55,8 @@ pub struct Agent {
     leave: Option<Leave>,
     /// `None`: a client agent.
     server: Option<Box<Server>>,
+    /// Whether [`Event::QueuedByWait`] was reported.
+    has_queued_by_wait: bool,
 }
 
 /// The data that an agent reads from its disk and its configuration when it starts.
@@ -92,6 +94,7 @@ impl Agent {
             news: News::new(&cx, &store, &raft),
             local: LocalSync::new(cx.config(), registered, seed, now),
             leave: None,
+            has_queued_by_wait: false,
             server: is_server.then(|| Box::new(Server::new(&mut cx, (store, raft), recover, seed))),
             cx,
         };
@@ -276,6 +279,10 @@ impl Agent {
         {
             return cx.fail(id, Error::Overloaded);
         }
+        if !self.has_queued_by_wait && call.queues_by_wait() {
+            self.has_queued_by_wait = true;
+            cx.event(Event::QueuedByWait);
+        }
         let result = match call {
             Call::Write(write) => {
                 let request = ServerRequest::Write(write, cx.leader_deadline(wait_max));
@@ -296,6 +303,10 @@ impl Agent {
             },
             Call::Confirm(token) => return self.confirm(id, token, wait_max),
             Call::ReloadAcl(settings) => return self.reload_acl(id, *settings),
+            Call::AcquireIgnoresWait(ignores) => {
+                cx.context_mut().acquire_ignores_wait = ignores;
+                return cx.reply(id, ());
+            }
             Call::Agent(AgentCall::Leave, _) => return self.leave(id),
             Call::Agent(call, caller) => {
                 let server = server.as_deref();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tribune_acl::{Caller, Needs};
 use tribune_api::acl;
 use tribune_api::error::Error;
+use tribune_api::plan::Context;
 use tribune_base::bug;
 use tribune_base::id::ServerId;
 use tribune_base::rng::Rng;
@@ -40,7 +41,7 @@ pub(crate) struct Cx {
     calls: Calls,
     tolerated: Tolerated,
     security: Security,
-    /// The number of changes of `security`, of the settings of access control and of the wall clock.
+    /// The number of changes of `security`, of the settings of requests and of the wall clock.
     security_version: u64,
     /// The number of calls and messages that their senders were not allowed to send.
     denied_count: u64,
@@ -163,8 +164,13 @@ impl Cx {
 
     /// The same settings, for a change that the next view shows.
     pub(crate) fn acl_mut(&mut self) -> &mut acl::Settings {
+        &mut self.context_mut().acl
+    }
+
+    /// The settings of requests, for a change that the next view shows.
+    pub(crate) fn context_mut(&mut self) -> &mut Context {
         self.security_version += 1;
-        &mut Arc::make_mut(&mut self.config.context).acl
+        Arc::make_mut(&mut self.config.context)
     }
 
     pub(crate) fn has_output(&self) -> bool {

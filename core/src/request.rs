@@ -15,6 +15,7 @@ use tribune_api::acl::AgentToken;
 use tribune_api::error::Error;
 use tribune_api::event::FireEvent;
 use tribune_api::http::Request;
+use tribune_api::kv;
 use tribune_api::login::Login;
 use tribune_api::plan::{self, Consistency, Context, Plan, PoolCall, Read};
 use tribune_api::query::RemoteQuery;
@@ -74,6 +75,9 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
+        if let Some(query) = &kv::lock_parameters(request, &self.view.context) {
+            return self.step(&Request { query, ..request.clone() }, attempt, new_id);
+        }
         let settings = &self.view.context.acl;
         if !settings.is_on() {
             let caller = Caller { address: request.remote, ..Caller::UNRESTRICTED };
@@ -199,7 +203,8 @@ pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -
         return Step::Submit(Call::Read { read, seen: None });
     }
     let question = (&read.query, &read.visibility, read.pretty);
-    if !read.waits(&view.snapshot) {
+    // The agent paces the responses to signals.
+    if !read.waits(&view.snapshot) && read.signal(&view.snapshot).is_none() {
         let evaluation = answers.evaluate(view, question);
         return Step::Done(render::answer(view, now, evaluation, question, read.consistency));
     }

@@ -103,6 +103,15 @@ impl Evaluate for Query {
         catalog_index(&self.topic(), snapshot)
     }
 
+    fn may_hide_changes(&self) -> bool {
+        !matches!(self, Self::Services(_)) && self.topic() == Topic::All.into()
+    }
+
+    /// Gateways such as APISIX watch only the list of services, and then read the instances of each.
+    fn signal(&self, _: &Snapshot) -> Option<state::Topic> {
+        matches!(self, Self::Services(_)).then(|| self.topic())
+    }
+
     fn visibility(&self, caller: &Caller) -> Visibility {
         caller.visibility_of(&[Resource::Node, Resource::Service])
     }

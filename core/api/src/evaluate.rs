@@ -64,10 +64,15 @@ pub(crate) trait Evaluate {
         None
     }
 
-    /// Whether the topic can change without a change of the answer. Blocking queries then compare
-    /// the answers, so that they return only if theirs has changed.
+    /// Whether a blocking query goes on waiting if its index moves but its answer stays the same. This suits a
+    /// topic that is wider than Consul's. Elsewhere, clients rely on the repeated answer to ask other questions.
     fn may_hide_changes(&self) -> bool {
         true
+    }
+
+    /// See [`Query::signal`].
+    fn signal(&self, _: &Snapshot) -> Option<Topic> {
+        None
     }
 
     /// Whether the query belongs to service discovery: its response has the header
@@ -242,9 +247,15 @@ impl Query {
         self.module().selection().is_some_and(|it| it.near.is_none())
     }
 
-    /// Whether [`topic`](Self::topic) can change without a change of the answer.
+    /// Whether a blocking query goes on waiting if its index moves but its answer stays the same.
     pub fn may_hide_changes(&self) -> bool {
         self.module().may_hide_changes()
+    }
+
+    /// What a blocking query waits for, if that changes far more often than its answer. Clients take each response
+    /// as a signal to ask other questions. Servers pace these responses, so that watchers cannot displace writers.
+    pub fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {
+        self.module().signal(snapshot)
     }
 
     /// Whether the query belongs to service discovery, whose responses have a header with their

@@ -84,13 +84,22 @@ impl Evaluate for Query {
             }
             Self::OfNode { node, selection } => selection.topic(catalog::Topic::node_checks(node)),
             Self::InState { state, selection } => {
-                selection.topic(catalog::Topic::Status(state.parse().ok()))
+                selection.topic(catalog::Topic::Status(counted_as(state)))
             }
         }
     }
 
     fn index(&self, snapshot: &Snapshot) -> Index {
         catalog_index(&self.topic(), snapshot)
+    }
+
+    fn may_hide_changes(&self) -> bool {
+        self.selection().is_some_and(|it| it.route != Route::Direct)
+    }
+
+    fn signal(&self, _: &Snapshot) -> Option<Topic> {
+        Some(self.topic())
+            .filter(|it| *it == catalog::Topic::All.into() && !self.may_hide_changes())
     }
 
     fn visibility(&self, caller: &Caller) -> Visibility {
@@ -118,25 +127,33 @@ impl Evaluate for Query {
             Self::OfNode { node, selection } => {
                 checks(&mut cx.snapshot.node_checks(node).1.into_iter(), by_id, selection, cx)
             }
-            Self::InState { state, selection } => match state.parse().ok() {
-                None if state != "any" => checks(&mut std::iter::empty(), by_id, selection, cx),
-                status => checks(
-                    &mut cx.snapshot.checks_from(status, cx.page.position()),
+            Self::InState { state, selection } => {
+                let all = cx.snapshot.checks_from(counted_as(state), cx.page.position());
+                checks(
+                    &mut all.filter(|it| state == ANY || it.status_word() == state),
                     by_id,
                     selection,
                     cx,
-                ),
-            },
+                )
+            }
         }
     }
 }
+
+/// The status of the checks in a state, which may be a word such as `unknown`. `None` for all checks.
+fn counted_as(state: &str) -> Option<Status> {
+    (state != ANY).then(|| state.parse().unwrap_or(Status::Critical))
+}
+
+const ANY: &str = "any";
 
 object! { HealthInstance<'_>, it => "Node": it.node, "Service": it.service, "Checks": it.checks }
 
 impl Render for Check {
     fn render(&self, json: &mut Json) {
         let definition = Or(self.definition.as_deref(), "{}");
-        Object(|json: &mut Json| check_fields(self, &self.kind, &definition, json)).render(json);
+        Object(|json: &mut Json| check_fields(self, self.kind_word(), &definition, json))
+            .render(json);
     }
 }
 
@@ -145,7 +162,7 @@ pub(crate) fn check_fields(it: &Check, kind: &str, definition: &impl Render, jso
         "Node": it.node,
         "CheckID": it.id,
         "Name": it.name,
-        "Status": it.status.as_str(),
+        "Status": it.status_word(),
         "Notes": it.notes,
         "Output": it.output,
         "ServiceID": it.service_id,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_acl::{Caller, Resource, Visibility};
-use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status, Topic, catalog};
+use tribune_state::{
+    Check, HealthInstance, Node, Reader, Service, Snapshot, Status, Topic, catalog,
+};
 
 use crate::ask::distinct;
 use crate::endpoint::Endpoint;
@@ -35,6 +37,14 @@ pub enum Query {
 impl Evaluate for Query {
     fn topic(&self) -> Topic {
         catalog::Topic::All.into()
+    }
+
+    fn may_hide_changes(&self) -> bool {
+        matches!(self, Self::Node(_))
+    }
+
+    fn signal(&self, _: &Snapshot) -> Option<Topic> {
+        (!self.may_hide_changes()).then(|| self.topic())
     }
 
     fn visibility(&self, caller: &Caller) -> Visibility {

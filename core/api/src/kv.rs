@@ -11,7 +11,7 @@ use tribune_base::tree::prefix_end;
 use tribune_state::kv::{self, Command, Entry};
 use tribune_state::{Reader, Snapshot, Topic};
 
-use crate::ask::Ask;
+use crate::ask::{Ask, signed_duration};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
@@ -21,7 +21,7 @@ use crate::plan::{Context, Plan, WriteAnswer};
 use crate::session;
 
 pub(crate) use lock::waits_for_lock;
-pub use lock::{LockWait, lock_response};
+pub use lock::{LockWait, lock_parameters, lock_response, queues_by_wait};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Method::Get, "/v1/kv/", get),
@@ -128,7 +128,14 @@ impl Evaluate for Query {
     }
 
     fn may_hide_changes(&self) -> bool {
-        matches!(self, Self::Names { .. })
+        false
+    }
+
+    /// Spring watches its prefixes in turn, and relies on a write beside an unused one to go on to the next.
+    fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {
+        let (Self::Prefix { prefix } | Self::Names { prefix, .. }) = self else { return None };
+        let folder = snapshot.folder_around_unused(prefix)?;
+        Some(kv::Topic::Prefix(prefix.slice_ref(folder)).into())
     }
 
     fn is_discovery(&self) -> bool {
@@ -184,6 +191,9 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
 }
 
 fn put(ask: &Ask<'_>) -> Result<Plan, Error> {
+    if ask.has("acquire") && ask.param("queue").is_some_and(|it| signed_duration(it).is_none()) {
+        return Err(Error::bad("Invalid queue time: expected a duration such as 30s"));
+    }
     check_read_params(ask)?;
     let key = Bytes::copy_from_slice(&ask.rest);
     require_key(&key)?;
@@ -203,8 +213,8 @@ fn put(ask: &Ask<'_>) -> Result<Plan, Error> {
     if let Some(session) = acquire.filter(|_| waits_for_lock(ask.request)) {
         let (wait, ticket) = (ask.waiting()?.1, kv::Ticket::default());
         let request = kv::LockRequest { key, value, flags, session, ticket, wait, ttl };
-        let plan =
-            Plan::Lock(LockWait { request, caller: ask.caller.clone(), pretty: ask.pretty() });
+        let (caller, is_by_wait) = (ask.caller.clone(), queues_by_wait(ask.request));
+        let plan = Plan::Lock(LockWait { request, caller, pretty: ask.pretty(), is_by_wait });
         return Ok(ask.other_datacenter("").unwrap_or(plan));
     }
     let limit = ttl.map(|ttl| Command::Limit { key: key.clone(), ttl });

@@ -160,6 +160,14 @@ impl Evaluate for Query {
         false
     }
 
+    fn may_hide_changes(&self) -> bool {
+        self.list.may_hide_changes()
+    }
+
+    fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {
+        self.list.signal(snapshot)
+    }
+
     fn is_discovery(&self) -> bool {
         self.list.is_discovery()
     }

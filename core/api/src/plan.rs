@@ -11,8 +11,8 @@ use tribune_base::time::Duration;
 use tribune_state::acl::StoredSecret;
 use tribune_state::kv_history::Rule;
 use tribune_state::{
-    Author, Command, Entry, Outcome, Reply, Snapshot, combine, mass_failure, mesh, prepared_query,
-    session,
+    Author, Command, Entry, Outcome, Reply, Snapshot, Topic, combine, mass_failure, mesh,
+    prepared_query, session,
 };
 
 use crate::agent::AgentCall;
@@ -63,6 +63,8 @@ pub struct Context {
     pub discovery_max_stale: Duration,
     /// The shortest TTL of a session, unless it is exact.
     pub session_ttl_min: Duration,
+    /// Whether only `?queue` makes a request wait for a lock, and `?wait` does not. A reload can change it.
+    pub acquire_ignores_wait: bool,
     /// Whether clients may read the coordinates of nodes.
     pub coordinates: bool,
     /// Whether `?cached` has an effect.
@@ -287,6 +289,7 @@ impl Context {
             query_wait_max: Duration::from_secs(600),
             discovery_max_stale: Duration::ZERO,
             session_ttl_min: Duration::from_secs(10),
+            acquire_ignores_wait: false,
             coordinates: true,
             use_cache: true,
             domain: "consul".to_owned(),
@@ -396,9 +399,16 @@ impl Read {
         }
     }
 
-    /// Whether the state can change without a change of the answer. A hidden row can always change.
+    /// Whether the read goes on waiting if its index moves but its answer stays the same. A list of changes does so
+    /// if only hidden rows have changed.
     pub fn may_hide_changes(&self) -> bool {
-        self.query.may_hide_changes() || self.visibility != Visibility::All
+        let lists_changes = matches!(self.query, Query::Changes(_));
+        self.query.may_hide_changes() || lists_changes && self.visibility != Visibility::All
+    }
+
+    /// The [signal](Query::signal) of a blocking query.
+    pub fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {
+        (self.min_index != Index(0)).then(|| self.query.signal(snapshot))?
     }
 
     /// Whether the query has to wait, because `snapshot` has nothing newer than what the client

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use tribune_acl::Visibility;
 use tribune_api::http::Method;
 use tribune_api::plan::{Consistency, Query, WriteAnswer};
-use tribune_state::{Command, Store, kv};
+use tribune_state::catalog::{Deregistration, Registration};
+use tribune_state::{Command, Service, Store, kv};
 
 use super::*;
 use crate::render::{RenderJob, Rendered, Uncached};
@@ -142,18 +143,29 @@ fn an_agent_accepts_maintenance_from_a_server_and_refuses_other_requests() {
 #[test]
 fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
     let mut store = Store::default();
-    let mut next = |command: kv::Command| {
+    let mut next = |command: Command| {
         let index = store.index().next();
-        store.apply(index, &Command::Kv(command).into());
+        store.apply(index, &command.into());
         (index, View { snapshot: store.snapshot(), ..view(true) })
     };
-    let mut set =
-        |key: &'static str| next(kv::Command::Set { key: key.into(), value: "x".into(), flags: 0 });
-    let ((one, lags), (both, knows)) = (set("a/1"), set("a/2"));
-    let (again, reverted) = next(kv::Command::Delete { key: "a/2".into() });
+    // This name could begin the id of any node, so the query compares its answers.
+    let node = "ab".to_owned();
+    let alone =
+        Registration { node: node.clone(), address: "10.0.0.1".into(), ..Registration::default() };
+    let services = vec![Service { id: "web".into(), name: "web".into(), ..Service::default() }];
+    let (one, lags) = next(alone.clone().into());
+    let (both, knows) = next(Registration { services, ..alone }.into());
+    let removal = Deregistration {
+        node: node.clone(),
+        service_id: "web".into(),
+        ..Deregistration::default()
+    };
+    let (again, reverted) = next(removal.into());
 
-    let names = tribune_api::kv::Query::Names { prefix: "a/".into(), separator: Bytes::new() };
-    let query = Query::from(names);
+    let query = Query::from(tribune_api::catalog::Query::Node {
+        node,
+        selection: plan::Selection::default(),
+    });
     let ask = |view: &View, min_index| {
         let (consistency, wait) = (Consistency::Stale, Duration::from_secs(1));
         let query = query.clone();
@@ -188,7 +200,7 @@ fn a_lagging_server_does_not_assume_that_the_client_has_its_answer() {
     };
     assert!(
         matches!(tell(&reverted, ask(&lags, both)), Rendered::Answer(_)),
-        "the client had both keys, so one key is a change"
+        "the client had the node with its service, so the node alone is a change"
     );
     assert!(matches!(tell(&reverted, ask(&lags, one)), Rendered::Unchanged(it) if it == again));
     assert!(matches!(tell(&reverted, ask(&knows, both)), Rendered::Answer(_)));

@@ -80,7 +80,7 @@ impl LockWaits {
         call: LockWait,
         wait_max: Option<Duration>,
     ) {
-        let LockWait { request, caller, pretty } = call;
+        let LockWait { request, caller, pretty, .. } = call;
         self.by_session.insert((request.session, id));
         let wait = Wait {
             id,

@@ -1,5 +1,7 @@
 //! Reads: how fresh the state must be, and which clients wait for a change.
 
+mod pace;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_raft::ReadId;
 use tribune_state::{ChangedTopic, Snapshot, WatchId, Watches};
 
+use self::pace::Pace;
 use super::consensus::Consensus;
 use super::failover;
 use super::replica::Replica;
@@ -27,6 +30,7 @@ pub(crate) struct Reads {
     /// Invariant: the requests that are [`Pending::Change`].
     watches: Watches,
     versions: Versions,
+    pace: Pace,
 }
 
 /// Why parked reads are examined.
@@ -34,7 +38,7 @@ pub(crate) struct Reads {
 enum Cause {
     /// The last applied entry has changed their topic.
     Change,
-    /// Their wait time has passed.
+    /// Their wait time or their pause has passed.
     Timeout,
     /// The state was replaced.
     Restore,
@@ -170,8 +174,11 @@ impl Reads {
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
-        pending: PendingRead,
+        mut pending: PendingRead,
     ) {
+        if bug!(K07) && pending.read.min_index != Index(0) {
+            pending.read.min_index = pending.read.min_index.max(replica.view().index());
+        }
         if pending.is_confirmation && !replica.view().has_acl() {
             // The leader is about to write the first tokens.
             consensus.hold(cx, id, ServerRequest::Read(pending));
@@ -179,11 +186,10 @@ impl Reads {
             cx.reply(id, Restart::Confirmed);
         } else if pending.is_outdated(cx, replica) {
             cx.reply(id, Restart::Outdated);
-        } else if self.versions.waits(replica.view(), &pending.read) {
-            self.park(cx, id, pending);
-        } else if let Some(failover) = failover::of_read(cx, replica, &pending.read) {
-            failover::call_next(cx, consensus, id, failover);
-        } else {
+        } else if let Some(pending) = self.park_unless_due(cx, replica.view(), id, pending) {
+            if let Some(failover) = failover::of_read(cx, replica, &pending.read) {
+                return failover::call_next(cx, consensus, id, failover);
+            }
             let even_if_known = pending.read.min_index == Index(0);
             render(cx, [(id, pending)], even_if_known);
         }
@@ -227,22 +233,52 @@ impl Reads {
                 unreachable!("{id:?} was woken, but waits for no change")
             };
             pending.read.skip_changes(state, unchanged_through);
-            // The client may filter the change out, or have seen it at another server.
-            if cause != Cause::Timeout && self.versions.waits(state, &pending.read) {
-                self.park(cx, id, pending);
-            } else {
-                woken.push((id, pending));
+            if cause != Cause::Timeout {
+                // The client may filter the change out, or have seen it at another server.
+                woken.extend(self.park_unless_due(cx, state, id, pending).map(|it| (id, it)));
+                continue;
             }
+            if cx.now() < pending.deadline {
+                self.pace.count(cx.now());
+            }
+            woken.push((id, pending));
         }
         render(cx, woken, cause == Cause::Timeout);
     }
 
-    fn park(&mut self, cx: &mut Cx, id: RequestId, mut pending: PendingRead) {
+    /// Parks a read whose client knows the index of its answer, and pauses a signal that comes too soon after
+    /// others. Returns the read if it gets its answer now.
+    fn park_unless_due(
+        &mut self,
+        cx: &mut Cx,
+        state: &Snapshot,
+        id: RequestId,
+        mut pending: PendingRead,
+    ) -> Option<PendingRead> {
+        let (read, watch) = (&pending.read, WatchId(id.0));
+        let signal = read.signal(state);
+        if self.versions.waits(state, read) {
+            self.watches.park(
+                watch,
+                signal.unwrap_or_else(|| read.query.topic()),
+                pending.deadline,
+            );
+        } else {
+            let Some(signal) = signal else { return Some(pending) };
+            let Err(next_round) = self.pace.admit(cx.now()) else { return Some(pending) };
+            let (own, until) = (read.query.topic(), next_round.min(pending.deadline));
+            if own == signal {
+                self.watches.pause(watch, until);
+            } else {
+                // The first key under an unused prefix ends the pause.
+                self.watches.park(watch, own, until);
+            }
+        }
         if bug!(A06) {
             pending.read.caller = None;
         }
-        self.watches.park(WatchId(id.0), pending.read.query.topic(), pending.deadline);
         cx.pending.wait(id, Pending::Change(pending), Instant::NEVER);
+        None
     }
 
     /// The answer at `index` equals the one that these clients have. They continue to wait, unless the state
@@ -257,14 +293,12 @@ impl Reads {
         let (mut changed, mut expired) = (Vec::new(), Vec::new());
         for id in ids {
             let Some(Pending::Rendering(mut pending)) = cx.pending.take(id) else { continue };
-            pending.read.min_index = if bug!(K07) { replica.view().index() } else { index };
+            pending.read.min_index = index;
             if pending.is_outdated(cx, replica) {
                 cx.reply(id, Restart::Outdated);
             } else if pending.deadline <= cx.now() {
                 expired.push((id, pending));
-            } else if self.versions.waits(replica.view(), &pending.read) {
-                self.park(cx, id, pending);
-            } else {
+            } else if let Some(pending) = self.park_unless_due(cx, replica.view(), id, pending) {
                 changed.push((id, pending));
             }
         }

@@ -409,6 +409,19 @@ impl Snapshot {
         let limits = kinds.iter().filter_map(|it| it.indexes().nth(count.saturating_sub(1)));
         (oldest <= through).then(|| limits.fold(through, Index::min))
     }
+
+    /// If no key or tombstone starts with `prefix`: its longest part that ends with a slash and has keys, or else the
+    /// empty prefix.
+    pub fn folder_around_unused<'a>(&self, prefix: &'a [u8]) -> Option<&'a [u8]> {
+        let has_keys = |prefix| self.kv.list(prefix).next().is_some();
+        if prefix.is_empty() || has_keys(prefix) || self.kv.newest_under(prefix).is_some() {
+            return None;
+        }
+        // If a folder has keys, so do those around it.
+        let ends: Vec<_> = (1..prefix.len()).filter(|end| prefix[end - 1] == b'/').collect();
+        let with_keys = &ends[..ends.partition_point(|end| has_keys(&prefix[..*end]))];
+        Some(&prefix[..with_keys.last().map_or(0, |end| *end)])
+    }
 }
 
 /// Keys.
@@ -476,14 +489,15 @@ impl Table {
         if prefix.is_empty() {
             return cmp::max(self.newest, Index(1));
         }
-        let known = self.tombstones.newest_under(prefix, self.newest_write(prefix));
-        let known = self
-            .prefix_tombstones
-            .newest_under(prefix, known)
-            .or_else(|| self.prefix_tombstone(prefix));
         // A reaped tombstone may have been under `prefix`, and newer than all rows and tombstones there.
-        let index = known.map_or(self.newest, |it| it.max(self.reaped));
+        let index = self.newest_under(prefix).map_or(self.newest, |it| it.max(self.reaped));
         cmp::max(index, Index(1))
+    }
+
+    /// The newest change or deletion of a key under `prefix`.
+    fn newest_under(&self, prefix: &[u8]) -> Option<Index> {
+        let known = self.tombstones.newest_under(prefix, self.newest_write(prefix));
+        self.prefix_tombstones.newest_under(prefix, known).or_else(|| self.prefix_tombstone(prefix))
     }
 
     /// When the newest deletion of a prefix of `key` happened.

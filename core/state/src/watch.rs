@@ -32,11 +32,11 @@ pub enum ChangedTopic {
 /// Parked queries.
 #[derive(Debug, Default)]
 pub struct Watches {
-    /// Invariant: the sets are not empty, and hold exactly the ids of `parked`.
+    /// Invariant: the sets are not empty, and hold exactly the ids of `parked` that have a topic.
     by_topic: BTreeMap<Topic, BTreeSet<WatchId>>,
     by_key: BTreeMap<Bytes, BTreeSet<WatchId>>,
     by_prefix: BTreeMap<Bytes, BTreeSet<WatchId>>,
-    parked: BTreeMap<WatchId, (Instant, Topic)>,
+    parked: BTreeMap<WatchId, (Instant, Option<Topic>)>,
     /// Invariant: one for each of `parked`.
     deadlines: BTreeSet<(Instant, WatchId)>,
 }
@@ -52,6 +52,15 @@ impl Watches {
             self.by_topic.entry(topic.clone()).or_default()
         };
         set.insert(id);
+        self.insert(id, Some(topic), deadline);
+    }
+
+    /// Parks a query until `deadline`. No change wakes it.
+    pub fn pause(&mut self, id: WatchId, deadline: Instant) {
+        self.insert(id, None, deadline);
+    }
+
+    fn insert(&mut self, id: WatchId, topic: Option<Topic>, deadline: Instant) {
         self.deadlines.insert((deadline, id));
         let before = self.parked.insert(id, (deadline, topic));
         assert!(before.is_none(), "{id:?} is already parked");
@@ -82,6 +91,7 @@ impl Watches {
     pub fn cancel(&mut self, id: WatchId) {
         let Some((deadline, topic)) = self.parked.remove(&id) else { return };
         self.deadlines.remove(&(deadline, id));
+        let Some(topic) = topic else { return };
         if let Topic::Kv(kv::Topic::Key(key)) = &topic {
             remove_id(&mut self.by_key, key, id);
         } else if let Topic::Kv(kv::Topic::Prefix(prefix)) = &topic {

@@ -15,7 +15,7 @@ fn sessions<const N: usize>(world: &mut World) -> [String; N] {
 }
 
 fn wait(world: &mut World, at: &str, session: &str, wait: &str) -> Ticket {
-    let sent = world.ask(at, Put, &format!("/v1/kv/a?dc=dc1&acquire={session}&wait={wait}"), "x");
+    let sent = world.ask(at, Put, &format!("/v1/kv/a?dc=dc1&acquire={session}&queue={wait}"), "x");
     world.run(Duration::from_millis(300));
     sent
 }

@@ -237,6 +237,41 @@ fn clients_that_follow_changes_from_different_indexes_share_an_answer() {
 }
 
 #[test]
+fn watchers_of_an_unused_prefix_return_in_rounds_but_get_its_first_key_at_once() {
+    let mut server = Server::leader();
+    let watch = |server: &mut Server, min_index| {
+        let query = tribune_api::kv::Query::Prefix { prefix: "config/unused/".into() };
+        let read = Read { min_index, wait: Duration::from_secs(60), ..Read::new(query) };
+        let ask = |_| server.ask(Call::Read { read: read.clone(), seen: None });
+        (0..1_000).map(ask).collect::<Vec<_>>()
+    };
+    let write = |server: &mut Server, key, value| {
+        server.put(key, value);
+        server.flush();
+        server.index_of(key.as_bytes())
+    };
+    let known = write(&mut server, "config/a", "1");
+    let first = watch(&mut server, known);
+    write(&mut server, "elsewhere", "1");
+    assert!(server.served().is_empty());
+    write(&mut server, "config/a", "2");
+    assert_eq!(server.served(), [first]);
+
+    server.wait(Duration::from_millis(1));
+    let second = watch(&mut server, known);
+    write(&mut server, "config/a", "3");
+    server.wait(Duration::from_millis(198));
+    assert!(server.served().is_empty());
+    server.wait(Duration::from_millis(1));
+    assert_eq!(server.served(), [second]);
+
+    server.wait(Duration::from_millis(1));
+    let third = watch(&mut server, known);
+    write(&mut server, "config/unused/a", "1");
+    assert_eq!(server.served(), [third]);
+}
+
+#[test]
 fn a_client_that_follows_changes_learns_of_a_restore_right_before_a_change() {
     let (mut server, _) = Server::with_key();
     server.follow("b");

@@ -148,6 +148,7 @@ impl Checker<'_> {
             discovery_max_stale: self.span("discovery_max_stale", "0s"),
             rpc_hold_timeout: self.span("performance.rpc_hold_timeout", "7s"),
             session_ttl_min: self.span("session_ttl_min", "10s"),
+            acquire_ignores_wait: self.flag("acquire_ignores_wait", false),
             disable_remote_exec: self.flag("disable_remote_exec", true),
             disable_coordinates: self.flag("disable_coordinates", false),
             check_connector: self.check_connector(),

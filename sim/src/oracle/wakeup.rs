@@ -7,7 +7,6 @@ use tribune_base::id::Index;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::RequestId;
 
-use super::kv::answer;
 use super::model::Model;
 use super::{After, Before, ClientRequest, Report};
 use crate::time::SimTime;
@@ -93,7 +92,7 @@ impl Wakeup {
         }
     }
 
-    /// Marks the blocking queries whose result changed with the newly applied entries.
+    /// Marks the blocking queries whose keys changed with the newly applied entries.
     pub(crate) fn on_applied(&mut self, model: &Model, it: &After<'_>, before: &Before) {
         let now = it.clock.global(it.local);
         let applied = it.version.applied;
@@ -105,18 +104,7 @@ impl Wakeup {
                 let inside = if exact { key == subject } else { key.starts_with(subject) };
                 blocked.index < *index && inside
             };
-            if !changes.iter().any(affects) {
-                continue;
-            }
-            if !matches!(blocked.action, Action::WatchKeys(..)) {
-                blocked.due.get_or_insert(now);
-            } else if answer(model, blocked.action, blocked.index)
-                == answer(model, blocked.action, applied)
-            {
-                // The list of keys has not changed, or a later entry has undone the change before it was
-                // rendered.
-                blocked.due = None;
-            } else {
+            if changes.iter().any(affects) {
                 blocked.due.get_or_insert(now);
             }
         }

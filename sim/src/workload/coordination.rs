@@ -98,7 +98,7 @@ impl Coordination {
             Self::Destroy => (format!("session/destroy/{session}"), String::new()),
             Self::Lock(_, None) => (format!("kv/{key}?acquire={session}"), value),
             Self::Lock(_, Some(it)) => {
-                (format!("kv/{key}?acquire={session}&wait={:?}", it.wait), value)
+                (format!("kv/{key}?acquire={session}&queue={:?}", it.wait), value)
             }
             Self::Unlock(_) => (format!("kv/{key}?release={session}"), value),
             Self::Txn(operations) => {

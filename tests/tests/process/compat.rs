@@ -86,7 +86,8 @@ impl Comparison {
     }
 
     fn add(&mut self, own: &Vector, expected: &str) {
-        let (title, answer) = (&own.title, own.answer.as_ref().unwrap());
+        let title = &own.title;
+        let answer = &rule::without_further_responses(expected, own.answer.as_ref().unwrap());
         assert!(self.titles.insert(title.clone()), "two vectors have the title {title:?}");
         let rules = rule::explain(expected, answer);
         let result = match (rules.as_deref(), self.listed.get(title)) {
@@ -94,7 +95,7 @@ impl Comparison {
             (Some([rule::ADDITIONS]), _) => "Identical except for additions",
             (Some(_), _) => "Different by other rules",
             (None, Some(heading)) => {
-                self.different.push(own.clone());
+                self.different.push(Vector { answer: Some(answer.clone()), ..own.clone() });
                 heading
             }
             (None, None) => {

@@ -15,6 +15,7 @@ mod dns;
 mod durability;
 mod files;
 mod first_steps;
+mod frameworks;
 mod healing;
 mod http_edge;
 mod identity;

@@ -127,9 +127,9 @@ impl Evaluate for Query {
             }
             Self::Templates => Json::of(&Map(Template::ALL.iter().map(|it| (it.name, it)))),
             Self::Template(name) => Json::of(&Template::find(name)),
-            Self::Preview(rules) => {
-                Json::of(&object! { "ID": "", "Name": "synthetic-policy-preview", "Rules": rules })
-            }
+            Self::Preview(rules) => Json::of(
+                &object! { "ID": "", "Name": "synthetic-policy-preview", "Description": "What the templated policy grants", "Rules": rules },
+            ),
             Self::Rules(token) => return internal::TokenRules::answer(*token, cx),
             Self::Changes(after) => return Ok(internal::Changes::answer(*after, cx)),
         };

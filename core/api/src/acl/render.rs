@@ -9,8 +9,8 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::WallTime;
 use tribune_state::acl::{AuthMethod, Body, Grants, Identity, Kind, Link, Row, Status};
 
-use super::HIDDEN;
 use super::draft::CREDENTIAL;
+use super::{DownPolicy, HIDDEN};
 use crate::evaluate::QueryContext;
 use crate::http::Response;
 use crate::json::{Base64, Json, Object, Raw, Render, fields, object};
@@ -157,9 +157,15 @@ pub(super) fn one(row: &Row, expanded: bool, cx: &QueryContext<'_>) -> Json {
     let policies: Vec<_> = policies.into_iter().filter_map(find).collect();
     let default =
         if state.acl_status().settings.default == Access::Deny { "deny" } else { "allow" };
+    let down = match cx.context.acl.down_policy {
+        DownPolicy::ExtendCache => "extend-cache",
+        DownPolicy::Deny => "deny",
+        DownPolicy::Allow => "allow",
+    };
     Json::of(&Object(|json: &mut Json| {
         fields!(json, "ExpandedPolicies": policies, "ExpandedRoles": roles);
-        fields!(json, "AgentACLDefaultPolicy": default, "ResolvedByAgent": cx.context.node);
+        fields!(json, "AgentACLDefaultPolicy": default, "AgentACLDownPolicy": down);
+        fields!(json, "ResolvedByAgent": cx.context.node);
         shown.fields(json);
     }))
 }

@@ -46,9 +46,11 @@ pub(super) fn itself(facts: &NodeFacts, runtime: &Runtime) -> Json {
     if let Some(build) = member.as_mut().and_then(|it| it.tags.get_mut("build")) {
         *build = format!("{API_VERSION}:{}", facts.revision);
     }
+    let mut debug = (*runtime.config).clone();
+    debug.insert("NodeID".to_owned(), facts.id.to_string().into());
     Json::of(&object! {
         "Config": config,
-        "DebugConfig": Map(runtime.config.iter().map(|(name, it)| (name, Raw(it.to_string())))),
+        "DebugConfig": Map(debug.iter().map(|(name, it)| (name, Raw(it.to_string())))),
         "Coord": facts.coordinate,
         "Member": member,
         "Stats": stats,

@@ -6,9 +6,7 @@ use serde_json::Value;
 use tribune_base::id::{Index, NodeId, Uuid};
 use tribune_local::definition::{MeshDefinition, UnknownFields};
 use tribune_state::catalog::copied_len;
-use tribune_state::{
-    Check, Deregistration, Registration, Service, ServiceAddress, Status, Weights,
-};
+use tribune_state::{Check, Deregistration, Registration, Service, ServiceAddress, Weights};
 
 use super::definition;
 use crate::body::Field;
@@ -45,6 +43,9 @@ pub(super) fn register(body: &Value, context: &Context) -> Result<Addressed<Regi
                 it.checks = checks.iter().map(check).collect::<Result<_, _>>()?;
             }
             "skipnodeupdate" => it.skip_node_update = field.bool()?,
+            // As in Consul, only the token of the request counts.
+            "token" => _ = field.string()?,
+            "createindex" | "modifyindex" => {}
             _ => return Ok(is_ignorable(name, field)),
         }
         Ok(true)
@@ -78,8 +79,8 @@ pub(super) fn deregister(body: &Value) -> Result<Addressed<Deregistration>, Erro
             "node" => it.node = field.string()?,
             "serviceid" => it.service_id = field.string()?,
             "checkid" => it.check_id = field.string()?,
-            // Old clients send the address, which has no effect.
-            "address" => _ = field.string()?,
+            // Some clients send these, which have no effect.
+            "address" | "token" => _ = field.string()?,
             _ => return Ok(is_ignorable(name, field)),
         }
         Ok(true)
@@ -158,16 +159,13 @@ fn addresses(field: &Field<'_>) -> Result<Option<BTreeMap<String, ServiceAddress
 }
 
 pub(crate) fn check(field: &Field<'_>) -> Result<Check, Error> {
-    let mut check = Check::default();
+    let (mut check, mut status) = (Check::default(), String::new());
     field.each("structs.HealthCheck", |name, field| {
         match name {
             "node" => check.node = field.string()?,
             "checkid" => check.id = field.string()?,
             "name" => check.name = field.string()?,
-            "status" => {
-                let word = field.string()?;
-                check.status = status(&word)?;
-            }
+            "status" => status = field.string()?,
             "notes" => check.notes = field.string()?,
             "output" => check.output = field.string()?,
             "serviceid" => check.service_id = field.string()?,
@@ -185,16 +183,8 @@ pub(crate) fn check(field: &Field<'_>) -> Result<Check, Error> {
     if let Some(definition) = check.definition.as_ref().filter(|_| check.kind.is_empty()) {
         definition.kind().clone_into(&mut check.kind);
     }
+    check.set_status_word(&status);
     Ok(check)
-}
-
-/// Parses a status. A check without one starts as critical.
-fn status(word: &str) -> Result<Status, Error> {
-    if word.is_empty() {
-        return Ok(Status::Critical);
-    }
-    let bad = |_| Error::bad("Status for checks must 'passing', 'warning', 'critical'");
-    word.parse().map_err(bad)
 }
 
 pub(crate) fn complete_service(service: &mut Service) -> Result<(), Error> {

@@ -19,7 +19,7 @@ pub(super) fn check_row<'a>(check: &'a Check, cx: &QueryContext<'_>) -> CheckRow
     let is_off = health == Health::Maintenance;
     CheckRow {
         name: if check.name.is_empty() { &check.id } else { &check.name },
-        kind: &check.kind,
+        kind: check.kind_word(),
         health,
         output: if is_off { reason(check) } else { &check.output },
         changed: last_change(check, cx),

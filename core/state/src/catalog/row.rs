@@ -154,7 +154,8 @@ pub struct Check {
     /// Follows from the service. Ignored in a registration.
     #[n(8)]
     pub service_tags: Vec<String>,
-    /// How it is checked: `ttl`, `http`, …, or empty.
+    /// How it is checked: `ttl`, `http`, …, or empty. An [unusual status](Self::set_status_word) follows, because
+    /// servers of all releases store this text unchanged.
     #[n(9)]
     pub kind: String,
     /// Stored for monitors, which read it back. Agents store none.
@@ -238,11 +239,34 @@ impl Check {
             && self.definition == other.definition
     }
 
+    /// Sets the status that a client has registered. One such as `unknown` counts as critical, and keeps its word.
+    pub fn set_status_word(&mut self, word: &str) {
+        self.kind.truncate(self.kind_word().len());
+        self.status = word.parse().unwrap_or(Status::Critical);
+        if !word.is_empty() && word != self.status.as_str() {
+            self.kind = format!("{}{UNUSUAL_STATUS}{word}", self.kind);
+        }
+    }
+
+    /// The field `Status` of the API.
+    pub fn status_word(&self) -> &str {
+        let unusual = || Some(self.kind.split_once(UNUSUAL_STATUS)?.1);
+        (self.status == Status::Critical).then(unusual).flatten().unwrap_or(self.status.as_str())
+    }
+
+    /// The field `Type` of the API.
+    pub fn kind_word(&self) -> &str {
+        self.kind.split_once(UNUSUAL_STATUS).map_or(&self.kind, |it| it.0)
+    }
+
     /// Whether the check is about the node as a whole, and so about every service on it.
     pub const fn is_of_node(&self) -> bool {
         self.service_id.is_empty()
     }
 }
+
+/// Separates the kind of a check from the word of its status.
+const UNUSUAL_STATUS: char = '\0';
 
 impl Status {
     /// The word of the API.

@@ -129,7 +129,9 @@ async fn acquire_lock(
             _ = repeat.tick() => {
                 let (api, key, id) = (session.api.clone(), key.to_owned(), session.id.clone());
                 requests.spawn(async move {
-                    let query = [("acquire", &*id), ("flags", LOCK_FLAGS), ("wait", &wait(deadline))];
+                    // Agents of earlier releases know only `wait`.
+                    let time = &*wait(deadline);
+                    let query = [("acquire", &*id), ("flags", LOCK_FLAGS), ("queue", time), ("wait", time)];
                     api.put_key(&key, &query, "").await
                 });
             }

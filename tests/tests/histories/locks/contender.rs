@@ -89,7 +89,7 @@ impl<'a> Contender<'a> {
 
     /// Waits for the lock. Returns the time of the last request, and the fencing token.
     fn acquire(&mut self, session: &str) -> Option<(Duration, u64)> {
-        let path = format!("/v1/kv/lock?acquire={session}&wait=5m");
+        let path = format!("/v1/kv/lock?acquire={session}&queue=5m");
         loop {
             let (mut client, asked, failures) =
                 (self.client(), self.clock.now(), self.failure_count);

@@ -155,7 +155,11 @@ const UNTRIED: &[&str] = &[
 ];
 
 /// Wrong bodies that vectors send because Consul accepts them.
-const TOLERATED: &[&str] = &["null", r#"{"NodeChecks":["serfHealth"],"Bogus":1}"#];
+const TOLERATED: &[&str] = &[
+    "null",
+    r#"{"NodeChecks":["serfHealth"],"Bogus":1}"#,
+    r#"[{"KV":{"Verb":"set","Key":"a/b","Value":[104,105]}}]"#,
+];
 
 #[test]
 fn a_missing_an_unknown_or_a_mistyped_field_does_not_match_its_schema() {

@@ -1,11 +1,13 @@
 //! Executes the steps of vectors. It works with any agent that has the command line of Consul.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::LazyLock;
+use std::thread;
 use std::time::Duration;
 
 use regex::{Captures, Regex};
@@ -13,6 +15,7 @@ use serde_json::Value;
 use tribune_tests::agent::{self, Agent, Response, WAIT_MAX, eventually};
 
 use super::normal::{self, Variables};
+use super::rule;
 use super::vector::{self, Vector};
 
 /// What the binary under test has answered.
@@ -43,12 +46,15 @@ struct Recorder {
     headers: String,
     /// The last HTTP request with its response.
     last: Option<(String, Response)>,
+    /// The targets of the steps `table`.
+    table: Vec<String>,
     exchanges: Vec<(String, String)>,
 }
 
 /// A blocking query that has been sent.
 struct Watch {
-    request: String,
+    /// As the file has it, with variables.
+    target: String,
     before: Response,
     stream: TcpStream,
 }
@@ -56,9 +62,9 @@ struct Watch {
 impl Recorder {
     fn run(&mut self, vector: &Vector) -> String {
         self.headers.clear();
-        let (mut watch, mut dns, mut is_sorted) = (None, None, false);
-        for step in &vector.steps {
-            let step = self.expand(step);
+        let (mut watches, mut dns, mut is_sorted) = (None, None, false);
+        for written in &vector.steps {
+            let step = self.expand(written);
             let (verb, rest) = step.split_once(' ').unwrap_or((&step, ""));
             match verb {
                 "start" => self.start(rest),
@@ -68,7 +74,9 @@ impl Recorder {
                 "keep" => self.keep(rest),
                 "until" | "while" => self.repeat(rest, verb == "until"),
                 "sort" => is_sorted = true,
-                "watch" => watch = Some(self.watch(rest)),
+                "table" => self.table.push(written["table ".len()..].to_owned()),
+                "watch" if rest == "table" => watches = Some(self.watch(&self.table)),
+                "watch" => watches = Some(self.watch(&[written["watch ".len()..].to_owned()])),
                 "dig" => dns = Some(self.dig(rest)),
                 _ => {
                     self.call(&step);
@@ -77,7 +85,8 @@ impl Recorder {
                 }
             }
         }
-        let watched = watch.map(|it| self.finish(it).to_owned());
+        let watched =
+            watches.map(|it| self.finish(it, vector.answer.as_deref().unwrap_or_default()));
         watched.or(dns).unwrap_or_else(|| normal::http(self.response(), is_sorted, &self.variables))
     }
 
@@ -127,36 +136,62 @@ impl Recorder {
         self.last = Some((request.to_owned(), receive(self.send(request))));
     }
 
-    fn watch(&self, target: &str) -> Watch {
-        let request = format!("GET {target}");
-        let before = receive(self.send(&request));
-        let separator = if target.contains('?') { '&' } else { '?' };
-        eventually("earlier queries have ended", || self.has_pending() != Some(true));
-        let stream = self.send(&format!("{request}{separator}index={}&wait=5m", before.index()));
+    fn watch(&self, targets: &[String]) -> Vec<Watch> {
+        eventually("earlier queries have ended", || self.pending().is_none_or(|it| it == 0));
+        let start = |target: &String| {
+            let before = self.get(target);
+            let separator = if target.contains('?') { '&' } else { '?' };
+            let request = format!("GET {target}{separator}index={}&wait=5m", before.index());
+            Watch { target: target.clone(), before, stream: self.send(&self.expand(&request)) }
+        };
+        let watches: Vec<_> = targets.iter().map(start).collect();
         // A query that arrives after the write may return where a waiting one would not. That cannot happen
         // to lists of events, which the metrics do not count.
-        let is_counted = !target.starts_with("/v1/event/");
-        eventually(&request, || {
-            self.has_pending().filter(|_| is_counted).unwrap_or_else(|| !has_response(&stream))
-        });
-        Watch { request, before, stream }
-    }
-
-    /// Whether a request waits at the agent. `None` if its metrics do not say so.
-    fn has_pending(&self) -> Option<bool> {
-        let metrics = receive(self.send("GET /v1/agent/metrics?format=prometheus"));
-        let mut lines = metrics.text().lines();
-        lines.find_map(|it| it.strip_prefix("consul_agent_requests_pending ")).map(|it| it != "0")
-    }
-
-    fn finish(&self, Watch { request, before, stream }: Watch) -> &'static str {
-        let now = receive(self.send(&request));
-        if now.body == before.body {
-            return if has_response(&stream) { RETURNS_UNCHANGED } else { WAITS };
+        let counted = targets.iter().filter(|it| !it.starts_with("/v1/event/")).count();
+        match self.pending() {
+            Some(_) => eventually(&format!("{targets:?} wait"), || self.pending() == Some(counted)),
+            None => thread::sleep(QUIET),
         }
-        let woken = receive(stream);
-        let is_new = woken.body == now.body && woken.index() != before.index();
-        if is_new { "returns the new answer" } else { "returns an outdated answer or index" }
+        watches
+    }
+
+    /// How many requests wait at the agent. `None` if its metrics do not say so.
+    fn pending(&self) -> Option<usize> {
+        let metrics = self.get("/v1/agent/metrics?format=prometheus");
+        let mut lines = metrics.text().lines();
+        lines.find_map(|it| it.strip_prefix("consul_agent_requests_pending ")?.parse().ok())
+    }
+
+    /// A line for each query that has returned. `recorded` has those of Consul.
+    fn finish(&self, watches: Vec<Watch>, recorded: &str) -> String {
+        thread::sleep(QUIET);
+        let line = |Watch { target, before, stream }| {
+            let now = self.get(&target);
+            let has_changed = now.body != before.body;
+            let is_due = recorded.lines().any(|it| it.starts_with(&format!("{target} returns")));
+            let patience = match (is_due, has_changed) {
+                (true, _) if has_changed || !rule::may_be_silent(&target) => WAIT_MAX,
+                (_, true) => 20 * QUIET,
+                (_, false) => Duration::from_micros(1),
+            };
+            stream.set_read_timeout(Some(patience)).unwrap();
+            if stream.peek(&mut [0]).is_err() {
+                return has_changed.then(|| format!("{target} misses the new answer"));
+            }
+            let woken = receive(stream);
+            let is_new = woken.body == now.body && woken.index() != before.index();
+            let what = match (has_changed, is_new) {
+                (false, _) => RETURNS_UNCHANGED,
+                (true, true) => "returns the new answer",
+                (true, false) => "returns an outdated answer or index",
+            };
+            Some(format!("{target} {what}"))
+        };
+        summary(&watches.into_iter().filter_map(line).collect::<Vec<_>>())
+    }
+
+    fn get(&self, target: &str) -> Response {
+        receive(self.send(&format!("GET {}", self.expand(target))))
     }
 
     fn dig(&self, arguments: &str) -> String {
@@ -208,14 +243,13 @@ fn receive(mut stream: TcpStream) -> Response {
     agent::parse(&bytes).unwrap_or_else(|| panic!("no response: {read:?}"))
 }
 
-fn has_response(stream: &TcpStream) -> bool {
-    stream.set_read_timeout(Some(QUIET)).unwrap();
-    stream.peek(&mut [0]).is_ok()
+/// The answer of a vector, from the lines of the blocking queries that have returned.
+pub(super) fn summary(lines: &[impl Borrow<str>]) -> String {
+    if lines.is_empty() { "waits".to_owned() } else { lines.join("\n") }
 }
 
-pub(super) const WAITS: &str = "waits";
 pub(super) const RETURNS_UNCHANGED: &str = "returns the same answer";
 
-/// How long a blocking query has to be silent to count as waiting. On a slow machine, a needless response may
-/// go unnoticed. A necessary one always has [`WAIT_MAX`].
+/// How long a blocking query has to be silent to count as waiting. On a slow machine, a response that Consul does not
+/// send may go unnoticed. Any other has [`WAIT_MAX`].
 const QUIET: Duration = Duration::from_millis(50);

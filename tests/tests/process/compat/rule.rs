@@ -6,7 +6,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::normal;
-use super::recorder::{RETURNS_UNCHANGED, WAITS};
+use super::recorder::{RETURNS_UNCHANGED, summary};
 
 /// The names of the rules that turn Tribune's answer into Consul's. `None` if a difference remains.
 pub(super) fn explain(consul: &str, own: &str) -> Option<Vec<&'static str>> {
@@ -32,7 +32,7 @@ pub(super) const ALL: &[(&str, Rule)] = &[
     }),
     ("Reasons for denials", denial),
     ("Errors without an index", read_headers),
-    ("No needless responses", |_, own| (own == WAITS).then(|| RETURNS_UNCHANGED.to_owned())),
+    ("No needless responses", silence),
 ];
 
 pub(super) const ADDITIONS: &str = "Additions";
@@ -103,6 +103,32 @@ fn read_headers(consul: &str, own: &str) -> Option<String> {
     (is_error && rest.eq(own.lines())).then(|| consul.to_owned())
 }
 
+fn silence(consul: &str, own: &str) -> Option<String> {
+    let is_excused = |line: &str| repeated(line).is_some_and(may_be_silent) && !own.contains(line);
+    let needed = consul.lines().filter(|it| !is_excused(it));
+    (summary(&needed.collect::<Vec<_>>()) == own).then(|| consul.to_owned())
+}
+
+/// Whether a blocking query shows its rows whole. If its answer is the same, the write was to other rows.
+pub(super) fn may_be_silent(target: &str) -> bool {
+    !target.contains('?') && !target.ends_with("/services")
+}
+
+/// Removes the repeated answers that only Tribune sends, because it watches more rows for these queries than Consul.
+/// On a slow machine they go unnoticed, so no rule counts them.
+pub(super) fn without_further_responses(consul: &str, own: &str) -> String {
+    let is_wider =
+        |target: &str| ["?node-meta=", "?tag=", "/shop,dev/"].iter().any(|it| target.contains(it));
+    let is_further =
+        |line: &&str| repeated(line).is_some_and(is_wider) && !consul.lines().any(|it| it == *line);
+    summary(&own.lines().filter(|it| !is_further(it)).collect::<Vec<_>>())
+}
+
+/// The target of a blocking query that has returned the same answer.
+fn repeated(line: &str) -> Option<&str> {
+    Some(line.strip_suffix(RETURNS_UNCHANGED)?.trim_end())
+}
+
 #[test]
 fn no_rule_hides_a_difference_that_breaks_clients() {
     let cases = [
@@ -114,8 +140,10 @@ fn no_rule_hides_a_difference_that_breaks_clients() {
         ("500\ntext \"a\"", "400\ntext \"b\""),
         ("400", "500"),
         ("200", "400"),
-        ("returns the new answer", WAITS),
-        (WAITS, RETURNS_UNCHANGED),
+        ("/v1/kv/a returns the new answer", "waits"),
+        ("/v1/kv/a/?recurse returns the same answer", "waits"),
+        ("/v1/catalog/services returns the same answer", "waits"),
+        ("waits", "/v1/kv/a returns the same answer"),
     ];
     for (consul, own) in cases {
         assert_eq!(explain(consul, own), None, "{consul} and {own}");

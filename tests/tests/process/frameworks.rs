@@ -47,37 +47,46 @@ fn begin(server: &Agent, at: &Agent, method: &str, path: &str) -> Client {
     client
 }
 
-/// Whether a request for a held lock, with these parameters, gets it after its release.
-fn queues(server: &Agent, at: &Agent, parameters: &str) -> bool {
+/// Locks a new key. Returns the paths of another session's request for it, and of its release.
+fn held_lock(server: &Agent) -> [String; 2] {
     let [holder, other] = [(); 2].map(|()| {
         let created = server.put("/v1/session/create", r#"{"NodeChecks":[]}"#);
         json(&created)["ID"].as_str().unwrap().to_owned()
     });
     assert_eq!(json(&server.put(&format!("/v1/kv/{holder}?acquire={holder}"), "")), true);
-    let mut client =
-        begin(server, at, "PUT", &format!("/v1/kv/{holder}?acquire={other}&{parameters}"));
-    // Only an answer tells an attempt from a request that is about to queue.
-    client.has_response(Duration::from_secs(1));
-    assert_eq!(json(&server.put(&format!("/v1/kv/{holder}?release={holder}"), "")), true);
-    json(&client.receive().unwrap()) == true
+    [format!("acquire={other}"), format!("release={holder}")]
+        .map(|it| format!("/v1/kv/{holder}?{it}"))
 }
 
 #[test]
 fn wait_queues_for_a_lock_with_one_warning_unless_an_agent_on_its_way_ignores_it() {
     let [server, client] = &agents();
-    assert!(queues(server, client, "queue=1m"));
-    assert!(!queues(server, client, "queue=0&wait=1m"));
+    let attempts = |parameters: &str| {
+        let [acquire, _] = held_lock(server);
+        assert_eq!(json(&client.put(&format!("{acquire}&{parameters}"), "")), false);
+    };
+    let queues = |parameters: &str| {
+        let [acquire, release] = held_lock(server);
+        let mut waiter = begin(server, client, "PUT", &format!("{acquire}&{parameters}"));
+        assert!(!waiter.has_response(Duration::from_millis(300)), "{parameters}");
+        assert_eq!(json(&server.put(&release, "")), true);
+        assert_eq!(json(&waiter.receive().unwrap()), true);
+    };
+    queues("queue=10m");
+    attempts("queue=0&wait=10m");
     assert!(!server.log().contains(WARNING) && !client.log().contains(WARNING));
-    assert!(queues(server, client, "wait=1m") && queues(server, client, "wait=1m"));
+    queues("wait=10m");
+    queues("wait=10m");
 
     for agent in [server, client] {
-        assert_eq!(agent.log().matches(WARNING).count(), 1, "{}", agent.log());
         set_acquire_ignores_wait(agent, true);
-        assert!(!queues(server, client, "wait=1m"));
-        assert!(queues(server, client, "wait=1ms&queue=1m"));
+        attempts("wait=10m");
+        queues("wait=1ms&queue=10m");
         set_acquire_ignores_wait(agent, false);
+        eventually("the warning is logged", || agent.log().contains(WARNING));
+        assert_eq!(agent.log().matches(WARNING).count(), 1, "{}", agent.log());
     }
-    let invalid = client.put("/v1/kv/a?acquire=00000000-0000-0000-0000-000000000001&queue=5", "");
+    let invalid = client.put(&format!("{}&queue=5", held_lock(server)[0]), "");
     assert!(invalid.status == 400 && invalid.text().contains("Invalid queue time"), "{invalid:?}");
 }
 

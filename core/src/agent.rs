@@ -272,9 +272,9 @@ impl Agent {
         }
     }
 
-    /// Executes a call of a client.
+    /// Executes a call of a client, unless too many wait already.
     fn request(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
-        let Self { cx, membership, events, local, server, news, .. } = self;
+        let Self { cx, membership, events, .. } = self;
         if cx.config().requests_max <= cx.pending.len() + events.len() + membership.request_count()
         {
             return cx.fail(id, Error::Overloaded);
@@ -283,6 +283,11 @@ impl Agent {
             self.has_queued_by_wait = true;
             cx.event(Event::QueuedByWait);
         }
+        self.execute(id, call, wait_max);
+    }
+
+    fn execute(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
+        let Self { cx, membership, events, local, server, news, .. } = self;
         let result = match call {
             Call::Write(write) => {
                 let request = ServerRequest::Write(write, cx.leader_deadline(wait_max));

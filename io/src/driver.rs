@@ -36,18 +36,18 @@ use snapshots::{SnapshotTask, Snapshots};
 
 use crate::check::alias;
 use crate::clock::Clock;
-use crate::dns;
+use crate::disk::raft_log;
+use crate::disk::wal::{self, Wal};
+use crate::edge::dns;
+use crate::edge::forwarded::ForwardedRequests;
+use crate::edge::protection::Protection;
 use crate::entropy::Ids;
-use crate::forwarded::ForwardedRequests;
 use crate::gossip::{Guard, Kind, Packet, Packets};
 use crate::handle::{AgentHandle, Client, ToAgent};
-use crate::log;
-use crate::meter::{CallCounts, RaftTimes};
 use crate::net::Net;
-use crate::protection::Protection;
-use crate::raft_log;
+use crate::observe::log;
+use crate::observe::meter::{CallCounts, RaftTimes};
 use crate::rpc::{self, CallResult, Pool, Received, Responses, Rpc};
-use crate::wal::{self, Wal};
 
 /// The files of an agent besides its log.
 pub trait Storage: Clone + Send + Sync + 'static {

@@ -18,14 +18,14 @@ use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step
 use tribune_state::trust;
 
 use crate::backup::download::Downloads;
-use crate::cache::AnswerCache;
 use crate::clock::Clock;
+use crate::edge::cache::AnswerCache;
+use crate::edge::http::cached::ResponseCache;
+use crate::edge::login::Verifier;
+use crate::edge::protection::Protection;
 use crate::entropy::Ids;
-use crate::http::cached::ResponseCache;
-use crate::login::Verifier;
-use crate::meter::Meter;
-use crate::observer::Observer;
-use crate::protection::Protection;
+use crate::observe::meter::Meter;
+use crate::observe::observer::Observer;
 
 /// A handle to an agent. It gives access to the agent's view, and sends the agent those requests that
 /// the view cannot answer. Cheap to clone.

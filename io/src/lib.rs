@@ -22,36 +22,24 @@
 #![deny(unsafe_code)]
 
 pub mod backup;
-pub mod cache;
 pub mod check;
 pub mod clock;
-pub mod dns;
+pub mod disk;
 pub mod driver;
+pub mod edge;
 pub mod entropy;
 pub mod fetch;
-pub mod format0;
-mod forwarded;
 pub mod gossip;
 pub mod handle;
-pub mod http;
 pub mod join;
 pub mod limit;
-pub mod lock;
-pub mod log;
-pub mod login;
 pub mod memory;
-pub mod meter;
-pub mod monitor;
 pub mod net;
-pub mod observer;
-mod private;
-pub mod protection;
-pub mod raft_log;
-pub mod rotate;
+pub mod observe;
 pub mod rpc;
-pub mod snapshot;
-pub mod storage;
 pub mod tail;
 pub mod tls;
-pub mod wal;
-mod workers;
+
+pub use self::disk::{format0, lock, raft_log, rotate, snapshot, storage, wal};
+pub use self::edge::{cache, dns, http, login, protection};
+pub use self::observe::{log, meter, monitor, observer};

@@ -237,12 +237,15 @@ fn is_plain(value: &str) -> bool {
         && value.chars().all(|it| !it.is_whitespace() && !it.is_control() && it != '"')
 }
 
-/// Returns the module that a line names: `agent.http.serve` for the target `tribune_io::http::serve`.
+/// Returns the module that a line names: `agent.http.serve` for the target `tribune_io::edge::http::serve`.
 fn module(target: &str) -> String {
     let Some(path) = target.strip_prefix("tribune_") else { return target.replace("::", ".") };
-    let names = path.split("::").skip(1).filter(|it| *it != "agent");
+    let names = path.split("::").skip(1).filter(|it| !FOLDERS.contains(it));
     ["agent"].into_iter().chain(names).collect::<Vec<_>>().join(".")
 }
+
+/// The modules that only group others. Operators filter by the names of loggers, which therefore omit them.
+const FOLDERS: [&str; 4] = ["agent", "disk", "edge", "observe"];
 
 /// Returns the current time in UTC, with milliseconds.
 pub(crate) fn now() -> String {
@@ -285,7 +288,9 @@ fn members_and_elections_are_logged_at_info_and_libraries_are_not() {
 fn the_modules_of_tribune_start_with_agent() {
     let cases = [
         ("tribune_server::agent", "agent"),
-        ("tribune_io::http::serve", "agent.http.serve"),
+        ("tribune_io::edge::http::serve", "agent.http.serve"),
+        ("tribune_io::disk::wal::writer", "agent.wal.writer"),
+        ("tribune_io::observe::log", "agent.log"),
         ("agent.raft", "agent.raft"),
         ("hyper::proto", "hyper.proto"),
     ];

@@ -238,7 +238,7 @@ fn unsafe_code_is_in_one_file() {
         }
     }
     let found: Vec<_> = found.iter().map(|it| it.strip_prefix(root()).unwrap()).collect();
-    assert_eq!(found, [Path::new("io/src/wal/segment.rs")]);
+    assert_eq!(found, [Path::new("io/src/disk/wal/segment.rs")]);
 }
 
 /// `io::tls` opens all outgoing connections, so that each of them can use TLS.

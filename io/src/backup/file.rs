@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tribune_base::time::{Duration, WallTime};
 
 use super::archive::{self, Meta};
-use crate::private;
+use crate::disk::private;
 
 /// A directory with regular backups of one datacenter. Their names contain their times, so the schedule
 /// survives restarts, and several servers can share the directory.

@@ -12,7 +12,7 @@ use tribune_base::hcl::{self, Format, Value};
 
 use super::key::{Key, KeyError};
 use super::keyring::Keyring;
-use crate::storage::{replace, sync_dir};
+use crate::disk::storage::{replace, sync_dir};
 
 /// The keyring file of the LAN pool, relative to the data directory.
 pub const LAN: &str = "serf/local.keyring";

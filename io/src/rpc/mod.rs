@@ -79,8 +79,8 @@ use tokio::sync::watch;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
+use crate::edge::protection::Protection;
 pub(crate) use crate::gossip::Guard;
-use crate::protection::Protection;
 use crate::tls::AgentTls;
 use crate::tls::enroll::Enrollments;
 use handshake::Policy;

@@ -13,7 +13,7 @@ use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_core::{Answers, Question, Uncached, View, digest};
 
-use crate::workers::wake_idle_worker;
+use crate::edge::workers::wake_idle_worker;
 
 /// The rendered answers of one server.
 #[derive(Debug, Default)]

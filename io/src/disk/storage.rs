@@ -13,8 +13,8 @@ use tribune_raft::SnapshotMeta;
 use tribune_state::{Snapshot, Store};
 
 use crate::clock;
+use crate::disk::{private, snapshot};
 use crate::driver::Storage;
-use crate::{private, snapshot};
 
 /// Files in a data directory. This process has locked it.
 #[derive(Clone, Debug)]

@@ -44,14 +44,14 @@ use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
 use crate::backup::download;
+use crate::edge::login;
+use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
 use crate::limit::Connections;
-use crate::login;
-use crate::monitor::Monitor;
 use crate::net::{Listener, Peer, Stream};
-use crate::observer;
-use crate::protection::{self, Origin};
+use crate::observe::monitor::Monitor;
+use crate::observe::observer;
 use body::ResponseBody;
 use escaping::EscapingReader;
 use limit::Refusals;

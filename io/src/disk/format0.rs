@@ -24,10 +24,10 @@ use tribune_raft::{Configuration, Entry, HardState, Payload, Persist, PersistSeq
 use tribune_state::format::zero::{self, Loader, Message};
 use tribune_wal::{Recovered, Recovery, SegmentId};
 
-use crate::lock::Lock;
-use crate::storage::sync_dir;
-use crate::wal::{Event, MappedWal, Options, Wal as _};
-use crate::{private, raft_log, snapshot};
+use crate::disk::lock::Lock;
+use crate::disk::storage::sync_dir;
+use crate::disk::wal::{Event, MappedWal, Options, Wal as _};
+use crate::disk::{private, raft_log, snapshot};
 
 /// Converts the data directory `dir`. Returns `false` and changes nothing unless it has intact data of format 0
 /// and no agent uses it.

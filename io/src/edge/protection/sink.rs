@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tracing::{error, info};
 
-use crate::rotate::{RotatingFile, Rotation};
+use crate::disk::rotate::{RotatingFile, Rotation};
 
 /// The settings of one file.
 #[derive(Clone, Debug, Eq, PartialEq)]

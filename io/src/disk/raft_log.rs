@@ -9,7 +9,7 @@ use tribune_base::id::LogId;
 use tribune_raft::{Entry, HardState, Payload, Persist, SnapshotMeta};
 use tribune_wal::{Record, Recovered};
 
-use crate::wal::Batch;
+use crate::disk::wal::Batch;
 
 /// Returns the log records of `persist`.
 pub fn batch(persist: &Persist) -> Batch {

@@ -25,8 +25,9 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::{Answer, Call, Event, PoolKind, Reply};
 use tribune_gossip::Change;
 
+use crate::gossip;
 use crate::handle::AgentHandle;
-use crate::{gossip, meter};
+use crate::observe::meter;
 
 /// The observations of a process. Reads and writes of clients do not use them.
 #[derive(Debug, Default)]

@@ -22,11 +22,11 @@ use tribune_core::rpc::{
 use tribune_core::{Answer, Attempt, Call, Step};
 
 use crate::backup::download;
-use crate::dns::{self, Settings};
+use crate::edge::dns::{self, Settings};
+use crate::edge::login;
+use crate::edge::protection::{Origin, guard};
 use crate::handle::AgentHandle;
-use crate::login;
-use crate::observer;
-use crate::protection::{Origin, guard};
+use crate::observe::observer;
 use crate::rpc::Responses;
 
 /// The forwarded requests in progress.

@@ -9,7 +9,7 @@ use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setfla
 use rustix::io::Errno;
 use tribune_wal::{Position, SegmentId};
 
-use crate::private;
+use crate::disk::private;
 
 /// A directory of segments.
 pub(super) trait Device: Send + Sync + 'static {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tribune_wal::SegmentId;
 
-use crate::wal::device::{Device, Directory, Pause, Segment};
+use crate::disk::wal::device::{Device, Directory, Pause, Segment};
 
 /// An operation on the device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -10,8 +10,8 @@ use tribune_acl::Caller;
 use tribune_api::dns::Recursors;
 
 use super::*;
-use crate::dns::recursor::IN_PROGRESS_MAX;
-use crate::dns::{Recursion, Settings};
+use crate::edge::dns::recursor::IN_PROGRESS_MAX;
+use crate::edge::dns::{Recursion, Settings};
 
 /// An agent that uses recursors.
 struct Agent {

@@ -15,8 +15,8 @@ use super::device::{Device, Directory};
 use super::segment_allocator::{SegmentAllocator, Shared, State};
 use super::writer::Writer;
 use super::{Batch, Event, INCOMPLETE, Wal, segment};
-use crate::lock::{Lock, LockError};
-use crate::private;
+use crate::disk::lock::{Lock, LockError};
+use crate::disk::private;
 
 /// A log in files, with two threads. See the [module documentation](super).
 pub struct MappedWal {

@@ -75,8 +75,8 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
     use super::*;
-    use crate::http::body::{Body, ResponseBody};
-    use crate::http::receive::Phase;
+    use crate::edge::http::body::{Body, ResponseBody};
+    use crate::edge::http::receive::Phase;
 
     /// Serves one response with the pieces that `request` returns. Returns its client, which has sent the
     /// request.

@@ -18,7 +18,7 @@ use tribune_state::Store;
 use tribune_state::snapshot::{DecodedChunk, Loader, RestoreError};
 use tribune_wal::{Piece, SnapshotReader, SnapshotWriter};
 
-use crate::private;
+use crate::disk::private;
 
 /// A snapshot file whose checksums are all valid.
 #[derive(Debug)]

@@ -16,8 +16,8 @@ use tribune_core::{Step, View};
 
 use super::*;
 use crate::clock::Clock;
+use crate::disk::rotate::Rotation;
 use crate::entropy::Ids;
-use crate::rotate::Rotation;
 
 fn leader(rates: Rates, audit: AuditLog) -> AgentHandle {
     let mut view = View::new(Arc::new(Context::new("dc1", "n1")));

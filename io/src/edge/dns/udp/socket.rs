@@ -17,14 +17,14 @@ use crate::net::Udp;
 
 /// Both ends of a question.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::dns) struct Route {
+pub(in crate::edge::dns) struct Route {
     pub(super) client: SocketAddr,
     /// The address that the client has asked. `None`: the socket has only one.
     asked: Option<IpAddr>,
 }
 
 /// Like [`Udp`], with routes in place of addresses.
-pub(in crate::dns) trait Socket: Send + Sync + 'static {
+pub(in crate::edge::dns) trait Socket: Send + Sync + 'static {
     fn receive(&self, buf: &mut [u8]) -> impl Future<Output = io::Result<(usize, Route)>> + Send;
 
     fn try_receive(&self, buf: &mut [u8]) -> io::Result<(usize, Route)>;
@@ -39,7 +39,7 @@ pub(in crate::dns) trait Socket: Send + Sync + 'static {
 
 /// The local end of a [`Route`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::dns) struct Asked(Option<IpAddr>);
+pub(in crate::edge::dns) struct Asked(Option<IpAddr>);
 
 impl Route {
     pub(super) const fn asked(self) -> Asked {

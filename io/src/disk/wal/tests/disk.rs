@@ -3,7 +3,7 @@
 use tribune_wal::Tail;
 
 use super::*;
-use crate::wal::INCOMPLETE;
+use crate::disk::wal::INCOMPLETE;
 
 #[test]
 fn an_opened_log_returns_all_confirmed_records() {

@@ -19,7 +19,7 @@ use tribune_base::secret::Secret;
 use tribune_core::Answer;
 
 use super::{Api, convert};
-use crate::protection::{Origin, guard};
+use crate::edge::protection::{Origin, guard};
 
 /// Returns the token with which the user has signed in. It is valid only below `/ui/`.
 pub(super) fn token(path: &str, headers: &HeaderMap, body: &[u8], api: &Api) -> Option<Secret> {

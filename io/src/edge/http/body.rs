@@ -12,7 +12,7 @@ use tribune_core::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
 use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
-use crate::protection::BodyShare;
+use crate::edge::protection::BodyShare;
 
 /// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
 /// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long.

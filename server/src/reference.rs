@@ -35,7 +35,7 @@ fn the_page_of_metrics_is_current() {
         metrics.map(|[name, kind, help]| [format!("`{name}`"), kind.into(), help.into()]).collect();
     rows.sort();
     let page = METRICS.to_owned() + &table(["Name", "Type", "Meaning"], rows);
-    check_page("metrics.md", "core/api/src/agent/metrics.rs", &page);
+    check_page("metrics.md", "core/api/src/v1/agent/metrics.rs", &page);
 }
 
 const METRICS: &str = "# Metrics

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use percent_encoding::percent_decode_str;
 
-use crate::error::Error;
-use crate::http::{Method, Request, Response};
-use crate::ui;
+use crate::v1::ui;
+use crate::wire::error::Error;
+use crate::wire::http::{Method, Request, Response};
 pub use browser::Sender;
 pub(crate) use browser::without_port;
 

@@ -12,13 +12,13 @@ use tribune_base::time::Duration;
 use tribune_state::Entry;
 
 use crate::endpoint::Query;
-use crate::error::Error;
 use crate::evaluate::{AGENT, Evaluate, Selection};
 use crate::filter::{Filter, Rows};
-use crate::http::Request;
-use crate::kv::waits_for_lock;
 use crate::plan::{Consistency, Context, Plan, Read, Remote, Write, WriteAnswer};
+use crate::v1::kv::waits_for_lock;
 use crate::wan;
+use crate::wire::error::Error;
+use crate::wire::http::Request;
 
 /// A request for an endpoint.
 #[derive(Debug)]

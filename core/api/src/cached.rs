@@ -6,9 +6,9 @@ use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
 use crate::ask;
-use crate::error::Error;
-use crate::http::{Method, Request};
 use crate::plan::Context;
+use crate::wire::error::Error;
+use crate::wire::http::{Method, Request};
 
 /// Requests share an answer only if their keys are equal.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -116,7 +116,7 @@ fn a_client_with_a_token_gets_only_its_own_answers_of_the_last_second() {
 #[test]
 fn with_access_control_a_request_without_a_token_has_the_same_limits() {
     let mut context = Context::new("dc1", "n1");
-    context.acl.mode = crate::acl::Mode::Enforcing;
+    context.acl.mode = crate::v1::acl::Mode::Enforcing;
     let request = Request::new(Method::Get, "/v1/catalog/nodes", "cached", Default::default());
     let policy = Policy::of(&request, "max-age=60", &context, false).unwrap().unwrap();
     assert_eq!((policy.fresh, policy.fallback), (FRESH, Duration::ZERO));

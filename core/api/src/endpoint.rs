@@ -13,11 +13,11 @@ use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
 
 use crate::ask::Ask;
-use crate::error::Error;
 use crate::evaluate::Evaluate;
-use crate::http::{Method, Request, Response};
 use crate::limits;
 use crate::plan::{Context, Plan};
+use crate::wire::error::Error;
+use crate::wire::http::{Method, Request, Response};
 
 /// A method, a path, and the function that plans the request.
 ///
@@ -34,7 +34,7 @@ macro_rules! modules {
         pub enum Query {
             $($(
                 #[doc = concat!("`/v1/", stringify!($module), "`.")]
-                $query(crate::$module::Query),
+                $query(crate::v1::$module::Query),
             )?)*
             /// A page of a list.
             Page(crate::page::Query),
@@ -50,8 +50,8 @@ macro_rules! modules {
         }
 
         $($(
-            impl From<crate::$module::Query> for Query {
-                fn from(query: crate::$module::Query) -> Self {
+            impl From<crate::v1::$module::Query> for Query {
+                fn from(query: crate::v1::$module::Query) -> Self {
                     Self::$query(query)
                 }
             }
@@ -59,7 +59,7 @@ macro_rules! modules {
 
         /// The name of each module with its endpoints.
         const MODULES: &[(&str, &[Endpoint])] =
-            &[$((stringify!($module), crate::$module::ENDPOINTS),)*];
+            &[$((stringify!($module), crate::v1::$module::ENDPOINTS),)*];
     };
 }
 
@@ -217,7 +217,7 @@ fn decode(path: &str) -> Result<Cow<'_, [u8]>, Error> {
 /// The endpoints of the module that the path `/v1/MODULE/…` names, or `/ui/…`.
 fn module_of(path: &[u8]) -> &'static [Endpoint] {
     if path.starts_with(b"/ui/") {
-        return crate::ui::ENDPOINTS;
+        return crate::v1::ui::ENDPOINTS;
     }
     let Some(path) = path.strip_prefix(b"/v1/") else { return &[] };
     let name = path.split(|it| *it == b'/').next().unwrap_or_default();

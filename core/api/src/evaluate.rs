@@ -8,16 +8,17 @@ use tribune_base::id::Index;
 use tribune_state::mesh::{self, Route};
 use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
 
-use crate::coordinate::Coordinates;
 use crate::endpoint::Query;
-use crate::error::Error;
 use crate::filter::{Filter, Row};
-use crate::http::{Content, MASS_FAILURE, Response};
-use crate::json::Json;
 use crate::limits::Steps;
 use crate::page::Page;
 use crate::plan::Context;
-use crate::{pretty, regexp};
+use crate::regexp;
+use crate::v1::coordinate::Coordinates;
+use crate::wire::error::Error;
+use crate::wire::http::{Content, MASS_FAILURE, Response};
+use crate::wire::json::Json;
+use crate::wire::pretty;
 
 /// The functions that each module implements for its queries. The defaults suit most of them.
 pub(crate) trait Evaluate {

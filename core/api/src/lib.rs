@@ -64,45 +64,24 @@
 
 #![forbid(unsafe_code)]
 
-pub mod acl;
 pub mod admission;
-pub mod agent;
 mod ask;
-mod body;
 pub mod cached;
-pub mod catalog;
-pub mod changes;
-pub mod config;
-pub mod connect;
-pub mod coordinate;
-pub mod diagnosis;
 pub mod dns;
 pub mod endpoint;
-pub mod error;
 mod evaluate;
-pub mod event;
 pub mod filter;
-pub mod health;
-pub mod history;
-pub mod http;
-pub mod internal;
-mod json;
-pub mod keyring;
-pub mod kv;
 pub mod limits;
-pub mod login;
-pub mod openapi;
-pub mod operator;
 pub mod page;
-pub mod peerings;
 pub mod plan;
-mod pretty;
-pub mod query;
 mod regexp;
-pub mod replication;
-pub mod session;
-pub mod snapshot;
-mod status;
-pub mod txn;
-pub mod ui;
+pub mod v1;
 mod wan;
+pub mod wire;
+
+pub use self::v1::{
+    acl, agent, catalog, changes, config, connect, coordinate, diagnosis, event, health, history,
+    internal, keyring, kv, login, openapi, operator, peerings, query, replication, session,
+    snapshot, txn, ui,
+};
+pub use self::wire::{error, http};

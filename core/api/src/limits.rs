@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 pub use tribune_state::limits::{Exceeded, Limit, Limits};
 
-use crate::error::Error;
-use crate::http::Request;
+use crate::wire::error::Error;
+use crate::wire::http::Request;
 
 impl From<Exceeded> for Error {
     fn from(exceeded: Exceeded) -> Self {

@@ -14,10 +14,10 @@ use tribune_state::{Snapshot, Topic};
 
 use crate::ask::Ask;
 use crate::endpoint;
-use crate::error::Error;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
-use crate::json::{Capped, Json, Render};
 use crate::plan::{Context, Plan};
+use crate::wire::error::Error;
+use crate::wire::json::{Capped, Json, Render};
 
 /// One page of the list that another query returns.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -15,25 +15,26 @@ use tribune_state::{
     prepared_query, session,
 };
 
-use crate::agent::AgentCall;
 use crate::endpoint;
-use crate::error::Error;
-use crate::event::{EventList, FireEvent};
-use crate::http::{OwnedRequest, Request, Response};
-use crate::json::{Json, object};
-use crate::keyring::KeyringCall;
-use crate::kv::{LockWait, lock_response};
 use crate::limits::Limits;
-use crate::operator::OperatorCall;
-use crate::snapshot::Download;
-use crate::{acl, txn, wan};
+use crate::v1::agent::AgentCall;
+use crate::v1::event::{EventList, FireEvent};
+use crate::v1::keyring::KeyringCall;
+use crate::v1::kv::{LockWait, lock_response};
+use crate::v1::operator::OperatorCall;
+use crate::v1::snapshot::Download;
+use crate::v1::{acl, txn};
+use crate::wan;
+use crate::wire::error::Error;
+use crate::wire::http::{OwnedRequest, Request, Response};
+use crate::wire::json::{Json, object};
 
 pub use tribune_acl::Caller;
 
 pub use self::needs::Authority;
 pub use crate::endpoint::Query;
 pub use crate::evaluate::{Evaluation, Selection};
-pub use crate::status::StatusCall;
+pub use crate::v1::status::StatusCall;
 
 /// The settings of an agent that requests depend on.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -107,7 +108,7 @@ pub enum Plan {
     /// Evaluate a query on the replicated state.
     Read(Read),
     /// Read or change this agent's own services and checks:
-    /// [`agent::perform`](crate::agent::perform).
+    /// [`agent::perform`](crate::v1::agent::perform).
     Agent(AgentCall),
     /// Begin or continue the download of a backup from this server.
     Download(Download),
@@ -196,7 +197,7 @@ pub enum WriteAnswer {
     /// The row of access control that was written.
     Acl(acl::Written),
     /// The next page of the web interface.
-    Form(crate::ui::Form),
+    Form(crate::v1::ui::Form),
 }
 
 /// A query with its consistency and the change that it waits for.

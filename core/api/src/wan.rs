@@ -6,7 +6,7 @@
 
 use tribune_state::{HealthInstance, Instance, Node, NodeServices, Service};
 
-use crate::json::{Json, Render};
+use crate::wire::json::{Json, Render};
 
 /// Marks a request for the addresses of other datacenters.
 pub(crate) const PARAMETER: &str = "translate-wan-addrs";

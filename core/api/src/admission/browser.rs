@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::HttpAdmission;
-use crate::error::Error;
-use crate::http::Request;
+use crate::wire::error::Error;
+use crate::wire::http::Request;
 
 /// The headers of a request that identify the program or page that has sent it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,7 +92,7 @@ pub(crate) fn without_port(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::Method::{self, Get, Post};
+    use crate::wire::http::Method::{self, Get, Post};
 
     fn admits(admission: &HttpAdmission, method: Method, from: &str, sender: Sender<'_>) -> bool {
         let request = Request::new(method, "/v1/query", "token=x", bytes::Bytes::new());

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::http::Method;
+use crate::wire::http::Method;
 
 /// Calls `test` with a request that has these parameters.
 fn with<T>(query: &str, context: &Context, test: impl FnOnce(&Ask<'_>) -> T) -> T {

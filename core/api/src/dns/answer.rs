@@ -12,9 +12,9 @@ use super::name::{self, Lookup, NameError, Parsed};
 use super::zone::Zone;
 use super::{Answer, Config, Elsewhere, Owner, Question, Rcode, Record, RecordData, RecordKind};
 use super::{alias, lookup, service, soa, txt};
-use crate::coordinate::Coordinates;
 use crate::plan::Consistency;
-use crate::query::{self, Execution, Failover, QuerySource, Resolved};
+use crate::v1::coordinate::Coordinates;
+use crate::v1::query::{self, Execution, Failover, QuerySource, Resolved};
 
 /// Answers `question` from `snapshot`. `coordinates` has the coordinates of nodes. `now_unix`, in
 /// seconds since 1970, is the serial number of the zone.

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::query::{Execution, QuerySource, Rows};
+use crate::v1::query::{Execution, QuerySource, Rows};
 
 /// A question of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

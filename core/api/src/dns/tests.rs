@@ -14,8 +14,8 @@ use tribune_state::{
 
 use super::RecordKind::{A, Aaaa, Any, Axfr, Cname, Ns, Other, Ptr, Soa, Srv, Txt};
 use super::*;
-use crate::coordinate::Coordinates;
-use crate::query::QuerySource;
+use crate::v1::coordinate::Coordinates;
+use crate::v1::query::QuerySource;
 
 /// A node with one service on it.
 fn on(node: &str, address: &str, service: &str, port: i64) -> Registration {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use tribune_state::Reader;
 
 use super::Config;
-use crate::coordinate::Coordinates;
+use crate::v1::coordinate::Coordinates;
 
 /// The zone for one question.
 #[derive(Clone, Copy, Debug)]

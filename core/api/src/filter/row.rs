@@ -9,9 +9,9 @@ use tribune_local::definition::mesh::{PORTS, PROXY};
 use tribune_state::mesh::{Intention, split_name};
 use tribune_state::{Check, HealthInstance, Instance, Node, Service, ServiceAddress};
 
-use crate::agent::{AgentService, Member};
-use crate::catalog::{connect, place};
-use crate::connect::action;
+use crate::v1::agent::{AgentService, Member};
+use crate::v1::catalog::{connect, place};
+use crate::v1::connect::action;
 
 /// A row of an answer.
 pub(crate) trait Row {

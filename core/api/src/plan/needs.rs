@@ -4,12 +4,12 @@ use tribune_acl::{Access, Caller, Needs, Resource};
 use tribune_state::{Command, Refusal, Reply, Snapshot, session};
 
 use super::{Context, Plan, PoolCall, Query, WriteAnswer};
-use crate::agent::AgentCall;
-use crate::error::Error;
-use crate::http::Response;
-use crate::keyring::KeyringOperation;
-use crate::operator::OperatorCall;
-use crate::{acl, coordinate, txn};
+use crate::v1::agent::AgentCall;
+use crate::v1::keyring::KeyringOperation;
+use crate::v1::operator::OperatorCall;
+use crate::v1::{acl, coordinate, txn};
+use crate::wire::error::Error;
+use crate::wire::http::Response;
 
 /// Who decides whether the caller of a request may make it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

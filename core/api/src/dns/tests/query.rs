@@ -4,7 +4,7 @@ use tribune_base::id::Uuid;
 use tribune_state::prepared_query::{self, PreparedQuery, ServiceQuery, Template};
 
 use super::*;
-use crate::coordinate::NodeCoordinate;
+use crate::v1::coordinate::NodeCoordinate;
 
 const ID: &str = "00000000-0000-0000-0000-000000000007";
 

@@ -1,0 +1,292 @@
+//! From a client's change to a command.
+
+use tribune_acl::Caller;
+use tribune_base::duration;
+use tribune_base::id::{Index, Uuid};
+use tribune_base::secret::Secret;
+use tribune_base::time::{Duration, WallTime};
+use tribune_state::Snapshot;
+use tribune_state::acl::{ANONYMOUS, Body, Command, Grants, Kind, Row, Token};
+
+use super::draft::{Draft, require};
+use super::{Target, Written};
+use crate::plan::{Context, Write, WriteAnswer};
+use crate::v1::login::{self, Login};
+use crate::wire::error::Error;
+
+/// A change of access control that a client requests.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// Create the first management token, with this secret or a new one.
+    Bootstrap(Option<Secret>),
+    /// Add a row.
+    Create(Draft),
+    /// Replace a row.
+    Update(Target, Draft),
+    /// Add a token like the one with this accessor. A description that is not empty replaces its own.
+    Clone(Uuid, String),
+    /// Remove a row.
+    Delete(Target),
+    /// Add a token for the credential of an auth method.
+    Login(login::Request),
+    /// Remove the caller's token, which a login has created.
+    Logout,
+}
+
+/// The server that prepares a change.
+pub struct Server<'a> {
+    /// Its state, which the leader has confirmed.
+    pub state: &'a Snapshot,
+    /// Its settings.
+    pub context: &'a Context,
+    /// Its clock.
+    pub now: WallTime,
+    /// The index in its file [`reset_file`](super::Settings::reset_file), or zero.
+    pub reset: Index,
+    /// Returns unpredictable ids.
+    pub new_id: &'a mut dyn FnMut() -> Uuid,
+}
+
+/// What a server does for a [`Change`].
+#[derive(Debug)]
+pub enum Prepared {
+    /// Commit a command.
+    Write(Box<Write>),
+    /// Verify a credential, then call [`Server::finish_login`].
+    Verify(Box<Login>),
+    /// Forward the request to the primary datacenter.
+    Primary,
+}
+
+impl Server<'_> {
+    /// Prepares the change of a caller that has the permissions for it.
+    ///
+    /// # Errors
+    ///
+    /// The change does not fit the state.
+    pub fn prepare(
+        &mut self,
+        change: Change,
+        mut caller: Caller,
+        pretty: bool,
+    ) -> Result<Prepared, Error> {
+        let own = Target::Id(Kind::Token, caller.accessor.unwrap_or_default());
+        if self.context.acl.primary.is_some() && self.is_global(&change, &own) {
+            return Ok(Prepared::Primary);
+        }
+        // These changes need no permission, so the server answers for them.
+        if matches!(change, Change::Bootstrap(_) | Change::Logout) {
+            caller.token = None;
+        }
+        let (command, answer) = match change {
+            Change::Bootstrap(secret) => self.bootstrap(secret)?,
+            Change::Login(request) => {
+                return Ok(Prepared::Verify(
+                    self.begin_login(request, caller.address, pretty)?.into(),
+                ));
+            }
+            Change::Create(draft) => self.create(draft)?,
+            Change::Update(target, draft) => self.update(&target, draft)?,
+            Change::Clone(id, description) => self.clone_token(id, description)?,
+            Change::Delete(target) => {
+                if target == own {
+                    let text = "Deletion of the request's authorization token is not permitted";
+                    return Err(Error::Refused(text.to_owned()));
+                }
+                let id = target.find(self.state.all()).map_or(Uuid(0), |it| it.id);
+                (Command::Delete((target.kind(), id)), WriteAnswer::Bool)
+            }
+            Change::Logout if caller.accessor == Some(ANONYMOUS) => {
+                return Err(Error::UnknownToken);
+            }
+            Change::Logout => {
+                let issued = own.find(self.state.all()).filter(|it| !it.auth_method().is_empty());
+                let row = issued.ok_or_else(|| {
+                    Error::Denied("only tokens of a login can log out".to_owned())
+                })?;
+                (Command::Delete(row.key()), WriteAnswer::Bool)
+            }
+        };
+        if let Command::Create(row) | Command::Update(row) = &command {
+            self.check_for_logins(row)?;
+        }
+        Ok(Prepared::Write(Write { entry: command.into(), caller, answer, pretty }.into()))
+    }
+
+    /// Whether the change is about a global row. A token that is not here may be a new one of the primary.
+    fn is_global(&self, change: &Change, own: &Target) -> bool {
+        let target = match change {
+            Change::Bootstrap(_) => return true,
+            Change::Create(draft) => return draft.row.is_global(),
+            Change::Update(target, _) | Change::Delete(target) => target,
+            Change::Clone(id, _) => &Target::Id(Kind::Token, *id),
+            Change::Login(_) => return false,
+            Change::Logout => own,
+        };
+        !matches!(target.kind(), Kind::AuthMethod | Kind::BindingRule)
+            && target.find(self.state.all()).is_none_or(Row::is_global)
+    }
+
+    fn bootstrap(&mut self, secret: Option<Secret>) -> Result<(Command, WriteAnswer), Error> {
+        let previous = self.state.acl_status().bootstrapped;
+        if ![Index(0), self.reset].contains(&previous) {
+            return Err(Error::Denied(format!(
+                "ACL bootstrap no longer allowed (reset index: {previous})"
+            )));
+        }
+        let token = Body::Token(Token { grants: Grants::management(), ..Token::default() });
+        let (row, written) =
+            self.identify(Row::new(Uuid(0), "Bootstrap Token (Global Management)", token), secret)?;
+        Ok((Command::Bootstrap(row, previous), WriteAnswer::Acl(written.of_bootstrap())))
+    }
+
+    fn create(
+        &mut self,
+        Draft { mut row, secret, ttl }: Draft,
+    ) -> Result<(Command, WriteAnswer), Error> {
+        if let Body::Token(token) = &mut row.body {
+            require(
+                token.auth_method.is_empty(),
+                "AuthMethod field is disallowed outside of Login",
+            )?;
+            if !ttl.is_zero() {
+                require(
+                    token.expires.is_none(),
+                    "Token Expiration TTL and Expiration Time cannot both be set",
+                )?;
+                token.expires = Some(self.now + ttl);
+            }
+            token.expires.map_or(Ok(()), |at| {
+                check_lifetime(Duration::from_millis(at.0.saturating_sub(self.now.0)))
+            })?;
+        }
+        require(
+            row.kind() != Kind::BindingRule || !row.auth_method().is_empty(),
+            "Invalid Binding Rule: no AuthMethod is set",
+        )?;
+        // Clients of the original also replace an auth method by creating it again.
+        let same_name = Target::Name(Kind::AuthMethod, row.name.clone());
+        if row.kind() == Kind::AuthMethod && same_name.find(self.state.all()).is_some() {
+            return self.update(&same_name, Draft { row, secret, ttl });
+        }
+        self.add(row, secret)
+    }
+
+    fn clone_token(
+        &mut self,
+        id: Uuid,
+        description: String,
+    ) -> Result<(Command, WriteAnswer), Error> {
+        let row = self.state.all().acl_row((Kind::Token, id)).ok_or(Error::UnknownToken)?;
+        require(row.auth_method().is_empty(), "Cannot clone a token created from an auth method")?;
+        let description =
+            if description.is_empty() { row.description.clone() } else { description };
+        self.add(Row { id: Uuid(0), description, ..self.state.with_names(row) }, None)
+    }
+
+    /// The command that adds a valid row.
+    pub(crate) fn add(
+        &mut self,
+        row: Row,
+        secret: Option<Secret>,
+    ) -> Result<(Command, WriteAnswer), Error> {
+        let (row, written) = self.identify(row, secret)?;
+        Ok((Command::Create(row), WriteAnswer::Acl(written)))
+    }
+
+    /// Gives a new row its id and its secret, unless the client has chosen them.
+    fn identify(
+        &mut self,
+        mut row: Row,
+        secret: Option<Secret>,
+    ) -> Result<(Box<Row>, Written), Error> {
+        if row.id == Uuid(0) {
+            row.id = (self.new_id)();
+        }
+        let Body::Token(token) = &mut row.body else {
+            self.seal_credential(&mut row, secret.as_ref())?;
+            return Ok((row.into(), Written::default()));
+        };
+        // A clone has another accessor.
+        token.spelling.take_if(|it| it.parse().ok() != Some(row.id));
+        let secret = secret.unwrap_or_else(|| Secret((self.new_id)().to_string()));
+        let as_id = secret
+            .0
+            .parse()
+            .map_err(|_| Error::bad("Invalid Token: SecretID is not a valid UUID"))?;
+        // Accessors are public, so none may be a secret.
+        require(
+            as_id != row.id && self.state.all().acl_row((Kind::Token, as_id)).is_none(),
+            "Invalid Token: SecretID is already in use",
+        )?;
+        require(
+            self.state.token(&Secret(row.id.to_string()).digest()).is_none(),
+            "Invalid Token: AccessorID is already in use",
+        )?;
+        (token.secret, token.created) = (self.context.store_secret(secret.borrowed()), self.now);
+        Ok((row.into(), Written::with_secret(Some(&secret))))
+    }
+
+    fn update(
+        &self,
+        target: &Target,
+        Draft { mut row, secret, ttl }: Draft,
+    ) -> Result<(Command, WriteAnswer), Error> {
+        let old = target
+            .find(self.state.all())
+            .ok_or_else(|| Error::Refused(format!("cannot find {target}")))?;
+        let (id, mut written) = (old.id, Written::default());
+        row.id = id;
+        match (&old.body, &mut row.body) {
+            (Body::Token(old), Body::Token(new)) => {
+                let is_same = secret.as_ref().is_none_or(|it| it.digest() == old.secret.digest);
+                require(is_same, "Changing a tokens SecretID is not permitted")?;
+                require(old.is_local == new.is_local, format!("cannot toggle local mode of {id}"))?;
+                require(
+                    ttl.is_zero() && [None, old.expires].contains(&new.expires),
+                    format!("Cannot change expiration time of {id}"),
+                )?;
+                written = Written::with_secret(self.context.reveal_secret(&old.secret).as_ref());
+            }
+            (Body::AuthMethod(old), Body::AuthMethod(new)) => {
+                new.credential.clone_from(&old.credential);
+                if secret.is_none() && old.kind == new.kind {
+                    self.check_same_recipient(id, old, new)?;
+                }
+            }
+            (Body::BindingRule(old), Body::BindingRule(new)) if new.auth_method.is_empty() => {
+                new.auth_method.clone_from(&old.auth_method);
+            }
+            _ => {}
+        }
+        self.seal_credential(&mut row, secret.as_ref())?;
+        Ok((Command::Update(row.into()), WriteAnswer::Acl(written)))
+    }
+
+    fn seal_credential(&self, row: &mut Row, credential: Option<&Secret>) -> Result<(), Error> {
+        if let (Body::AuthMethod(method), Some(credential)) = (&mut row.body, credential) {
+            method.credential =
+                self.context.cluster_keys.seal(&row.id.0.to_be_bytes(), credential.borrowed());
+            if method.credential.is_none() {
+                let text = "This server does not have the cluster key yet; try again";
+                return Err(Error::Refused(text.to_owned()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_lifetime(lifetime: Duration) -> Result<(), Error> {
+    let text = |side, limit| {
+        format!(
+            "ExpirationTime cannot be {side} than {} in the future (was {})",
+            duration::format(limit),
+            duration::format(lifetime)
+        )
+    };
+    require(LIFETIME_MIN <= lifetime, text("less", LIFETIME_MIN))?;
+    require(lifetime <= LIFETIME_MAX, text("more", LIFETIME_MAX))
+}
+
+const LIFETIME_MIN: Duration = Duration::from_secs(60);
+const LIFETIME_MAX: Duration = Duration::from_secs(86_400);

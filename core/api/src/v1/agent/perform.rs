@@ -1,0 +1,110 @@
+//! The execution of requests about the agent itself.
+
+use tribune_acl::{Access, Resource, Visibility};
+use tribune_base::time::Instant;
+use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
+
+use super::{AgentCall, AgentService, NodeFacts, health, itself, needs, render};
+use crate::limits::{Exceeded, Steps};
+use crate::wire::error::Error;
+use crate::wire::http::Response;
+use crate::wire::json::Json;
+
+/// Executes `call` and returns its response.
+///
+/// If there is a number too, hold the response back until [`LocalServices::is_settled`] confirms this
+/// change: only then is it saved and in the catalog. [`AgentCall::Leave`] and [`AgentCall::Reload`]
+/// only get their response here.
+pub fn perform(
+    call: AgentCall,
+    visibility: &Visibility,
+    local: &mut LocalServices,
+    facts: impl FnOnce(&LocalServices) -> NodeFacts,
+    now: Instant,
+) -> (Response, Option<ChangeSeq>) {
+    let read = |response| (response, None);
+    let sees = |(resource, name): (Resource, &str)| {
+        visibility.permits(resource, name.as_bytes(), Access::Read)
+    };
+    let steps = &Steps::new(local.config().limits.steps);
+    let filtered = |json, pretty| read(filtered(json, steps, pretty));
+    match call {
+        AgentCall::Itself { pretty, runtime } => {
+            read(itself::itself(&facts(local), &runtime).response(pretty))
+        }
+        AgentCall::Version { pretty } => read(itself::version(&facts(local)).response(pretty)),
+        AgentCall::Members { wan, filter, pretty } => {
+            let facts = facts(local);
+            let members = if wan { &facts.members_wan } else { &facts.members };
+            filtered(render::members(members, filter.as_ref(), steps, visibility), pretty)
+        }
+        AgentCall::Services { filter, pretty } => {
+            let visible = local.services().filter(|it| sees((Resource::Service, &it.name)));
+            let services: Vec<_> =
+                visible.map(|it| AgentService::of(it, &local.config().datacenter)).collect();
+            filtered(render::services(&services, filter.as_ref(), steps), pretty)
+        }
+        AgentCall::Checks { filter, pretty } => {
+            let checks: Vec<_> = local.checks().filter(|it| sees(needs::owner(it))).collect();
+            filtered(render::checks(&checks, filter.as_ref(), steps), pretty)
+        }
+        AgentCall::Service(call) => read(call.answer(local)),
+        AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),
+        AgentCall::HealthByName { name, text, pretty } => {
+            read(health::by_name(local, &name, text, pretty))
+        }
+        AgentCall::RegisterService { definition, replace_checks } => {
+            let admitted = local.admit_service(&definition, replace_checks);
+            register(admitted, || {
+                local.register_service(now, *definition, Origin::Api, replace_checks)
+            })
+        }
+        AgentCall::RegisterCheck { definition } => register(local.admit_check(&definition), || {
+            local.register_check(now, *definition, Origin::Api)
+        }),
+        // It is no error if the service or the check does not exist.
+        AgentCall::DeregisterService { id } => {
+            (Response::empty(200), local.deregister_service(now, &id))
+        }
+        AgentCall::DeregisterCheck { id } => {
+            (Response::empty(200), local.deregister_check(now, &id))
+        }
+        AgentCall::ServiceMaintenance { id, enable, reason } => {
+            changed(local.set_service_maintenance(now, &id, enable.then_some(&reason)))
+        }
+        AgentCall::Maintenance { enable, reason } => {
+            (Response::empty(200), Some(local.set_node_maintenance(now, enable.then_some(&reason))))
+        }
+        AgentCall::UpdateTtl { id, status, output } => {
+            changed(local.update_check(now, &id, status, &output))
+        }
+        AgentCall::Metrics(_)
+        | AgentCall::Log(_)
+        | AgentCall::Host { .. }
+        | AgentCall::Diagnose { .. } => {
+            read(Error::not_found("this agent does not run in a process of its own").into())
+        }
+        AgentCall::Leave | AgentCall::Reload | AgentCall::SetToken(..) => {
+            read(Response::empty(200))
+        }
+    }
+}
+
+/// The response with a list, unless its filter has taken too many steps.
+fn filtered(json: Json, steps: &Steps, pretty: bool) -> Response {
+    steps.check().map_or_else(|it| Error::from(it).into(), |()| json.response(pretty))
+}
+
+fn register(
+    admitted: Result<(), Exceeded>,
+    register: impl FnOnce() -> Result<ChangeSeq, RegisterError>,
+) -> (Response, Option<ChangeSeq>) {
+    changed(admitted.map_err(Error::from).and_then(|()| Ok(register()?)))
+}
+
+fn changed<E: Into<Error>>(result: Result<ChangeSeq, E>) -> (Response, Option<ChangeSeq>) {
+    match result {
+        Ok(seq) => (Response::empty(200), Some(seq)),
+        Err(error) => (error.into().into(), None),
+    }
+}

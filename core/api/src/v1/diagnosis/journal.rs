@@ -1,0 +1,111 @@
+//! What has happened to an agent in the last minutes.
+
+use std::collections::VecDeque;
+
+use tribune_base::time::{Duration, Instant};
+
+use super::Finding;
+use crate::v1::agent::{Counter, Measures};
+
+/// The recent past of an agent.
+#[derive(Clone, Debug, Default)]
+pub struct Journal {
+    /// The oldest first.
+    incidents: VecDeque<(Instant, Incident)>,
+    /// The numbers of the process in the last [`WINDOW`], the oldest first.
+    samples: VecDeque<(Instant, Measures)>,
+    /// The ports of servers that this agent could not reach in its last diagnosis.
+    pub(super) closed_ports: Vec<Finding>,
+    /// Why the last scheduled backup has failed.
+    pub(super) backup_error: Option<String>,
+    /// Why the other agents refuse this one.
+    pub(super) exclusion: Option<Exclusion>,
+    /// Whether this server may lack entries that it has acknowledged.
+    pub(super) is_log_incomplete: bool,
+}
+
+/// Why the other agents refuse an agent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Exclusion {
+    /// An operator has evicted it.
+    Evicted,
+    /// It is a server whose cluster key is not the one that its log names.
+    ForeignKey,
+}
+
+/// An event that may be a sign of a problem.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Incident {
+    /// The member of the LAN pool with this name has failed.
+    MemberFailed(String),
+    /// This server has become the leader, or follows one again.
+    NewLeader,
+    /// This agent and another one do not accept each other.
+    Refused {
+        /// The address of the other agent.
+        address: String,
+        /// The reason, for operators.
+        reason: String,
+    },
+}
+
+impl Journal {
+    /// Adds an incident.
+    pub fn record(&mut self, now: Instant, incident: Incident) {
+        if self.incidents.len() == INCIDENTS_MAX {
+            self.incidents.pop_front();
+        }
+        self.incidents.push_back((now, incident));
+    }
+
+    /// Adds the numbers of the process since its start. The caller does so every few seconds.
+    pub fn sample(&mut self, now: Instant, total: Measures) {
+        while self.samples.pop_front_if(|it| WINDOW < now.since(it.0)).is_some() {}
+        self.samples.push_back((now, Measures { requests: Vec::new(), ..total }));
+    }
+
+    /// Stores whether the other agents refuse this one.
+    pub const fn set_exclusion(&mut self, exclusion: Option<Exclusion>) {
+        self.exclusion = exclusion;
+    }
+
+    /// A scheduled backup has ended, with this error if it failed.
+    pub fn on_backup(&mut self, error: Option<String>) {
+        self.backup_error = error;
+    }
+
+    /// This server has lost the end of its log, or has all of it again.
+    pub const fn set_log_incomplete(&mut self, is_incomplete: bool) {
+        self.is_log_incomplete = is_incomplete;
+    }
+
+    /// The incidents that are at most `age` old.
+    pub(super) fn incidents(&self, now: Instant, age: Duration) -> impl Iterator<Item = &Incident> {
+        self.incidents.iter().filter(move |it| now.since(it.0) <= age).map(|it| &it.1)
+    }
+
+    /// The part of `total` that belongs to the last [`WINDOW`].
+    pub(super) fn recent(&self, total: &Measures) -> Measures {
+        self.samples.front().map_or_else(|| total.clone(), |it| total.since(&it.1))
+    }
+
+    /// Whether the last probes of other members have all needed a detour, and most have succeeded with it.
+    pub(super) fn loses_packets(&self, total: &Measures) -> bool {
+        let mut periods = self.samples.iter().rev().map(|it| total.since(&it.1));
+        periods.find(|it| PROBES_MIN <= it.count(Counter::Probes)).is_some_and(|it| {
+            let probes = it.count(Counter::Probes);
+            // One probe may be in progress.
+            probes <= it.count(Counter::ProbesIndirect) + 1
+                && it.count(Counter::ProbesFailed) < probes / 2
+        })
+    }
+}
+
+/// How long measurements count as recent.
+const WINDOW: Duration = Duration::from_secs(60);
+
+/// Fewer lost probes in a row may be chance.
+const PROBES_MIN: u64 = 10;
+
+/// The oldest incident is discarded at this number.
+const INCIDENTS_MAX: usize = 4_096;

@@ -1,0 +1,282 @@
+//! The problems that an agent finds without asking others.
+
+use std::collections::BTreeMap;
+
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_state::quota;
+
+use super::Severity::{Critical, Warning};
+use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report};
+use crate::v1::agent::{Counter, Distribution, Measures, ProcessStats, ServerStats, Stats, Timer};
+
+impl Journal {
+    /// The report of the agent with these numbers.
+    pub fn report(&self, now: Instant, stats: &Stats, process: &ProcessStats) -> Report {
+        let (node, server, recent) =
+            (&*stats.node, stats.server.as_ref(), self.recent(&process.total));
+        let flushes = recent.times(Timer::RaftPersist);
+        let mut findings = self.closed_ports.clone();
+        findings.extend(self.exclusion.map(|it| exclusion(node, it)));
+        findings.extend(disk_space(stats, process));
+        if let Some(server) = server {
+            findings.extend(slow_disk(node, flushes, process).filter(|_| !server.is_disk_full));
+            findings.extend(self.incomplete_log(node));
+            findings.extend(state_size(node, server));
+            findings.extend(self.elections(now));
+            findings.extend(self.flapping(now));
+            if server.leads {
+                findings.extend(lagging(server, process.time));
+                findings.extend(self.backup(node));
+            }
+        }
+        findings.extend(self.refused(now, node));
+        findings.extend(self.packets(node, process));
+        findings.extend(gossip_key(node, &recent));
+        findings.extend(certificates(stats, process));
+        findings.extend(open_files(node, process));
+        let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
+        Report {
+            node: node.to_owned(),
+            time: process.time,
+            has_leader: server.is_some_and(|it| it.leads || !it.leader_addr.is_empty()),
+            voters: voters.filter_map(|it| it.server.address.parse().ok()).collect(),
+            flush: flushes.median().or_else(|| process.total.times(Timer::RaftPersist).median()),
+            findings,
+        }
+    }
+
+    fn incomplete_log(&self, node: &str) -> Option<Finding> {
+        let problem = format!(
+            "{node} has lost the end of its log. Until a leader has sent it again, an election may need all servers."
+        );
+        let advice = "Start the other servers. Unless the machine has crashed during a write, check its disk.";
+        self.is_log_incomplete.then(|| Warning.finding("log_incomplete", node, problem, advice))
+    }
+
+    fn elections(&self, now: Instant) -> Option<Finding> {
+        let count = self.incidents(now, MEMORY).filter(|it| **it == Incident::NewLeader).count();
+        let problem = format!(
+            "The leader has changed {count} times in ten minutes. Requests wait during each election."
+        );
+        let advice = "Look for servers that lack CPU time or lose packets. If that cannot be changed, raise \
+                      performance.raft_multiplier, or turn off performance.fast_failover.";
+        (ELECTIONS_MIN <= count).then(|| Warning.finding("leader_unstable", "", problem, advice))
+    }
+
+    fn flapping(&self, now: Instant) -> Vec<Finding> {
+        let mut failures = BTreeMap::<&str, usize>::new();
+        for incident in self.incidents(now, MEMORY) {
+            if let Incident::MemberFailed(name) = incident {
+                *failures.entry(name).or_default() += 1;
+            }
+        }
+        let finding = |(name, count)| {
+            let problem = format!(
+                "{name} has failed {count} times in ten minutes, and its services disappeared each time."
+            );
+            let advice =
+                "Check whether its agent crashes, lacks CPU time or memory, or loses its network.";
+            Warning.finding("member_flapping", name, problem, advice)
+        };
+        failures.into_iter().filter(|it| FLAPS_MIN <= it.1).take(NAMES_MAX).map(finding).collect()
+    }
+
+    fn refused(&self, now: Instant, node: &str) -> Vec<Finding> {
+        let mut reasons = BTreeMap::new();
+        for incident in self.incidents(now, MEMORY / 2) {
+            if let Incident::Refused { address, reason } = incident {
+                reasons.insert(address.as_str(), reason);
+            }
+        }
+        let finding = |(address, reason)| {
+            let problem =
+                format!("{node} and the agent at {address} do not accept each other: {reason}.");
+            let advice = "Correct or stop one of them. Agents need their own node_name and file node-id, \
+                          the same datacenter and certificate authority, and correct clocks.";
+            Warning.finding("member_refused", address, problem, advice)
+        };
+        reasons.into_iter().take(NAMES_MAX).map(finding).collect()
+    }
+
+    fn packets(&self, node: &str, process: &ProcessStats) -> Option<Finding> {
+        let problem = format!(
+            "{node} gets no answers to its gossip over UDP, although the other members are alive. It \
+             learns of failures late."
+        );
+        let advice =
+            "Open the gossip port (ports.serf_lan) for UDP in both directions in the firewall.";
+        self.loses_packets(&process.total)
+            .then(|| Warning.finding("udp_blocked", node, problem, advice))
+    }
+
+    fn backup(&self, node: &str) -> Option<Finding> {
+        let problem =
+            format!("The scheduled backup on {node} has failed: {}.", self.backup_error.as_ref()?);
+        let advice = "Check that backup.directory is writable and has free space.";
+        Some(Warning.finding("backup_failed", node, problem, advice))
+    }
+}
+
+fn exclusion(node: &str, reason: Exclusion) -> Finding {
+    if reason == Exclusion::ForeignKey {
+        let problem = format!(
+            "The file cluster.key of {node} is damaged or belongs to another cluster: its key is not the one \
+             that the log names. Other agents refuse this server."
+        );
+        let advice = "Copy cluster.key from the data directory of another server, and restart this one. \
+                      If no copy is left, run `tribune cluster-key rotate`.";
+        return Critical.finding("cluster_key", node, problem, advice);
+    }
+    let problem = format!("{node} was evicted, so the servers refuse it.");
+    let advice = "To admit it again, start it with an empty data directory and a join token.";
+    Critical.finding("evicted", node, problem, advice)
+}
+
+fn disk_space(stats: &Stats, process: &ProcessStats) -> Option<Finding> {
+    let node = &stats.node;
+    let advice = "Free space on the file system of data_dir, or enlarge it. Do not delete files in data_dir.";
+    if stats.server.as_ref().is_some_and(|it| it.is_disk_full) {
+        let problem = format!("The disk of {node} is full, so this server cannot store writes.");
+        return Some(Critical.finding("disk_full", node, problem, advice));
+    }
+    let disk = process.resources.disk?;
+    let least = if stats.server.is_some() { SERVER_FREE_MIN } else { 0 };
+    let is_low = disk.free < (disk.total / 10).clamp(least, FREE_ENOUGH);
+    let (free, total) = (disk.free >> 20, disk.total >> 20);
+    let problem = format!("The disk of {node} has only {free} of {total} MiB left.");
+    is_low.then(|| Warning.finding("disk_low", node, problem, advice))
+}
+
+fn state_size(node: &str, server: &ServerStats) -> Option<Finding> {
+    let (size, max) = (server.state.size(), Some(server.state_max).filter(|it| 0 < *it)?);
+    let mib = |bytes: usize| bytes as f64 / f64::from(1 << 20);
+    let problem = format!(
+        "The state takes {:.1} MiB, and the quota of {node} is {:.1} MiB.",
+        mib(size),
+        mib(max)
+    );
+    let advice =
+        "Delete data, or give the servers more memory. If limits.state_max_size is set, raise it.";
+    if quota::is_full(size, max) {
+        let problem = format!("{problem} As the leader, it refuses writes that add data.");
+        return Some(Critical.finding("state_full", node, problem, advice));
+    }
+    (quota::is_tight(size, max)).then(|| Warning.finding("state_large", node, problem, advice))
+}
+
+fn slow_disk(node: &str, flushes: &Distribution, process: &ProcessStats) -> Option<Finding> {
+    let problem = if STALL_MIN <= process.flush_wait {
+        format!(
+            "The disk of {node} has not finished a write for {} s.",
+            process.flush_wait.as_secs()
+        )
+    } else {
+        let median =
+            flushes.median().filter(|it| FLUSH_MAX < *it && FLUSHES_MIN <= flushes.count())?;
+        format!(
+            "The disk of {node} takes {} ms to flush a write. An SSD takes less than 10.",
+            median.as_millis()
+        )
+    };
+    let advice = "Stop other programs that use this disk, check its health and its limit of operations, or \
+                  move data_dir to a faster one.";
+    Some(Warning.finding("disk_slow", node, problem, advice))
+}
+
+/// The followers that answer their leader, but do not keep up with it.
+fn lagging(leader: &ServerStats, now: WallTime) -> impl Iterator<Item = Finding> {
+    leader.servers.iter().filter_map(move |it| {
+        let name = it.server.name.as_deref()?;
+        let lag = leader.commit.0.saturating_sub(it.server.last_index.0);
+        let problem = format!("{name} is {lag} log entries behind the leader.");
+        let advice =
+            "This is normal shortly after a start. Otherwise check its disk and its network.";
+        let is_stuck = 0 < lag && !it.healthy && it.stable_since + STALL_MIN <= now;
+        let is_behind = (LAG_MAX < lag || is_stuck) && it.last_contact? < STALL_MIN;
+        is_behind.then(|| Warning.finding("server_lagging", name, problem, advice))
+    })
+}
+
+fn gossip_key(node: &str, recent: &Measures) -> Option<Finding> {
+    let problem = format!(
+        "{node} has received gossip that it cannot read. The sender has another gossip key, or only one of \
+         the two has a key."
+    );
+    let advice =
+        "Give all agents the same key in `encrypt`, and compare it with `tribune keyring -list`.";
+    (0 < recent.count(Counter::GossipUnreadable))
+        .then(|| Warning.finding("gossip_key", node, problem, advice))
+}
+
+/// A server reports the certificates of all members, and a client agent its own.
+fn certificates(stats: &Stats, process: &ProcessStats) -> Vec<Finding> {
+    let manual = (process.telemetry.certificate_warning, process.telemetry.certificate_critical);
+    let finding = |node: &str, end: WallTime, (warning, critical), advice| {
+        let left = Duration::from_millis(end.0.saturating_sub(process.time.0));
+        let severity =
+            if left <= critical { Critical } else { (left <= warning).then_some(Warning)? };
+        let verb = if left.is_zero() { "has expired" } else { "expires" };
+        let owner = if node.is_empty() { "the certificate authority" } else { node };
+        let problem = format!(
+            "The TLS certificate of {owner} {verb} at {end}. New connections fail from then on."
+        );
+        Some(severity.finding("certificate_expiring", node, problem, advice))
+    };
+    let all = stats.lan_members.certificates.iter();
+    let mut all: Vec<_> =
+        all.filter(|it| stats.server.is_some() || *it.node == stats.node).collect();
+    all.sort_by_key(|it| it.end);
+    let of_agents = all.iter().filter_map(|it| match it.is_renewed {
+        true => finding(
+            &it.node,
+            it.end,
+            RENEWED,
+            "Its automatic renewal fails. The log of that agent says why.",
+        ),
+        false => {
+            finding(&it.node, it.end, manual, "Replace the certificate, and run `tribune reload`.")
+        }
+    });
+    let authority = all.iter().filter_map(|it| it.authority_end).min();
+    let advice = "Introduce a new authority on all agents, and replace their certificates.";
+    of_agents
+        .take(NAMES_MAX)
+        .chain(authority.and_then(|it| finding("", it, manual, advice)))
+        .collect()
+}
+
+fn open_files(node: &str, process: &ProcessStats) -> Option<Finding> {
+    let (count, max) = (process.resources.open_files, process.resources.open_files_max?);
+    let problem = format!(
+        "{node} has {count} of at most {max} files open. Clients may use only half of the maximum."
+    );
+    let advice = "Raise the limit (LimitNOFILE or ulimit -n), or find the client that leaves connections open.";
+    (max / 20 * 9 < count).then(|| Warning.finding("open_files", node, problem, advice))
+}
+
+/// How long elections and failures of members are counted.
+const MEMORY: Duration = Duration::from_secs(600);
+
+/// A rolling restart of five servers causes fewer elections.
+const ELECTIONS_MIN: usize = 6;
+
+const FLAPS_MIN: usize = 3;
+
+/// Room for two segments of the log, in bytes.
+const SERVER_FREE_MIN: u64 = 128 << 20;
+
+/// This many free bytes are enough on a disk of any size.
+const FREE_ENOUGH: u64 = 4 << 30;
+
+const FLUSH_MAX: Duration = Duration::from_millis(100);
+
+/// The first few flushes of a new server compete with the allocation of its log.
+const FLUSHES_MIN: u64 = 12;
+
+const STALL_MIN: Duration = Duration::from_secs(3);
+
+/// More log entries than are on their way to a healthy follower under full load.
+const LAG_MAX: u64 = 10_000;
+
+/// The time left at which a certificate that should have been renewed is a warning, and critical.
+const RENEWED: (Duration, Duration) = (Duration::from_hours(24), Duration::from_hours(6));

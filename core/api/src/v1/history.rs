@@ -1,0 +1,149 @@
+//! `/v1/history/*`: earlier versions of keys.
+
+use bytes::Bytes;
+use chrono::DateTime;
+use tribune_acl::{Needs, Resource};
+use tribune_base::id::Index;
+use tribune_base::time::WallTime;
+use tribune_state::change_log::BeforeAfter;
+use tribune_state::kv::Entry;
+use tribune_state::kv_history::{self, Command, Keys, Moment, Version};
+use tribune_state::{Author, Topic};
+
+use crate::ask::Ask;
+use crate::endpoint::Endpoint;
+use crate::evaluate::{Answer, Evaluate, QueryContext};
+use crate::plan::{Context, Plan};
+use crate::v1::kv::{Row, needs_list, require_key};
+use crate::wire::error::Error;
+use crate::wire::http::Content;
+use crate::wire::http::Method::{Get, Put};
+use crate::wire::json::{Base64, Json, Text, object};
+
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    (Get, "/v1/history/versions/", versions),
+    (Get, "/v1/history/kv/", as_of),
+    (Get, "/v1/history/diff/", diff),
+    (Put, "/v1/history/rollback/", rollback),
+];
+
+/// A query to the history of keys.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[allow(missing_docs)] // The fields are the parameters of the API.
+pub enum Query {
+    /// The newest versions.
+    Versions { keys: Keys, limit: usize },
+    /// The keys as they were.
+    AsOf { keys: Keys, at: Moment, raw: bool },
+    /// The keys that differ between two moments.
+    Diff { keys: Keys, from: Moment, to: Moment },
+}
+
+impl Evaluate for Query {
+    fn topic(&self) -> Topic {
+        kv_history::Topic.into()
+    }
+
+    fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
+        let (Self::Versions { keys, .. } | Self::AsOf { keys, .. } | Self::Diff { keys, .. }) =
+            self;
+        if keys.is_prefix {
+            needs_list(&keys.name, context, needs);
+        } else {
+            needs.read(Resource::Key, &keys.name);
+        }
+    }
+
+    fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
+        Ok(match self {
+            Self::Versions { keys, limit } => {
+                let mut versions = cx.snapshot.kv_versions(keys)?;
+                versions.truncate(*limit);
+                Json::of(&versions).into()
+            }
+            Self::AsOf { keys, at, raw } => match &*cx.snapshot.kv_as_of(keys, *at)? {
+                [] => Answer::absent(),
+                [row] if *raw => Answer::new(Content::Raw, Bytes::copy_from_slice(row.value())),
+                rows => Json::of(&rows.iter().copied().map(Row::new).collect::<Vec<_>>()).into(),
+            },
+            Self::Diff { keys, from, to } => {
+                let rows = cx.snapshot.kv_compare(keys, *from, *to)?;
+                Json::of(&rows.into_iter().map(Difference).collect::<Vec<_>>()).into()
+            }
+        })
+    }
+
+    fn is_discovery(&self) -> bool {
+        false
+    }
+}
+
+struct Difference<'a>(BeforeAfter<&'a Entry>);
+
+object! { Difference<'_>, it =>
+    "Key": it.0[0].or(it.0[1]).map(|it| Text(it.key())),
+    "Old": it.0[0].map(Row::new),
+    "New": it.0[1].map(Row::new),
+}
+
+object! { Version, it =>
+    "Key": Text(&it.key),
+    "Index": it.index,
+    "Time": it.time.map(|it| format!("{it:#}")),
+    "Author": it.author,
+    "Deleted": it.entry.is_none(),
+    "Flags": it.entry.as_ref().map_or(0, Entry::flags),
+    "Value": it.entry.as_ref().map(|it| Base64(it.value())),
+    "Session"?: it.entry.as_ref().and_then(Entry::session),
+}
+
+object! { Author, it =>
+    "AccessorID"?: it.accessor,
+    "Address"?: it.address.map(|it| it.to_string()),
+    "Agent": it.agent,
+}
+
+fn versions(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let limit = ask.number("limit")?.and_then(|it| usize::try_from(it).ok());
+    ask.read(Query::Versions { keys: keys(ask)?, limit: limit.unwrap_or(usize::MAX) })
+}
+
+fn as_of(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let keys = keys(ask)?;
+    ask.read(Query::AsOf { at: moment(ask, "at")?, raw: ask.has("raw") && !keys.is_prefix, keys })
+}
+
+fn diff(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let to = if ask.has("to") { moment(ask, "to")? } else { Moment::NOW };
+    let from = if ask.has("from") || !ask.has("to") { moment(ask, "from")? } else { Moment::NOW };
+    ask.read(Query::Diff { keys: keys(ask)?, from, to })
+}
+
+fn rollback(ask: &Ask<'_>) -> Result<Plan, Error> {
+    let cas = ask.number("cas")?.map(Index);
+    ask.commit(Command::Rollback { keys: keys(ask)?, to: moment(ask, "to")?, cas })
+}
+
+fn keys(ask: &Ask<'_>) -> Result<Keys, Error> {
+    let name = Bytes::copy_from_slice(&ask.rest);
+    if ask.has("recurse") {
+        return Ok(Keys::under(name));
+    }
+    require_key(&name)?;
+    Ok(Keys::one(name))
+}
+
+/// The parameter `name`, which is an index or a time in the format of RFC 3339.
+fn moment(ask: &Ask<'_>, name: &str) -> Result<Moment, Error> {
+    let text = ask.param(name).unwrap_or_default();
+    if let Ok(index) = text.parse() {
+        return Ok(Moment::Index(Index(index)));
+    }
+    // The plus sign of a time zone arrives as a space unless the client has encoded it.
+    let time = DateTime::parse_from_rfc3339(&text.replace(' ', "+")).map_err(|_| {
+        Error::bad(format!(
+            "Invalid {name}={text:?}: expected an index, or a time such as 2026-01-02T15:04:05Z"
+        ))
+    })?;
+    Ok(Moment::Time(WallTime(u64::try_from(time.timestamp_millis()).unwrap_or(0))))
+}

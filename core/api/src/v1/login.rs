@@ -1,0 +1,208 @@
+//! `POST /v1/acl/login`: exchanges the credential of an auth method for a token.
+//!
+//! ```text
+//!   Request ──> a server finds the method ──> Login ──> the shell verifies ──> Claims ──> rules ──> token
+//! ```
+
+mod binding;
+mod claims;
+mod config;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+use tribune_acl::Caller;
+use tribune_base::id::Uuid;
+use tribune_base::secret::Secret;
+use tribune_state::acl::{AuthMethod, Body, Grants, Kind, Row, Token};
+
+pub use self::claims::Claims;
+pub use self::config::{ClaimRules, Config, Keys, Site};
+use crate::plan::Write;
+use crate::v1::acl::Server;
+use crate::v1::acl::draft::{CREDENTIAL, require};
+use crate::wire::body::{self, Field};
+use crate::wire::error::Error;
+
+/// The body of a login.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The name of the auth method.
+    pub method: String,
+    /// The credential.
+    pub bearer: Secret,
+    description: String,
+}
+
+/// A login whose credential the shell has to verify.
+#[derive(Debug)]
+pub struct Login {
+    /// What the client has sent.
+    pub request: Request,
+    /// How to verify it.
+    pub config: Config,
+    /// The address of the client.
+    pub address: Option<IpAddr>,
+    /// The row from which `config` was read.
+    method: Row,
+    pretty: bool,
+}
+
+impl Request {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
+        if BODY_LEN_MAX < text.len() {
+            return Err(Error::TooLarge(format!("The login has more than {BODY_LEN_MAX} bytes")));
+        }
+        let (mut method, mut bearer, mut meta) = (String::new(), String::new(), BTreeMap::new());
+        Field::body(&body::parse(text)?).each("structs.ACLLoginParams", |name, field| {
+            match name {
+                "authmethod" => method = field.string()?,
+                "bearertoken" => bearer = field.string()?,
+                "meta" => meta = field.map()?.unwrap_or_default(),
+                _ => return Ok(field.is_unset()),
+            }
+            Ok(true)
+        })?;
+        let meta = if meta.is_empty() { String::new() } else { format!(": {}", json!(meta)) };
+        if META_LEN_MAX < meta.len() {
+            return Err(Error::TooLarge(format!("Meta has more than {META_LEN_MAX} bytes")));
+        }
+        Ok(Self {
+            method,
+            bearer: Secret(bearer.trim()).owned(),
+            description: format!("token created via login{meta}"),
+        })
+    }
+}
+
+impl Server<'_> {
+    pub(crate) fn begin_login(
+        &self,
+        request: Request,
+        address: Option<IpAddr>,
+        pretty: bool,
+    ) -> Result<Login, Error> {
+        let (row, method) = self.auth_method(&request.method).ok_or(Error::UnknownToken)?;
+        Ok(Login {
+            request,
+            address,
+            config: self.config(row.id, method)?,
+            method: row.clone(),
+            pretty,
+        })
+    }
+
+    /// Returns the write that creates the token for a verified credential, and the token's accessor.
+    ///
+    /// # Errors
+    ///
+    /// No binding rule grants anything, a claim makes an invalid name, or the auth method has changed.
+    pub fn finish_login(&mut self, login: &Login, claims: &Claims) -> Result<(Write, Uuid), Error> {
+        let (state, name) = (self.state.all(), &login.method.name);
+        let unchanged = self.auth_method(name).filter(|it| it.0.same(&login.method));
+        let (_, method) = unchanged.ok_or_else(|| {
+            Error::Refused("The auth method has just changed; try again".to_owned())
+        })?;
+        let rows = state
+            .acl_rows_of(Kind::BindingRule)
+            .filter(|it| it.auth_method().eq_ignore_ascii_case(name));
+        let rules: Vec<_> = rows
+            .filter_map(|it| if let Body::BindingRule(it) = &it.body { Some(it) } else { None })
+            .collect();
+        let mut grants = claims.grants(&rules, &self.context.datacenter).map_err(Error::Denied)?;
+        for (kind, links) in [(Kind::Policy, &mut grants.policies), (Kind::Role, &mut grants.roles)]
+        {
+            links.retain(|it| state.acl_row_named(kind, &it.name).is_some());
+        }
+        if grants == Grants::default() {
+            return Err(Error::Denied(
+                "no binding rule grants anything to this credential".to_owned(),
+            ));
+        }
+        let token = Token {
+            grants,
+            is_local: method.token_locality != "global",
+            auth_method: name.clone(),
+            expires: (!method.token_ttl.is_zero()).then(|| self.now + method.token_ttl),
+            ..Token::default()
+        };
+        let accessor = (self.new_id)();
+        let (command, answer) =
+            self.add(Row::new(accessor, &login.request.description, Body::Token(token)), None)?;
+        Ok((
+            Write {
+                entry: command.into(),
+                caller: Caller::UNRESTRICTED,
+                answer,
+                pretty: login.pretty,
+            },
+            accessor,
+        ))
+    }
+
+    /// Checks that logins can use `row`, if it is an auth method or a binding rule.
+    pub(crate) fn check_for_logins(&self, row: &Row) -> Result<(), Error> {
+        if let Body::AuthMethod(method) = &row.body {
+            self.config(row.id, method)?;
+        } else if let Body::BindingRule(rule) = &row.body
+            && let Some((owner, method)) = self.auth_method(&rule.auth_method)
+        {
+            self.config(owner.id, method)?.check_rule(rule)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that an update which keeps the stored credential does not send it to another server.
+    pub(crate) fn check_same_recipient(
+        &self,
+        id: Uuid,
+        old: &AuthMethod,
+        new: &AuthMethod,
+    ) -> Result<(), Error> {
+        let Config::Kubernetes(site, _) = self.config(id, new)? else { return Ok(()) };
+        require(
+            matches!(self.config(id, old), Ok(Config::Kubernetes(before, _)) if before == site),
+            format!(
+                "Invalid Auth Method: a new Config.Host or Config.CACert needs Config.{CREDENTIAL} again"
+            ),
+        )
+    }
+
+    fn auth_method(&self, name: &str) -> Option<(&Row, &AuthMethod)> {
+        let row = self.state.all().acl_row_named(Kind::AuthMethod, name)?;
+        if let Body::AuthMethod(method) = &row.body { Some((row, method)) } else { None }
+    }
+
+    fn config(&self, id: Uuid, method: &AuthMethod) -> Result<Config, Error> {
+        require(
+            method.token_locality != "global" || self.context.acl.primary.is_none(),
+            "Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter",
+        )?;
+        let mut config = Value::Object(serde_json::from_str(&method.config).unwrap_or_default());
+        if let Some(sealed) = &method.credential {
+            let secret = self.context.cluster_keys.open(&id.0.to_be_bytes(), sealed);
+            let secret = secret.ok_or_else(|| {
+                Error::Refused(format!(
+                    "This server cannot decrypt the {CREDENTIAL} of the auth method; set it again"
+                ))
+            })?;
+            config[CREDENTIAL] = secret.0.into();
+        }
+        Config::parse_for(&method.kind, &config, &self.context.acl)
+    }
+}
+
+/// Whether a request is a login, also if its path has escapes.
+pub fn is_login(request: &crate::wire::http::Request<'_>) -> bool {
+    crate::ask::decode(request.path) == PATH
+}
+
+pub(crate) const PATH: &str = "/v1/acl/login";
+
+const BODY_LEN_MAX: usize = 64 << 10;
+
+/// The metadata stays in the replicated state for the life of the token.
+const META_LEN_MAX: usize = 2 << 10;

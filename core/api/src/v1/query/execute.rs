@@ -1,0 +1,224 @@
+//! The execution of a prepared query on this datacenter's catalog.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use minicbor::{Decode, Encode};
+use tribune_base::rng::Rng;
+use tribune_base::secret::Secret;
+use tribune_state::mesh::Route;
+use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
+use tribune_state::{Check, HealthInstance, Node, Reader, Service, Status};
+
+use super::{render, template};
+use crate::ask::distinct;
+use crate::evaluate::{AGENT, Answer, QueryContext};
+use crate::limits::{Exceeded, Limit};
+use crate::plan::Consistency;
+use crate::v1::catalog::has_tags;
+use crate::v1::coordinate::Coordinates;
+use crate::wire::error::Error;
+use crate::wire::http::Content;
+
+/// A request to execute a prepared query.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Execution {
+    /// The id or the name of the query, or a name that matches its template.
+    pub name: String,
+    /// The highest number of instances; zero for all.
+    pub limit: usize,
+    /// Sort instances by their distance from this node. Empty: the query decides.
+    pub near: String,
+    /// Select only instances in a service mesh.
+    pub connect: bool,
+    /// The client.
+    pub query_source: QuerySource,
+    /// The token of the client, for other datacenters.
+    pub token: Option<Secret>,
+    /// The rules themselves instead of a name. Other datacenters send them, because each datacenter
+    /// has its own prepared queries.
+    pub rules: Option<ServiceQuery>,
+    /// Answer with binary rows instead of JSON.
+    pub rows: bool,
+    /// The consistency of the answer, which the answer also contains.
+    pub consistency: Consistency,
+    /// Determines the order of instances with equal distance. It is random for each request, to
+    /// spread the load.
+    pub seed: u64,
+}
+
+/// The client of a request.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
+#[cbor(map)]
+pub struct QuerySource {
+    /// The node of the agent that received the request first. `near=_agent` means this node.
+    #[n(1)]
+    pub agent: String,
+    /// The address of the client, if it is known. `near=_ip` means the node with this address.
+    #[n(2)]
+    pub ip: Option<IpAddr>,
+}
+
+/// A prepared query with the variables of its template replaced.
+#[derive(Clone, Debug)]
+pub(crate) struct Resolved<'a>(Cow<'a, PreparedQuery>);
+
+/// The result of an execution.
+pub(super) struct Executed<'a> {
+    pub(super) query: &'a PreparedQuery,
+    pub(super) instances: &'a [HealthInstance<'a>],
+    pub(super) datacenter: &'a str,
+    /// How many other datacenters were asked.
+    pub(super) failovers: u64,
+}
+
+impl<'a> Resolved<'a> {
+    /// Finds the query of an execution.
+    pub(super) fn of(execution: &Execution, snapshot: Reader<'a>) -> Result<Self, Error> {
+        let Some(service) = execution.rules.clone() else {
+            return Self::find(snapshot, &execution.name);
+        };
+        Ok(Self(Cow::Owned(PreparedQuery { service, ..PreparedQuery::default() })))
+    }
+
+    /// Finds the query with this id or name, or the template that matches it.
+    pub(crate) fn find(snapshot: Reader<'a>, name: &str) -> Result<Self, Error> {
+        let not_found = || Error::not_found("Query not found");
+        let query = snapshot.resolve_query(name).ok_or_else(not_found)?;
+        if !query.is_template() {
+            return Ok(Self(Cow::Borrowed(query)));
+        }
+        if name.parse().is_ok_and(|it| query.id == it) {
+            return Err(Error::bad(
+                "prepared query templates can only be resolved up by name, not by ID",
+            ));
+        }
+        let service = template::resolve(query, name)?;
+        Ok(Self(Cow::Owned(PreparedQuery { service, ..query.clone() })))
+    }
+
+    /// The query without variables.
+    pub(crate) fn query(&self) -> &PreparedQuery {
+        &self.0
+    }
+}
+
+impl Execution {
+    /// Executes the query in this datacenter.
+    pub(super) fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
+        let resolved = Resolved::of(self, cx.snapshot)?;
+        let query = resolved.query();
+        let instances = &self.instances(query, cx.snapshot, cx.coordinates);
+        let datacenter = &cx.context.datacenter;
+        let answer = Executed { query, instances, datacenter, failovers: 0 }
+            .answer(self, cx.context.limits.answer)?;
+        Ok(answer.about(&query.service.service, cx.snapshot))
+    }
+
+    /// The instances that a query selects in this datacenter, in the order in which clients should
+    /// try them.
+    pub(crate) fn instances<'a>(
+        &self,
+        query: &PreparedQuery,
+        snapshot: Reader<'a>,
+        coordinates: &Coordinates,
+    ) -> Vec<HealthInstance<'a>> {
+        let (rules, snapshot) = (&query.service, snapshot.for_query(query));
+        let route = if rules.connect || self.connect { Route::Connect } else { Route::Direct };
+        let mut found = select(rules, route, snapshot);
+        Rng::new(self.seed).shuffle(&mut found);
+        if let Some(near) = self.near(rules, snapshot) {
+            coordinates.sort(&mut found, near, snapshot, |it| &it.node.name);
+            // Instances on the named node come first, also if other nodes have the same coordinate.
+            let first = found.iter().take(NEAR_DEPTH_MAX);
+            let same = |it: &HealthInstance<'_>| it.node.name.eq_ignore_ascii_case(near);
+            if let Some(at) = first.into_iter().position(same) {
+                found.swap(0, at);
+            }
+        }
+        if self.limit != 0 {
+            found.truncate(self.limit);
+        }
+        found
+    }
+
+    /// The node from which distances are measured. The request takes precedence over the prepared
+    /// query.
+    fn near<'a>(&'a self, rules: &'a ServiceQuery, snapshot: Reader<'a>) -> Option<&'a str> {
+        let near = if self.near.is_empty() { &rules.near } else { &self.near };
+        match near.as_str() {
+            "" => None,
+            AGENT => Some(&self.query_source.agent),
+            IP => {
+                let nodes = snapshot.node_by_address(&self.query_source.ip?.to_string());
+                nodes.first().map(|it| it.name.as_str())
+            }
+            node => Some(node),
+        }
+    }
+}
+
+/// The instances that a query selects, sorted by node and id.
+fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
+    let mut found = snapshot.routed(&rules.service, route);
+    // Healthy instances of another datacenter are better than those that a mass failure keeps.
+    let fails_over = rules.failover.nearest_n != 0
+        || rules.failover.datacenters.as_ref().is_some_and(|it| !it.is_empty());
+    // Sets keep the work for an instance independent of the length of the rules.
+    let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();
+    let tags = rules.tags.iter().flatten();
+    let unwanted =
+        distinct(tags.clone().filter_map(|it| it.strip_prefix('!')).map(str::to_ascii_lowercase));
+    let wanted = distinct(tags.filter(|it| !it.starts_with('!')).map(|it| it.to_ascii_lowercase()));
+    let is_unwanted = |it: &String| unwanted.binary_search(&it.to_ascii_lowercase()).is_ok();
+    found.retain(|it| {
+        (it.checks.iter().all(|check| ignored.contains(&check.id) || is_healthy(rules, check))
+            || !fails_over && snapshot.is_kept(it))
+            && wants_node(rules, it.node)
+            && wants_service(rules, it.service)
+            && has_tags(it.service, &wanted)
+            && (unwanted.is_empty() || !it.service.tags.iter().any(is_unwanted))
+    });
+    found
+}
+
+const fn is_healthy(rules: &ServiceQuery, check: &Check) -> bool {
+    match check.status {
+        Status::Passing => true,
+        Status::Warning => !rules.only_passing,
+        Status::Critical | Status::Maintenance => false,
+    }
+}
+
+fn wants_node(rules: &ServiceQuery, node: &Node) -> bool {
+    let has = |(key, value): (&String, &String)| {
+        node.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
+    };
+    rules.node_meta.iter().flatten().all(has)
+}
+
+fn wants_service(rules: &ServiceQuery, service: &Service) -> bool {
+    let has_meta = |(key, value): (&String, &String)| {
+        service.meta.as_ref().and_then(|it| it.get(key)).is_some_and(|it| it == value)
+    };
+    rules.service_meta.iter().flatten().all(has_meta)
+}
+
+impl Executed<'_> {
+    /// The answer in the format that `execution` requests. Each instance repeats its node.
+    pub(super) fn answer(&self, execution: &Execution, limit: Limit) -> Result<Answer, Exceeded> {
+        Ok(if execution.rows {
+            Answer::new(Content::None, self.encode(limit)?)
+        } else {
+            render::executed(self, execution.consistency, limit).within(limit)?.into()
+        })
+    }
+}
+
+/// The node name that stands for the client's own node.
+const IP: &str = "_ip";
+
+/// How many of the nearest instances are searched for one on the named node. Several nodes may share a
+/// machine and thus a coordinate.
+const NEAR_DEPTH_MAX: usize = 10;

@@ -1,0 +1,294 @@
+//! The search for instances in other datacenters, if a prepared query finds none in its own.
+//!
+//! ```text
+//! begin ──> ask_next ──> answered ─┬─ instances, or no datacenter left ──> response
+//!             ^                    │
+//!             └────────────────────┘
+//! ```
+//!
+//! Unknown datacenters are skipped. A datacenter that does not answer counts as one without
+//! instances.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
+use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
+
+use super::execute::{Executed, Execution, Resolved};
+use super::rows::{RemoteQuery, Rows};
+use crate::limits::{Limit, Limits};
+use crate::plan::Context;
+use crate::v1::coordinate::Coordinates;
+use crate::wire::error::Error;
+use crate::wire::http::{ReadMeta, Response};
+
+/// The execution of a prepared query in other datacenters, one after the other.
+#[derive(Clone, Debug)]
+pub struct Failover {
+    execution: Execution,
+    query: PreparedQuery,
+    pretty: bool,
+    /// The datacenters that have not been asked, in their order.
+    remaining: VecDeque<Arc<str>>,
+    /// How many datacenters were asked.
+    failovers: u64,
+    /// The datacenter that was asked last.
+    current: Arc<str>,
+    /// The datacenter that has answered last.
+    datacenter: Arc<str>,
+    found: Vec<OwnedInstance>,
+    /// The limit on the response.
+    limit: Limit,
+}
+
+impl Failover {
+    /// Starts the search if this datacenter has no instances, the query allows failover, and one of
+    /// its datacenters is known. The datacenters of `coordinates` are this one and then the others by
+    /// distance.
+    pub fn begin(
+        execution: &Execution,
+        snapshot: Reader<'_>,
+        coordinates: &Coordinates,
+        pretty: bool,
+    ) -> Option<Self> {
+        let (own, others) = coordinates.datacenters.split_first()?;
+        let others: Vec<_> = others.iter().map(|it| Arc::clone(&it.name)).collect();
+        // If another datacenter asks, it is already searching.
+        if others.is_empty() || execution.rules.is_some() {
+            return None;
+        }
+        let resolved = Resolved::of(execution, snapshot).ok()?;
+        let query = resolved.query();
+        let remaining = candidates(&query.service, &others);
+        if remaining.is_empty() || !execution.instances(query, snapshot, coordinates).is_empty() {
+            return None;
+        }
+        Some(Self {
+            execution: execution.clone(),
+            query: query.clone(),
+            pretty,
+            remaining,
+            failovers: 0,
+            current: Arc::clone(&own.name),
+            datacenter: Arc::clone(&own.name),
+            found: Vec::new(),
+            limit: Limits::default().answer,
+        })
+    }
+
+    /// Chooses the token for other datacenters: that of the query, or else the client's, but never a local one.
+    /// Takes over the limits of `context`.
+    #[must_use]
+    pub fn with_token(mut self, state: &Snapshot, context: &Context) -> Self {
+        let token = super::token_of(&self.query, context).or(self.execution.token);
+        self.execution.token = token.filter(|it| state.has_global_token(&it.digest()));
+        self.limit = context.limits.answer;
+        self
+    }
+
+    /// The next datacenter and the request for it; `None` if no datacenter is left.
+    pub fn ask_next(&mut self) -> Option<(Arc<str>, RemoteQuery)> {
+        self.current = self.remaining.pop_front()?;
+        self.failovers += 1;
+        // The other datacenter has neither this prepared query nor the coordinates of nodes here.
+        let rules = ServiceQuery { near: String::new(), ..self.query.service.clone() };
+        let Execution { limit, connect, consistency, .. } = self.execution;
+        let query = RemoteQuery {
+            rules,
+            limit: limit as u64,
+            connect,
+            consistency,
+            token: self.execution.token.clone(),
+        };
+        Some((Arc::clone(&self.current), query))
+    }
+
+    /// Takes the response of the datacenter that was asked last; `None` if there was none. Returns
+    /// whether it contains instances.
+    pub fn answered(&mut self, response: Option<&Response>) -> bool {
+        let answer = response.filter(|it| it.status == 200);
+        let Some(rows) = answer.and_then(|it| Rows::decode(&it.body).ok()) else {
+            return false;
+        };
+        self.datacenter = Arc::clone(&self.current);
+        self.found = rows.instances;
+        !self.found.is_empty()
+    }
+
+    /// The response to the client. `meta` describes the freshness of this server's state.
+    pub fn response(&self, meta: ReadMeta) -> Response {
+        let instances: Vec<_> = self.found.iter().map(OwnedInstance::borrow).collect();
+        let (content, body) = match self.executed(&instances).answer(&self.execution, self.limit) {
+            Ok(answer) => answer.finish(self.pretty),
+            Err(exceeded) => return Error::from(exceeded).into(),
+        };
+        Response { content, body, meta: Some(meta), ..Response::empty(200) }
+    }
+
+    fn executed<'a>(&'a self, instances: &'a [HealthInstance<'a>]) -> Executed<'a> {
+        Executed {
+            query: &self.query,
+            instances,
+            datacenter: &self.datacenter,
+            failovers: self.failovers,
+        }
+    }
+
+    /// How fresh the answer must be.
+    pub const fn consistency(&self) -> crate::plan::Consistency {
+        self.execution.consistency
+    }
+}
+
+/// The datacenters that `rules` allow, in their order. `others` are the known ones, nearest first.
+fn candidates(rules: &ServiceQuery, others: &[Arc<str>]) -> VecDeque<Arc<str>> {
+    let nearest = usize::try_from(rules.failover.nearest_n).unwrap_or(usize::MAX);
+    let mut order: VecDeque<Arc<str>> = others.iter().take(nearest).cloned().collect();
+    for name in rules.failover.datacenters.iter().flatten() {
+        let known = others.iter().find(|it| ***it == **name);
+        if let Some(known) = known.filter(|it| !order.contains(it)) {
+            order.push_back(Arc::clone(known));
+        }
+    }
+    order
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_base::id::{Index, Uuid};
+    use tribune_base::time::Duration;
+    use tribune_state::prepared_query::{self, Failover as Elsewhere};
+    use tribune_state::{Command, Registration, Service, Store};
+
+    use super::*;
+    use crate::v1::coordinate::DatacenterCoordinates;
+
+    fn coordinates() -> Coordinates {
+        let named = |it: &str| DatacenterCoordinates {
+            name: it.into(),
+            ..DatacenterCoordinates::default()
+        };
+        Coordinates {
+            datacenters: ["dc1", "near", "far", "farther"].map(named).into(),
+            ..Coordinates::default()
+        }
+    }
+
+    fn store(nearest_n: u64, datacenters: &[&str]) -> Store {
+        let datacenters = Some(datacenters.iter().map(|it| (*it).to_owned()).collect());
+        let service = ServiceQuery {
+            service: "web".into(),
+            failover: Elsewhere { nearest_n, datacenters },
+            near: "_agent".into(),
+            ..ServiceQuery::default()
+        };
+        let (name, id) = ("q".to_owned(), Uuid(1));
+        let query = PreparedQuery { id, name, service, ..PreparedQuery::default() };
+        let command = prepared_query::Command::Create(Box::new(query));
+        let mut store = Store::default();
+        store.apply(Index(1), &Command::PreparedQuery(command).into());
+        store
+    }
+
+    fn with_web(mut store: Store) -> Store {
+        let service = Service { id: "w".into(), name: "web".into(), ..Service::default() };
+        let registration = Registration {
+            node: "n1".into(),
+            address: "10.0.0.1".into(),
+            services: vec![service],
+            ..Registration::default()
+        };
+        store.apply(Index(2), &Command::from(registration).into());
+        store
+    }
+
+    fn begin(store: &Store) -> Option<Failover> {
+        let execution = Execution { name: "q".into(), limit: 3, ..Execution::default() };
+        Failover::begin(&execution, store.view().all(), &coordinates(), false)
+    }
+
+    /// The datacenters that are asked if none has instances.
+    fn order(store: &Store) -> Vec<String> {
+        let mut order = Vec::new();
+        let Some(mut failover) = begin(store) else { return order };
+        while let Some((datacenter, _)) = failover.ask_next() {
+            assert!(!failover.answered(None));
+            order.push(datacenter.to_string());
+        }
+        order
+    }
+
+    fn meta() -> ReadMeta {
+        let (known_leader, last_contact) = (true, Duration::ZERO);
+        ReadMeta { index: Index(1), known_leader, last_contact, effective: None }
+    }
+
+    fn body(failover: &Failover) -> String {
+        String::from_utf8(failover.response(meta()).body.into()).unwrap()
+    }
+
+    #[test]
+    fn the_nearest_datacenters_are_asked_before_the_listed_ones() {
+        assert_eq!(order(&store(0, &[])), [""; 0]);
+        assert_eq!(order(&store(2, &[])), ["near", "far"]);
+        assert_eq!(order(&store(9, &[])), ["near", "far", "farther"]);
+        assert_eq!(order(&store(0, &["far", "near"])), ["far", "near"]);
+        // Datacenters that are listed twice, unknown, or this one are skipped.
+        let named = &["near", "dc9", "dc1", "farther", "farther"];
+        assert_eq!(order(&store(1, named)), ["near", "farther"]);
+        let targets = Elsewhere::to_targets(vec!["far".into(), "near".into()]).datacenters.unwrap();
+        let targets: Vec<_> = targets.iter().map(String::as_str).collect();
+        assert_eq!(order(&store(0, &targets)), ["far", "near"]);
+    }
+
+    #[test]
+    fn a_query_with_local_instances_does_not_fail_over() {
+        assert!(begin(&with_web(store(2, &[]))).is_none());
+        let execution = Execution { name: "none".into(), ..Execution::default() };
+        let store = store(2, &[]);
+        assert!(Failover::begin(&execution, store.view().all(), &coordinates(), false).is_none());
+        let alone =
+            Coordinates { datacenters: coordinates().datacenters[..1].to_vec(), ..coordinates() };
+        let execution = Execution { name: "q".into(), ..Execution::default() };
+        assert!(Failover::begin(&execution, store.view().all(), &alone, false).is_none());
+        assert!(
+            Failover::begin(&execution, store.view().all(), &Coordinates::default(), false)
+                .is_none()
+        );
+    }
+
+    #[test]
+    fn the_response_contains_the_instances_of_the_first_datacenter_that_has_some() {
+        let mut failover = begin(&store(3, &[])).unwrap();
+        failover.ask_next();
+        assert!(!failover.answered(Some(&Error::NoClusterLeader.into())));
+        let (datacenter, query) = failover.ask_next().unwrap();
+        assert_eq!(&*datacenter, "far");
+        assert_eq!((query.limit, query.rules.near.as_str()), (3, ""));
+
+        // The other datacenter executes the request.
+        let there = with_web(Store::default());
+        let context = Context::new("far", "n9");
+        let read = query.read(tribune_acl::Visibility::All);
+        let rows = there.view().reader(&read.visibility);
+        let evaluation = read.query.evaluate(rows, &Coordinates::default(), &context, false);
+        let response = Response { body: evaluation.body, ..Response::empty(200) };
+        assert!(failover.answered(Some(&response)));
+        let body = body(&failover);
+        assert!(body.starts_with(r#"{"Service":"web","Nodes":[{"Node":{"ID":"","Node":"n1""#));
+        assert!(body.contains(r#""Datacenter":"far","Failovers":2,"Index":0"#), "{body}");
+    }
+
+    #[test]
+    fn the_response_without_instances_counts_the_datacenters_that_were_asked() {
+        let mut failover = begin(&store(2, &[])).unwrap();
+        failover.ask_next();
+        assert!(!failover.answered(None));
+        failover.ask_next();
+        assert!(!failover.answered(Some(&Response { body: "?".into(), ..Response::empty(200) })));
+        assert!(failover.ask_next().is_none());
+        let body = body(&failover);
+        assert!(body.contains(r#""Nodes":[],"DNS":{"TTL":""},"Datacenter":"dc1","Failovers":2"#));
+    }
+}

@@ -1,0 +1,170 @@
+//! `/v1/operator/kv/replication`: keys that the leader copies from another datacenter.
+//!
+//! The leader reads the keys of the source with ordinary requests for `/v1/kv/`. This module makes
+//! the request and parses its response. The core compares the keys and writes the differences.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use serde::Deserialize;
+use tribune_base::id::Index;
+use tribune_base::json::base64_decode;
+use tribune_base::time::Duration;
+
+use crate::wire::http::{Method, OwnedRequest, Response};
+use crate::wire::json::{Json, object};
+
+/// All keys with a prefix in the source datacenter.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Listing {
+    /// The index of the list. Never zero.
+    pub index: Index,
+    /// The value and the flags of each key.
+    pub entries: BTreeMap<Bytes, (Bytes, u64)>,
+}
+
+/// The progress of the replication.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Status {
+    /// The source datacenter; empty if replication is disabled.
+    pub source: String,
+    /// The configured prefixes.
+    pub prefixes: Vec<PrefixStatus>,
+}
+
+/// The progress for one prefix.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct PrefixStatus {
+    /// The prefix.
+    pub prefix: String,
+    /// The newest index of the source whose keys this datacenter has. Zero: none yet.
+    pub replicated: Index,
+    /// The newest known index of the source.
+    pub known: Index,
+    /// How long this datacenter has been behind the known index, or has known none.
+    pub lag: Duration,
+    /// The time since the last response of the source. `None`: this leader has received none.
+    pub last_contact: Option<Duration>,
+    /// How many keys with this prefix the source has.
+    pub keys: usize,
+    /// How many keys this leader has written.
+    pub written: u64,
+    /// How many keys this leader has removed.
+    pub removed: u64,
+    /// How often the index of the source went backwards.
+    pub resyncs: u64,
+    /// How many requests failed or had an invalid response.
+    pub errors: u64,
+    /// The last error.
+    pub last_error: String,
+}
+
+/// The request for all keys with `prefix`. It waits up to `wait` for an index greater than `index`;
+/// zero: it does not wait.
+pub fn request(prefix: &[u8], index: Index, wait: Duration) -> OwnedRequest {
+    let waiting = match index {
+        Index(0) => String::new(),
+        index => format!("&index={index}&wait={}s", wait.as_secs()),
+    };
+    OwnedRequest {
+        method: Method::Get,
+        path: format!("/v1/kv/{}", percent_encode(prefix, NON_ALPHANUMERIC)),
+        query: format!("recurse{waiting}"),
+        token: None,
+        body: Bytes::new(),
+        query_source: Default::default(),
+        remote: None,
+    }
+}
+
+/// Parses the response of the source.
+pub fn listing(response: &Response) -> Result<Listing, String> {
+    let index = response.meta.map(|it| it.index).ok_or_else(|| error_text(response))?;
+    match response.status {
+        404 => Ok(Listing { index, ..Listing::default() }),
+        200 => {
+            let rows: Vec<Row> =
+                serde_json::from_slice(&response.body).map_err(|it| it.to_string())?;
+            let entries = rows.into_iter().map(Row::entry).collect::<Result<_, String>>()?;
+            Ok(Listing { index, entries })
+        }
+        _ => Err(error_text(response)),
+    }
+}
+
+/// The text of an error response.
+fn error_text(response: &Response) -> String {
+    format!("{}: {}", response.status, String::from_utf8_lossy(&response.body))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row {
+    key: String,
+    flags: u64,
+    /// In base64; `null` if empty.
+    value: Option<String>,
+}
+
+impl Row {
+    fn entry(self) -> Result<(Bytes, (Bytes, u64)), String> {
+        let value = base64_decode(self.value.as_deref().unwrap_or_default());
+        let value = value.map_err(|_| format!("the value of {:?} is not base64", self.key))?;
+        Ok((self.key.into(), (value.into(), self.flags)))
+    }
+}
+
+/// The response that describes the progress.
+pub fn status(status: &Status, pretty: bool) -> Response {
+    let document = object! {
+        "Enabled": !status.source.is_empty(),
+        "SourceDatacenter": status.source,
+        "Prefixes": status.prefixes,
+    };
+    Json::of(&document).response(pretty)
+}
+
+object! { PrefixStatus, it =>
+    "ReplicatedIndex": it.replicated,
+    "SourceIndex": it.known,
+    "LagIndex": it.known.0.saturating_sub(it.replicated.0),
+    "LagSeconds": it.lag.as_secs(),
+    "Keys": it.keys,
+    "Written": it.written,
+    "Removed": it.removed,
+    "Resyncs": it.resyncs,
+    "Errors": it.errors,
+    "LastError": it.last_error,
+    "LastContactSeconds": it.last_contact.map(|ago| ago.as_secs()),
+    "Prefix": it.prefix,
+}
+
+#[test]
+fn the_response_of_the_source_is_parsed() {
+    use crate::wire::http::ReadMeta;
+
+    let meta = |index| {
+        let (known_leader, last_contact) = (true, Duration::ZERO);
+        Some(ReadMeta { index: Index(index), known_leader, last_contact, effective: None })
+    };
+    let body = r#"[{"LockIndex":0,"Key":"a/b","Flags":7,"Value":"aGk=","CreateIndex":3,"ModifyIndex":4},
+                   {"LockIndex":0,"Key":"a/c","Flags":0,"Value":null,"CreateIndex":5,"ModifyIndex":5}]"#;
+    let response = Response { meta: meta(9), ..Response::json(200, body) };
+    let entries = [("a/b", ("hi", 7)), ("a/c", ("", 0))];
+    let entries = entries.map(|(key, (value, flags))| (key.into(), (value.into(), flags)));
+    let want = Listing { index: Index(9), entries: entries.into() };
+    assert_eq!(listing(&response), Ok(want));
+    let gone = Response { meta: meta(12), ..Response::empty(404) };
+    assert_eq!(listing(&gone), Ok(Listing { index: Index(12), ..Listing::default() }));
+    assert_eq!(
+        listing(&Response::text(500, "No cluster leader")),
+        Err("500: No cluster leader".into())
+    );
+    let odd = Response { meta: meta(9), ..Response::json(200, "{}") };
+    assert!(listing(&odd).is_err());
+
+    let sent = request(b"a b/", Index(9), Duration::from_secs(60));
+    assert_eq!((&*sent.path, &*sent.query), ("/v1/kv/a%20b%2F", "recurse&index=9&wait=60s"));
+    assert_eq!(request(b"", Index(0), Duration::ZERO).query, "recurse");
+}

@@ -107,34 +107,48 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         ],
     ),
     (
+        "server/agent",
+        &["acl", "api", "base", "core", "gossip", "io", "local", "raft", "state"],
+        &[
+            "bytes",
+            "gotmpl",
+            "http-body-util",
+            "hyper",
+            "hyper-util",
+            "nix",
+            "regex",
+            "rustix",
+            "serde",
+            "serde_json",
+            "similar",
+            "thiserror",
+            "tokio",
+            "tracing",
+            "tracing-subscriber",
+        ],
+    ),
+    (
         "server",
-        &["acl", "api", "base", "core", "gossip", "io", "local", "raft", "state", "wal"],
+        &["agent", "api", "base", "io", "local", "state"],
         &[
             "bytes",
             "chrono",
             "clap",
             "comfy-table",
             "flate2",
-            "gotmpl",
             "hdrhistogram",
             "hickory-proto",
-            "http-body-util",
             "hyper",
-            "hyper-util",
             "indicatif",
             "mimalloc",
-            "nix",
             "regex",
             "rmpv",
-            "rustix",
             "serde",
             "serde_json",
             "similar",
             "tar",
             "thiserror",
             "tokio",
-            "tracing",
-            "tracing-subscriber",
         ],
     ),
     (
@@ -143,6 +157,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &["bytes", "flate2", "libfuzzer-sys", "tokio"],
     ),
     ("tests", &[], &["rustix", "serde_json"]),
+    ("tests/golden", &[], &[]),
 ];
 
 /// Packages that the table must not allow in `core/`, because they do I/O or are not deterministic.
@@ -245,7 +260,7 @@ fn unsafe_code_is_in_one_file() {
 #[test]
 fn outgoing_connections_are_opened_in_one_file() {
     let opens = concat!("TcpStream", "::connect(");
-    let shell = ["io/src", "server/src"].map(|it| root().join(it));
+    let shell = ["io/src", "server"].map(|it| root().join(it));
     let files = sources().into_iter().filter(|it| shell.iter().any(|dir| it.starts_with(dir)));
     let files = files.filter(|it| !it.to_string_lossy().contains("tests"));
     let found: Vec<_> =

@@ -4,7 +4,7 @@ use clap::{Arg, Args as _, Command, CommandFactory as _};
 
 use super::target::Target;
 use super::{Cli, command_at, usage};
-use crate::reference::{check_page, table};
+use tribune_golden::{check_page, table};
 
 #[test]
 fn the_page_of_commands_is_current() {

@@ -1,0 +1,42 @@
+//! The limit of open files, and the number of connections that it allows.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tracing::{info, warn};
+
+/// The number of files and sockets that this process may have open.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenFiles {
+    max: usize,
+}
+
+impl OpenFiles {
+    /// Raises the soft limit to the hard limit. The usual soft limit of 1,024 exists for programs that call
+    /// `select`.
+    pub fn raise() -> Self {
+        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+        let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        let max = match raised {
+            Ok(()) => maximum,
+            Err(error) => {
+                warn!(%error, "the limit of open files cannot be raised");
+                current
+            }
+        };
+        let max = max.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+        let this = Self { max };
+        info!(open_files = max, client_connections = this.clients_max(), "Limit of open files");
+        this
+    }
+
+    /// The maximum number of client connections over HTTP and DNS. The files beyond this limit and
+    /// [`agents_max`](Self::agents_max) are for the log, snapshots, health checks and connections to other
+    /// agents.
+    pub(super) const fn clients_max(self) -> usize {
+        self.max / 2
+    }
+
+    /// The maximum number of connections that other agents may open.
+    pub(super) const fn agents_max(self) -> usize {
+        self.max / 4
+    }
+}

@@ -1,0 +1,377 @@
+//! A small HTTP client for the API of agents. Each request uses a connection of its own, unless it is
+//! sent through a [`connection::Connection`].
+//!
+//! The commands and the watches of an agent use it.
+
+pub mod connection;
+pub mod kv;
+pub mod own;
+pub mod session;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt::Write as _;
+use std::io;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::http1;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tribune_io::tls::Connector;
+use tribune_local::definition::Tls;
+
+/// Sends requests to one agent.
+#[derive(Clone, Debug)]
+pub struct ApiClient {
+    pub endpoint: Endpoint,
+    /// Headers of each request.
+    pub headers: Vec<(&'static str, String)>,
+    /// Query parameters of each request.
+    pub shared: Vec<(&'static str, String)>,
+    /// Opens the connections.
+    pub connector: Connector,
+    /// How to verify the agent's certificate if the connection uses TLS.
+    pub tls: Tls,
+}
+
+/// The address of an agent's HTTP API.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Endpoint {
+    /// `host:port`.
+    Tcp(String),
+    /// `host:port`, with TLS.
+    Tls(String),
+    /// The path of a Unix socket.
+    Unix(String),
+    /// The agent in this process.
+    Own,
+}
+
+/// The scheme of an address is not supported. The user has to choose another address.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("Unknown protocol scheme: {0}")]
+pub struct UnknownScheme(String);
+
+/// The body of a request.
+pub trait RequestBody: Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static {}
+
+impl<T: Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static> RequestBody for T {}
+
+/// A response of an agent.
+#[derive(Clone, Debug)]
+pub struct Reply {
+    pub status: u16,
+    /// The index for the next blocking query, if the response has one.
+    pub index: Option<u64>,
+    /// The fencing token, if the request has acquired a lock.
+    pub fencing_token: Option<u64>,
+    /// Whether rows are missing that the token may not see.
+    pub is_filtered: bool,
+    pub body: Bytes,
+}
+
+/// The reason why a request has no usable response.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// The agent could not be reached, or the connection failed.
+    #[error("{verb} \"{url}\": {reason}")]
+    Transport {
+        /// The method, capitalized like a word (`Get`).
+        verb: String,
+        /// The URL of the request.
+        url: String,
+        /// The cause of the failure.
+        reason: String,
+    },
+    /// The response has a status other than 200. Most commands print its body.
+    #[error("Unexpected response code: {status} ({body})")]
+    Status {
+        /// The status code.
+        status: u16,
+        /// The body of the response.
+        body: String,
+    },
+    /// The body of the response cannot be decoded.
+    #[error("Unexpected response: {0}")]
+    Body(#[from] serde_json::Error),
+}
+
+impl ApiClient {
+    /// Creates a client for `endpoint` that sends no token.
+    pub fn new(endpoint: Endpoint) -> Self {
+        let (headers, shared) = (Vec::new(), Vec::new());
+        Self { endpoint, headers, shared, connector: Connector::default(), tls: Tls::default() }
+    }
+
+    /// Sends a request and returns the response, including those with an error status.
+    pub async fn request(
+        &self,
+        method: &Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<Reply, RequestError> {
+        self.upload(method, path, query, Full::new(body)).await
+    }
+
+    /// Sends a request like [`request`](Self::request), with a body that need not be in memory.
+    pub async fn upload(
+        &self,
+        method: &Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: impl RequestBody,
+    ) -> Result<Reply, RequestError> {
+        let target = self.target(path, query);
+        let reply = async { Reply::read(self.send(method, &target, body).await?).await };
+        reply.await.map_err(|reason| self.failed(method, &target, reason))
+    }
+
+    /// Sends a GET request and passes each piece of the body to `out`, until the body ends or `out` fails.
+    pub async fn follow(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        mut out: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), RequestError> {
+        let target = self.target(path, query);
+        let response = self.send(&Method::GET, &target, Full::<Bytes>::default()).await;
+        let response = response.map_err(|reason| self.failed(&Method::GET, &target, reason))?;
+        let status = response.status().as_u16();
+        let mut body = response.into_body();
+        if status != 200 {
+            let body = body.collect().await.map(|it| it.to_bytes()).unwrap_or_default();
+            return Reply { status, index: None, fencing_token: None, is_filtered: false, body }
+                .ok()
+                .map(drop);
+        }
+        while let Some(Ok(frame)) = body.frame().await {
+            if frame.data_ref().is_some_and(|it| out(it).is_err()) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn target(&self, path: &str, query: &[(&str, &str)]) -> String {
+        let shared = self.shared.iter().map(|(name, value)| (*name, value.as_str()));
+        uri(path, shared.chain(query.iter().copied()))
+    }
+
+    fn failed(&self, method: &Method, target: &str, reason: String) -> RequestError {
+        let (first, rest) = method.as_str().split_at(1);
+        let verb = format!("{first}{}", rest.to_lowercase());
+        let scheme = if matches!(self.endpoint, Endpoint::Tls(_)) { "https" } else { "http" };
+        let url = format!("{scheme}://{}{target}", self.endpoint.host());
+        RequestError::Transport { verb, url, reason }
+    }
+
+    async fn send(
+        &self,
+        method: &Method,
+        uri: &str,
+        body: impl RequestBody,
+    ) -> Result<Response<Incoming>, String> {
+        let request = self.build(method, uri, body)?;
+        self.open().await?.send_request(request).await.map_err(|error| error.to_string())
+    }
+
+    fn build<B>(&self, method: &Method, uri: &str, body: B) -> Result<Request<B>, String> {
+        let mut request = Request::builder().method(method).uri(uri);
+        request = request.header("Host", self.endpoint.host()).header("User-Agent", AGENT);
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
+        }
+        request.body(body).map_err(|error| error.to_string())
+    }
+
+    async fn open<B: RequestBody>(&self) -> Result<http1::SendRequest<B>, String> {
+        match &self.endpoint {
+            Endpoint::Tcp(address) | Endpoint::Tls(address) => {
+                let tls = matches!(self.endpoint, Endpoint::Tls(_)).then_some(&self.tls);
+                let connected = self.connector.connect(address, tls).await;
+                let (stream, _) = connected.map_err(|error| error.to_string())?;
+                handshake(stream).await
+            }
+            Endpoint::Own => handshake(own::connect().await.map_err(|it| describe(&it))?).await,
+            Endpoint::Unix(path) => {
+                let failed = |error| format!("dial unix {path}: connect: {}", describe(&error));
+                handshake(UnixStream::connect(path).await.map_err(failed)?).await
+            }
+        }
+    }
+}
+
+impl Reply {
+    async fn read(response: Response<Incoming>) -> Result<Self, String> {
+        let status = response.status().as_u16();
+        let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
+        let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
+        let is_filtered = response
+            .headers()
+            .get("X-Consul-Results-Filtered-By-ACLs")
+            .is_some_and(|it| it == "true");
+        let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
+        Ok(Self { status, index, fencing_token, is_filtered, body: body.to_bytes() })
+    }
+
+    /// Returns the response if its status is 200, and an error otherwise.
+    pub fn ok(self) -> Result<Self, RequestError> {
+        if self.status == 200 {
+            return Ok(self);
+        }
+        let body = String::from_utf8_lossy(&self.body).trim_end().to_owned();
+        Err(RequestError::Status { status: self.status, body })
+    }
+
+    /// Decodes the body as `T` if the status is 200, and returns an error otherwise.
+    pub fn json<T: DeserializeOwned>(self) -> Result<T, RequestError> {
+        Ok(serde_json::from_slice(&self.ok()?.body)?)
+    }
+
+    /// Returns whether a conditional write was applied. The body is `true` or `false`.
+    pub fn applied(self) -> Result<bool, RequestError> {
+        let body = self.ok()?.body;
+        Ok(String::from_utf8_lossy(&body).contains("true"))
+    }
+}
+
+impl RequestError {
+    /// Whether the same request may succeed later.
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Transport { .. } | Self::Status { status: 429 | 500.., .. })
+    }
+}
+
+impl Endpoint {
+    /// Parses an address as users write it: `host:port`, `http://host:port`, `https://host:port` or
+    /// `unix:///path`.
+    pub fn parse(address: &str) -> Result<Self, UnknownScheme> {
+        let Some((scheme, rest)) = address.split_once("://") else {
+            return Ok(Self::Tcp(with_port(address, 80)));
+        };
+        let address = rest.trim_end_matches('/');
+        match scheme {
+            "http" => Ok(Self::Tcp(with_port(address, 80))),
+            "https" => Ok(Self::Tls(with_port(address, 443))),
+            "unix" => Ok(Self::Unix(rest.to_owned())),
+            _ => Err(UnknownScheme(scheme.to_owned())),
+        }
+    }
+
+    /// Returns the same address with TLS.
+    pub fn over_tls(self) -> Self {
+        match self {
+            Self::Tcp(address) => Self::Tls(address),
+            Self::Tls(_) | Self::Unix(_) | Self::Own => self,
+        }
+    }
+
+    pub fn host(&self) -> &str {
+        match self {
+            Self::Tcp(address) | Self::Tls(address) => address,
+            Self::Unix(_) | Self::Own => "localhost",
+        }
+    }
+}
+
+/// Completes `address` to `host:port`. The default host is 127.0.0.1, and the default port is `port`.
+fn with_port(address: &str, port: u16) -> String {
+    let named = address.rsplit_once(':').map(|it| it.1);
+    let named = named.is_some_and(|it| it.bytes().all(|byte| byte.is_ascii_digit()));
+    let host = if address.starts_with(':') { "127.0.0.1" } else { "" };
+    if named { format!("{host}{address}") } else { format!("{address}:{port}") }
+}
+
+async fn handshake<S, B: RequestBody>(stream: S) -> Result<http1::SendRequest<B>, String>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let handshake = http1::handshake(TokioIo::new(stream)).await;
+    let (sender, connection) = handshake.map_err(|error| error.to_string())?;
+    // This task transfers the data. If it fails, the response or its body has the error.
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+/// Encodes path and parameters. The parameters are sorted by name.
+fn uri<'a>(path: &str, query: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let mut uri = String::new();
+    let mut separator = "";
+    // The agent redirects a path with the segments `.` and `..` or an empty one, unless they are escaped.
+    for (n, segment) in path.split('/').enumerate() {
+        uri.push_str(separator);
+        match segment {
+            "." | ".." => uri.push_str(&segment.replace('.', "%2E")),
+            _ => encode(segment, b"$&+,:;=@", &mut uri),
+        }
+        separator = if segment.is_empty() && n != 0 { "%2F" } else { "/" };
+    }
+    let mut by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, value) in query {
+        by_name.entry(name).or_default().push(value);
+    }
+    let mut separator = '?';
+    for (name, values) in by_name {
+        for value in values {
+            uri.push(separator);
+            encode(name, b"", &mut uri);
+            uri.push('=');
+            encode(value, b"", &mut uri);
+            separator = '&';
+        }
+    }
+    uri
+}
+
+/// Percent-encodes all bytes except unreserved ones (RFC 3986, section 2.3) and those in `keep`.
+fn encode(text: &str, keep: &[u8], out: &mut String) {
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) || keep.contains(&byte) {
+            out.push(char::from(byte));
+        } else {
+            write!(out, "%{byte:02X}").expect("writing to a string cannot fail");
+        }
+    }
+}
+
+/// Returns the system's text for `error`, in lower case and without the error number.
+pub fn describe(error: &io::Error) -> String {
+    let text = error.to_string().to_lowercase();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
+
+const AGENT: &str = concat!("tribune/", env!("CARGO_PKG_VERSION"));
+
+#[test]
+fn an_endpoint_is_parsed_from_each_form_of_address() {
+    let tcp = |it: &str| Some(Endpoint::Tcp(it.to_owned()));
+    let cases = [
+        ("127.0.0.1:8500", tcp("127.0.0.1:8500")),
+        (":8500", tcp("127.0.0.1:8500")),
+        ("http://10.0.0.1:80", tcp("10.0.0.1:80")),
+        ("http://agent:8500/", tcp("agent:8500")),
+        ("agent", tcp("agent:80")),
+        ("[::1]:8500", tcp("[::1]:8500")),
+        ("[::1]", tcp("[::1]:80")),
+        ("unix:///run/t.sock", Some(Endpoint::Unix("/run/t.sock".to_owned()))),
+        ("https://agent:8501", Some(Endpoint::Tls("agent:8501".to_owned()))),
+        ("https://agent", Some(Endpoint::Tls("agent:443".to_owned()))),
+        ("foo://agent", None),
+    ];
+    for (address, want) in cases {
+        assert_eq!(Endpoint::parse(address).ok(), want, "{address}");
+    }
+}
+
+#[test]
+fn uris_are_encoded_with_parameters_sorted_by_name() {
+    let query = [("separator", "/"), ("keys", ""), ("node-meta", "b:1"), ("node-meta", "a b")];
+    let want = "/v1/kv/a%20b/%C3%A4?keys=&node-meta=b%3A1&node-meta=a%20b&separator=%2F";
+    assert_eq!(uri("/v1/kv/a b/ä", query.into_iter()), want);
+}

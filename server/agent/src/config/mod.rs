@@ -1,0 +1,53 @@
+//! Builds a [`Config`] from files, fragments and flags.
+//!
+//! ```text
+//!   files, -hcl, flags ──> source ──> schema ──> merge ──> check ──> Config
+//! ```
+//!
+//! `source` reads the texts, `schema` checks the names and types of the keys in each, `merge` combines the
+//! sources, and `check` validates the result.
+//!
+//! Later sources have priority: scalars are replaced, lists are appended, and maps are merged. All problems
+//! are reported at once, each with its origin, so that an operator can fix them before the next restart.
+//!
+//! A new setting needs a row in `key.rs`, a field in `runtime.rs`, and a line in `check.rs` that fills the
+//! field. `agent/settings.rs` passes it on to the core. A key without an effect needs a reason in `effect.rs`.
+//! Any other needs a row in `reference.txt`, for the book.
+
+mod acl;
+mod address;
+mod catalog;
+mod check;
+mod definition;
+mod effect;
+mod history;
+mod host;
+mod key;
+mod merge;
+mod protection;
+#[cfg(test)]
+mod reference;
+mod runtime;
+mod schema;
+mod section;
+mod source;
+mod telemetry;
+mod tls;
+
+pub use catalog::Catalog;
+#[doc(hidden)]
+pub use definition::services_in;
+#[doc(hidden)]
+pub use effect::KeyUse;
+pub use host::{Host, InterfaceAddress};
+#[doc(hidden)]
+pub use key::{Kind, has_effect, kind_of};
+pub use runtime::{
+    Autopilot, Check, Config, Definition, Dns, Encrypt, Gossip, Http, Join, JoinSource, Leave,
+    Limits, Listen, Log, Ports, Raft, Soa, Ui, UnixSocket, Unsupported,
+};
+pub(crate) use source::WatchedFiles;
+pub use source::{BuildError, Problem, Sources};
+pub use telemetry::MetricsSink;
+pub use tls::{Issuance, Tls};
+pub(crate) use tls::{MANAGEMENT_TOKEN, SECURE_MARK};

@@ -1,0 +1,387 @@
+//! The sources of a configuration, in order of priority: files, then fragments, then flags.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tribune_base::hash::fnv1a;
+use tribune_base::hcl::{self, Format, Outline, Replaced};
+
+use super::check;
+use super::effect::KeyUse;
+use super::host::Host;
+use super::merge::{DEFAULTS, Settings};
+use super::runtime::Config;
+use super::schema;
+use crate::client::describe;
+
+/// All sources of a configuration. Later ones have priority.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    /// The format of files without a known extension.
+    format: Option<Format>,
+    dev: bool,
+    /// The files and directories that were added.
+    paths: Vec<PathBuf>,
+    texts: Vec<Text>,
+    problems: Vec<Problem>,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+struct Text {
+    origin: String,
+    format: Format,
+    text: String,
+    is_file: bool,
+}
+
+/// The files on which a configuration depends.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedFiles {
+    /// Their [digest](Self::digest) when the configuration was built.
+    pub(crate) loaded: u64,
+    format: Option<Format>,
+    paths: Vec<PathBuf>,
+    /// The files that the configuration names, such as certificates.
+    named: Vec<PathBuf>,
+}
+
+/// A problem that the operator has to fix.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Problem {
+    /// The source: a path, perhaps with a line, or `command line`.
+    pub origin: String,
+    /// The message, in the words of the original if it has one for this problem.
+    pub message: String,
+}
+
+/// The problems in a configuration. The agent does not start until the operator has fixed them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum BuildError {
+    /// Some sources cannot be read or parsed, or contain unknown keys. The second list has the problems
+    /// of the remaining settings.
+    Unreadable(Vec<Problem>, Vec<Problem>),
+    /// Each source is well-formed, but the merged settings are invalid.
+    Invalid(Vec<Problem>),
+}
+
+impl std::error::Error for BuildError {}
+
+impl Sources {
+    /// Creates an empty list of sources. `format` is the format of files whose names do not end in `.hcl`
+    /// or `.json`.
+    pub fn new(format: Option<Format>) -> Self {
+        Self { format, ..Self::default() }
+    }
+
+    /// Adds the settings of development mode. They have the lowest priority, regardless of the order of
+    /// calls.
+    pub fn dev(&mut self) {
+        self.dev = true;
+    }
+
+    /// Adds the file at `path`. For a directory, adds the files directly inside it, sorted by name.
+    pub fn path(&mut self, path: &Path) {
+        self.paths.push(path.to_owned());
+        match fs::metadata(path) {
+            Err(error) => self.unreadable(path, &error),
+            Ok(metadata) if metadata.is_dir() => self.dir(path),
+            Ok(_) => self.file(path),
+        }
+    }
+
+    /// Adds a fragment of HCL.
+    pub fn fragment(&mut self, text: &str) {
+        self.text("-hcl", Format::Hcl, text.to_owned());
+    }
+
+    /// Adds the settings from the other flags of the command line, as one object.
+    pub fn flags(&mut self, value: &Value) {
+        self.text("command line", Format::Json, value.to_string());
+    }
+
+    /// Validates all sources and returns the configuration. Reports all problems at once, so that the
+    /// operator can fix them before the next restart.
+    ///
+    /// # Errors
+    ///
+    /// All problems. The merged settings are checked only if each source can be parsed.
+    pub fn build(self, host: &Host) -> Result<Config, BuildError> {
+        let (mut settings, mut problems) = (Settings::default(), self.problems.clone());
+        let mut is_complete = problems.is_empty();
+        let dev =
+            Text { origin: "-dev".into(), format: Format::Hcl, text: DEV.into(), is_file: false };
+        for text in self.dev.then_some(&dev).into_iter().chain(&self.texts) {
+            if let Err(error) = text.read_into(&mut settings, &mut problems) {
+                problems.push(Problem::new(&text.origin, error.to_string()));
+                is_complete = false;
+            }
+        }
+        let built = check::build(&settings, self.dev, host);
+        if !problems.is_empty() {
+            let mut others = built.err().unwrap_or_default();
+            // A key may be missing only because it is misspelled.
+            others.retain(|it| is_complete && it.origin != DEFAULTS);
+            return Err(BuildError::Unreadable(problems, others));
+        }
+        let mut config = built.map_err(BuildError::Invalid)?;
+        config
+            .warnings
+            .extend(self.texts.iter().flat_map(|it| replaced_values(&it.origin, &it.text)));
+        config.warnings.extend(self.warnings.clone());
+        config.auto_reload =
+            settings.is_on("auto_reload_config").then(|| self.into_watched(&config));
+        Ok(config)
+    }
+
+    /// The keys that can be read, also if [`build`](Self::build) finds problems.
+    pub fn keys(&self) -> Vec<KeyUse> {
+        let mut settings = Settings::default();
+        for text in &self.texts {
+            _ = text.read_into(&mut settings, &mut Vec::new());
+        }
+        settings.uses(settings.is_on("server"))
+    }
+
+    fn into_watched(self, config: &Config) -> WatchedFiles {
+        let named = config.keys.iter().filter(|it| it.is_reloaded() && it.path.ends_with("_file"));
+        let named: Vec<_> = named.filter_map(|it| it.value.as_str()).map(PathBuf::from).collect();
+        WatchedFiles { loaded: self.digest(&named), format: self.format, paths: self.paths, named }
+    }
+
+    /// A hash of the files among the sources, and of some others.
+    fn digest(&self, others: &[PathBuf]) -> u64 {
+        let own = self.texts.iter().filter(|it| it.is_file).map(|it| fnv1a(it.text.as_bytes()));
+        let all = own.chain(others.iter().map(|it| fnv1a(&fs::read(it).unwrap_or_default())));
+        fnv1a(&all.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+    }
+
+    fn dir(&mut self, path: &Path) {
+        let known = |it: &PathBuf| self.format.or_else(|| format_of(it)).is_some() && it.is_file();
+        let names = fs::read_dir(path)
+            .and_then(|entries| entries.map(|it| Ok(it?.path())).collect::<io::Result<Vec<_>>>());
+        match names {
+            Err(error) => self.unreadable(path, &error),
+            Ok(mut paths) => {
+                paths.sort();
+                let is_misspelt = |it: &&PathBuf| {
+                    !known(it)
+                        && format_of(it.as_os_str().to_ascii_lowercase().as_ref()).is_some()
+                        && it.is_file()
+                };
+                self.warnings.extend(paths.iter().filter(is_misspelt).map(|it| {
+                    format!(
+                        "{} is skipped, because its extension is not in lower case",
+                        it.display()
+                    )
+                }));
+                paths.retain(known);
+                paths.iter().for_each(|it| self.file(it));
+            }
+        }
+    }
+
+    fn file(&mut self, path: &Path) {
+        let Some(format) = self.format.or_else(|| format_of(path)) else {
+            let message = "file must have a .hcl or .json extension, or config-format must be set";
+            return self.problems.push(Problem::new(&path.to_string_lossy(), message));
+        };
+        match crate::text::read(path) {
+            Ok(text) => self.texts.push(Text {
+                origin: path.to_string_lossy().into(),
+                format,
+                text,
+                is_file: true,
+            }),
+            Err(error) => self.unreadable(path, &error),
+        }
+    }
+
+    fn text(&mut self, origin: &str, format: Format, text: String) {
+        self.texts.push(Text { origin: origin.to_owned(), format, text, is_file: false });
+    }
+
+    fn unreadable(&mut self, path: &Path, error: &io::Error) {
+        self.problems.push(Problem::new(&path.to_string_lossy(), describe(error)));
+    }
+}
+
+impl WatchedFiles {
+    /// Reads the files, and returns a hash of their contents.
+    pub(crate) fn digest(&self) -> u64 {
+        let mut sources = Sources::new(self.format);
+        self.paths.iter().for_each(|it| sources.path(it));
+        sources.digest(&self.named)
+    }
+}
+
+impl Text {
+    fn read_into(
+        &self,
+        settings: &mut Settings,
+        problems: &mut Vec<Problem>,
+    ) -> Result<(), hcl::ParseError> {
+        // Accept empty files in both formats, because some tools create a file before they fill it.
+        if self.text.trim().is_empty() {
+            return Ok(());
+        }
+        let (valid, invalid) = schema::read(hcl::parse(&self.text, self.format)?);
+        let outline = if self.is_file { Outline::new(&self.text) } else { Outline::default() };
+        settings.add(&self.origin, &outline, valid);
+        for (path, message) in invalid {
+            let line = match outline.name_lines(&path)[..] {
+                [] => String::new(),
+                [line] => format!("line {line}: "),
+                [first, .., last] => format!("lines {first} and {last}: "),
+            };
+            problems.push(Problem::new(&self.origin, line + &message));
+        }
+        Ok(())
+    }
+}
+
+/// Returns a warning for each value in `text` that a later one replaces.
+pub(crate) fn replaced_values(origin: &str, text: &str) -> Vec<String> {
+    let warning = |Replaced { path, lines: [lost, kept] }| {
+        format!(
+            "{origin}: {path} is set in line {lost} and again in line {kept}. Only the last value counts"
+        )
+    };
+    Outline::new(text).replaced(schema::nesting).into_iter().map(warning).collect()
+}
+
+impl Problem {
+    pub(crate) fn new(origin: &str, message: impl Into<String>) -> Self {
+        Self { origin: origin.to_owned(), message: message.into() }
+    }
+}
+
+impl fmt::Display for BuildError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut lines = Vec::new();
+        if let Self::Unreadable(problems, _) = self {
+            for group in problems.chunk_by(|a, b| a.origin == b.origin) {
+                let (origin, count) = (&group[0].origin, group.len());
+                let noun = if count == 1 { "error" } else { "errors" };
+                lines.push(format!("failed to parse {origin}: {count} {noun} occurred:"));
+                lines.extend(group.iter().map(|it| format!("\t* {}", it.message)));
+            }
+        }
+        let (Self::Unreadable(_, problems) | Self::Invalid(problems)) = self;
+        lines.extend(problems.iter().map(|it| format!("{} ({})", it.message, it.origin)));
+        f.write_str(&lines.join("\n"))
+    }
+}
+
+fn format_of(path: &Path) -> Option<Format> {
+    match path.extension().and_then(OsStr::to_str) {
+        Some("hcl") => Some(Format::Hcl),
+        Some("json") => Some(Format::Json),
+        _ => None,
+    }
+}
+
+/// The settings of development mode: a single server without a disk, with short timeouts and a verbose log.
+const DEV: &str = r#"
+    bind_addr = "127.0.0.1"
+    disable_keyring_file = true
+    log_level = "DEBUG"
+    server = true
+    ui = true
+    performance { raft_multiplier = 1 }
+    gossip_lan {
+        gossip_interval = "100ms"
+        probe_interval = "100ms"
+        probe_timeout = "100ms"
+        suspicion_mult = 3
+    }
+    gossip_wan {
+        gossip_interval = "100ms"
+        probe_interval = "100ms"
+        probe_timeout = "100ms"
+        suspicion_mult = 3
+    }
+"#;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::JoinSource;
+
+    /// A directory with the given files, which is deleted when the value is dropped.
+    struct Folder(PathBuf);
+
+    impl Folder {
+        fn new(name: &str, files: &[(&str, &str)]) -> Self {
+            let name = format!("tribune-{name}-{}", std::process::id());
+            let folder = Self(std::env::temp_dir().join(name));
+            fs::create_dir_all(folder.0.join("inner.hcl")).unwrap();
+            files.iter().for_each(|(name, text)| fs::write(folder.0.join(name), text).unwrap());
+            folder
+        }
+    }
+
+    impl Drop for Folder {
+        fn drop(&mut self) {
+            _ = fs::remove_dir_all(&self.0);
+        }
+    }
+
+    #[test]
+    fn the_files_of_a_directory_are_read_in_the_order_of_their_names() {
+        let folder = Folder::new(
+            "order",
+            &[
+                ("b.json", r#"{ "node_name": "b", "data_dir": "/nowhere", "retry_join": ["b"] }"#),
+                ("a.hcl", "node_name = \"a\"\nretry_join = [\"a\"]\nbind_addr = \"127.0.0.1\""),
+                ("b.1.json", ""),
+                ("c.txt", "not read"),
+                ("inner.hcl/d.hcl", "node_name = \"d\""),
+            ],
+        );
+        let mut sources = Sources::new(None);
+        sources.path(&folder.0);
+        let config = sources.build(&Host::default()).unwrap();
+        assert_eq!((config.node_name.as_str(), config.join.retry_join.len()), ("b", 2));
+        let sources = ["a", "b"].map(|it| JoinSource::Address(it.to_owned()));
+        assert_eq!(config.join.retry_join, sources);
+    }
+
+    #[test]
+    fn problems_of_names_and_of_values_are_reported_together_with_their_lines() {
+        let hcl =
+            "datadir = \"/a\"\nports { http = 99999 }\nports { dns = \"x\" }\nraft_multiplier = 1";
+        let json = "{\"services\": [\n{\"name\": \"a\"},\n{\"id\": \"b\"}]}";
+        let folder = Folder::new("lines", &[("a.hcl", hcl), ("b.json", json)]);
+        let mut sources = Sources::new(None);
+        sources.path(&folder.0);
+        let error = sources.build(&Host::default()).unwrap_err().to_string();
+        let want = "failed to parse /a.hcl: 3 errors occurred:\n\
+                    \t* line 1: invalid config key datadir. Did you mean data_dir?\n\
+                    \t* line 3: 'ports.dns' expected type 'int', got unconvertible type 'string'\n\
+                    \t* line 4: invalid config key raft_multiplier. Did you mean performance.raft_multiplier?\n\
+                    ports.http: invalid port: 99999 (/a.hcl:2)\n\
+                    services \"b\": Missing service name (/b.json:3)";
+        assert_eq!(error.replace(folder.0.to_str().unwrap(), ""), want);
+    }
+
+    #[test]
+    fn each_unreadable_source_is_reported() {
+        let folder = Folder::new("unreadable", &[("c.txt", "server = true"), ("d.json", "{")]);
+        let (text, json) = (folder.0.join("c.txt"), folder.0.join("d.json"));
+        let mut sources = Sources::new(None);
+        [&PathBuf::from("/nowhere.hcl"), &text, &json].iter().for_each(|it| sources.path(it));
+        let Err(BuildError::Unreadable(problems, _)) = sources.build(&Host::default()) else {
+            panic!("the build succeeded without a readable source");
+        };
+        let origins: Vec<_> = problems.iter().map(|it| it.origin.as_str()).collect();
+        let (text, json) = (text.to_str().unwrap(), json.to_str().unwrap());
+        assert_eq!(origins, ["/nowhere.hcl", text, json]);
+        assert_eq!(problems[0].message, "no such file or directory");
+        assert!(problems[1].message.starts_with("file must have a .hcl or .json extension"));
+    }
+}

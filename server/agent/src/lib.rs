@@ -1,0 +1,26 @@
+//! An agent as a process: its configuration, its start and its log. The commands in `tribune-server` build on it.
+//!
+//! # Where to start reading
+//!
+//! [`config::Sources::build`] turns files and flags into a configuration, or returns all problems in them at once.
+//! [`agent::run`] runs an agent with it.
+
+#![forbid(unsafe_code)]
+
+pub mod agent;
+pub mod config;
+pub mod log;
+pub mod pid;
+pub mod signal;
+
+// The commands share these modules with the agent. They may change in any release.
+#[doc(hidden)]
+pub mod client;
+#[doc(hidden)]
+pub mod program;
+#[doc(hidden)]
+pub mod remote_exec;
+#[doc(hidden)]
+pub mod text;
+#[doc(hidden)]
+pub mod watch;

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The state of a watch between requests.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// The index and the value of the last response.
     seen: Option<(u64, Value)>,
     /// The number of consecutive failures.

@@ -87,7 +87,7 @@ pub enum BugStatus {
 /// Defines [`Bug`] and its methods from one table.
 macro_rules! catalogue {
     ($($id:ident $title:literal $status:expr;)*) => {
-        /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots;
+        /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots and security;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
         /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
         /// `A`: access control.
@@ -212,6 +212,11 @@ catalogue! {
         "compacted entries are committed, so every leader has the same ones"
     );
     S07 "snapshots lack the tombstones" Planted;
+    S08 "a server grants a certificate although the log has refused the node" Planted;
+    S09 "any valid certificate renews that of another node" Planted;
+    S10 "a client agent asks only one server to renew its certificate" Planted;
+    S11 "a renewal confirms keys that the agent has not stored yet" Planted;
+    S12 "an agent that has missed a new gossip key goes on sending with the old one" Planted;
 
     W01 "frames are accepted without comparing their checksums" Planted;
     W02 "checksums cover the body only" Planted;
@@ -328,6 +333,9 @@ catalogue! {
     D04 "a write whose connection is lost is sent to another server" Planted;
     D05 "unreachable servers are not avoided" Planted;
     D06 "the log is flushed only when it is closed" Planted;
+    D07 "DNS answers from a state of any age" Planted;
+    D08 "a DNS question takes a local token to another datacenter" Planted;
+    D09 "a replicated key that a client has changed stays so until the source changes" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

@@ -43,6 +43,11 @@ const FOUND_ELSEWHERE: &[(Bug, &str)] = &[
     (Bug::R53, "these disks lose no confirmed write: see `tribune-sim`"),
     (Bug::M11, "Raft does not use addresses: see `tribune-sim`"),
     (Bug::S07, "the replicated state of these servers is a list: see `tribune-state`"),
+    (Bug::S08, "these servers have no keys: see `tribune-sim`"),
+    (Bug::S09, "these servers have no keys: see `tribune-sim`"),
+    (Bug::S10, "these servers have no keys: see `tribune-sim`"),
+    (Bug::S11, "these servers have no keys: see `tribune-sim`"),
+    (Bug::S12, "these servers have no keys: see `tribune-sim`"),
 ];
 
 const SEEDS_MAX: u64 = 200;

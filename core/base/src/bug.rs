@@ -90,7 +90,7 @@ macro_rules! catalogue {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots and security;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
         /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
-        /// `A`: access control.
+        /// `A`: access control; `E`: the engine of containers.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -336,6 +336,14 @@ catalogue! {
     D07 "DNS answers from a state of any age" Planted;
     D08 "a DNS question takes a local token to another datacenter" Planted;
     D09 "a replicated key that a client has changed stays so until the source changes" Planted;
+
+    E01 "a container that a list lacks is removed without an inspection" Planted;
+    E02 "the services of containers are removed when the engine is unreachable" Planted;
+    E03 "an event during an inspection causes no further one" Planted;
+    E04 "containers are listed only after a new connection" Planted;
+    E05 "the services of containers are not restored after a restart" Planted;
+    E06 "an inspection that finds a container running clears the mark of its stop signal" Planted;
+    E07 "a late event of an earlier run marks a restarted container as stopping" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

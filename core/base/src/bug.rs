@@ -188,6 +188,8 @@ catalogue! {
     R51 "a restart ends the promise to the leader" Planted;
     R52 "a leader does not send entries again that a follower has acknowledged and lost" Planted;
     R53 "a server that has lost the end of its log votes by the rest" Planted;
+    R54 "a step of an upload whose outcome is unknown counts as done" Planted;
+    R55 "an upload is committed although the backup is damaged" Planted;
 
     M01 "the group is changed before the term is established" Planted;
     M02 "the group is changed while another change is uncommitted" Planted;
@@ -197,11 +199,13 @@ catalogue! {
     M06 "a removed leader keeps counting itself" Planted;
     M07 "non-voters are counted" Planted;
     M08 "servers start elections without pre-votes and vote against a live leader" Planted;
-    M09 "a server that has lost its disk votes again with its old id" NotYet(
-        "the server assigns the id when it creates the data directory, which is not under `core/`"
-    );
+    M09 "a server that has lost its disk votes again with its old id" Planted;
     M10 "a joint configuration is ignored at the start" Planted;
     M11 "a server that moves to the address of another one removes it" Planted;
+    M12 "a client agent looks for moved servers only once in each retry interval" Planted;
+    M13 "a leader that stops does not hand its leadership over" Planted;
+    M14 "a server that leaves does not wait for its removal from the group" Planted;
+    M15 "a recovery counts as complete before the log has the new group" Planted;
 
     S01 "an older snapshot is installed over newer state" Planted;
     S02 "a log that disagrees with an installed snapshot is kept" Planted;

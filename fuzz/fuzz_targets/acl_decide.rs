@@ -1,8 +1,8 @@
 //! Access control. Decisions by the rules of the input agree with a naive model.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_acl::{Access, Permissions, Resource, Rules, Scope};
+use tribune_fuzz::fuzz_target;
 
 #[path = "../../core/acl/src/tests/model.rs"]
 mod model;

@@ -1,10 +1,10 @@
 //! Parsing any text as a policy gives rules or an error. The rules permit the same at a client agent, which
 //! receives their encoding, and when they are linked twice.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_acl::{Access, Permissions, Rules};
 use tribune_base::cbor;
+use tribune_fuzz::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let Ok(rules) = Rules::parse(text) else { return };

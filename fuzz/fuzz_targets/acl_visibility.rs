@@ -2,14 +2,14 @@
 //!
 //! Each key, node and service has a mark in its name, and one in its content. A name may appear in an answer
 //! only if the caller may read it or has asked for it, and the content only if the caller may read it.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_acl::{Access, Caller, Permissions, Resource, Rules, Scope};
 use tribune_api::http::Method::{self, Delete, Get, Post, Put};
 use tribune_api::http::Request;
 use tribune_api::plan::{self, Context, Plan};
 use tribune_base::id::Uuid;
+use tribune_fuzz::fuzz_target;
 use tribune_state::Store;
 
 fuzz_target!(|input: ([u8; 6], [u8; 8], [u8; 2], &str)| {

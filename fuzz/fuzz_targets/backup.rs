@@ -1,26 +1,23 @@
 //! Backups. The input damages a valid archive, and the chunk in it. A damaged archive is refused or has the
 //! same state. A damaged chunk, which any client with a right checksum can send, never stops a server: it is
 //! refused without a change of keys, or gives a valid state with a greater index.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use std::io::Read as _;
 
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
-use libfuzzer_sys::fuzz_target;
 use tribune_api::plan::Context;
 use tribune_base::id::{SessionId, Uuid};
 use tribune_base::time::{Duration, Instant};
 use tribune_core::View;
+use tribune_fuzz::{Edit, edit, fuzz_target};
 use tribune_io::backup::archive::{self, Backup};
 use tribune_state::restore::{self, Part};
 use tribune_state::{
     Check, Command, PreparedQuery, Registration, Service, Session, Store, kv, kv_history,
     prepared_query, session,
 };
-
-/// A position, the number of bytes to remove there, and the bytes to insert.
-type Edit<'a> = (u16, u8, &'a [u8]);
 
 fuzz_target!(|input: (u8, Vec<Edit<'_>>)| {
     let (selector, edits) = input;
@@ -51,14 +48,6 @@ fuzz_target!(|input: (u8, Vec<Edit<'_>>)| {
     commands().into_iter().for_each(|it| _ = apply(&mut store, it));
     assert_eq!(Store::restore(store.view().to_chunks()), Ok(store));
 });
-
-fn edit(mut bytes: Vec<u8>, edits: &[Edit<'_>]) -> Vec<u8> {
-    for &(at, removed, inserted) in edits {
-        let at = usize::from(at) % (bytes.len() + 1);
-        bytes.splice(at..bytes.len().min(at + usize::from(removed)), inserted.iter().copied());
-    }
-    bytes
-}
 
 fn apply(store: &mut Store, command: Command) -> bool {
     store.apply(store.index().next(), &command.into()).outcomes[0].is_ok()

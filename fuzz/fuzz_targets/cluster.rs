@@ -3,14 +3,14 @@
 //! common entry have the same entries before it, and all servers apply the same entries.
 //!
 //! With the feature `planted-bugs`, `TRIBUNE_BUG=R04` plants that bug.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::{Duration, Instant};
+use tribune_fuzz::fuzz_target;
 use tribune_raft::{
     Change, Config, Configuration, Entry, Message, Node, Output, Persist, Restored, Role,
 };

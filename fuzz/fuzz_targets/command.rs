@@ -1,8 +1,8 @@
 //! Log entries. Decoding any bytes gives an entry or an error, and an entry does not change when it is
 //! encoded and decoded again.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
+use tribune_fuzz::fuzz_target;
 use tribune_state::Entry;
 
 fuzz_target!(|bytes: &[u8]| {

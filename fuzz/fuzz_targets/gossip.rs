@@ -1,14 +1,14 @@
 //! A member of a gossip pool. The input selects valid and malformed packets and stream messages, responses,
 //! commands and the time that passes. The member never panics, and its packets are never too long.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
 use tribune_base::cbor;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant};
+use tribune_fuzz::fuzz_target;
 use tribune_gossip::codec::VERSION;
 use tribune_gossip::{Config, ExchangeId, Identity, MemberTable, Output, Pool, Tags};
 

@@ -1,8 +1,8 @@
 //! Configuration files. Parsing any text as HCL or JSON gives a value or an error.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_base::hcl::{Format, parse};
+use tribune_fuzz::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let _ = parse(text, Format::Hcl);

@@ -1,11 +1,11 @@
 //! HTTP requests. Each request has a plan, and each read has a response. The first line of the input is the
 //! path, the second one the query, and the rest the body.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
 use tribune_api::http::{Method, Request};
 use tribune_api::plan::{self, Context, Plan};
+use tribune_fuzz::fuzz_target;
 use tribune_state::Store;
 
 fuzz_target!(|text: &str| {

@@ -1,13 +1,13 @@
 //! What the two sides of a join parse: the token, the request with its key and names, the answer, and
 //! certificates. A certificate names exactly the node of its request.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use std::sync::LazyLock;
 
-use libfuzzer_sys::fuzz_target;
 use tribune_acl::ClusterKey;
 use tribune_base::cbor;
 use tribune_base::time::WallTime;
+use tribune_fuzz::fuzz_target;
 use tribune_io::tls::Material;
 use tribune_io::tls::certificate::{Certificate, Node};
 use tribune_io::tls::enroll::{EnrollError, Grant, JoinToken, Request};

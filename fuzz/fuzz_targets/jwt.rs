@@ -1,10 +1,10 @@
 //! Logins. No input is accepted without a signature, and no key, configuration or payload causes a panic.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_api::login::{ClaimRules, Config};
 use tribune_base::hcl::Value;
 use tribune_base::time::WallTime;
+use tribune_fuzz::fuzz_target;
 use tribune_io::login::{Jwt, PublicKey};
 
 /// The public key of RFC 8037, appendix A.2.

@@ -1,9 +1,9 @@
 //! Raft messages. Decoding any bytes gives a message or an error, and a message does not change when it is
 //! encoded and decoded again.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_base::cbor;
+use tribune_fuzz::fuzz_target;
 use tribune_raft::Message;
 
 fuzz_target!(|bytes: &[u8]| {

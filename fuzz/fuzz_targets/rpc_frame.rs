@@ -1,12 +1,12 @@
 //! Frames of calls between agents. Any bytes are decoded as a preamble and frames, or give an error.
 //! Decoded frames do not change when they are encoded and decoded again. The first byte of the input
 //! selects whether it has a preamble.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use bytes::BytesMut;
-use libfuzzer_sys::fuzz_target;
 use tribune_base::cbor;
 use tribune_core::rpc::Frame;
+use tribune_fuzz::fuzz_target;
 use tribune_io::rpc::{Preamble, frame};
 
 fuzz_target!(|bytes: &[u8]| {

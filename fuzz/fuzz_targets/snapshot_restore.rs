@@ -1,9 +1,9 @@
 //! Snapshots. Restoring any bytes gives a state or an error, and the snapshot of a restored state gives the
 //! same state again.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
+use tribune_fuzz::fuzz_target;
 use tribune_state::Store;
 
 fuzz_target!(|bytes: &[u8]| {

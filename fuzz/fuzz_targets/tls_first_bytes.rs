@@ -1,15 +1,15 @@
 //! The first bytes of a connection to an agent that requires TLS. No input gets past the handshake. The first byte
 //! of the input selects the length of the pieces in which the rest arrives.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use std::sync::LazyLock;
 
-use libfuzzer_sys::fuzz_target;
 use tokio::io::{self, AsyncWriteExt as _};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tribune_acl::ClusterKey;
 use tribune_base::id::ServerId;
+use tribune_fuzz::fuzz_target;
 use tribune_io::clock;
 use tribune_io::rpc::{Limits, Preamble, Rpc, Server};
 use tribune_io::tls::issue::{Authority, Key, Subject};

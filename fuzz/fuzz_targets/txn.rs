@@ -3,12 +3,12 @@
 //!
 //! Each line of the input is a transaction. A line that starts with `[` is the body itself. In other lines,
 //! three bytes select an operation on a few keys, nodes, services, checks and sessions.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use tribune_api::http::{Method, Request};
 use tribune_api::plan::{self, Caller, Context, Plan};
 use tribune_base::id::Uuid;
+use tribune_fuzz::fuzz_target;
 use tribune_state::{Entry, Store};
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,8 +1,8 @@
 //! Recovery of the write-ahead log. It accepts any bytes, and the recovered entries have no gaps.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
+use tribune_fuzz::fuzz_target;
 use tribune_wal::{SegmentId, recover};
 
 fuzz_target!(|bytes: &[u8]| {

@@ -153,8 +153,19 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "fuzz",
-        &["acl", "api", "base", "core", "gossip", "io", "raft", "state", "wal"],
-        &["bytes", "flate2", "libfuzzer-sys", "tokio"],
+        &[
+            "acl", "agent", "api", "base", "core", "gossip", "io", "local", "raft", "server",
+            "state", "wal",
+        ],
+        &[
+            "arbitrary",
+            "bytes",
+            "flate2",
+            "hickory-proto",
+            "percent-encoding",
+            "serde_json",
+            "tokio",
+        ],
     ),
     ("tests", &[], &["rustix", "serde_json"]),
     ("tests/golden", &[], &[]),

@@ -14,6 +14,8 @@ mod elect;
 mod event;
 mod exec;
 mod force_leave;
+#[doc(hidden)]
+pub mod fuzz;
 mod import;
 mod info;
 mod intention;

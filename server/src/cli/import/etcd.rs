@@ -32,7 +32,7 @@ pub(super) fn read(client: &Client, prefix: &str) -> Result<Vec<Entry>, String> 
 }
 
 /// Reads all pages at the revision of the first one. Begins again if etcd has discarded that revision.
-fn read_pages(
+pub(super) fn read_pages(
     prefix: &str,
     mut range: impl FnMut(&Value) -> Result<Value, String>,
 ) -> Result<Vec<Entry>, String> {

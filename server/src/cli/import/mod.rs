@@ -7,6 +7,7 @@
 mod canonical;
 mod consul;
 mod etcd;
+pub(super) mod fuzz;
 mod http;
 mod journal;
 mod object;

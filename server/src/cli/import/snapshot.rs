@@ -21,8 +21,10 @@ use super::object::{self, Kind, Objects, items, text};
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 pub(super) fn read(archive: &[u8]) -> Result<Objects> {
-    let state = unpack(archive)?;
-    let mut rest = state.as_slice();
+    read_state(&unpack(archive)?)
+}
+
+pub(super) fn read_state(mut rest: &[u8]) -> Result<Objects> {
     if !next(&mut rest).is_ok_and(|it| it["LastIndex"].is_u64()) {
         return Err(
             "it is not a snapshot of Consul. For backups of Tribune, use `snapshot restore`".into(),

@@ -49,14 +49,14 @@ pub(super) fn read(
     })
 }
 
-struct Session<S> {
+pub(super) struct Session<S> {
     stream: BufReader<S>,
     /// Requests that are sent before the next answer is read.
     queued: Vec<u8>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
-    async fn open(stream: S, credentials: Option<&str>) -> Result<Self> {
+    pub(super) async fn open(stream: S, credentials: Option<&str>) -> Result<Self> {
         // The version and the last transaction, the timeout, and the id and password of no earlier session.
         let timeout = (TIMEOUT.as_millis() as u32).to_be_bytes();
         let queued = sized(&[&[0; 12][..], &timeout, &[0; 8], &sized(&[0; 16]), &[0]].concat());
@@ -75,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         Ok(session)
     }
 
-    async fn walk(mut self, prefix: &str) -> Result<Vec<Entry>> {
+    pub(super) async fn walk(mut self, prefix: &str) -> Result<Vec<Entry>> {
         let root =
             prefix.rsplit_once('/').map(|it| it.0).filter(|it| !it.is_empty()).unwrap_or("/");
         let (mut pending, mut entries) = (vec![root.to_owned()], Vec::new());

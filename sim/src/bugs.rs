@@ -4,6 +4,17 @@
 //! The simulated world stores logs as lists, so it cannot show bugs in the log's format and files.
 //! The tests of other packages look for those, and print a line for each bug that they find.
 //! [`run_package_tests`] runs these tests and parses the lines.
+//!
+//! # Adding a bug
+//!
+//! Add it to the catalogue in `core/base/src/bug.rs`, and use `bug!` in the code. A test in `tests/swarm.rs` then
+//! searches for it, and fails unless a seed breaks an invariant. It searches in level A, or in the runs of access
+//! control if the id begins with `A`, or in the `scenarios` that this file lists for it.
+//!
+//! If no simulation can show the bug, write a test with `planted` in its name and the bug, such as `Bug::L21`, in
+//! its body. [`own_tests()`] finds that test, and the search leaves the bug to it.
+
+mod own_tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,6 +34,7 @@ use crate::turmoil::tap::Tap;
 use crate::turmoil::wan::{Size, WanScenario};
 use crate::world;
 
+pub use self::own_tests::own_tests;
 pub use tribune_base::bug::PLANTABLE;
 
 /// The result of the search for one planted bug.
@@ -107,20 +119,23 @@ pub fn score(
 pub fn search(bug: Bug, budget: Duration) -> Score {
     let start = thread_time();
     let spent = || thread_time().saturating_sub(start);
-    let found = (0..).take_while(|_| spent() < budget).find_map(|seed| {
-        if let scenarios @ [_, ..] = scenarios(bug) {
-            return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
-        }
-        if bug.id().starts_with('A') {
-            let (_, violation) =
-                with_planted(bug, || world::access::run(seed, false).failures.pop_first())?;
-            return Some(Found { place: ACCESS, by: violation.id, seed: Some(seed) });
-        }
-        let plan = Plan::new(seed);
-        let violation = with_planted(bug, || world::run(&plan, false).violation)?;
-        Some(Found { place: LEVEL_A, by: violation.id, seed: Some(seed) })
-    });
+    let found = (0..).take_while(|_| spent() < budget).find_map(|seed| try_seed(bug, seed));
     Score { bug, found, cpu: Some(spent()) }
+}
+
+/// Runs one seed with `bug` planted, in the simulation that suits the bug.
+pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
+    if let scenarios @ [_, ..] = scenarios(bug) {
+        return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
+    }
+    if bug.id().starts_with('A') {
+        let (_, violation) =
+            with_planted(bug, || world::access::run(seed, false).failures.pop_first())?;
+        return Some(Found { place: ACCESS, by: violation.id, seed: Some(seed) });
+    }
+    let plan = Plan::new(seed);
+    let violation = with_planted(bug, || world::run(&plan, false).violation)?;
+    Some(Found { place: LEVEL_A, by: violation.id, seed: Some(seed) })
 }
 
 /// Runs a scenario of several datacenters with `bug` planted. Returns the first violation.
@@ -156,7 +171,7 @@ fn with_planted<T>(_: Bug, run: impl FnOnce() -> T) -> T {
 }
 
 /// Runs the tests of other packages that look for planted bugs, and returns what they found. Calls
-/// `progress` with the name of each package.
+/// `progress` with the name of each package. The remaining [`own_tests()`] are listed, but only `.ci/run` runs them.
 ///
 /// # Errors
 ///
@@ -175,6 +190,12 @@ pub fn run_package_tests(progress: impl Fn(&str)) -> io::Result<Vec<Score>> {
         if !output.status.success() {
             let text = String::from_utf8_lossy(&output.stderr);
             return Err(io::Error::other(format!("the tests of {place} fail: {text}")));
+        }
+    }
+    for (bug, file) in own_tests()? {
+        if scores.iter().all(|it| it.bug != bug) {
+            let found = Found { place: file.leak(), by: "its own test".to_owned(), seed: None };
+            scores.push(Score { bug, found: Some(found), cpu: None });
         }
     }
     Ok(scores)

@@ -25,6 +25,7 @@ pub mod bugs;
 pub mod chart;
 pub mod choice;
 mod client;
+pub mod depth;
 pub mod linearize;
 pub mod oracle;
 pub mod plan;

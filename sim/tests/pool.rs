@@ -2,9 +2,8 @@
 
 #![allow(clippy::print_stderr, clippy::unwrap_used)] // Failed tests print their seeds.
 
-use std::env;
-
 use tribune_base::time::Duration;
+use tribune_sim::depth;
 use tribune_sim::pool::measure::Setting;
 use tribune_sim::pool::swarm;
 
@@ -12,10 +11,10 @@ use tribune_sim::pool::swarm;
 /// of a probe. None of 1,500 runs has one, and one in 1,000 is allowed.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    let seeds = env::var("SIM_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(200_usize);
+    let seeds = depth::seeds(200);
     let (mut failed, mut false_deaths) = (Vec::new(), 0);
     for seed in 0..seeds {
-        if let Some(it) = swarm::run(seed as u64).violation {
+        if let Some(it) = swarm::run(seed).violation {
             eprintln!("seed {seed}: {} at {:?}: {}", it.id, it.at, it.text);
             if it.id == "GO-3" {
                 false_deaths += 1;
@@ -65,7 +64,7 @@ mod planted {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
-    use tribune_base::bug::{self, Bug, BugStatus};
+    use tribune_base::bug::{self, Bug};
     use tribune_base::cbor;
     use tribune_base::time::Duration;
     use tribune_gossip::codec::VERSION;
@@ -73,19 +72,23 @@ mod planted {
     use tribune_gossip::{Config, MemberTable, Status, Tags};
     use tribune_sim::pool::{Network, identity, swarm};
 
-    /// Bugs that only tests of the state machine itself can find.
-    const UNIT_TESTED: &[Bug] = &[
-        // `tribune-gossip`, `tests/machine.rs` and the tests of `suspicion`.
-        Bug::G05,
-        Bug::G07,
-    ];
-
     #[test]
     fn planted_bugs_are_caught() {
-        let ours = |it: &&Bug| it.id().starts_with('G') && it.status() == BugStatus::Planted;
+        let bugs = [
+            Bug::G01,
+            Bug::G02,
+            Bug::G03,
+            Bug::G04,
+            Bug::G06,
+            Bug::G08,
+            Bug::G10,
+            Bug::G11,
+            Bug::G12,
+            Bug::G13,
+        ];
         let mut missed = Vec::new();
-        for planted in Bug::ALL.iter().filter(ours).filter(|it| !UNIT_TESTED.contains(it)) {
-            match bug::with(*planted, find) {
+        for planted in bugs {
+            match bug::with(planted, find) {
                 Some(found) => eprintln!("{:4} {found:40} {}", planted.id(), planted.title()),
                 None => missed.push(planted.id()),
             }

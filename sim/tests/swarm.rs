@@ -2,18 +2,17 @@
 
 #![allow(clippy::print_stderr)] // Failed tests print their seeds.
 
-use std::env;
 use std::thread;
 
+use tribune_sim::depth;
 use tribune_sim::plan::Plan;
 use tribune_sim::shrink::{self, ReducedPlan};
 use tribune_sim::swarm::Swarm;
 use tribune_sim::world;
 
-/// Runs 5,000 seeds, or the number in `SIM_SEEDS`.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    let seeds = env::var("SIM_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(5_000);
+    let seeds = depth::seeds(depth::FULL);
     let threads = thread::available_parallelism().map_or(1, Into::into);
     let swarm = Swarm {
         first: 0,
@@ -86,6 +85,27 @@ fn no_seed_with_access_control_breaks_an_invariant_and_all_ten_are_checked() {
         assert!(summary.counts.iter().any(|(check, count)| check.0 == id && 300 < *count), "{id}");
     }
     assert_eq!(world::access::run(1, false).hash, world::access::run(1, true).hash);
+}
+
+/// `SIM_BUGS=K02,L01` selects bugs.
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
+    use tribune_base::bug::{Bug, BugStatus};
+    use tribune_sim::bugs;
+
+    let (tested, only) = (bugs::own_tests().expect("the sources"), std::env::var("SIM_BUGS").ok());
+    let is_wanted = |bug: &Bug| match &only {
+        Some(only) => only.split(',').any(|it| it == bug.id()),
+        None => bug.status() == BugStatus::Planted && !tested.contains_key(bug),
+    };
+    let is_missed = |bug: &Bug| {
+        let found = (0..depth::FULL).find_map(|seed| bugs::try_seed(*bug, seed));
+        eprintln!("{bug:?}: {found:?}");
+        found.is_none()
+    };
+    let missed: Vec<_> = Bug::ALL.iter().copied().filter(is_wanted).filter(is_missed).collect();
+    assert!(missed.is_empty(), "no test catches {missed:?}: see `Adding a bug` in src/bugs.rs");
 }
 
 #[cfg(feature = "planted-bugs")]

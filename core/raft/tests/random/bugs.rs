@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::{env, thread};
 
-use tribune_base::bug::{self, Bug, BugStatus};
+use tribune_base::bug::{self, Bug};
 
 use crate::world::Faults;
 use crate::{
@@ -36,35 +36,25 @@ const SCENARIOS: &[Scenario] = &[
     ("missing entries", |_| missing_entries()),
 ];
 
-/// Planted bugs that do not show in these clusters.
-const FOUND_ELSEWHERE: &[(Bug, &str)] = &[
-    (Bug::R39, "the clocks of all simulated servers run at the same rate"),
-    (Bug::R52, "these disks lose no confirmed write: see `tribune-sim`"),
-    (Bug::R53, "these disks lose no confirmed write: see `tribune-sim`"),
-    (Bug::R54, "these servers restore no backups: see `tribune-sim`"),
-    (Bug::R55, "these servers restore no backups: see `tribune-sim`"),
-    (Bug::M09, "these servers keep their disks: see `tribune-sim`"),
-    (Bug::M11, "Raft does not use addresses: see `tribune-sim`"),
-    (Bug::M12, "Raft does not use addresses: see `tribune-sim`"),
-    (Bug::M13, "these servers only crash: see `tribune-sim`"),
-    (Bug::M14, "these servers only crash: see `tribune-sim`"),
-    (Bug::M15, "these servers have no `peers.json`: see `tribune-sim`"),
-    (Bug::S07, "the replicated state of these servers is a list: see `tribune-state`"),
-    (Bug::S08, "these servers have no keys: see `tribune-sim`"),
-    (Bug::S09, "these servers have no keys: see `tribune-sim`"),
-    (Bug::S10, "these servers have no keys: see `tribune-sim`"),
-    (Bug::S11, "these servers have no keys: see `tribune-sim`"),
-    (Bug::S12, "these servers have no keys: see `tribune-sim`"),
-];
-
 const SEEDS_MAX: u64 = 200;
 
 #[test]
 #[allow(clippy::print_stdout, reason = "the table is the result of a long run")]
 fn planted_bugs_are_caught() {
+    // The others need clocks that drift, disks that lose confirmed writes, addresses or a real state.
+    #[rustfmt::skip]
+    let bugs = [
+        Bug::R01, Bug::R02, Bug::R03, Bug::R04, Bug::R05, Bug::R06, Bug::R07, Bug::R08, Bug::R09, Bug::R10,
+        Bug::R11, Bug::R12, Bug::R13, Bug::R14, Bug::R15, Bug::R16, Bug::R19, Bug::R20, Bug::R20Even, Bug::R21,
+        Bug::R22, Bug::R23, Bug::R24, Bug::R25, Bug::R26, Bug::R27, Bug::R28, Bug::R29, Bug::R31, Bug::R32,
+        Bug::R33, Bug::R34, Bug::R35, Bug::R36, Bug::R37, Bug::R38, Bug::R40, Bug::R41, Bug::R42, Bug::R43,
+        Bug::R44, Bug::R45, Bug::R46, Bug::R47, Bug::R48, Bug::R49, Bug::R50, Bug::R51, Bug::M01, Bug::M02,
+        Bug::M03, Bug::M04, Bug::M05, Bug::M06, Bug::M07, Bug::M08, Bug::M10, Bug::S01, Bug::S02, Bug::S03,
+        Bug::S04, Bug::S05,
+    ];
     panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for (bug, found) in find_all() {
+    for (bug, found) in find_all(&bugs) {
         if let Some(found) = found {
             let Found { scenario, seed, failure, cpu } = found;
             println!("planted {} | {scenario} {seed} | {cpu:.3}", bug.id());
@@ -79,8 +69,8 @@ fn planted_bugs_are_caught() {
 }
 
 /// Runs the bugs in parallel. A bug is planted in one thread only.
-fn find_all() -> Vec<(Bug, Option<Found>)> {
-    let bugs: Vec<_> = Bug::ALL.iter().copied().filter(|it| is_ours(*it)).collect();
+fn find_all(bugs: &[Bug]) -> Vec<(Bug, Option<Found>)> {
+    let bugs: Vec<_> = bugs.iter().copied().filter(|it| is_chosen(*it)).collect();
     let threads = thread::available_parallelism().map_or(1, Into::into);
     let (next, (sender, results)) = (AtomicUsize::new(0), mpsc::channel());
     thread::scope(|scope| {
@@ -97,12 +87,8 @@ fn find_all() -> Vec<(Bug, Option<Found>)> {
     results.into_iter().collect()
 }
 
-fn is_ours(bug: Bug) -> bool {
-    let chosen = env::var("RAFT_BUG").ok();
-    let chosen = chosen.is_none_or(|it| it.split(',').any(|it| it == bug.id()));
-    let here =
-        bug.id().starts_with(['R', 'M', 'S']) && !FOUND_ELSEWHERE.iter().any(|it| it.0 == bug);
-    chosen && here && bug.status() == BugStatus::Planted
+fn is_chosen(bug: Bug) -> bool {
+    env::var("RAFT_BUG").ok().is_none_or(|it| it.split(',').any(|it| it == bug.id()))
 }
 
 /// Finds the first run that fails with `bug`.

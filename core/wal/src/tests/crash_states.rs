@@ -37,15 +37,11 @@ fn crash_states_recover_what_was_confirmed() {
 fn planted_bugs_are_caught() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use tribune_base::bug::{self, Bug, BugStatus};
+    use tribune_base::bug::{self, Bug};
 
-    // The tests in `faults` find the first two, which do not need a crash. The tests of `tribune-io` find
-    // the others, which are mistakes of the writer.
-    let elsewhere = [Bug::W03, Bug::W07, Bug::W04, Bug::W05, Bug::W16];
-    let ours = |it: &&Bug| it.id().starts_with('W') && it.status() == BugStatus::Planted;
-    for bug in Bug::ALL.iter().filter(ours).filter(|it| !elsewhere.contains(it)) {
+    for bug in [Bug::W01, Bug::W02, Bug::W08, Bug::W17] {
         let start = cpu_minutes();
-        let found = catch_unwind(AssertUnwindSafe(|| bug::with(*bug, || enumerate(200_000))));
+        let found = catch_unwind(AssertUnwindSafe(|| bug::with(bug, || enumerate(200_000))));
         let (id, title) = (bug.id(), bug.title());
         assert!(!matches!(found, Ok(Ok(_))), "no crash state shows {id}: {title}");
         if let Ok(Err(wrong)) = found {

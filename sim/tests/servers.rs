@@ -1,6 +1,7 @@
 //! Scenarios with a cluster of servers. The oracles check the invariants in each.
 
 use tribune_base::time::Duration;
+use tribune_sim::oracle::Outcome as RequestOutcome;
 use tribune_sim::oracle::Outcome::Done;
 use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::time::SimTime;
@@ -95,7 +96,17 @@ fn a_leader_with_a_full_disk_refuses_writes_and_recovers() {
         let mut plan = Plan::calm(seed, 3, SECONDS * 10);
         let full = Fault::Full { target: Target::Leader(0), length: SECONDS * 3 };
         plan.items = vec![item(4_000, full)];
-        play(plan);
+        let history = play(plan).history;
+        let after = |seconds| SimTime::default() + SECONDS * seconds;
+        let refusal = history.iter().find(|it| it.observation.outcome == RequestOutcome::Refused);
+        let refusal = refusal.unwrap_or_else(|| panic!("seed {seed}: no write was refused"));
+        assert!(refusal.returned.is_some_and(|it| (after(4)..after(8)).contains(&it)), "{seed}");
+        let recovers = history.iter().any(|it| {
+            matches!(it.observation.outcome, RequestOutcome::Done(_))
+                && it.request.server == refusal.request.server
+                && after(7) < it.request.sent
+        });
+        assert!(recovers, "seed {seed}: the server accepts no write with free space");
     });
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -447,24 +447,28 @@ pub fn root() -> &'static Path {
 
 /// Returns the path of the binary: `TRIBUNE_BINARY`, or one that is built at the first call.
 pub fn binary() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| {
-        if let Some(named) = std::env::var_os("TRIBUNE_BINARY") {
-            return named.into();
-        }
-        let mut build = Command::new(env!("CARGO"));
-        // Build the whole workspace, so that Cargo unifies the features like in `cargo test --workspace`
-        // and compiles no package twice.
-        let packages = ["--workspace", "--exclude", "tribune-sim", "--bins"];
-        build.args(["build", "--quiet"]).args(packages).current_dir(root());
-        assert!(
-            build.status().expect("Cargo can be started").success(),
-            "the binary does not build"
-        );
-        let target = std::env::var_os("CARGO_TARGET_DIR")
-            .map_or_else(|| root().join("target"), PathBuf::from);
-        target.join("debug/tribune")
-    })
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| program("TRIBUNE_BINARY", "tribune"));
+    &BINARY
+}
+
+/// Returns the path of the simulator: `TRIBUNE_SIMULATOR`, or one that is built at the first call.
+pub fn simulator() -> &'static Path {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| program("TRIBUNE_SIMULATOR", "sim"));
+    &BINARY
+}
+
+fn program(variable: &str, name: &str) -> PathBuf {
+    if let Some(named) = std::env::var_os(variable) {
+        return named.into();
+    }
+    // With the whole workspace and a test, Cargo unifies the features like in `cargo test --workspace`, and
+    // compiles no package twice.
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--quiet", "--workspace", "--test", "tidy", "--bin", name]);
+    let status = build.current_dir(root()).status().expect("Cargo can be started");
+    assert!(status.success(), "{name} does not build");
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    root().join(target).join("debug").join(name)
 }
 
 /// Creates a new temporary directory.

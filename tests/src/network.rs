@@ -1,6 +1,5 @@
 //! Creates a network for tests: one namespace per server, and links that can be cut.
 
-use std::env;
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
@@ -27,15 +26,13 @@ pub struct Network {
 }
 
 impl Network {
-    /// Creates a network with `count` places. Returns `None` without the necessary privileges.
+    /// Creates a network with `count` places.
     ///
     /// # Panics
     ///
-    /// If the privileges are missing and `CI` is set.
-    pub fn create(count: u8) -> Option<Self> {
-        let network = Self::try_create(count);
-        assert!(network.is_some() || env::var_os("CI").is_none(), "`ip netns` needs root");
-        network
+    /// If the privileges are missing.
+    pub fn create(count: u8) -> Self {
+        Self::try_create(count).expect("`ip netns` needs root")
     }
 
     fn try_create(count: u8) -> Option<Self> {

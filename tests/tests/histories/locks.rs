@@ -16,19 +16,20 @@ use crate::{Clock, SERVERS, number, save, start_cluster, stopped_servers};
 use contender::Contender;
 
 #[test]
+#[cfg_attr(any(lacks = "root", lacks = "strace"), ignore = "needs root, ip and strace")]
 #[allow(clippy::print_stdout, reason = "the test prints its figures")]
 fn a_lock_has_one_holder_and_is_passed_on_during_faults() {
     let duration = Duration::from_secs(number("TRIBUNE_LOCK_SECONDS").unwrap_or(12));
     let seed = number("TRIBUNE_SEED").unwrap_or(1);
     let network = Network::create(SERVERS);
-    let mut cluster = start_cluster(network.as_ref());
+    let mut cluster = start_cluster(Some(&network));
     let plan = Plan::periodic(seed, duration, FAULT_INTERVAL_MAX);
     let (addrs, clock, stop) =
         (cluster.http_addrs(), Clock(Instant::now()), AtomicBool::new(false));
     let (mut turns, end) = thread::scope(|scope| {
         let contenders = (0..CONTENDERS).map(|id| Contender::new(id, seed, &addrs, clock, &stop));
         let threads: Vec<_> = contenders.map(|it| scope.spawn(|| it.run())).collect();
-        let faults = scope.spawn(|| plan.run(&mut cluster, network.as_ref())).join();
+        let faults = scope.spawn(|| plan.run(&mut cluster, Some(&network))).join();
         let end = clock.now();
         stop.store(true, Ordering::Relaxed);
         faults.unwrap();

@@ -25,13 +25,22 @@ use crate::clients::Workload;
 use crate::nemesis::Plan;
 
 #[test]
-fn operations_on_a_key_are_linearizable_during_faults() {
-    let count = number("TRIBUNE_HISTORIES").unwrap_or(2);
+fn operations_on_a_key_are_linearizable_while_servers_are_killed_and_paused() {
+    check_histories(1, None);
+}
+
+#[test]
+#[cfg_attr(lacks = "root", ignore = "needs root and ip, for partitions")]
+fn operations_on_a_key_are_linearizable_during_faults_with_partitions() {
+    check_histories(2, Some(&Network::create(SERVERS)));
+}
+
+fn check_histories(count: u64, network: Option<&Network>) {
+    let count = number("TRIBUNE_HISTORIES").unwrap_or(count);
     let first = number("TRIBUNE_SEED").unwrap_or(1);
-    let network = Network::create(SERVERS);
     let mut failed = Vec::new();
     for seed in first..first + count {
-        let violations = run(seed, network.as_ref());
+        let violations = run(seed, network);
         if !violations.is_empty() {
             failed.push((seed, violations));
         }
@@ -74,7 +83,7 @@ fn run(seed: u64, network: Option<&Network>) -> Vec<String> {
     );
     if !violations.is_empty() {
         save(
-            &format!("history-{seed}"),
+            &format!("history-{seed}{}", if network.is_some() { "-partitions" } else { "" }),
             &cluster,
             records.iter().map(ToString::to_string),
             &violations,

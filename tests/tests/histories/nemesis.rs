@@ -117,10 +117,10 @@ impl Fault {
                 others.iter().for_each(|it| network.cut(server, *it));
             }
             (Self::CutOthers, Some(network)) => network.partition(others[0], others[1]),
-            (
-                Self::Pause | Self::Isolate | Self::DropInput | Self::DropOutput | Self::CutOthers,
-                _,
-            ) => {}
+            (Self::Pause, _) => {}
+            (Self::Isolate | Self::DropInput | Self::DropOutput | Self::CutOthers, None) => {
+                panic!("{self:?} needs a network")
+            }
         }
     }
 }

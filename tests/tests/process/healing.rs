@@ -112,6 +112,7 @@ fn a_server_that_has_lost_an_acknowledged_write_elects_no_leader_without_it() {
 }
 
 #[test]
+#[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]
 fn a_follower_that_answers_but_stores_nothing_is_unhealthy() {
     let mut cluster = start();
     let (leader, follower) = (cluster.leader(), cluster.follower());

@@ -93,6 +93,7 @@ fn trust(server: &Agent, url: &str) -> Option<String> {
 }
 
 #[test]
+#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
 fn a_careless_key_set_works_also_after_it_has_reused_the_id_of_a_key() {
     let (server, issuer) = (start("n1", &["-dev"]), Web::start());
     assert_eq!(trust(&server, &format!("http://{}", issuer.addr)), None);
@@ -107,6 +108,7 @@ fn a_careless_key_set_works_also_after_it_has_reused_the_id_of_a_key() {
 }
 
 #[test]
+#[cfg_attr(lacks = "openssl", ignore = "needs openssl")]
 fn a_key_set_without_tls_needs_the_setting_that_the_error_names() {
     let (issuer, (key, jwt)) = (Web::start(), issue("1"));
     issuer.answer("200 OK", &json!({ "keys": [key] }).to_string());

@@ -1,31 +1,42 @@
-//! Upgrades and rollbacks. `TRIBUNE_OLD_BINARY` names the old build, which `tests/build-old` makes. Without
-//! it, the servers restart with the binary under test.
+//! Restarts, upgrades and rollbacks. `TRIBUNE_OLD_BINARY` names the old build, which `tests/build-old` makes.
 
 use std::collections::BTreeSet;
-use std::env;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
+use std::{env, fs};
 
 use tribune_tests::agent::{Agent, binary, eventually, root};
 use tribune_tests::cluster::Cluster;
 
 #[test]
+fn servers_are_restarted_under_load_without_a_failed_request() {
+    replace_under_load(binary(), &[binary()]);
+}
+
+#[test]
+#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
 fn servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request() {
-    let old = old_binary().unwrap_or_else(|| binary().to_owned());
+    let old = old_binary().expect("TRIBUNE_OLD_BINARY is set");
+    assert!(fs::read(&old).unwrap() != fs::read(binary()).unwrap(), "the builds are equal");
+    replace_under_load(&old, &[binary(), &old]);
+}
+
+/// Starts servers with the build `old`, and restarts them one by one with each build of `rounds`.
+fn replace_under_load(old: &Path, rounds: &[&Path]) {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
         let n = cluster.prepare(&["-bootstrap-expect=3", "-hcl", FREQUENT_SNAPSHOTS]);
         // With the default timeouts, a busy machine causes no election.
         cluster.servers[n].add_argument("-hcl=performance { raft_multiplier = 5 }");
-        start(&mut cluster.servers[n], &old);
+        start(&mut cluster.servers[n], old);
     }
     cluster.wait_until_ready();
     let join = format!("-retry-join={}", cluster.servers[0].lan);
-    let clients = [("c1", &*old), ("c2", binary())].map(|(name, binary)| {
+    let clients = [("c1", old), ("c2", binary())].map(|(name, binary)| {
         let mut client = Agent::prepare_as(name, &["-bind=127.0.0.1", &join]);
         start(&mut client, binary);
         client.wait_until_ready();
@@ -34,8 +45,7 @@ fn servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request() {
     write_rows(&clients[0]);
 
     let loads = [0, 1, 2, 3].map(|n| Load::start(n, clients[n % 2].http));
-    let rollback = (old != binary()).then_some(&*old);
-    for binary in [binary()].into_iter().chain(rollback) {
+    for binary in rounds {
         for server in &mut cluster.servers {
             server.signal("TERM");
             assert_eq!(server.wait(), Some(0), "{}", server.log());

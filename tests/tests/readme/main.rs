@@ -6,38 +6,39 @@ mod link;
 mod page;
 mod shell;
 
-use std::process::Command;
 use std::{env, fs};
 
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::{Arguments, Completion, Trial};
 use tribune_tests::agent::root;
 
 use page::{Block, Page};
 
 fn main() {
-    let lacks_mdbook = Command::new("mdbook").arg("--version").output().is_err();
     let mut tests = vec![
-        test("all_links_have_a_target", link::check_all)
-            .with_ignored_flag(lacks_mdbook && env::var_os("CI").is_none()),
-        test("skipped_blocks_are_counted", check_skipped),
+        test(
+            "all_links_have_a_target",
+            cfg!(lacks = "mdbook").then_some("mdBook"),
+            link::check_all,
+        ),
+        test("skipped_blocks_are_counted", None, check_skipped),
     ];
     for page in Page::all() {
-        let lacks_simulator =
-            page.path == "docs/simulator.md" && env::var_os("TRIBUNE_SIMULATOR").is_none();
-        tests.push(
-            test(&page.path.clone(), move || shell::run(&page)).with_ignored_flag(lacks_simulator),
-        );
+        let missing = shell::missing_program(&page);
+        tests.push(test(&page.path.clone(), missing, move || shell::run(&page)));
     }
     let mut arguments = Arguments::from_args();
-    // Pages mostly wait, so more of them than processors can run at once.
-    arguments.test_threads.get_or_insert(6);
+    // Pages mostly wait, so more of them than processors can run at once, unless they share their ports.
+    arguments.test_threads.get_or_insert(if shell::can_isolate() { 6 } else { 1 });
     libtest_mimic::run(&arguments, tests).exit();
 }
 
-fn test(name: &str, body: impl FnOnce() + Send + 'static) -> Trial {
-    Trial::test(name, || {
+fn test(name: &str, missing: Option<&'static str>, body: impl FnOnce() + Send + 'static) -> Trial {
+    Trial::ignorable_test(name, move || {
+        if let Some(program) = missing {
+            return Ok(Completion::ignored_with(format!("needs {program}")));
+        }
         body();
-        Ok(())
+        Ok(Completion::Completed)
     })
 }
 

@@ -5,9 +5,27 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
-use tribune_tests::agent::{binary, scratch};
+use tribune_tests::agent::{binary, scratch, simulator};
 
 use crate::page::{Block, Page};
+
+/// Returns a program that the page runs and this machine lacks.
+pub(crate) fn missing_program(page: &Page) -> Option<&'static str> {
+    let runs = |program: &str| {
+        page.blocks().iter().any(|block| match block {
+            Block::Commands(text) => text.contains(&format!("{program} ")),
+            Block::Background(_) => READY.contains(program),
+            Block::Configuration(_) | Block::Skipped(_) | Block::Shown => false,
+        })
+    };
+    let programs = [
+        ("curl", cfg!(lacks = "curl")),
+        ("dig", cfg!(lacks = "dig")),
+        ("openssl", cfg!(lacks = "openssl")),
+        ("python3", cfg!(lacks = "python3")),
+    ];
+    programs.into_iter().find(|(program, lacks)| *lacks && runs(program)).map(|it| it.0)
+}
 
 /// Runs the blocks of a page in their order, in one shell.
 pub(crate) fn run(page: &Page) {
@@ -28,6 +46,9 @@ pub(crate) fn run(page: &Page) {
     }
 
     let dir = checkout();
+    if script.contains("-p tribune-sim") {
+        symlink(simulator(), dir.join("bin/simulator")).unwrap();
+    }
     let ended = isolated("timeout").args(["120", "bash", "-c", &script]).current_dir(&dir).output();
     let ended = ended.expect("`timeout` and `bash` are installed");
     let mut logs = Command::new("sh");
@@ -56,15 +77,20 @@ fn checkout() -> PathBuf {
 /// ports. All child processes end with the command. Without the necessary privileges, the program runs in
 /// the network of the test, where the default ports must be unused.
 fn isolated(program: &str) -> Command {
+    if can_isolate() { unshared(program) } else { Command::new(program) }
+}
+
+pub(crate) fn can_isolate() -> bool {
+    unshared("true").output().is_ok_and(|it| it.status.success())
+}
+
+fn unshared(program: &str) -> Command {
     let namespaces = ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"];
-    let loopback = "ip link set lo up && exec \"$0\" \"$@\"";
-    let unshare = |program| {
-        let mut command = Command::new("unshare");
-        command.args(namespaces).args(["sh", "-c", loopback, program]);
-        command
-    };
-    let allowed = unshare("true").status().is_ok_and(|it| it.success());
-    if allowed { unshare(program) } else { Command::new(program) }
+    // Ordinary users may lack `ip` in their path.
+    let loopback = "PATH=$PATH:/usr/sbin ip link set lo up && exec \"$0\" \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args(namespaces).args(["sh", "-c", loopback, program]);
+    command
 }
 
 /// A replacement for `cargo` that runs the existing binaries, because an optimised build takes minutes.
@@ -72,7 +98,7 @@ const CARGO: &str = r#"#!/bin/sh
 case "$*" in
 'build --release -p tribune-server') ;;
 'run -p tribune-server -- '*) shift 4; exec tribune "$@" ;;
-'run --profile sim -p tribune-sim -- '*) shift 6; exec "$TRIBUNE_SIMULATOR" "$@" ;;
+'run --profile sim -p tribune-sim -- '*) shift 6; exec simulator "$@" ;;
 *) exit 64 ;;
 esac
 "#;

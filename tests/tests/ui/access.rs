@@ -10,13 +10,14 @@ const CLOSED: &str =
     r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
 
 #[test]
+#[cfg_attr(lacks = "axe", ignore = "needs Chromium and axe-core, which .ci/run installs")]
 fn an_administrator_creates_a_token_with_which_a_user_signs_in() {
     let mut agent = Agent::prepare(&["-dev", CLOSED]);
     agent.spawn();
     eventually("the first token works", || {
         agent.try_call("PUT", "/v1/kv/app/size?token=root", b"").is_ok_and(|it| it.status == 200)
     });
-    let Some(browser) = with_axe(&agent) else { return };
+    let browser = with_axe(&agent);
     browser.open("dc1/acls/policies/create");
     browser.wait_for(".note", "acl:write");
     browser.choose("Use another token");

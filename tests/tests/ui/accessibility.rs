@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tribune_tests::agent::{Agent, root};
 
-use crate::browser::{Browser, ESCAPE, skip};
+use crate::browser::{Browser, ESCAPE};
 use crate::{HISTORY, lock, register};
 
 /// Starts an agent with objects for all pages. Returns each page with a text that it shows.
@@ -41,9 +41,10 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
 }
 
 #[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
 fn pages_and_actions_work_without_javascript() {
     let (agent, pages) = pages();
-    let Some(browser) = Browser::start(&agent, false) else { return };
+    let browser = Browser::start(&agent, false);
     for (page, text) in pages {
         browser.open(&page);
         browser.wait_for(":root:not([data-script]) main", text);
@@ -57,9 +58,10 @@ fn pages_and_actions_work_without_javascript() {
 }
 
 #[test]
+#[cfg_attr(lacks = "axe", ignore = "needs Chromium and axe-core, which .ci/run installs")]
 fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
     let (agent, pages) = pages();
-    let Some(browser) = with_axe(&agent) else { return };
+    let browser = with_axe(&agent);
     let mut findings = Vec::new();
     let mut check = |name: &str| findings.extend(violations(&browser, name));
     for (page, text) in pages {
@@ -79,12 +81,12 @@ fn axe_finds_no_violation_and_pages_fit_on_small_screens() {
 }
 
 /// Starts a browser whose pages have axe-core.
-pub(crate) fn with_axe(agent: &Agent) -> Option<Browser> {
+pub(crate) fn with_axe(agent: &Agent) -> Browser {
     let axe = fs::read_to_string(root().join("target/axe/axe.min.js"));
-    let axe = axe.inspect_err(|_| skip("axe-core")).ok()?;
-    let browser = Browser::start(agent, true)?;
+    let axe = axe.expect("`.ci/run` has installed axe-core");
+    let browser = Browser::start(agent, true);
     browser.devtools("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": axe }));
-    Some(browser)
+    browser
 }
 
 /// The violations on the current page, in both themes and at two widths.

@@ -14,13 +14,14 @@ fn client(name: &str, datacenter: &str, server: &Agent) -> Agent {
 }
 
 #[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
 fn a_client_agent_changes_objects_of_another_datacenter() {
     let one = Agent::start_server("n1", "dc1", &[]);
     let mut two =
         Agent::start_server("m1", "dc2", &[&format!("-retry-join-wan={}", one.wan), HISTORY]);
     let (here, mut owner) = (client("c1", "dc1", &one), client("c2", "dc2", &two));
     eventually("the datacenters are joined", || here.get("/v1/kv/none?dc=dc2").status == 404);
-    let Some(browser) = Browser::start(&here, true) else { return };
+    let browser = Browser::start(&here, true);
     change_instances(&browser, &owner);
     change_keys(&browser, &two);
 
@@ -102,6 +103,7 @@ fn change_keys(browser: &Browser, server: &Agent) {
 }
 
 #[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
 fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
@@ -111,7 +113,7 @@ fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
     cluster.wait_until_ready();
     // The questions select the first follower by name, so the last server remains.
     let here = &cluster.servers[2];
-    let Some(browser) = Browser::start(here, true) else { return };
+    let browser = Browser::start(here, true);
     browser.open("dc1/cluster");
     browser.press("a");
     // The cursor is in front of `200ms`.
@@ -139,10 +141,11 @@ fn an_operator_changes_the_servers_and_sees_the_loss_of_the_leader() {
 }
 
 #[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
 fn a_form_cannot_use_a_blocked_endpoint() {
     let blocked = r#"-hcl=http_config { block_endpoints = ["/v1/agent/maintenance"] }"#;
     let agent = Agent::start_as("n1", &["-dev", blocked]);
-    let Some(browser) = Browser::start(&agent, true) else { return };
+    let browser = Browser::start(&agent, true);
     browser.open("dc1/nodes/n1#main");
     browser.act("Start maintenance", "", "blocked");
     assert_eq!(agent.get("/v1/agent/checks").text().trim(), "{}");

@@ -22,18 +22,15 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser for the pages of `agent`. Returns `None` if this machine has no browser.
-    pub(crate) fn start(agent: &Agent, has_scripts: bool) -> Option<Self> {
+    /// Starts a browser for the pages of `agent`.
+    pub(crate) fn start(agent: &Agent, has_scripts: bool) -> Self {
         static TURN: Mutex<()> = Mutex::new(());
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let port =
             TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
         let mut command = Command::new("chromedriver");
         command.arg(format!("--port={port}")).stdout(Stdio::null()).stderr(Stdio::null());
-        let Ok(driver) = command.spawn() else {
-            skip("chromium and chromium-driver");
-            return None;
-        };
+        let driver = command.spawn().expect("`chromedriver` is installed");
         let timeout = Duration::from_secs(60);
         let client = Client::new(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), timeout);
         let root = format!("http://{}/ui/", agent.http);
@@ -50,7 +47,7 @@ impl Browser {
             json!({ "capabilities": { "alwaysMatch": { "goog:chromeOptions": options } } });
         let session = browser.call("POST", "/session", &wanted);
         browser.session = format!("/session/{}", session["sessionId"].as_str().unwrap());
-        Some(browser)
+        browser
     }
 
     fn try_call(&self, method: &str, path: &str, body: &Value) -> Option<Value> {
@@ -151,11 +148,6 @@ impl Drop for Browser {
         let _ = self.driver.kill();
         let _ = self.driver.wait();
     }
-}
-
-/// Allows a test to end early because a tool is missing, except in CI.
-pub(crate) fn skip(tool: &str) {
-    assert!(std::env::var_os("CI").is_none(), "install {tool} as .ci/run does");
 }
 
 pub(crate) const ENTER: &str = "\u{e007}";

@@ -1,8 +1,5 @@
 //! Tests of the web interface in a browser, which they use with the keyboard alone. The HTML itself is tested
 //! in `core/ui` and `core/api`.
-//!
-//! The tests need Chromium and axe-core, which `.ci/run` installs. Without them, they are skipped, except in
-//! CI.
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,9 +34,10 @@ fn lock(agent: &Agent) {
 }
 
 #[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
 fn a_row_follows_the_health_of_its_service_and_keeps_the_focus() {
     let mut agent = Agent::dev();
-    let Some(browser) = Browser::start(&agent, true) else { return };
+    let browser = Browser::start(&agent, true);
     ["api", "web"].iter().for_each(|it| register(&agent, it, "passing"));
     browser.open("dc1/services");
     let is_compressed = "performance.getEntriesByType('navigation').map((it) => it.encodedBodySize < it.decodedBodySize)";
@@ -67,10 +65,11 @@ fn a_row_follows_the_health_of_its_service_and_keeps_the_focus() {
 }
 
 #[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
 fn a_value_that_two_users_edit_is_not_overwritten() {
     let agent = Agent::dev();
     for has_scripts in [true, false] {
-        let Some(browser) = Browser::start(&agent, has_scripts) else { return };
+        let browser = Browser::start(&agent, has_scripts);
         let stored = || agent.get("/v1/kv/a/b?raw").text().to_owned();
         agent.put("/v1/kv/a/b", "one\ntwo\n");
         browser.open("dc1/kv/a/b/edit");

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::fs;
 use std::sync::Arc;
-use std::{env, fs};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -42,10 +42,7 @@ fn frames_keep_their_bytes() {
         writeln!(text, "{name}: {hex}").unwrap();
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frames.txt");
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(path, &text).unwrap();
-    }
-    assert_eq!(fs::read_to_string(path).unwrap(), text);
+    tribune_golden::check(path, &text);
 }
 
 /// The file is `frames.txt` of the oldest supported build. `UPDATE_GOLDEN` does not change it.
@@ -76,10 +73,7 @@ fn the_documentation_lists_the_senders_and_recipients_of_all_frames() {
         String::from_iter(rows),
         rest.split_once("\n\n").unwrap().1
     );
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(path, &want).unwrap();
-    }
-    assert_eq!(fs::read_to_string(path).unwrap(), want);
+    tribune_golden::check(path, &want);
 }
 
 #[test]

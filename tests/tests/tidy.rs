@@ -168,7 +168,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         ],
     ),
     ("tests", &[], &["rustix", "serde_json"]),
-    ("tests/golden", &[], &[]),
+    ("tests/golden", &[], &["similar"]),
 ];
 
 /// Packages that the table must not allow in `core/`, because they do I/O or are not deterministic.

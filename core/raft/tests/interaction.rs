@@ -8,8 +8,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
-use std::path::Path;
-use std::{env, fs};
 
 use bytes::Bytes;
 use tribune_base::id::{Index, LogId, ServerId, Term};
@@ -21,39 +19,8 @@ use tribune_raft::{
 
 #[test]
 fn transcripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata");
-    let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()).collect();
-    files.sort();
-    assert!(!files.is_empty());
-    files.iter().for_each(|it| check(it));
-}
-
-/// Runs the script in `file` and compares the events with those in the file.
-#[track_caller]
-fn check(file: &Path) {
-    let script = fs::read_to_string(file).unwrap();
-    let mut cluster = Cluster::default();
-    let mut transcript = String::new();
-    for stanza in script.trim_end().split("\n\n") {
-        match stanza.split_once("\n----") {
-            None => transcript += stanza,
-            Some((head, _)) => {
-                let mut result = String::new();
-                for command in head.lines().filter(|it| !it.starts_with('#')) {
-                    result += &cluster.run(command);
-                }
-                let result = if result.is_empty() { "ok" } else { result.trim_end() };
-                write!(transcript, "{head}\n----\n{result}").unwrap();
-            }
-        }
-        transcript += "\n\n";
-    }
-    let transcript = format!("{}\n", transcript.trim_end());
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(file, transcript).unwrap();
-    } else {
-        assert!(script == transcript, "{}:\n{transcript}", file.display());
-    }
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata");
+    tribune_golden::check_scripts(folder, Cluster::run);
 }
 
 /// The servers, with the messages between them.

@@ -436,14 +436,7 @@ fn formats_keep_their_bytes() {
     assert_eq!(Store::restore([snapshot.into()]).unwrap().index(), Index(31));
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/formats.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &text).unwrap();
-    }
-    let golden = std::fs::read_to_string(&path).unwrap();
-    for (got, want) in text.lines().zip(golden.lines()) {
-        assert_eq!(got, want);
-    }
-    assert_eq!(text.len(), golden.len());
+    tribune_golden::check(path, &text);
 }
 
 fn access_control(line: &mut impl FnMut(&str, &[u8])) {

@@ -4,7 +4,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::{env, fs};
 
 use proptest::prelude::*;
 use tribune_acl::{Access, Permissions, Rules};
@@ -409,11 +408,7 @@ fn pages_have_the_expected_html() {
             |it: &str| it.split_once("/assets/").map(|(start, _)| format!("{start}/assets/…"));
         let lines: String =
             lines.lines().map(|it| hash(it).unwrap_or_else(|| it.to_owned()) + "\n").collect();
-        if env::var_os("UPDATE_GOLDEN").is_some() {
-            fs::write(&path, lines).unwrap();
-        } else {
-            assert!(fs::read_to_string(&path).unwrap() == lines, "{path}:\n{lines}");
-        }
+        tribune_golden::check(path, &lines);
     }
 }
 

@@ -2,17 +2,73 @@
 
 #![forbid(unsafe_code)]
 
+use std::path::Path;
 use std::{env, fs};
+
+use similar::TextDiff;
+
+/// Whether the tests write their files instead of comparing them.
+pub fn is_updating() -> bool {
+    env::var_os("UPDATE_GOLDEN").is_some()
+}
+
+/// Describes how the file differs from `text`, if it does.
+pub fn difference(path: impl AsRef<Path>, text: &str) -> Option<String> {
+    let path = path.as_ref();
+    if is_updating() {
+        fs::write(path, text).expect("the file can be written");
+    }
+    let golden = fs::read_to_string(path).ok();
+    (golden.as_deref() != Some(text)).then(|| {
+        let diff = TextDiff::from_lines(golden.as_deref().unwrap_or_default(), text);
+        format!(
+            "{} differs. UPDATE_GOLDEN=1 accepts this:\n{}",
+            path.display(),
+            diff.unified_diff()
+        )
+    })
+}
+
+/// Asserts that the file has this text.
+#[track_caller]
+pub fn check(path: impl AsRef<Path>, text: &str) {
+    if let Some(difference) = difference(path, text) {
+        panic!("{difference}");
+    }
+}
+
+/// Checks a transcript. Its stanzas have a head, `----` and the result that `run` gives for that head.
+#[track_caller]
+pub fn check_transcript(path: &Path, mut run: impl FnMut(&str) -> String) {
+    let script = fs::read_to_string(path).expect("the transcript can be read");
+    let stanzas = script.trim_end().split("\n\n").map(|it| match it.split_once("\n----") {
+        Some((head, _)) => format!("{head}\n----\n{}", run(head).trim_end()),
+        None => it.to_owned(),
+    });
+    check(path, &format!("{}\n", stanzas.collect::<Vec<_>>().join("\n\n").trim_end()));
+}
+
+/// Checks each transcript in `folder` with a new `S`. Each line of a head is a comment, or a command for `run`.
+#[track_caller]
+pub fn check_scripts<S: Default>(folder: &str, run: fn(&mut S, &str) -> String) {
+    let files = fs::read_dir(folder).expect("the folder can be read");
+    let mut files: Vec<_> = files.map(|it| it.expect("the folder can be read").path()).collect();
+    files.sort();
+    assert!(!files.is_empty(), "{folder} has no transcript");
+    for file in files {
+        let mut state = S::default();
+        check_transcript(&file, |head| {
+            let commands = head.lines().filter(|it| !it.starts_with('#'));
+            let result: String = commands.map(|it| run(&mut state, it)).collect();
+            if result.is_empty() { "ok".to_owned() } else { result }
+        });
+    }
+}
 
 /// Asserts that the page `name` in `docs/reference` has this text. `source` tells editors what to change.
 pub fn check_page(name: &str, source: &str, text: &str) {
     let path = format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
-    let wanted = format!("<!-- Generated from {source}. -->\n\n{text}");
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&path, &wanted).expect("the page can be written");
-    }
-    let is_current = fs::read_to_string(&path).is_ok_and(|it| it == wanted);
-    assert!(is_current, "{path} is outdated: run this test with UPDATE_GOLDEN=1");
+    check(path, &format!("<!-- Generated from {source}. -->\n\n{text}"));
 }
 
 /// Formats a Markdown table after an empty line. Without rows, there is no table.

@@ -8,7 +8,7 @@ mod rule;
 mod vector;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::{env, fs, thread};
 
 use tribune_tests::agent::root;
@@ -130,18 +130,9 @@ impl Comparison {
         self.problems.extend(missing.map(|it| format!("{PAGE} lacks {it}")));
         // A listed vector must not get just any answer.
         let golden = root().join("tests/vectors/tribune/differences.txt");
-        self.problems.extend(compare_golden(&golden, &vector::render(&self.different)));
+        self.problems.extend(tribune_golden::difference(golden, &vector::render(&self.different)));
         self.problems
     }
-}
-
-fn compare_golden(path: &Path, text: &str) -> Option<String> {
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(path, text).unwrap();
-    }
-    let golden = fs::read_to_string(path).unwrap();
-    let new: Vec<_> = text.split("\n\n").filter(|it| !golden.contains(it)).collect();
-    (golden != text).then(|| format!("{} differs:\n{}", path.display(), new.join("\n")))
 }
 
 const PAGE: &str = "docs/differences.md";

@@ -75,7 +75,7 @@ fn replace_under_load(old: &Path, rounds: &[&Path]) {
 #[test]
 fn a_server_starts_from_the_data_directory_of_the_oldest_supported_build() {
     const SERVER: [&str; 3] = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"];
-    if let Some(old) = old_binary().filter(|_| env::var_os("UPDATE_GOLDEN").is_some()) {
+    if let Some(old) = old_binary().filter(|_| tribune_golden::is_updating()) {
         record(Agent::prepare(&SERVER), &old);
     }
     let mut server = Agent::prepare(&SERVER);

@@ -6,8 +6,6 @@ mod link;
 mod page;
 mod shell;
 
-use std::{env, fs};
-
 use libtest_mimic::{Arguments, Completion, Trial};
 use tribune_tests::agent::root;
 
@@ -54,11 +52,5 @@ fn check_skipped() {
     }
     let found = format!("{} blocks of commands do not run:\n\n{}", lines.len(), lines.concat());
     let path = root().join("tests/tests/readme/skipped.txt");
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&path, &found).unwrap();
-    }
-    assert!(
-        fs::read_to_string(path).unwrap() == found,
-        "accept this with UPDATE_GOLDEN=1: {found}"
-    );
+    tribune_golden::check(path, &found);
 }

@@ -18,9 +18,7 @@
 //! `UPDATE_GOLDEN=1` writes the responses.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::fmt::Write as _;
-use std::fs;
 use std::path::Path;
 
 use regex::Regex;
@@ -122,28 +120,12 @@ fn blocking() {
 #[track_caller]
 fn check(file: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata").join(file);
-    let script = fs::read_to_string(&path).unwrap();
-    let mut runner = Script::default();
-    let mut transcript = String::new();
-    for stanza in script.trim_end().split("\n\n") {
-        match stanza.split_once("\n----") {
-            None => transcript += stanza,
-            Some((head, _)) => {
-                let mut lines = head.lines().skip_while(|it| it.starts_with('#'));
-                let command = lines.next().unwrap();
-                let body = lines.collect::<Vec<_>>().join("\n");
-                let answer = runner.run(command, body);
-                write!(transcript, "{head}\n----\n{}", answer.trim_end()).unwrap();
-            }
-        }
-        transcript += "\n\n";
-    }
-    let transcript = format!("{}\n", transcript.trim_end());
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&path, transcript).unwrap();
-    } else {
-        assert!(script == transcript, "{}:\n{transcript}", path.display());
-    }
+    let mut script = Script::default();
+    tribune_golden::check_transcript(&path, |head| {
+        let mut lines = head.lines().skip_while(|it| it.starts_with('#'));
+        let command = lines.next().unwrap();
+        script.run(command, lines.collect::<Vec<_>>().join("\n"))
+    });
 }
 
 /// A server with the state of one script.

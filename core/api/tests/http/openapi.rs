@@ -1,8 +1,8 @@
 //! Compares the OpenAPI description with the router, and writes the book's HTTP reference from it.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
-use std::{env, fs};
 
 use regex::Regex;
 use serde_json::Value;
@@ -47,10 +47,7 @@ fn references_and_components_match() {
 #[test]
 fn the_reference_in_the_book_is_current() {
     let (path, page) = (package().join("../../docs/reference/http.md"), page(&openapi::document()));
-    if env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&path, &page).unwrap();
-    }
-    assert!(fs::read_to_string(path).unwrap() == page, "run this test with UPDATE_GOLDEN=1");
+    tribune_golden::check(path, &page);
 }
 
 fn page(document: &Value) -> String {

@@ -76,10 +76,7 @@ fn the_matrix_and_the_documentation_have_every_endpoint() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/permissions.md");
     let page = std::fs::read_to_string(path).unwrap();
     let wanted = page.split_inclusive("|---|---|---|\n").next().unwrap().to_owned() + &table;
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        return std::fs::write(path, wanted).unwrap();
-    }
-    assert!(page == wanted, "{path} is outdated: run this test with UPDATE_GOLDEN=1");
+    tribune_golden::check(path, &wanted);
 }
 
 #[test]

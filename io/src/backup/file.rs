@@ -108,7 +108,8 @@ const TEMPORARY: &str = "unverified";
 
 #[test]
 fn a_schedule_deletes_only_its_oldest_backups_and_only_after_a_success() {
-    let directory = std::env::temp_dir().join(format!("tribune-backups-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path().join("backups");
     let interval = Duration::from_millis(10);
     let schedule =
         Schedule { directory: directory.clone(), datacenter: "dc".into(), interval, retain: 2 };
@@ -126,5 +127,4 @@ fn a_schedule_deletes_only_its_oldest_backups_and_only_after_a_success() {
         fs::read_dir(&directory).unwrap().map(|it| it.unwrap().file_name()).collect();
     names.sort();
     assert_eq!(names, ["tribune-dc-100.snap", "tribune-dc-2-1.snap", "tribune-dc-90.snap"]);
-    fs::remove_dir_all(directory).unwrap();
 }

@@ -201,7 +201,8 @@ fn a_replacement_is_finished_after_a_crash_at_any_step() {
         ("converted/wal", "wal"),
     ];
     for done in 0..=steps.len() {
-        let dir = std::env::temp_dir().join(format!("tribune-format0-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().join("data");
         let raft = dir.join(RAFT);
         fs::create_dir_all(raft.join(ORIGINAL)).unwrap();
         for (from, _) in steps {
@@ -215,6 +216,5 @@ fn a_replacement_is_finished_after_a_crash_at_any_step() {
             assert!(raft.join(to).join(from.replace('/', "-")).exists(), "{to} after {done} steps");
         }
         assert!(!raft.join(CONVERTED).exists());
-        fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -61,12 +61,12 @@ const FILE_NAME: &str = "lock";
 
 #[test]
 fn a_locked_directory_cannot_be_locked_again_until_it_is_released() {
-    let dir = std::env::temp_dir().join(format!("tribune-lock-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().join("data");
     let lock = Lock::acquire(&dir).unwrap();
     let refused = Lock::acquire(&dir).unwrap_err();
     assert!(matches!(&refused, LockError::InUse { dir: named } if *named == dir));
     assert!(refused.to_string().contains("in use by another agent"), "{refused}");
     drop(lock);
     Lock::acquire(&dir).unwrap();
-    fs::remove_dir_all(dir).unwrap();
 }

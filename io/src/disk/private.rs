@@ -27,7 +27,8 @@ pub(crate) fn close_folder(path: &Path) -> io::Result<()> {
 
 #[test]
 fn other_users_have_no_permissions_on_private_files_and_directories() {
-    let top = std::env::temp_dir().join(format!("tribune-private-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let top = temporary.path().join("top");
     let (folder, file) = (top.join("inner"), top.join("inner/file"));
     create_folder(&folder).unwrap();
     create_folder(&folder).unwrap();
@@ -39,5 +40,4 @@ fn other_users_have_no_permissions_on_private_files_and_directories() {
     fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
     close_folder(&folder).unwrap();
     assert_eq!(others(&folder), 0);
-    fs::remove_dir_all(top).unwrap();
 }

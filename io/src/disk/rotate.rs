@@ -114,7 +114,8 @@ fn now() -> Duration {
 
 #[test]
 fn a_file_is_rotated_by_size_and_age_and_only_its_oldest_copies_are_deleted() {
-    let directory = std::env::temp_dir().join(format!("tribune-rotate-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path().join("logs");
     fs::create_dir_all(&directory).unwrap();
     fs::write(directory.join("a-0.log"), "other").unwrap();
     let contents = || {
@@ -138,5 +139,4 @@ fn a_file_is_rotated_by_size_and_age_and_only_its_oldest_copies_are_deleted() {
     fs::remove_file(path).unwrap();
     file.append(start, b"h").unwrap();
     assert_eq!(contents(), ["other", "too long", "e", "h"]);
-    fs::remove_dir_all(directory).unwrap();
 }

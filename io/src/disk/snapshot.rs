@@ -459,14 +459,6 @@ const FLUSH_STEP: u64 = 1 << 20;
 mod tests {
     use super::*;
 
-    /// An empty directory for one test.
-    fn temp_dir(name: &str) -> PathBuf {
-        let dir = std::env::temp_dir().join(format!("tribune-{name}-{}", std::process::id()));
-        _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).unwrap();
-        dir
-    }
-
     fn last(index: u64) -> LogId {
         LogId::new(Term(3), Index(index))
     }
@@ -491,7 +483,8 @@ mod tests {
 
     #[test]
     fn the_newest_snapshot_is_loaded() {
-        let dir = temp_dir("snapshot-newest");
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         assert!(load_newest(&dir.join("none")).unwrap().is_none());
         assert!(load_newest(&dir).unwrap().is_none());
         save_some(&dir, &[5, 70, 9]);
@@ -503,12 +496,12 @@ mod tests {
 
         let kept: Vec<_> = list(&dir).unwrap().into_iter().map(|(last, _)| last).collect();
         assert_eq!(kept, [last(70), last(9)]);
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn the_snapshot_before_a_damaged_one_is_loaded() {
-        let dir = temp_dir("snapshot-damaged");
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         save_some(&dir, &[5, 9]);
         flip_byte(&dir.join(file_name(last(9))));
         let loaded = load_newest(&dir).unwrap().unwrap();
@@ -518,27 +511,26 @@ mod tests {
         flip_byte(&dir.join(file_name(last(5))));
         let error = load_newest(&dir).unwrap_err().to_string();
         assert!(error.contains("all snapshots in") && error.contains("join again"), "{error}");
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn a_renamed_snapshot_is_rejected() {
-        let dir = temp_dir("snapshot-renamed");
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         save_some(&dir, &[5]);
         fs::rename(dir.join(file_name(last(5))), dir.join(file_name(last(6)))).unwrap();
         assert!(matches!(load_newest(&dir), Err(LoadError::Damaged { .. })));
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn an_unfinished_snapshot_is_removed() {
-        let dir = temp_dir("snapshot-unfinished");
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         save_some(&dir, &[5]);
         let unfinished = dir.join(file_name(last(9))).with_extension(UNFINISHED);
         fs::write(&unfinished, b"half").unwrap();
         assert_eq!(load_newest(&dir).unwrap().unwrap().last, last(5));
         assert!(!unfinished.exists());
-        fs::remove_dir_all(dir).unwrap();
     }
 
     /// Saves a snapshot of a state, and returns the state.
@@ -568,7 +560,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_installed_from_its_pieces() {
-        let (from, to) = (temp_dir("snapshot-here"), temp_dir("snapshot-there"));
+        let temporary = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [from, to] = temporary.each_ref().map(|it| it.path().to_owned());
         let store = save_state(&from, last(40));
         assert_eq!(read_piece(&from, last(41), 0, 9).unwrap(), None);
         send(&from, &to, last(40), 1_000);
@@ -587,14 +580,12 @@ mod tests {
         let loaded = load_newest(&to).unwrap().unwrap();
         assert_eq!((loaded.last, &loaded.meta[..]), (last(40), &b"meta"[..]));
         assert_eq!(restore(loaded.chunks).unwrap(), store);
-        for dir in [from, to] {
-            fs::remove_dir_all(dir).unwrap();
-        }
     }
 
     #[test]
     fn a_snapshot_with_damaged_pieces_is_not_installed() {
-        let (from, to) = (temp_dir("snapshot-sent"), temp_dir("snapshot-damaged-copy"));
+        let temporary = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [from, to] = temporary.each_ref().map(|it| it.path().to_owned());
         save_state(&from, last(40));
         save_some(&to, &[7]);
         let kind = |result: io::Result<Store>| result.unwrap_err().kind();
@@ -610,14 +601,12 @@ mod tests {
         assert_eq!(other, io::ErrorKind::InvalidData, "the file has another snapshot");
         assert_eq!(load_newest(&to).unwrap().unwrap().last, last(7));
         assert_eq!(write_piece(&to, 1 << 40, b"").unwrap_err().kind(), io::ErrorKind::InvalidData);
-        for dir in [from, to] {
-            fs::remove_dir_all(dir).unwrap();
-        }
     }
 
     #[test]
     fn a_snapshot_has_the_same_bytes_in_memory_and_on_disk() {
-        let dir = temp_dir("snapshot-memory");
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         let store = save_state(&dir, last(9));
         let file = Bytes::from(fs::read(dir.join(file_name(last(9)))).unwrap());
         assert_eq!(to_bytes(b"meta", last(9), |write| store.view().save(write)), file);
@@ -627,7 +616,6 @@ mod tests {
         assert_eq!(piece(&file, 3, 4), (file.slice(3..7), false));
         assert_eq!(piece(&file, 3, u64::MAX), (file.slice(3..), true));
         assert_eq!(piece(&file, u64::MAX, 4), (Bytes::new(), true));
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
@@ -642,12 +630,12 @@ mod tests {
 
     #[test]
     fn damage_after_the_first_check_is_detected() {
-        let dir = temp_dir("snapshot-later");
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         save_some(&dir, &[5]);
         let mut loaded = load_newest(&dir).unwrap().unwrap();
         flip_byte(&dir.join(file_name(last(5))));
         assert!(loaded.chunks.any(|it| it.is_err()));
         assert!(loaded.chunks.next().is_none());
-        fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -128,30 +128,20 @@ mod tests {
     use super::*;
 
     /// A data directory that is deleted when this value is dropped.
-    struct Folder(PathBuf);
+    struct Folder(tempfile::TempDir);
 
     impl Folder {
-        fn new(name: &str) -> Self {
-            let name = format!("tribune-keyring-{name}-{}", std::process::id());
-            let folder = Self(std::env::temp_dir().join(name));
-            _ = fs::remove_dir_all(&folder.0);
-            fs::create_dir_all(&folder.0).unwrap();
-            folder
+        fn new() -> Self {
+            Self(tempfile::tempdir().unwrap())
         }
 
         fn lan(&self) -> PathBuf {
-            self.0.join(LAN)
+            self.0.path().join(LAN)
         }
 
         fn write(&self, text: &str) {
             fs::create_dir_all(self.lan().parent().unwrap()).unwrap();
             fs::write(self.lan(), text).unwrap();
-        }
-    }
-
-    impl Drop for Folder {
-        fn drop(&mut self) {
-            _ = fs::remove_dir_all(&self.0);
         }
     }
 
@@ -161,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_configured_key_is_saved_if_there_is_no_keyring_file() {
-        let folder = Folder::new("first");
+        let folder = Folder::new();
         let initial = begin(Some(&folder.lan()), Some(&key(1))).unwrap();
         let want = InitialKeyring { keyring: Some(Keyring::new(key(1))), differs: false };
         assert_eq!(initial, want);
@@ -175,7 +165,7 @@ mod tests {
 
     #[test]
     fn the_keyring_file_takes_precedence_over_the_configuration() {
-        let folder = Folder::new("counts");
+        let folder = Folder::new();
         let mut keyring = Keyring::new(key(1));
         keyring.install(key(2));
         keyring.make_primary(&key(2)).unwrap();
@@ -189,20 +179,20 @@ mod tests {
 
     #[test]
     fn only_the_configuration_counts_if_keyring_files_are_disabled() {
-        let folder = Folder::new("without");
+        let folder = Folder::new();
         save(&folder.lan(), &Keyring::new(key(1))).unwrap();
         let initial = begin(None, Some(&key(2))).unwrap();
         assert_eq!(initial, InitialKeyring { keyring: Some(Keyring::new(key(2))), differs: false });
         assert_eq!(begin(None, None).unwrap().keyring, None);
         // Without a file and a configured key, the pool is not encrypted and no file is written.
-        let path = folder.0.join(WAN);
+        let path = folder.0.path().join(WAN);
         assert_eq!(begin(Some(&path), None).unwrap().keyring, None);
         assert!(!path.exists());
     }
 
     #[test]
     fn an_invalid_keyring_file_is_an_error_and_is_not_overwritten() {
-        let folder = Folder::new("unusable");
+        let folder = Folder::new();
         let path = folder.lan();
         let cases = [
             ("[]", format!("no keys present in keyring: {}", path.display())),
@@ -223,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_replaced_file_is_readable_only_by_its_owner() {
-        let folder = Folder::new("closed");
+        let folder = Folder::new();
         folder.write("[]");
         let unfinished = folder.lan().with_added_extension("tmp");
         for path in [&folder.lan(), &unfinished] {

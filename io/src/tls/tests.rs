@@ -1,7 +1,6 @@
 //! TLS handshakes over the loopback interface, with certificates that each test creates.
 
 use std::fs;
-use std::path::PathBuf;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
@@ -18,7 +17,7 @@ use super::*;
 /// A certificate authority, and a directory with its certificate. Dropping this value deletes the directory.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    dir: PathBuf,
+    dir: tempfile::TempDir,
 }
 
 impl Authority {
@@ -26,18 +25,18 @@ impl Authority {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
-        let dir = std::env::temp_dir().join(format!("tribune-tls-{name}-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        fs::write(dir.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+        let dir = tempfile::Builder::new().prefix(name).tempdir().unwrap();
+        fs::write(dir.path().join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
         Self { issuer: Issuer::new(params, key), dir }
     }
 
     /// Returns files that trust this authority, and contain a client certificate for the name `own`, if any.
     pub(crate) fn files(&self, own: Option<&str>) -> Files {
-        let mut files = Files { ca_file: Some(self.dir.join("ca.pem")), ..Files::default() };
+        let mut files = Files { ca_file: Some(self.dir.path().join("ca.pem")), ..Files::default() };
         if let Some(name) = own {
             let (cert, key) = self.issue(name);
-            let (cert_file, key_file) = (self.dir.join("cert.pem"), self.dir.join("key.pem"));
+            let (cert_file, key_file) =
+                (self.dir.path().join("cert.pem"), self.dir.path().join("key.pem"));
             fs::write(&cert_file, cert.pem()).unwrap();
             fs::write(&key_file, key.serialize_pem()).unwrap();
             files = Files { cert_file: Some(cert_file), key_file: Some(key_file), ..files };
@@ -58,7 +57,8 @@ impl Authority {
         let mut clients = WebPkiClientVerifier::no_client_auth();
         if mutual {
             let mut roots = rustls::RootCertStore::empty();
-            let authority = credentials::certificates(&self.dir.join("ca.pem")).unwrap().remove(0);
+            let authority =
+                credentials::certificates(&self.dir.path().join("ca.pem")).unwrap().remove(0);
             roots.add(authority).unwrap();
             clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
                 .build()
@@ -93,12 +93,6 @@ async fn serve(
         }
     });
     address
-}
-
-impl Drop for Authority {
-    fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.dir);
-    }
 }
 
 /// Connects to the server at `address`, and returns its answer or the error.
@@ -146,7 +140,7 @@ async fn a_self_signed_certificate_is_accepted_if_it_is_trusted() {
     let other = Connector::new(&authority.files(None)).unwrap();
     assert_eq!(ask(&other, &address, Some(&named("web.local"))).await, Err(unknown.into()));
 
-    let file = authority.dir.join("own.pem");
+    let file = authority.dir.path().join("own.pem");
     fs::write(&file, cert.pem()).unwrap();
     let own = Connector::new(&Files { ca_file: Some(file), ..Files::default() }).unwrap();
     assert_eq!(ask(&own, &address, Some(&named("web.local"))).await, Ok("hi".into()));

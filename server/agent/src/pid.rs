@@ -33,7 +33,8 @@ impl Drop for PidFile {
 
 #[test]
 fn the_pid_file_is_deleted_when_the_value_is_dropped() {
-    let path = std::env::temp_dir().join(format!("tribune-{}.pid", process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let path = temporary.path().join("pid");
     let file = PidFile::create(&path).unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), process::id().to_string());
     drop(file);

@@ -177,14 +177,14 @@ fn long_bodies_share_a_limit_that_short_ones_ignore() {
 
 #[tokio::test]
 async fn a_cancelled_request_has_both_records_and_they_contain_no_secret() {
-    let path = std::env::temp_dir().join(format!("tribune-audit-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let path = temporary.path().join("audit");
     let agent = leader(Rates::default(), audit(&path, false));
     let request = request(Get, "/v1/acl/info/hunter2?token=hunter2");
     let waiting = guard(&agent, &request, Origin::Counted, pending());
     tokio::time::timeout(Duration::ZERO, waiting).await.unwrap_err();
     agent.protection().audit.flush().await;
     let log = std::fs::read_to_string(&path).unwrap();
-    std::fs::remove_file(path).unwrap();
     let records: Vec<Value> = log.lines().map(|it| it.parse().unwrap()).collect();
     let [start, end] = records.as_slice() else { panic!("{log}") };
     assert_eq!(start["payload"]["id"], end["payload"]["id"]);

@@ -313,38 +313,24 @@ mod tests {
     use crate::config::JoinSource;
 
     /// A directory with the given files, which is deleted when the value is dropped.
-    struct Folder(PathBuf);
-
-    impl Folder {
-        fn new(name: &str, files: &[(&str, &str)]) -> Self {
-            let name = format!("tribune-{name}-{}", std::process::id());
-            let folder = Self(std::env::temp_dir().join(name));
-            fs::create_dir_all(folder.0.join("inner.hcl")).unwrap();
-            files.iter().for_each(|(name, text)| fs::write(folder.0.join(name), text).unwrap());
-            folder
-        }
-    }
-
-    impl Drop for Folder {
-        fn drop(&mut self) {
-            _ = fs::remove_dir_all(&self.0);
-        }
+    fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("inner.hcl")).unwrap();
+        files.iter().for_each(|(name, text)| fs::write(folder.path().join(name), text).unwrap());
+        folder
     }
 
     #[test]
     fn the_files_of_a_directory_are_read_in_the_order_of_their_names() {
-        let folder = Folder::new(
-            "order",
-            &[
-                ("b.json", r#"{ "node_name": "b", "data_dir": "/nowhere", "retry_join": ["b"] }"#),
-                ("a.hcl", "node_name = \"a\"\nretry_join = [\"a\"]\nbind_addr = \"127.0.0.1\""),
-                ("b.1.json", ""),
-                ("c.txt", "not read"),
-                ("inner.hcl/d.hcl", "node_name = \"d\""),
-            ],
-        );
+        let folder = folder(&[
+            ("b.json", r#"{ "node_name": "b", "data_dir": "/nowhere", "retry_join": ["b"] }"#),
+            ("a.hcl", "node_name = \"a\"\nretry_join = [\"a\"]\nbind_addr = \"127.0.0.1\""),
+            ("b.1.json", ""),
+            ("c.txt", "not read"),
+            ("inner.hcl/d.hcl", "node_name = \"d\""),
+        ]);
         let mut sources = Sources::new(None);
-        sources.path(&folder.0);
+        sources.path(folder.path());
         let config = sources.build(&Host::default()).unwrap();
         assert_eq!((config.node_name.as_str(), config.join.retry_join.len()), ("b", 2));
         let sources = ["a", "b"].map(|it| JoinSource::Address(it.to_owned()));
@@ -356,9 +342,9 @@ mod tests {
         let hcl =
             "datadir = \"/a\"\nports { http = 99999 }\nports { dns = \"x\" }\nraft_multiplier = 1";
         let json = "{\"services\": [\n{\"name\": \"a\"},\n{\"id\": \"b\"}]}";
-        let folder = Folder::new("lines", &[("a.hcl", hcl), ("b.json", json)]);
+        let folder = folder(&[("a.hcl", hcl), ("b.json", json)]);
         let mut sources = Sources::new(None);
-        sources.path(&folder.0);
+        sources.path(folder.path());
         let error = sources.build(&Host::default()).unwrap_err().to_string();
         let want = "failed to parse /a.hcl: 3 errors occurred:\n\
                     \t* line 1: invalid config key datadir. Did you mean data_dir?\n\
@@ -366,13 +352,13 @@ mod tests {
                     \t* line 4: invalid config key raft_multiplier. Did you mean performance.raft_multiplier?\n\
                     ports.http: invalid port: 99999 (/a.hcl:2)\n\
                     services \"b\": Missing service name (/b.json:3)";
-        assert_eq!(error.replace(folder.0.to_str().unwrap(), ""), want);
+        assert_eq!(error.replace(folder.path().to_str().unwrap(), ""), want);
     }
 
     #[test]
     fn each_unreadable_source_is_reported() {
-        let folder = Folder::new("unreadable", &[("c.txt", "server = true"), ("d.json", "{")]);
-        let (text, json) = (folder.0.join("c.txt"), folder.0.join("d.json"));
+        let folder = folder(&[("c.txt", "server = true"), ("d.json", "{")]);
+        let (text, json) = (folder.path().join("c.txt"), folder.path().join("d.json"));
         let mut sources = Sources::new(None);
         [&PathBuf::from("/nowhere.hcl"), &text, &json].iter().for_each(|it| sources.path(it));
         let Err(BuildError::Unreadable(problems, _)) = sources.build(&Host::default()) else {

@@ -58,7 +58,8 @@ pub(super) fn message(facility: u8, level: Level, line: &str) -> String {
 
 #[test]
 fn a_daemon_gets_facility_and_severity_at_either_kind_of_socket() {
-    let path = std::env::temp_dir().join(format!("tribune-syslog-{}", process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let path = temporary.path().join("syslog");
     let mut syslog = Syslog::new(path.clone()).unwrap();
     let sent = message(16, Level::WARN, "2026-11-22T10:00:00.000Z [WARN]  agent: a\n");
     assert_eq!(sent, format!("<132>tribune[{}]: agent: a", process::id()));
@@ -75,5 +76,4 @@ fn a_daemon_gets_facility_and_severity_at_either_kind_of_socket() {
     send().unwrap();
     let len = daemon.recv(&mut buf).unwrap();
     assert_eq!(&buf[..len], sent.as_bytes());
-    std::fs::remove_file(path).unwrap();
 }

@@ -17,7 +17,12 @@ fuzz_target!(|bytes: &[u8]| {
         service.named_checks();
         let stored = serde_json::to_value(&service).unwrap();
         let read = ServiceDefinition::from_value(&stored, UnknownFields::Skipped).unwrap();
-        assert_eq!(serde_json::to_value(read).unwrap(), stored);
+        let [read, stored] = [serde_json::to_value(read).unwrap(), stored].map(|mut it| {
+            // A sidecar is stored as a service of its own, and may leave an empty `Connect`.
+            it["Connect"] = (it["Connect"]["Native"] == true).into();
+            it
+        });
+        assert_eq!(read, stored);
     }
     if let Ok(check) = CheckDefinition::from_json(bytes) {
         let stored = serde_json::to_value(&check).unwrap();

@@ -4,6 +4,8 @@
 //! same files as modules, so they need neither libFuzzer nor a program for each target.
 
 mod api;
+#[cfg(test)]
+mod targets;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,50 +14,6 @@ pub use api::Api;
 
 #[cfg(test)]
 extern crate self as tribune_fuzz;
-
-#[cfg(test)]
-#[path = "../fuzz_targets"]
-mod targets {
-    mod acl_decide;
-    mod acl_rule;
-    mod acl_visibility;
-    mod backup;
-    mod cluster;
-    mod command;
-    mod command_line;
-    mod config;
-    mod definition;
-    mod dns;
-    mod envelope;
-    mod filter;
-    mod gossip;
-    mod hcl;
-    mod http_framing;
-    mod http_request;
-    mod import;
-    mod join_token;
-    mod json;
-    mod jwt;
-    mod query_template;
-    mod raft_message;
-    mod rpc_frame;
-    mod snapshot_restore;
-    mod tls_first_bytes;
-    mod txn;
-    mod wal_recover;
-    mod web_form;
-    mod words;
-
-    #[test]
-    fn each_target_is_replayed_and_described() {
-        for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz_targets")).unwrap()
-        {
-            let name = file.unwrap().file_name().into_string().unwrap().replace(".rs", "");
-            assert!(include_str!("lib.rs").contains(&format!("mod {name};")), "{name}");
-            assert!(include_str!("../README.md").contains(&format!("| `{name}` |")), "{name}");
-        }
-    }
-}
 
 /// Defines a target. Without libFuzzer, its program replays the files that its arguments name.
 #[macro_export]

@@ -102,7 +102,7 @@ fn a_leader_with_a_full_disk_refuses_writes_and_recovers() {
         let refusal = refusal.unwrap_or_else(|| panic!("seed {seed}: no write was refused"));
         assert!(refusal.returned.is_some_and(|it| (after(4)..after(8)).contains(&it)), "{seed}");
         let recovers = history.iter().any(|it| {
-            matches!(it.observation.outcome, RequestOutcome::Done(_))
+            matches!(it.observation.outcome, Done(_))
                 && it.request.server == refusal.request.server
                 && after(7) < it.request.sent
         });

@@ -26,7 +26,7 @@ fn main() {
     }
     let mut arguments = Arguments::from_args();
     // Pages mostly wait, so more of them than processors can run at once, unless they share their ports.
-    arguments.test_threads.get_or_insert(if shell::can_isolate() { 6 } else { 1 });
+    arguments.test_threads.get_or_insert_with(|| if shell::can_isolate() { 6 } else { 1 });
     libtest_mimic::run(&arguments, tests).exit();
 }
 

@@ -6,6 +6,7 @@
 //! other tasks send it messages through an [`AgentHandle`]. The connections to other agents are tasks of the
 //! same runtime, which has one thread in production. So frames reach the [`Agent`] without a thread switch.
 
+mod render;
 mod snapshots;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +15,6 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -22,17 +22,16 @@ use tracing::error;
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
-use tribune_base::id::LogId;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
-use tribune_core::{
-    Agent, Answer, Event, Input, Output, PoolKind, RenderJob, Rendered, RequestId, ViewVersion,
-};
+use tribune_core::{Agent, Event, Input, Output, PoolKind, RequestId, ViewVersion};
 use tribune_local::{CheckOutcome, CheckSpec, RunId};
 use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
-use tribune_state::{Snapshot, Store};
+use tribune_state::Snapshot;
 
 use snapshots::{SnapshotTask, Snapshots};
+
+pub use crate::disk::storage::Storage;
 
 use crate::check::alias;
 use crate::clock::Clock;
@@ -48,48 +47,6 @@ use crate::net::Net;
 use crate::observe::log;
 use crate::observe::meter::{CallCounts, RaftTimes};
 use crate::rpc::{self, CallResult, Pool, Received, Responses, Rpc};
-
-/// The files of an agent besides its log.
-pub trait Storage: Clone + Send + Sync + 'static {
-    /// Writes files, and removes those without content. All changes are durable when this returns. Names
-    /// are relative to the data directory.
-    fn save(
-        &self,
-        writes: Vec<(String, Option<Bytes>)>,
-    ) -> impl Future<Output = io::Result<()>> + Send;
-
-    /// Writes a snapshot, and returns its size in bytes when it is durable.
-    fn save_snapshot(
-        &self,
-        meta: SnapshotMeta,
-        snapshot: Snapshot,
-    ) -> impl Future<Output = io::Result<u64>> + Send;
-
-    /// Reads `len` bytes of a snapshot, or the rest of it. The second value tells whether the snapshot
-    /// ends there. Returns `None` if the snapshot does not exist any more.
-    fn read_snapshot(
-        &self,
-        last: LogId,
-        offset: u64,
-        len: u64,
-    ) -> impl Future<Output = io::Result<Option<(Bytes, bool)>>> + Send;
-
-    /// Writes a piece of another server's snapshot to a temporary file. Offset zero starts a new file, and
-    /// the other pieces follow in order.
-    fn write_snapshot_piece(
-        &self,
-        last: LogId,
-        offset: u64,
-        data: Bytes,
-    ) -> impl Future<Output = io::Result<()>> + Send;
-
-    /// Makes the temporary file the newest snapshot, durably, and returns the state in it. The error for a
-    /// damaged or incomplete file is [`io::ErrorKind::InvalidData`].
-    fn install_snapshot(
-        &self,
-        meta: SnapshotMeta,
-    ) -> impl Future<Output = io::Result<Store>> + Send;
-}
 
 /// Runs health checks. Each run has an outcome.
 pub trait Checks: Clone + Send + Sync + 'static {
@@ -239,7 +196,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             listeners: parts.listeners,
             has_peers: false,
             edge,
-            render_jobs: Arc::new(Semaphore::new(RENDER_JOBS_MAX)),
+            render_jobs: Arc::new(Semaphore::new(render::JOBS_MAX)),
             clients: BTreeMap::new(),
             outputs: VecDeque::new(),
             version: None,
@@ -640,34 +597,6 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         }
     }
 
-    /// Renders the answer for all clients that wait for it, in a task of the `edge` runtime.
-    fn render(&mut self, job: RenderJob) {
-        let clients: Vec<_> = job
-            .ids
-            .iter()
-            .filter_map(|id| self.clients.remove(id).map(|client| (*id, client)))
-            .collect();
-        let view = self.handle.shared().view.load_full();
-        let (now, handle, messages) = (self.clock.now(), self.handle.clone(), self.messages());
-        let jobs = Arc::clone(&self.render_jobs);
-        self.edge.spawn(async move {
-            let _permit = jobs.acquire().await;
-            let start = handle.now();
-            let rendered = job.run(&view, now, handle.answers());
-            handle.meter().time(Timer::Render, handle.now().since(start));
-            handle.meter().count(Counter::FanOut, clients.len() as u64);
-            let answer = match rendered {
-                Rendered::Answer(answer) => answer,
-                Rendered::Unchanged(index) => {
-                    let _ = messages.send(ToAgent::Unchanged { clients, index });
-                    return;
-                }
-            };
-            let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
-            answer_all(clients, &answer).await;
-        });
-    }
-
     fn run_check(&self, run: RunId, spec: CheckSpec, timeout: Duration) {
         let (checks, agent, messages) = (self.checks.clone(), self.handle.clone(), self.messages());
         self.edge.spawn(async move {
@@ -702,31 +631,6 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     }
 }
 
-/// Sends the same answer to all `clients`. There may be thousands, so this yields to other tasks in
-/// between. Otherwise the next request would wait until all of these clients have their answer.
-async fn answer_all(clients: Vec<(RequestId, Client)>, answer: &Answer) {
-    let mut len = 0;
-    for (_, client) in clients {
-        // This fails if the client has disconnected.
-        let _ = client.send(Ok(tribune_core::Reply::Answer(answer.clone())));
-        len += answer.response.body.len() + RESPONSE_OVERHEAD_LEN;
-        if YIELD_LEN <= len {
-            len = 0;
-            tokio::task::yield_now().await;
-        }
-    }
-}
-
-/// The number of bytes after which [`answer_all`] yields to other tasks.
-const YIELD_LEN: usize = 256 << 10;
-
-/// The cost of a response besides its body, as the number of bytes that could be written in the same
-/// time.
-const RESPONSE_OVERHEAD_LEN: usize = 8 << 10;
-
-/// The maximum number of answers that are rendered and sent at the same time. Others wait.
-const RENDER_JOBS_MAX: usize = 16;
-
 /// How long to wait before another attempt to write a file. The disk is probably full.
 const SAVE_RETRY: Duration = Duration::from_secs(5);
 
@@ -745,27 +649,3 @@ const PACKETS_MAX: usize = 4_096;
 /// The maximum number of requests that the agent handles in one turn. They share a log batch, and more
 /// urgent inputs wait for them.
 const BATCH_MAX: usize = 256;
-
-#[tokio::test]
-async fn other_tasks_run_while_many_clients_are_answered() {
-    let (clients, answers): (Vec<_>, Vec<_>) = (0..1_000)
-        .map(|id| {
-            let (client, answer) = tokio::sync::oneshot::channel();
-            ((RequestId(id), client), answer)
-        })
-        .unzip();
-    let answering = tokio::spawn(async move {
-        let response = tribune_api::http::Response::json(200, vec![b'x'; 64 << 10]);
-        answer_all(clients, &response.into()).await;
-    });
-    let mut yields = 0;
-    while !answering.is_finished() {
-        yields += 1;
-        tokio::task::yield_now().await;
-    }
-    assert!(200 < yields, "other tasks ran only {yields} times");
-    for answer in answers {
-        let answer = Answer::from(answer.await.unwrap().unwrap());
-        assert_eq!(answer.response.status, 200);
-    }
-}

@@ -5,23 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tribune_api::acl;
-use tribune_api::agent::Counter;
 use tribune_api::error::Error;
-use tribune_api::http::Request;
 use tribune_base::hash::fnv1a;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::{Duration, Instant};
-use tribune_core::rpc::Recipient;
 use tribune_core::security::Security;
-use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, View};
+use tribune_core::{Call, Input, Reply, RequestId, View};
 use tribune_state::trust;
 
-use crate::backup::download::Downloads;
 use crate::clock::Clock;
+use crate::edge::Memory;
 use crate::edge::cache::AnswerCache;
-use crate::edge::http::cached::ResponseCache;
-use crate::edge::login::Verifier;
 use crate::edge::protection::Protection;
 use crate::entropy::Ids;
 use crate::observe::meter::Meter;
@@ -38,12 +32,9 @@ pub struct AgentHandle {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
-    pub(crate) answers: AnswerCache,
-    pub(crate) responses: ResponseCache,
+    pub(crate) edge: Memory,
     pub(crate) clock: Clock,
     ids: Ids,
-    pub(crate) downloads: Downloads,
-    pub(crate) logins: Verifier,
     pub(crate) meter: Meter,
     protection: Arc<Protection>,
     observer: Observer,
@@ -82,17 +73,12 @@ impl AgentHandle {
         let (messages, queue) = mpsc::unbounded_channel();
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
-        let (answers, meter) = (AnswerCache::default(), Meter::default());
-        let downloads = Downloads::default();
         let shared = Shared {
             view,
-            responses: ResponseCache::default(),
-            answers,
+            edge: Memory::default(),
             clock,
             ids,
-            downloads,
-            logins: Verifier::default(),
-            meter,
+            meter: Meter::default(),
             trust_changed: Notify::new(),
             observer: Observer::default(),
             protection,
@@ -132,7 +118,7 @@ impl AgentHandle {
 
     /// Returns the cache of rendered answers.
     pub fn answers(&self) -> &AnswerCache {
-        &self.shared.answers
+        &self.shared.edge.answers
     }
 
     /// Returns the restrictions, the limits and the audit log.
@@ -153,79 +139,6 @@ impl AgentHandle {
     /// Returns the current time on the agent's clock.
     pub fn now(&self) -> Instant {
         self.shared.clock.now()
-    }
-
-    /// Answers a client's request. `execute` takes the step that the newest view leads to. If another agent has
-    /// forwarded the request, `from` says which agents may answer it.
-    pub(crate) async fn answer<F: Future<Output = Result<Reply, Error>>>(
-        &self,
-        request: &Request<'_>,
-        from: Option<&Recipient>,
-        execute: impl Fn(Step) -> F,
-    ) -> Result<Answer, Error> {
-        let mut attempt = Attempt::default();
-        let mut answer = loop {
-            let result = match self.step(request, from, &mut attempt) {
-                Step::Done(answer) => {
-                    // Only answers from the replicated state have metadata.
-                    self.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
-                    break answer;
-                }
-                step @ (Step::Submit(_)
-                | Step::Download(_)
-                | Step::Login(_)
-                | Step::Join { .. }) => execute(step).await,
-            };
-            match result {
-                Ok(Reply::Restart(reason)) => attempt.restart(reason),
-                Ok(reply) => break reply.into(),
-                // The audit log needs the accessor. An agent that has forwarded the request may retry others.
-                Err(error)
-                    if attempt.accessor().is_some()
-                        && (from.is_none() || error.status() == 403) =>
-                {
-                    break error.into();
-                }
-                Err(error) => return Err(error),
-            }
-        };
-        attempt.finish(&mut answer.response);
-        Ok(answer)
-    }
-
-    pub(crate) fn step(
-        &self,
-        request: &Request<'_>,
-        from: Option<&Recipient>,
-        attempt: &mut Attempt,
-    ) -> Step {
-        let view = self.view();
-        if request.path == acl::BOOTSTRAP
-            && let Some(file) = &view.context.acl.reset_file
-        {
-            let text = std::fs::read_to_string(file).unwrap_or_default();
-            attempt.bootstrap_reset = Index(text.trim().parse().unwrap_or(0));
-        }
-        let step = self.arrival(&view, from).step(request, attempt, &mut || self.new_id());
-        if let Some(text) = attempt.tolerated.take() {
-            self.tolerate(text);
-        }
-        step
-    }
-
-    /// Returns the circumstances of a request that arrives now.
-    pub(crate) fn arrival<'a>(
-        &'a self,
-        view: &'a View,
-        from: Option<&'a Recipient>,
-    ) -> Arrival<'a, AnswerCache> {
-        Arrival { from, view, now: self.now(), answers: self.answers() }
-    }
-
-    /// Reports a request that only the permissive mode permits.
-    pub(crate) fn tolerate(&self, text: String) {
-        // This fails only if the agent has already stopped.
-        let _ = self.shared.messages.send(ToAgent::Report(Input::Tolerated(text)));
     }
 
     /// Returns an unpredictable id.

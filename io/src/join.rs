@@ -21,11 +21,12 @@ pub async fn resolve(address: &str, port: u16) -> Result<Vec<SocketAddr>, Error>
 
 /// Returns `address` as `host:port`. `address` is a name, an IP address or an IP address in
 /// brackets, and may have a port already.
-fn with_port(address: &str, port: u16) -> String {
+pub fn with_port(address: &str, port: u16) -> String {
     if let Ok(ip) = address.parse::<IpAddr>() {
         return SocketAddr::new(ip, port).to_string();
     }
-    let has_port = address.rsplit_once(':').is_some_and(|(_, it)| it.parse::<u16>().is_ok());
+    let has_port =
+        address.rsplit_once(':').is_some_and(|(_, it)| it.bytes().all(|it| it.is_ascii_digit()));
     if has_port { address.to_owned() } else { format!("{address}:{port}") }
 }
 

@@ -17,7 +17,7 @@
 //! # Where to start reading
 //!
 //! [`driver`] runs the event loop of the agent, and other tasks reach the agent through [`handle`].
-//! [`http`] and [`dns`] serve clients.
+//! [`edge`] serves clients, [`disk`] has the files, and [`observe`] the log and the metrics.
 
 #![deny(unsafe_code)]
 
@@ -38,6 +38,7 @@ pub mod net;
 pub mod observe;
 pub mod rpc;
 pub mod tail;
+mod throttle;
 pub mod tls;
 
 pub use self::disk::{format0, lock, raft_log, rotate, snapshot, storage, wal};

@@ -267,6 +267,30 @@ fn unsafe_code_is_in_one_file() {
     assert_eq!(found, [Path::new("io/src/disk/wal/segment.rs")]);
 }
 
+/// The lower rooms of a crate, each with the modules of that crate that it may import.
+const ROOMS: &[(&str, &[&str])] = &[
+    ("core/api/src/wire", &["wire"]),
+    ("io/src/disk", &["clock", "disk"]),
+    ("io/src/observe", &["clock", "gossip", "handle", "observe", "rpc"]),
+    ("io/src/tls", &["clock", "entropy", "net", "rpc", "throttle", "tls"]),
+];
+
+#[test]
+fn lower_rooms_import_nothing_from_above() {
+    let import = regex::Regex::new(r"\bcrate::(\w+|\{[^}]*\})").unwrap();
+    for (room, allowed) in ROOMS {
+        for file in files_below(&root().join(room), "rs") {
+            let text = fs::read_to_string(&file).unwrap();
+            let code = text.lines().filter(|it| !it.trim_start().starts_with("//"));
+            for found in code.flat_map(|it| import.captures_iter(it)) {
+                for name in found[1].trim_matches(['{', '}']).split(", ") {
+                    assert!(allowed.contains(&name), "{} imports {name}", file.display());
+                }
+            }
+        }
+    }
+}
+
 /// `io::tls` opens all outgoing connections, so that each of them can use TLS.
 #[test]
 fn outgoing_connections_are_opened_in_one_file() {

@@ -4,9 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
-use tribune_base::duration;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_state::Entry;
@@ -15,10 +13,10 @@ use crate::endpoint::Query;
 use crate::evaluate::{AGENT, Evaluate, Selection};
 use crate::filter::{Filter, Rows};
 use crate::plan::{Consistency, Context, Plan, Read, Remote, Write, WriteAnswer};
-use crate::v1::kv::waits_for_lock;
 use crate::wan;
 use crate::wire::error::Error;
 use crate::wire::http::Request;
+use crate::wire::parameter::{decode, parse, signed_duration, waits_for_lock};
 
 /// A request for an endpoint.
 #[derive(Debug)]
@@ -277,26 +275,6 @@ pub(crate) fn distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     items.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Decodes the parameters. Invalid escapes stand for themselves.
-pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
-    pairs(query).map(|(name, value)| (decode(name), decode(value))).collect()
-}
-
-fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
-    // Old scripts separate parameters by semicolons, as HTML 4 recommends in appendix B.2.2.
-    let pairs = query.split(['&', ';']).filter(|it| !it.is_empty());
-    pairs.map(|it| it.split_once('=').unwrap_or((it, "")))
-}
-
-/// Decodes a name or a value of a parameter: `%xx`, and `+` for a space.
-pub(crate) fn decode(text: &str) -> Cow<'_, str> {
-    if !text.bytes().any(|it| it == b'%' || it == b'+') {
-        return Cow::Borrowed(text);
-    }
-    let text = text.replace('+', " ");
-    Cow::Owned(percent_decode_str(&text).decode_utf8_lossy().into_owned())
-}
-
 /// Parses a number, with the error messages of the original.
 fn parse_u64(text: &str) -> Result<u64, Error> {
     let invalid = |reason| Error::bad(format!("strconv.ParseUint: parsing {text:?}: {reason}"));
@@ -312,15 +290,6 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
         _ => None,
-    }
-}
-
-/// Parses a duration. `Some(None)`: it is zero or negative, which counts as not given. `None`: it
-/// is invalid.
-pub(crate) fn signed_duration(text: &str) -> Option<Option<Duration>> {
-    match text.strip_prefix('-') {
-        Some(rest) => duration::parse(rest).ok().map(|_| None),
-        None => duration::parse(text).ok().map(|it| Some(it).filter(|it| !it.is_zero())),
     }
 }
 

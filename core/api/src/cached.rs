@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
-use crate::ask;
 use crate::plan::Context;
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request};
@@ -43,7 +42,7 @@ impl Policy {
         context: &Context,
         is_server: bool,
     ) -> Result<Option<Self>, Error> {
-        let (path, params) = (request.path, ask::parse(request.query));
+        let (path, params) = (request.path, crate::wire::parameter::parse(request.query));
         let has = |name: &str| params.iter().any(|it| it.0 == name);
         let is_execution = path.starts_with("/v1/query/") && path.ends_with("/execute");
         let is_cacheable = is_execution || PREFIXES.iter().any(|it| path.starts_with(it));

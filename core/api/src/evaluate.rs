@@ -49,9 +49,14 @@ pub(crate) trait Evaluate {
         snapshot.restored_at()
     }
 
+    /// The index that clients see.
+    fn version(&self, snapshot: &Snapshot) -> Index {
+        self.index(snapshot).max(self.index_min(snapshot))
+    }
+
     /// Whether a client that knows the answer with the index `known` waits for a change.
     fn waits(&self, snapshot: &Snapshot, known: Index) -> bool {
-        self.index(snapshot).max(self.index_min(snapshot)) <= known
+        self.version(snapshot) <= known
     }
 
     /// Whether the server keeps the answer until the state changes. This does not pay for a single
@@ -226,7 +231,7 @@ impl Query {
 
     /// The version of the answer in `snapshot`. Never zero.
     pub fn index(&self, snapshot: &Snapshot) -> Index {
-        self.module().index(snapshot).max(self.module().index_min(snapshot))
+        self.module().version(snapshot)
     }
 
     /// Whether the answer is worth caching until the state changes.

@@ -10,7 +10,7 @@
 //!
 //! # Where to start reading
 //!
-//! [`endpoint`] has the list of modules, one for each URL prefix. `health.rs` is a typical one. The
+//! [`endpoint`] has the list of modules, one for each URL prefix. `v1/health.rs` is a typical one. The
 //! DNS zone is in [`dns`]. Errors get their status codes in [`error`].
 //!
 //! # How to add an endpoint
@@ -22,7 +22,7 @@
 //!    `is_discovery` for other data, and from `is_cacheable` for single rows.
 //! 3. Add requests to `tests/testdata`. `UPDATE_GOLDEN=1 cargo test -p tribune-api` writes their
 //!    responses. A new file there needs a test in `tests/http/golden.rs`.
-//! 4. Describe it in `openapi/operations.txt`, and call it in the workspace's `tests/vectors/tribune/tour.txt`.
+//! 4. Describe it in `v1/openapi/operations.txt`, and call it in the workspace's `tests/vectors/tribune/tour.txt`.
 //!
 //! Add the request to the matrix in `core/tests/agent/acl/matrix.txt`, with the permissions that it needs. Rows
 //! are filtered for each caller. A query that refuses callers instead says so in `Evaluate::needs`.
@@ -33,8 +33,8 @@
 //! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and
 //! client agents. The body is `ask.request.body`, and `ask.rs` has the methods for parameters.
 //!
-//! A new URL prefix is a new file with two lines: one in `modules!` in `endpoint.rs`, and its `mod`
-//! here. If `UNSUPPORTED` in `endpoint.rs` contains the path, remove it there. This is the whole file
+//! A new URL prefix is a new file in `v1/` with two lines: one in `modules!` in `endpoint.rs`, and its `mod`
+//! in `v1.rs`. If `UNSUPPORTED` in `endpoint.rs` contains the path, remove it there. This is the whole file
 //! for `/v1/greeting/<node>`, except for its imports:
 //!
 //! ```text
@@ -67,6 +67,7 @@
 pub mod admission;
 mod ask;
 pub mod cached;
+mod context;
 pub mod dns;
 pub mod endpoint;
 mod evaluate;

@@ -4,14 +4,7 @@ use std::cell::Cell;
 
 pub use tribune_state::limits::{Exceeded, Limit, Limits};
 
-use crate::wire::error::Error;
 use crate::wire::http::Request;
-
-impl From<Exceeded> for Error {
-    fn from(exceeded: Exceeded) -> Self {
-        Self::TooLarge(exceeded.to_string())
-    }
-}
 
 /// Checks a request before it is parsed. A parsed value takes up to a hundred times the memory of its text.
 pub(crate) fn check_request(request: &Request<'_>, limits: &Limits) -> Result<(), Exceeded> {

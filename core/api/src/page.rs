@@ -17,6 +17,7 @@ use crate::endpoint;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
 use crate::plan::{Context, Plan};
 use crate::wire::error::Error;
+use crate::wire::http::NEXT_AFTER;
 use crate::wire::json::{Capped, Json, Render};
 
 /// One page of the list that another query returns.
@@ -195,8 +196,6 @@ impl From<Query> for endpoint::Query {
 pub fn header(cursor: &[u8]) -> (&'static str, String) {
     (NEXT_AFTER, percent_encode(cursor, ESCAPED).to_string())
 }
-
-pub(crate) const NEXT_AFTER: &str = "X-Next-After";
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 

@@ -4,4 +4,5 @@ pub(crate) mod body;
 pub mod error;
 pub mod http;
 pub(crate) mod json;
+pub(crate) mod parameter;
 pub(crate) mod pretty;

@@ -18,7 +18,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use check::{CheckDefinition, CheckKind, CheckSpec, InvalidCheck, Tls, Unsupported};
-use decode::Field;
+#[doc(hidden)]
+pub use decode::Field;
 pub use decode::{DecodeError, UnknownFields, parse};
 pub use mesh::MeshDefinition;
 pub use shape::Shape;

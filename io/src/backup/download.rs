@@ -37,7 +37,7 @@ pub(crate) async fn answer(agent: &AgentHandle, download: Download) -> Result<An
             (meta, Bytes::new(), Some(Piece { download, number: 0 }))
         }
         Download::Piece(piece) => {
-            match timeout(WAIT_MAX, agent.shared().downloads.take(piece)).await {
+            match timeout(WAIT_MAX, agent.shared().edge.downloads.take(piece)).await {
                 Ok(Some(body)) if body.is_empty() => (None, body, None),
                 Ok(Some(body)) => (None, body, Some(Piece { number: piece.number + 1, ..piece })),
                 Ok(None) => return Err(Error::not_found("The download of this backup has ended")),
@@ -53,7 +53,7 @@ async fn begin(agent: &AgentHandle, read: Read) -> Result<(Option<ReadMeta>, Uui
     let fresh = Answer::from(agent.submit(Call::Read { read, seen: None }).await?);
     // The agent publishes its view before it replies, so this one is at least as fresh as the read.
     let (view, id) = (agent.view(), agent.new_id());
-    agent.shared().downloads.start(id, Backup::of(&view, agent.now()))?;
+    agent.shared().edge.downloads.start(id, Backup::of(&view, agent.now()))?;
     Ok((fresh.response.meta.map(|it| ReadMeta { index: view.snapshot.index(), ..it }), id))
 }
 

@@ -14,7 +14,48 @@ use tribune_state::{Snapshot, Store};
 
 use crate::clock;
 use crate::disk::{private, snapshot};
-use crate::driver::Storage;
+
+/// The files of an agent besides its log.
+pub trait Storage: Clone + Send + Sync + 'static {
+    /// Writes files, and removes those without content. All changes are durable when this returns. Names
+    /// are relative to the data directory.
+    fn save(
+        &self,
+        writes: Vec<(String, Option<Bytes>)>,
+    ) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Writes a snapshot, and returns its size in bytes when it is durable.
+    fn save_snapshot(
+        &self,
+        meta: SnapshotMeta,
+        snapshot: Snapshot,
+    ) -> impl Future<Output = io::Result<u64>> + Send;
+
+    /// Reads `len` bytes of a snapshot, or the rest of it. The second value tells whether the snapshot
+    /// ends there. Returns `None` if the snapshot does not exist any more.
+    fn read_snapshot(
+        &self,
+        last: LogId,
+        offset: u64,
+        len: u64,
+    ) -> impl Future<Output = io::Result<Option<(Bytes, bool)>>> + Send;
+
+    /// Writes a piece of another server's snapshot to a temporary file. Offset zero starts a new file, and
+    /// the other pieces follow in order.
+    fn write_snapshot_piece(
+        &self,
+        last: LogId,
+        offset: u64,
+        data: Bytes,
+    ) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Makes the temporary file the newest snapshot, durably, and returns the state in it. The error for a
+    /// damaged or incomplete file is [`io::ErrorKind::InvalidData`].
+    fn install_snapshot(
+        &self,
+        meta: SnapshotMeta,
+    ) -> impl Future<Output = io::Result<Store>> + Send;
+}
 
 /// Files in a data directory. This process has locked it.
 #[derive(Clone, Debug)]

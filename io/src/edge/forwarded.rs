@@ -21,9 +21,8 @@ use tribune_core::rpc::{
 };
 use tribune_core::{Answer, Attempt, Call, Step};
 
-use crate::backup::download;
 use crate::edge::dns::{self, Settings};
-use crate::edge::login;
+use crate::edge::execute::execute;
 use crate::edge::protection::{Origin, guard};
 use crate::handle::AgentHandle;
 use crate::observe::observer;
@@ -153,7 +152,7 @@ async fn answer_http(
         if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
             agent.protection().admission.admit_forwarded(request)?;
         }
-        execute(agent, step, wait).await
+        execute(agent, step, Some(wait)).await
     }));
     guard(agent, request, origin, answer).await
 }
@@ -178,23 +177,9 @@ async fn answer_query(
     let mut attempt = Attempt::default();
     loop {
         let step = agent.arrival(&agent.view(), None).remote_query(query, &attempt);
-        let reply = execute(agent, step, wait).await?;
+        let reply = execute(agent, step, Some(wait)).await?;
         let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
         attempt.restart(reason);
-    }
-}
-
-async fn execute(
-    agent: &AgentHandle,
-    step: Step,
-    wait: Duration,
-) -> Result<tribune_core::Reply, Error> {
-    match step {
-        Step::Done(answer) => Ok(answer.into()),
-        Step::Submit(call) => observer::execute(agent, call, Some(wait)).await,
-        Step::Login(step) => Box::pin(login::answer(agent, &step)).await,
-        Step::Download(step) => Box::pin(download::answer(agent, step)).await.map(Into::into),
-        Step::Join { .. } => unreachable!("agents do not forward join requests"),
     }
 }
 

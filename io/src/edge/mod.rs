@@ -2,8 +2,18 @@
 
 pub mod cache;
 pub mod dns;
+mod execute;
 pub(crate) mod forwarded;
 pub mod http;
 pub mod login;
 pub mod protection;
 pub(crate) mod workers;
+
+/// What the edge keeps between requests.
+#[derive(Debug, Default)]
+pub(crate) struct Memory {
+    pub(crate) answers: cache::AnswerCache,
+    pub(crate) responses: http::cached::ResponseCache,
+    pub(crate) downloads: crate::backup::download::Downloads,
+    pub(crate) logins: login::Verifier,
+}

@@ -18,7 +18,6 @@ use tribune_api::agent::{
 use tribune_api::diagnosis::{self, Contact, Diagnosis, Incident, Journal, Report};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_api::operator::OperatorReply;
 use tribune_base::cbor;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -27,7 +26,6 @@ use tribune_gossip::Change;
 
 use crate::gossip;
 use crate::handle::AgentHandle;
-use crate::observe::meter;
 
 /// The observations of a process. Reads and writes of clients do not use them.
 #[derive(Debug, Default)]
@@ -85,39 +83,18 @@ impl Observer {
         self.lock().journal.record(now, incident);
     }
 
+    /// The diagnosis that was published last.
+    pub(crate) fn diagnosis(&self) -> Arc<Diagnosis> {
+        Arc::clone(&self.lock().diagnosis)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Observations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Executes the call of a client, and measures it. Calls about the process are answered here, all others by
-/// the agent. If another agent has forwarded the request, that agent waits for `wait_max`.
-pub(crate) async fn execute(
-    agent: &AgentHandle,
-    mut call: Call,
-    wait_max: Option<Duration>,
-) -> Result<Reply, Error> {
-    if let Call::Agent(call, caller) = &mut call
-        && let Some(response) = Box::pin(answer(agent, call, caller.token)).await?
-    {
-        return Ok(response.into());
-    }
-    if matches!(call, Call::Read { .. }) {
-        agent.meter().count(Counter::RpcQuery, 1);
-    }
-    let timed = meter::write_timer(&call).map(|it| (it, agent.now()));
-    let mut reply = agent.submit_within(call, wait_max).await;
-    if let Some((timer, start)) = timed {
-        agent.meter().time(timer, agent.now().since(start));
-    }
-    if let Ok(Reply::Operator { reply: OperatorReply::Page(view), .. }) = &mut reply {
-        view.diagnosis = Arc::clone(&agent.observer().lock().diagnosis);
-    }
-    reply
-}
-
 /// Answers a call about the process. `None`: the agent has to answer it.
-async fn answer(
+pub(crate) async fn answer(
     agent: &AgentHandle,
     call: &mut AgentCall,
     token: Option<Digest>,

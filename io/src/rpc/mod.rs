@@ -60,7 +60,6 @@ mod conn;
 mod duplex;
 pub mod frame;
 mod handshake;
-mod log_throttle;
 mod pool;
 pub mod preamble;
 mod probe;
@@ -81,10 +80,10 @@ use tribune_base::time::Duration;
 
 use crate::edge::protection::Protection;
 pub(crate) use crate::gossip::Guard;
+use crate::throttle::LogThrottle;
 use crate::tls::AgentTls;
 use crate::tls::enroll::Enrollments;
 use handshake::Policy;
-pub(crate) use log_throttle::LogThrottle;
 use preamble::OwnPreamble;
 
 pub use pool::{CallResult, Pool};

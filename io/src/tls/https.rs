@@ -21,7 +21,7 @@ use super::agents::{HANDSHAKES_MAX, paced};
 use super::trust::Trust;
 use super::{Material, Settings, SettingsError, describe};
 use crate::net::{Listener, Peer};
-use crate::rpc::LogThrottle;
+use crate::throttle::LogThrottle;
 
 /// How an agent accepts HTTPS connections. The default refuses all.
 #[derive(Clone, Debug, Default)]

@@ -253,12 +253,12 @@ impl Endpoint {
     /// `unix:///path`.
     pub fn parse(address: &str) -> Result<Self, UnknownScheme> {
         let Some((scheme, rest)) = address.split_once("://") else {
-            return Ok(Self::Tcp(with_port(address, 80)));
+            return Ok(Self::Tcp(complete(address, 80)));
         };
         let address = rest.trim_end_matches('/');
         match scheme {
-            "http" => Ok(Self::Tcp(with_port(address, 80))),
-            "https" => Ok(Self::Tls(with_port(address, 443))),
+            "http" => Ok(Self::Tcp(complete(address, 80))),
+            "https" => Ok(Self::Tls(complete(address, 443))),
             "unix" => Ok(Self::Unix(rest.to_owned())),
             _ => Err(UnknownScheme(scheme.to_owned())),
         }
@@ -281,11 +281,9 @@ impl Endpoint {
 }
 
 /// Completes `address` to `host:port`. The default host is 127.0.0.1, and the default port is `port`.
-fn with_port(address: &str, port: u16) -> String {
-    let named = address.rsplit_once(':').map(|it| it.1);
-    let named = named.is_some_and(|it| it.bytes().all(|byte| byte.is_ascii_digit()));
+fn complete(address: &str, port: u16) -> String {
     let host = if address.starts_with(':') { "127.0.0.1" } else { "" };
-    if named { format!("{host}{address}") } else { format!("{address}:{port}") }
+    tribune_io::join::with_port(&format!("{host}{address}"), port)
 }
 
 async fn handshake<S, B: RequestBody>(stream: S) -> Result<http1::SendRequest<B>, String>

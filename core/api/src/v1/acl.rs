@@ -26,9 +26,9 @@ use crate::ask::Ask;
 use crate::endpoint::Endpoint;
 use crate::plan::Plan;
 use crate::v1::login;
-use crate::v1::query::uuid_error_text;
 use crate::wire::body;
 use crate::wire::error::Error;
+use crate::wire::error::uuid_error_text;
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[

@@ -11,7 +11,7 @@ use tribune_base::tree::prefix_end;
 use tribune_state::kv::{self, Command, Entry};
 use tribune_state::{Reader, Snapshot, Topic};
 
-use crate::ask::{Ask, signed_duration};
+use crate::ask::Ask;
 use crate::endpoint::Endpoint;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Context, Plan, WriteAnswer};
@@ -19,8 +19,8 @@ use crate::v1::session;
 use crate::wire::error::Error;
 use crate::wire::http::{Content, Method};
 use crate::wire::json::{Base64, Json, Text, object};
+use crate::wire::parameter::{signed_duration, waits_for_lock};
 
-pub(crate) use lock::waits_for_lock;
 pub use lock::{LockWait, lock_parameters, lock_response, queues_by_wait};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[

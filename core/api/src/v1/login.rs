@@ -197,7 +197,7 @@ impl Server<'_> {
 
 /// Whether a request is a login, also if its path has escapes.
 pub fn is_login(request: &crate::wire::http::Request<'_>) -> bool {
-    crate::ask::decode(request.path) == PATH
+    crate::wire::parameter::decode(request.path) == PATH
 }
 
 pub(crate) const PATH: &str = "/v1/acl/login";

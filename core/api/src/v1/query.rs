@@ -18,9 +18,9 @@ use tribune_base::secret::Secret;
 use tribune_state::prepared_query::Command;
 use tribune_state::{PreparedQuery, Reader, Snapshot, Topic, prepared_query};
 
-pub(crate) use self::definition::{ttl, uuid_error_text};
+pub(crate) use self::definition::ttl;
+pub use self::execute::Execution;
 pub(crate) use self::execute::Resolved;
-pub use self::execute::{Execution, QuerySource};
 pub use self::failover::Failover;
 pub use self::rows::{RemoteQuery, Rows};
 use crate::ask::{Ask, parse_bool};
@@ -29,8 +29,9 @@ use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{self, Consistency, Context, Plan, Read, WriteAnswer};
 use crate::v1::acl::HIDDEN;
 use crate::v1::coordinate::Coordinates;
-use crate::wire::error::Error;
+use crate::wire::error::{Error, uuid_error_text};
 use crate::wire::http::Method::{Delete, Get, Post, Put};
+pub use crate::wire::http::QuerySource;
 use crate::wire::http::Response;
 use crate::wire::json::Json;
 

@@ -17,7 +17,6 @@ use crate::endpoint::Endpoint;
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::{Consistency, Plan, WriteAnswer};
 use crate::v1::operator::{self, OperatorCall};
-use crate::v1::query;
 use crate::wire::body::{self, Field};
 use crate::wire::error::Error;
 use crate::wire::http::Method::{Get, Put};
@@ -152,7 +151,7 @@ fn id(ask: &Ask<'_>) -> Result<SessionId, Error> {
 /// Parses the id of a session, with the error messages of the original.
 pub(crate) fn parse_id(text: &str) -> Result<SessionId, Error> {
     text.parse().map(SessionId).map_err(|why| {
-        let why = query::uuid_error_text(text, why);
+        let why = crate::wire::error::uuid_error_text(text, why);
         Error::bad(format!("failed session lookup: index error: {why}"))
     })
 }

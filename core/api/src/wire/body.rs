@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 use tribune_local::definition::{self, DecodeError};
@@ -43,20 +43,18 @@ pub(crate) fn reason(error: &Error) -> String {
     text.strip_prefix("Request decode failed: ").unwrap_or(&text).to_owned()
 }
 
-/// A value and its position in the body.
+/// A value and its position in the body. It reads values like [`definition::Field`], with the errors of the API.
 #[derive(Clone, Debug)]
 pub(crate) struct Field<'a> {
     value: &'a Value,
-    /// The name of the innermost structure around it, such as `NodeService`.
-    owner: &'static str,
-    /// The names of the fields that lead to it, such as `Service.Port`.
-    path: String,
+    /// The name of the innermost structure around it, and the fields that lead to it: `NodeService.Service.Port`.
+    at: String,
 }
 
 impl<'a> Field<'a> {
     /// The whole body.
     pub(crate) const fn body(value: &'a Value) -> Self {
-        Self { value, owner: "", path: String::new() }
+        Self { value, at: String::new() }
     }
 
     /// The value as it is.
@@ -76,14 +74,11 @@ impl<'a> Field<'a> {
         structure: &'static str,
         mut set: impl FnMut(&str, &Self) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        let Some(fields) = self.object(structure)? else { return Ok(()) };
         let owner = structure.rsplit('.').next().unwrap_or_default();
-        for (name, value) in fields {
-            let path = match self.path.as_str() {
-                "" => name.clone(),
-                outer => format!("{outer}.{name}"),
-            };
-            if !set(&name.to_ascii_lowercase(), &Self { value, owner, path })? {
+        let outer = self.at.find('.').map_or("", |dot| &self.at[dot..]);
+        for (name, value) in self.object(structure)?.into_iter().flatten() {
+            let field = Self { value, at: format!("{owner}{outer}.{name}") };
+            if !set(&name.to_ascii_lowercase(), &field)? {
                 return Err(DecodeError::UnknownField(name.clone()).into());
             }
         }
@@ -92,18 +87,12 @@ impl<'a> Field<'a> {
 
     /// The elements of a list. A list that is `null` has none.
     pub(crate) fn list(&self, expected: &'static str) -> Result<Vec<Self>, Error> {
-        if self.is_null() {
-            return Ok(Vec::new());
-        }
-        let items = self.value.as_array().ok_or_else(|| self.mismatch(expected))?;
-        Ok(items.iter().map(|it| self.inside(it)).collect())
+        self.plain().list(expected)?;
+        Ok(self.value.as_array().into_iter().flatten().map(|it| self.inside(it)).collect())
     }
 
     pub(crate) fn string(&self) -> Result<String, Error> {
-        if self.is_null() {
-            return Ok(String::new());
-        }
-        self.value.as_str().map(ToOwned::to_owned).ok_or_else(|| self.mismatch("string"))
+        Ok(self.plain().string()?)
     }
 
     /// A text in Base64, or a list of numbers.
@@ -113,68 +102,53 @@ impl<'a> Field<'a> {
         };
         let byte = |it| {
             let number = self.inside(it).uint("uint8")?;
-            u8::try_from(number).map_err(|_| self.error(format!("number {number}"), "uint8"))
+            Ok(u8::try_from(number)
+                .map_err(|_| self.plain().error(format!("number {number}"), "uint8"))?)
         };
         items.iter().map(byte).collect()
     }
 
     pub(crate) fn bool(&self) -> Result<bool, Error> {
-        if self.is_null() {
-            Ok(false)
-        } else {
-            self.value.as_bool().ok_or_else(|| self.mismatch("bool"))
-        }
+        Ok(self.plain().bool()?)
     }
 
     pub(crate) fn int(&self) -> Result<i64, Error> {
-        let Value::Number(number) = self.value else {
-            return if self.is_null() { Ok(0) } else { Err(self.mismatch("int")) };
-        };
-        number.as_i64().ok_or_else(|| self.error(format!("number {number}"), "int"))
+        Ok(self.plain().int()?)
     }
 
     /// A number that is not negative. `expected` is the name of its type for the error message.
     pub(crate) fn uint(&self, expected: &'static str) -> Result<u64, Error> {
-        let Value::Number(number) = self.value else {
-            return if self.is_null() { Ok(0) } else { Err(self.mismatch(expected)) };
-        };
-        number.as_u64().ok_or_else(|| self.error(format!("number {number}"), expected))
+        Ok(self.plain().number(expected, Number::as_u64)?)
     }
 
     pub(crate) fn float(&self) -> Result<f64, Error> {
-        if self.is_null() {
-            return Ok(0.0);
-        }
-        self.value.as_f64().ok_or_else(|| self.mismatch("float64"))
+        Ok(self.plain().number("float64", Number::as_f64)?)
     }
 
-    /// A text such as `10s`, or a number of nanoseconds.
+    /// A text such as `10s`, or a number of nanoseconds. Unlike in a definition, it may not be empty or negative.
     pub(crate) fn duration(&self) -> Result<Duration, Error> {
         match self.value {
-            Value::Null => Ok(Duration::ZERO),
             Value::String(text) => Ok(duration::parse(text).map_err(DecodeError::from)?),
             Value::Number(_) => self.uint("time.Duration").map(Duration::from_nanos),
-            Value::Bool(_) | Value::Array(_) | Value::Object(_) => Err(self.mismatch("string")),
+            Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
+                Ok(self.plain().duration()?)
+            }
         }
     }
 
     pub(crate) fn strings(&self) -> Result<Vec<String>, Error> {
-        self.list("[]string")?.iter().map(Self::string).collect()
+        Ok(self.plain().strings()?)
     }
 
     /// An object of lists of strings.
     pub(crate) fn string_lists(&self) -> Result<BTreeMap<String, Vec<String>>, Error> {
-        let Some(fields) = self.object("map[string][]string")? else { return Ok(BTreeMap::new()) };
-        let pair = |(key, value): (&String, _)| Ok((key.clone(), self.inside(value).strings()?));
-        fields.iter().map(pair).collect()
+        Ok(self.plain().string_list_map()?)
     }
 
     /// An object of strings. `None`: it is `null`, which clients can distinguish from an empty
     /// object.
     pub(crate) fn map(&self) -> Result<Option<BTreeMap<String, String>>, Error> {
-        let Some(fields) = self.object("map[string]string")? else { return Ok(None) };
-        let pair = |(key, value): (&String, _)| Ok((key.clone(), self.inside(value).string()?));
-        fields.iter().map(pair).collect::<Result<_, Error>>().map(Some)
+        Ok(Some(self.plain().string_map()?).filter(|_| !self.is_null()))
     }
 
     /// The names and values of an object.
@@ -196,34 +170,15 @@ impl<'a> Field<'a> {
         &self,
         expected: &'static str,
     ) -> Result<Option<&'a Map<String, Value>>, Error> {
-        if self.is_null() {
-            return Ok(None);
-        }
-        self.value.as_object().map(Some).ok_or_else(|| self.mismatch(expected))
+        Ok(self.plain().object(expected)?.and_then(|_| self.value.as_object()))
     }
 
     fn inside(&self, value: &'a Value) -> Self {
-        Self { value, owner: self.owner, path: self.path.clone() }
+        Self { value, at: self.at.clone() }
     }
 
-    fn mismatch(&self, expected: &'static str) -> Error {
-        let found = match self.value {
-            Value::Null => "null",
-            Value::Bool(_) => "bool",
-            Value::Number(_) => "number",
-            Value::String(_) => "string",
-            Value::Array(_) => "array",
-            Value::Object(_) => "object",
-        };
-        self.error(found.to_owned(), expected)
-    }
-
-    fn error(&self, found: String, expected: &'static str) -> Error {
-        let at = match self.path.as_str() {
-            "" => "value".to_owned(),
-            path => format!("struct field {}.{path}", self.owner),
-        };
-        DecodeError::Type { found, at, expected }.into()
+    fn plain(&self) -> definition::Field<'_> {
+        definition::Field { value: self.value, at: &self.at }
     }
 }
 

@@ -29,10 +29,11 @@
 
 use std::borrow::Cow;
 
-use tribune_base::id::Index;
+use tribune_base::id::{Index, UuidError};
 use tribune_local::{MaintenanceError, RegisterError, UpdateCheckError};
 use tribune_raft::{ChangeError, ProposeError, TransferError};
 use tribune_state::kv_history::Gap;
+use tribune_state::limits::Exceeded;
 use tribune_state::{Reason, Refusal};
 
 use crate::wire::http::Response;
@@ -367,6 +368,24 @@ impl Error {
             | Self::Limited { is_last_resort: true, .. } => 503,
             Self::StateFull(_) => 507,
         }
+    }
+}
+
+/// The original's message for an invalid id.
+pub(crate) fn uuid_error_text(text: &str, why: UuidError) -> String {
+    let stray = text.chars().find(|it| !it.is_ascii_hexdigit() && *it != '-');
+    match (why, stray) {
+        (UuidError::Length, _) => "UUID must be 36 characters".to_owned(),
+        (UuidError::Format, Some(it)) => {
+            format!("Invalid UUID: encoding/hex: invalid byte: U+{:04X} {it:?}", u32::from(it))
+        }
+        (UuidError::Format, None) => "UUID must have 4 hyphens".to_owned(),
+    }
+}
+
+impl From<Exceeded> for Error {
+    fn from(exceeded: Exceeded) -> Self {
+        Self::TooLarge(exceeded.to_string())
     }
 }
 

@@ -11,7 +11,19 @@ use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 
-use crate::v1::query::QuerySource;
+use super::parameter::waits_for_lock;
+
+/// The client of a request.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
+#[cbor(map)]
+pub struct QuerySource {
+    /// The node of the agent that received the request first. `near=_agent` means this node.
+    #[n(1)]
+    pub agent: String,
+    /// The address of the client, if it is known. `near=_ip` means the node with this address.
+    #[n(2)]
+    pub ip: Option<IpAddr>,
+}
 
 /// A complete HTTP request.
 #[derive(Clone)]
@@ -252,7 +264,7 @@ impl OwnedRequest {
     pub fn changes(&self) -> bool {
         self.method.changes()
             && !self.path.starts_with("/v1/session/renew/")
-            && !crate::v1::kv::waits_for_lock(&self.as_request())
+            && !waits_for_lock(&self.as_request())
     }
 
     /// The request for the next piece of a body: [`Response::next`] contains its `parameters`.
@@ -332,6 +344,9 @@ impl Response {
     }
 }
 
+/// The header that tells a client where the next page begins.
+pub(crate) const NEXT_AFTER: &str = "X-Next-After";
+
 /// The headers that responses have besides those of [`ReadMeta`]. Agents omit others when they
 /// forward a response.
 const HEADERS: &[&str] = &[
@@ -343,7 +358,7 @@ const HEADERS: &[&str] = &[
     "X-Consul-ContentHash",
     "X-Consul-Reason",
     "X-Consul-Index",
-    crate::page::NEXT_AFTER,
+    NEXT_AFTER,
     FENCING_TOKEN,
     FILTERED,
 ];

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_base::id::{Index, NodeId, ServerId, SessionId, Uuid};
 use tribune_base::time::Duration;
 use tribune_base::{duration, json};
+use tribune_state::limits::{Exceeded, Limit};
 
-use crate::limits::{Exceeded, Limit};
 use crate::wire::http::Response;
 use crate::wire::pretty;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize as _;
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 use tribune_base::duration::{self, DurationError};
 use tribune_base::json;
 use tribune_base::time::Duration;
@@ -68,16 +68,17 @@ pub fn parse(text: &[u8]) -> Result<Value, DecodeError> {
     })
 }
 
-/// A value and its path in the definition.
-#[derive(Clone, Copy)]
-pub(super) struct Field<'a> {
-    pub(super) value: &'a Value,
-    pub(super) at: &'a str,
+/// A value and its path in a definition or in the body of another request. `null` stands for the default.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Field<'a> {
+    pub value: &'a Value,
+    pub at: &'a str,
 }
 
 impl<'a> Field<'a> {
     /// The fields of an object. `None` for `null`.
-    pub(super) fn object(
+    pub fn object(
         self,
         expected: &'static str,
     ) -> Result<Option<&'a Map<String, Value>>, DecodeError> {
@@ -88,7 +89,7 @@ impl<'a> Field<'a> {
     }
 
     /// The items of a list. Empty for `null`.
-    pub(super) fn list(self, expected: &'static str) -> Result<&'a [Value], DecodeError> {
+    pub fn list(self, expected: &'static str) -> Result<&'a [Value], DecodeError> {
         if self.value.is_null() {
             return Ok(&[]);
         }
@@ -96,41 +97,53 @@ impl<'a> Field<'a> {
         Ok(items)
     }
 
-    pub(super) fn string(self) -> Result<String, DecodeError> {
+    pub fn string(self) -> Result<String, DecodeError> {
         if self.value.is_null() {
             return Ok(String::new());
         }
         self.value.as_str().map(str::to_owned).ok_or_else(|| self.mismatch("string"))
     }
 
-    pub(super) fn bool(self) -> Result<bool, DecodeError> {
+    pub fn bool(self) -> Result<bool, DecodeError> {
         if self.value.is_null() {
             return Ok(false);
         }
         self.value.as_bool().ok_or_else(|| self.mismatch("bool"))
     }
 
-    /// The value as an integer. The error for a fraction contains the number.
-    pub(super) fn int(self) -> Result<i64, DecodeError> {
-        let Value::Number(number) = self.value else {
-            return if self.value.is_null() { Ok(0) } else { Err(self.mismatch("int")) };
-        };
-        number.as_i64().ok_or_else(|| self.error(format!("number {number}"), "int"))
+    pub fn int(self) -> Result<i64, DecodeError> {
+        self.number("int", Number::as_i64)
     }
 
-    pub(super) fn strings(self) -> Result<Vec<String>, DecodeError> {
+    /// The value as a number of the type `expected`. The error for a number of another type contains the number.
+    pub fn number<T: Default>(
+        self,
+        expected: &'static str,
+        convert: fn(&Number) -> Option<T>,
+    ) -> Result<T, DecodeError> {
+        let Value::Number(number) = self.value else {
+            return if self.value.is_null() {
+                Ok(T::default())
+            } else {
+                Err(self.mismatch(expected))
+            };
+        };
+        convert(number).ok_or_else(|| self.error(format!("number {number}"), expected))
+    }
+
+    pub fn strings(self) -> Result<Vec<String>, DecodeError> {
         let items = self.list("[]string")?;
         items.iter().map(|value| Field { value, ..self }.string()).collect()
     }
 
-    pub(super) fn string_map(self) -> Result<BTreeMap<String, String>, DecodeError> {
+    pub fn string_map(self) -> Result<BTreeMap<String, String>, DecodeError> {
         let Some(fields) = self.object("map[string]string")? else { return Ok(BTreeMap::new()) };
         let pair =
             |(key, value): (&String, _)| Ok((key.clone(), Field { value, ..self }.string()?));
         fields.iter().map(pair).collect()
     }
 
-    pub(super) fn string_list_map(self) -> Result<BTreeMap<String, Vec<String>>, DecodeError> {
+    pub fn string_list_map(self) -> Result<BTreeMap<String, Vec<String>>, DecodeError> {
         let Some(fields) = self.object("map[string][]string")? else { return Ok(BTreeMap::new()) };
         let pair =
             |(key, value): (&String, _)| Ok((key.clone(), Field { value, ..self }.strings()?));
@@ -139,7 +152,7 @@ impl<'a> Field<'a> {
 
     /// The value as a duration: a text such as `"10s"`, or a number of nanoseconds. A negative value
     /// becomes zero, as if the field were missing.
-    pub(super) fn duration(self) -> Result<Duration, DecodeError> {
+    pub fn duration(self) -> Result<Duration, DecodeError> {
         match self.value {
             Value::Null => Ok(Duration::ZERO),
             Value::String(text) if text.is_empty() => Ok(Duration::ZERO),
@@ -158,7 +171,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub(super) fn mismatch(self, expected: &'static str) -> DecodeError {
+    pub fn mismatch(self, expected: &'static str) -> DecodeError {
         let found = match self.value {
             Value::Null => "null",
             Value::Bool(_) => "bool",
@@ -170,7 +183,7 @@ impl<'a> Field<'a> {
         self.error(found.to_owned(), expected)
     }
 
-    fn error(self, found: String, expected: &'static str) -> DecodeError {
+    pub fn error(self, found: String, expected: &'static str) -> DecodeError {
         let at =
             if self.at.is_empty() { "value".into() } else { format!("struct field {}", self.at) };
         DecodeError::Type { found, at, expected }

@@ -326,7 +326,7 @@ fn deregistration(leader: &LeaderContext<'_>, member: &Member) -> Option<Entry> 
 
 /// The check that shows whether the agent of a node is alive.
 fn serf_health_of<'a>(rows: Reader<'a>, node: &str) -> Option<&'a Check> {
-    rows.node_checks(node).1.into_iter().find(|it| it.id == SERF_HEALTH)
+    rows.node_check(node, SERF_HEALTH)
 }
 
 fn own_registration(config: &Config) -> Registration {

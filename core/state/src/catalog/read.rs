@@ -165,6 +165,11 @@ impl<'a> Reader<'a> {
         (self.state.index_of(&Topic::node_checks(name).into()), self.visible(checks))
     }
 
+    /// The check of a node with this id.
+    pub fn node_check(self, node: &str, id: &str) -> Option<&'a Check> {
+        self.entry(node)?.checks.get(id).map(|it| &**it).filter(|it| self.sees_check(it))
+    }
+
     /// The check with this id on each node that has one.
     pub fn checks_with_id(self, id: &str) -> impl Iterator<Item = &'a Check> {
         let checks = self.state.catalog.nodes.values().filter_map(move |it| it.checks.get(id));

@@ -54,7 +54,7 @@ pub(super) async fn answer(
     let ask = async move {
         super::answer(&owned.as_request(), &own_api).await.map_or_else(Response::from, whole)
     };
-    let response = api.agent.shared().responses.answer(policy, ask).await;
+    let response = api.agent.shared().edge.responses.answer(policy, ask).await;
     if response.status != TOO_LONG {
         return Ok(response.into());
     }

@@ -43,15 +43,13 @@ use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
-use crate::backup::download;
-use crate::edge::login;
+use crate::edge::execute::execute;
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
 use crate::limit::Connections;
 use crate::net::{Listener, Peer, Stream};
 use crate::observe::monitor::Monitor;
-use crate::observe::observer;
 use body::ResponseBody;
 use escaping::EscapingReader;
 use limit::Refusals;
@@ -235,7 +233,8 @@ async fn handle(
     // These bodies mean nothing. They are read only because the next request comes after them.
     let is_ignored = matches!(method, Method::Get | Method::Head | Method::Options);
     let body = if is_ignored { Ok(Bytes::new()) } else { body };
-    let mut response = respond(head, body, is_restore.then_some(incoming), from, api, guard).await;
+    let mut response =
+        respond((head, method), body, is_restore.then_some(incoming), from, api, guard).await;
     if !is_read || is_restore && !response.status().is_success() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -244,14 +243,13 @@ async fn handle(
 
 /// `backup` is the body of a restore, which is still to be read.
 async fn respond(
-    head: Parts,
+    (head, method): (Parts, Method),
     body: Result<Bytes, Error>,
     backup: Option<Incoming>,
     from: SocketAddr,
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
-    let method = convert::method(&head.method);
     let path = match api.admission().locate(head.uri.path()) {
         Ok(path) => path,
         Err(response) => {
@@ -271,7 +269,7 @@ async fn respond(
         ..Request::new(method, &path, &parameters, body.clone().unwrap_or_default())
     };
     let mut answer = {
-        let execute = pin!(async {
+        let answering = pin!(async {
             body?;
             api.admission().admit_sender(&request, &headers.sender)?;
             api.admission().admit(&request)?;
@@ -290,7 +288,9 @@ async fn respond(
             answer
         });
         let origin = Origin::Client(from, &headers.sender);
-        protection::guard(&api.agent, &request, origin, execute).await.unwrap_or_else(Answer::from)
+        protection::guard(&api.agent, &request, origin, answering)
+            .await
+            .unwrap_or_else(Answer::from)
     };
     let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     answer.response.redirect_with(sent);
@@ -315,13 +315,13 @@ fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPie
 
 /// Answers a request from the view if possible, and otherwise submits a call to the agent.
 async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
-    api.agent.answer(request, None, |step| execute(step, request, api)).await
+    api.agent.answer(request, None, |step| admit(step, request, api)).await
 }
 
-async fn execute(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, Error> {
+/// Applies what only clients of this process have to a step: limits, and access to its configuration and log.
+async fn admit(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, Error> {
     let agent = &api.agent;
-    let call = match step {
-        Step::Done(answer) => return Ok(answer.into()),
+    let step = match step {
         Step::Submit(Call::Agent(AgentCall::Reload, _)) if api.reloads.is_some() => {
             return reload(api).await.map(Reply::from);
         }
@@ -329,24 +329,24 @@ async fn execute(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, 
             let (lines, last) = log.read(&call).await;
             return Ok(call.response(lines, last).into());
         }
-        Step::Submit(call) => call,
-        Step::Login(step) => return Box::pin(login::answer(agent, &step)).await,
-        Step::Download(step) => {
-            return Box::pin(download::answer(agent, step)).await.map(Reply::Answer);
-        }
         Step::Join { address, pool } => {
             let port = match pool {
                 PoolKind::Lan => api.join_port,
                 PoolKind::Wan => api.join_port_wan,
             };
-            Call::Join { pool, addrs: join::resolve(&address, port).await? }
+            Step::Submit(Call::Join { pool, addrs: join::resolve(&address, port).await? })
         }
+        Step::Submit(_) | Step::Done(_) | Step::Login(_) | Step::Download(_) => step,
     };
-    if matches!(call, Call::Forward { .. }) {
-        agent.protection().rates.admit_forward(agent, request)?;
-    }
-    let _parked = agent.protection().park(&call, request.remote)?;
-    observer::execute(agent, call, None).await
+    let _parked = if let Step::Submit(call) = &step {
+        if matches!(call, Call::Forward { .. }) {
+            agent.protection().rates.admit_forward(agent, request)?;
+        }
+        Some(agent.protection().park(call, request.remote)?)
+    } else {
+        None
+    };
+    execute(agent, step, None).await
 }
 
 /// Requests a reload of the configuration, and waits for the result.

@@ -22,7 +22,7 @@ use tribune_core::{Call, Reply};
 use crate::clock;
 use crate::fetch::Request;
 use crate::handle::AgentHandle;
-use crate::rpc::LogThrottle;
+use crate::throttle::LogThrottle;
 use crate::tls::Connector;
 use key_set::KeySets;
 pub use signature::{Jwt, PublicKey};
@@ -46,7 +46,7 @@ enum VerifyError {
 
 /// Verifies a login and commits its token. Records the outcome in the audit log.
 pub(crate) async fn answer(agent: &AgentHandle, login: &Login) -> Result<Reply, Error> {
-    let (verifier, method) = (&agent.shared().logins, login.request.method.as_str());
+    let (verifier, method) = (&agent.shared().edge.logins, login.request.method.as_str());
     let claims = verifier.verify(&login.config, &login.request.bearer.0).await;
     let fields = claims.as_ref().map(Claims::to_string).unwrap_or_default();
     let prepared = match claims {

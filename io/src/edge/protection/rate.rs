@@ -20,7 +20,7 @@ use tribune_core::Answer;
 
 use super::Origin;
 use crate::handle::AgentHandle;
-use crate::rpc::LogThrottle;
+use crate::throttle::LogThrottle;
 
 /// The configured limits. By default, there are none.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use tribune_base::secret::Secret;
 use tribune_state::acl::{ANONYMOUS_SECRET, StoredSecret};
 
-use crate::ask::decode;
 use crate::plan::Context;
+use crate::wire::parameter::decode;
 
 /// What clients see instead of a secret.
 pub const HIDDEN: &str = "<hidden>";

@@ -2,19 +2,17 @@
 //!
 //! Between agents, the duration is always in `wait`, which all releases understand.
 
-use std::borrow::Cow;
-
 use tribune_acl::Caller;
 use tribune_base::id::Index;
 use tribune_state::kv::LockRequest;
 use tribune_state::txn::Row;
 use tribune_state::{Outcome, Reply};
 
-use crate::ask::{decode, parse, signed_duration};
 use crate::plan::Context;
 use crate::wire::error::Error;
-use crate::wire::http::{FENCING_TOKEN, Method, Request, Response};
+use crate::wire::http::{FENCING_TOKEN, Request, Response};
 use crate::wire::json::Json;
+use crate::wire::parameter::{decode, lock_durations, waits_for_lock};
 
 /// A client that waits for a lock.
 #[derive(Clone, Debug)]
@@ -57,7 +55,7 @@ pub fn lock_response(token: Option<Index>, pretty: bool) -> Response {
 /// The parameters of a request for a lock, with the time for which it may queue in `wait`. `None`: they are right as
 /// they are.
 pub fn lock_parameters(request: &Request<'_>, context: &Context) -> Option<String> {
-    let [queue, wait] = durations(request)?;
+    let [queue, wait] = lock_durations(request)?;
     if queue == wait || queue.is_none() && !context.acquire_ignores_wait {
         return None;
     }
@@ -76,22 +74,7 @@ pub fn lock_parameters(request: &Request<'_>, context: &Context) -> Option<Strin
 
 /// Whether a request queues only because of `wait`, which some libraries add to all their requests.
 pub fn queues_by_wait(request: &Request<'_>) -> bool {
-    waits_for_lock(request) && durations(request).is_some_and(|[queue, _]| queue.is_none())
-}
-
-/// Whether a request waits for a lock. Agents forward and repeat it like a blocking query.
-pub(crate) fn waits_for_lock(request: &Request<'_>) -> bool {
-    durations(request).and_then(|[_, wait]| signed_duration(&wait?)?).is_some()
-}
-
-/// The parameters `queue` and `wait`, if the request is for a lock.
-fn durations<'a>(request: &Request<'a>) -> Option<[Option<Cow<'a, str>>; 2]> {
-    if request.method != Method::Put || !request.path.starts_with("/v1/kv/") {
-        return None;
-    }
-    let params = parse(request.query);
-    let param = |name| params.iter().find(|it| it.0 == name).map(|it| it.1.clone());
-    param("acquire").map(|_| ["queue", "wait"].map(param))
+    waits_for_lock(request) && lock_durations(request).is_some_and(|[queue, _]| queue.is_none())
 }
 
 #[test]
@@ -114,7 +97,8 @@ fn queue_replaces_wait_and_the_setting_removes_a_wait_without_it() {
         ("release=s&queue=5s&wait=1m", None, None),
     ];
     for (query, by_default, if_ignored) in cases {
-        let request = Request::new(Method::Put, "/v1/kv/a", query, bytes::Bytes::new());
+        let request =
+            Request::new(crate::http::Method::Put, "/v1/kv/a", query, bytes::Bytes::new());
         for (acquire_ignores_wait, want) in [(false, by_default), (true, if_ignored)] {
             let context = Context { acquire_ignores_wait, ..Context::new("dc1", "n1") };
             assert_eq!(lock_parameters(&request, &context).as_deref(), want, "{query}");

@@ -1,7 +1,7 @@
 //! The definitions of prepared queries in request bodies.
 
 use tribune_base::duration;
-use tribune_base::id::{SessionId, Uuid, UuidError};
+use tribune_base::id::{SessionId, Uuid};
 use tribune_base::time::Duration;
 use tribune_local::definition::{ReservedKeys, validate_meta};
 use tribune_state::PreparedQuery;
@@ -12,7 +12,7 @@ use crate::limits::Limits;
 use crate::v1::acl::HIDDEN;
 use crate::v1::catalog::registration::is_ignorable;
 use crate::wire::body::{self, Field};
-use crate::wire::error::Error;
+use crate::wire::error::{Error, uuid_error_text};
 
 /// Parses and checks the definition of a new query.
 pub(super) fn read_new(body: &[u8], limits: &Limits) -> Result<PreparedQuery, Error> {
@@ -217,16 +217,4 @@ pub(crate) fn ttl(text: &str) -> Result<Option<Duration>, duration::DurationErro
 
 fn invalid(why: &str) -> Error {
     Error::bad(format!("Invalid prepared query: {why}"))
-}
-
-/// The original's message for an invalid id.
-pub(crate) fn uuid_error_text(text: &str, why: UuidError) -> String {
-    let stray = text.chars().find(|it| !it.is_ascii_hexdigit() && *it != '-');
-    match (why, stray) {
-        (UuidError::Length, _) => "UUID must be 36 characters".to_owned(),
-        (UuidError::Format, Some(it)) => {
-            format!("Invalid UUID: encoding/hex: invalid byte: U+{:04X} {it:?}", u32::from(it))
-        }
-        (UuidError::Format, None) => "UUID must have 4 hyphens".to_owned(),
-    }
 }

@@ -2,9 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
-use minicbor::{Decode, Encode};
 use tribune_base::rng::Rng;
 use tribune_base::secret::Secret;
 use tribune_state::mesh::Route;
@@ -20,6 +18,7 @@ use crate::v1::catalog::has_tags;
 use crate::v1::coordinate::Coordinates;
 use crate::wire::error::Error;
 use crate::wire::http::Content;
+use crate::wire::http::QuerySource;
 
 /// A request to execute a prepared query.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -46,18 +45,6 @@ pub struct Execution {
     /// Determines the order of instances with equal distance. It is random for each request, to
     /// spread the load.
     pub seed: u64,
-}
-
-/// The client of a request.
-#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
-#[cbor(map)]
-pub struct QuerySource {
-    /// The node of the agent that received the request first. `near=_agent` means this node.
-    #[n(1)]
-    pub agent: String,
-    /// The address of the client, if it is known. `near=_ip` means the node with this address.
-    #[n(2)]
-    pub ip: Option<IpAddr>,
 }
 
 /// A prepared query with the variables of its template replaced.

@@ -19,10 +19,11 @@ pub(super) use self::row::link;
 use super::form::Fields;
 use super::frame::{Unhealthy, absent, frame};
 use super::{Place, list, no_such_page, question};
-use crate::ask::{Ask, decode};
+use crate::ask::Ask;
 use crate::evaluate::QueryContext;
 use crate::v1::acl::Explanation;
 use crate::wire::error::Error;
+use crate::wire::parameter::decode;
 
 /// A page below `acls/`.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

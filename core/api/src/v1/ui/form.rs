@@ -11,10 +11,11 @@ use tribune_ui::{Done, Links, Syntax};
 
 use super::keys::{Draft, KeysPage, is_folder};
 use super::{AclPage, Page, Path, read, see_other};
-use crate::ask::{Ask, decode};
+use crate::ask::Ask;
 use crate::plan::{Plan, WriteAnswer};
 use crate::wire::error::Error;
 use crate::wire::http::Response;
+use crate::wire::parameter::decode;
 
 /// A form whose command was executed. It determines where the browser goes next.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

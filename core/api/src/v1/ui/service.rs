@@ -11,8 +11,8 @@ use tribune_ui::{Counts, Health, List, Section, segment};
 use super::Place;
 use super::frame::{Unhealthy, absent, frame, health};
 use super::history::{check_row, day, events};
-use crate::ask::decode;
 use crate::evaluate::QueryContext;
+use crate::wire::parameter::decode;
 
 pub(super) fn render(
     place: Place,

@@ -1,0 +1,91 @@
+//! Renders the answer of a blocking query once, and sends it to all clients that wait for it.
+
+use std::sync::Arc;
+
+use tribune_api::agent::{Counter, Timer};
+use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId};
+
+use super::{Checks, Driver};
+use crate::disk::storage::Storage;
+use crate::disk::wal::Wal;
+use crate::handle::{Client, ToAgent};
+use crate::net::Net;
+
+impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
+    /// Renders the answer for all clients that wait for it, in a task of the `edge` runtime.
+    pub(super) fn render(&mut self, job: RenderJob) {
+        let clients: Vec<_> = job
+            .ids
+            .iter()
+            .filter_map(|id| self.clients.remove(id).map(|client| (*id, client)))
+            .collect();
+        let view = self.handle.shared().view.load_full();
+        let (now, handle, messages) = (self.clock.now(), self.handle.clone(), self.messages());
+        let jobs = Arc::clone(&self.render_jobs);
+        self.edge.spawn(async move {
+            let _permit = jobs.acquire().await;
+            let start = handle.now();
+            let rendered = job.run(&view, now, handle.answers());
+            handle.meter().time(Timer::Render, handle.now().since(start));
+            handle.meter().count(Counter::FanOut, clients.len() as u64);
+            let answer = match rendered {
+                Rendered::Answer(answer) => answer,
+                Rendered::Unchanged(index) => {
+                    let _ = messages.send(ToAgent::Unchanged { clients, index });
+                    return;
+                }
+            };
+            let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
+            answer_all(clients, &answer).await;
+        });
+    }
+}
+
+/// Sends the same answer to all `clients`. There may be thousands, so this yields to other tasks in
+/// between. Otherwise the next request would wait until all of these clients have their answer.
+async fn answer_all(clients: Vec<(RequestId, Client)>, answer: &Answer) {
+    let mut len = 0;
+    for (_, client) in clients {
+        // This fails if the client has disconnected.
+        let _ = client.send(Ok(tribune_core::Reply::Answer(answer.clone())));
+        len += answer.response.body.len() + RESPONSE_OVERHEAD_LEN;
+        if YIELD_LEN <= len {
+            len = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// The number of bytes after which [`answer_all`] yields to other tasks.
+const YIELD_LEN: usize = 256 << 10;
+
+/// The cost of a response besides its body, as the number of bytes that could be written in the same
+/// time.
+const RESPONSE_OVERHEAD_LEN: usize = 8 << 10;
+
+/// The maximum number of answers that are rendered and sent at the same time. Others wait.
+pub(super) const JOBS_MAX: usize = 16;
+
+#[tokio::test]
+async fn other_tasks_run_while_many_clients_are_answered() {
+    let (clients, answers): (Vec<_>, Vec<_>) = (0..1_000)
+        .map(|id| {
+            let (client, answer) = tokio::sync::oneshot::channel();
+            ((RequestId(id), client), answer)
+        })
+        .unzip();
+    let answering = tokio::spawn(async move {
+        let response = tribune_api::http::Response::json(200, vec![b'x'; 64 << 10]);
+        answer_all(clients, &response.into()).await;
+    });
+    let mut yields = 0;
+    while !answering.is_finished() {
+        yields += 1;
+        tokio::task::yield_now().await;
+    }
+    assert!(200 < yields, "other tasks ran only {yields} times");
+    for answer in answers {
+        let answer = Answer::from(answer.await.unwrap().unwrap());
+        assert_eq!(answer.response.status, 200);
+    }
+}

@@ -127,6 +127,7 @@ impl Agent {
                 Some(server) if run.is_external() => server.checked(cx, membership, run, &outcome),
                 _ => local.checked(now, run, outcome),
             },
+            Input::Engine(report) => local.on_engine(now, *report),
             Input::Saved(change) => local.saved(cx, change),
             Input::SaveFailed(reason) => local.save_error = Some(reason),
             Input::Stop => self.stop(),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tribune_api::keyring::KeyringResult;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
+use tribune_local::container::engine;
 use tribune_local::{ChangeSeq, CheckOutcome, RunId};
 use tribune_raft::{PersistSeq, ProbeId, ProbeResult, SnapshotMeta};
 use tribune_state::Store;
@@ -152,6 +153,8 @@ pub enum Input {
         /// The outcome.
         outcome: CheckOutcome,
     },
+    /// The engine of containers has answered [`Output::Engine`](crate::Output::Engine), or has sent an event.
+    Engine(Box<engine::Report>),
     /// All registrations of this agent up to this change are durable.
     Saved(ChangeSeq),
     /// The registrations could not be written, for this reason. The shell tries again.

@@ -144,12 +144,13 @@ impl LocalSync {
 
     /// The tokens with which the agent may make these changes of the catalog.
     pub(crate) fn tokens_for(&self, cx: &Cx, commands: &[Command]) -> SyncTokens<Secret> {
-        use AgentToken::{Agent, ConfigFile, Default};
+        use AgentToken::{Agent, ConfigFile, Container, Default};
         let first_of =
             |purposes: &[AgentToken]| cx.acl().token(purposes).map(|it| it.secret.clone());
         let of_command = |command| match self.services.token_for(command) {
             Some((own, _)) if !own.0.is_empty() => Some(own.owned()),
             Some((_, local::Origin::Config)) => first_of(&[ConfigFile, Default]),
+            Some((_, local::Origin::Container)) => first_of(&[Container, Default]),
             Some((_, local::Origin::Api)) | None => first_of(&[Default]),
         };
         SyncTokens {
@@ -189,6 +190,11 @@ impl LocalSync {
     /// A check has run.
     pub(crate) fn checked(&mut self, now: Instant, run: RunId, outcome: CheckOutcome) {
         self.services.checked(now, run, outcome);
+    }
+
+    /// The engine of containers has answered.
+    pub(crate) fn on_engine(&mut self, now: Instant, report: local::container::engine::Report) {
+        self.services.on_engine(now, report);
     }
 
     /// All registrations up to a change are on the disk.
@@ -235,6 +241,7 @@ impl LocalSync {
                     Output::RunCheck { run, spec, timeout }
                 }
                 local::Output::StopCheck { run } => Output::StopCheck { run },
+                local::Output::Engine(request) => Output::Engine(request),
                 local::Output::Save { seq, writes } => Output::Save { seq, writes },
                 local::Output::Event(event) => Output::Event(Event::Agent(event)),
                 local::Output::Sync { id, commands } => {

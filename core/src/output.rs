@@ -8,6 +8,7 @@ use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::Duration;
+use tribune_local::container::engine;
 use tribune_local::{ChangeSeq, CheckSpec, RunId};
 use tribune_raft::{Persist, ProbeId, SnapshotMeta};
 use tribune_state::Snapshot;
@@ -149,6 +150,8 @@ pub enum Output {
         /// Identifies the run.
         run: RunId,
     },
+    /// Ask the engine of containers, and then report [`Engine`](crate::Input::Engine) in any case.
+    Engine(engine::Request),
     /// Make registrations of this agent durable, and then report [`Saved`](crate::Input::Saved).
     Save {
         /// The last change in the files.

@@ -129,6 +129,7 @@ impl Server {
             | Input::Response { .. }
             | Input::Call { .. }
             | Input::Checked { .. }
+            | Input::Engine(_)
             | Input::Saved(_)
             | Input::SaveFailed(_)
             | Input::Security(_)

@@ -37,6 +37,7 @@ pub(crate) fn collect(
             .checks()
             .filter(|it| it.status == tribune_state::Status::Critical)
             .count(),
+        engine_error: local.engine_error().map(str::to_owned),
         lan: membership.lan().stats(),
         wan: membership.stats(PoolKind::Wan),
         known_servers: cx.directory.own_servers().count(),

@@ -33,13 +33,14 @@ use snapshots::{SnapshotTask, Snapshots};
 
 pub use crate::disk::storage::Storage;
 
-use crate::check::alias;
+use crate::check::{alias, docker};
 use crate::clock::Clock;
 use crate::disk::raft_log;
 use crate::disk::wal::{self, Wal};
 use crate::edge::dns;
 use crate::edge::forwarded::ForwardedRequests;
 use crate::edge::protection::Protection;
+use crate::engine::Engine;
 use crate::entropy::Ids;
 use crate::gossip::{Guard, Kind, Packet, Packets};
 use crate::handle::{AgentHandle, Client, ToAgent};
@@ -64,6 +65,8 @@ pub struct Driver<W, S, C, N: Net> {
     wal_events: mpsc::UnboundedReceiver<wal::Event>,
     storage: S,
     checks: C,
+    /// The engine of containers. Simulations have none.
+    engine: Option<Engine>,
     snapshots: Snapshots,
     /// Connections to other agents.
     pool: Pool<N>,
@@ -178,6 +181,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             wal_events,
             storage,
             checks,
+            engine: None,
             snapshots,
             pool: Pool::new(parts.net, parts.rpc.clone(), parts.seed, ended),
             results,
@@ -202,6 +206,11 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             version: None,
         };
         (driver, handle)
+    }
+
+    /// Sets the engine for the registration of containers and for Docker checks.
+    pub fn set_engine(&mut self, engine: Engine) {
+        self.engine = Some(engine);
     }
 
     /// Runs until the agent stops or the log fails.
@@ -552,6 +561,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             Output::RunCheck { run, spec, timeout } => self.run_check(run, spec, timeout),
             // The run continues, and the agent ignores its outcome.
             Output::StopCheck { .. } => {}
+            Output::Engine(request) => self.ask_engine(request),
             Output::Save { seq, writes } => {
                 let (storage, messages) = (self.storage.clone(), self.messages());
                 self.edge.spawn(async move {
@@ -597,11 +607,24 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         }
     }
 
+    fn ask_engine(&self, request: tribune_local::container::engine::Request) {
+        let messages = self.messages();
+        let report = move |it| _ = messages.send(ToAgent::Report(Input::Engine(Box::new(it))));
+        if let Some(engine) = &self.engine {
+            engine.start(&self.edge, request, report);
+        }
+    }
+
     fn run_check(&self, run: RunId, spec: CheckSpec, timeout: Duration) {
         let (checks, agent, messages) = (self.checks.clone(), self.handle.clone(), self.messages());
+        let engine = self.engine.clone();
         self.edge.spawn(async move {
             let outcome = if let CheckSpec::Alias { node, service, token } = &spec {
                 alias::run(&agent, node, service, token).await
+            } else if let (CheckSpec::Docker { container, args, output_max }, Some(engine)) =
+                (&spec, &engine)
+            {
+                Box::pin(docker::run(engine, container, args, *output_max, timeout)).await
             } else {
                 checks.run(spec, timeout).await
             };

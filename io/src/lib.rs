@@ -27,6 +27,7 @@ pub mod clock;
 pub mod disk;
 pub mod driver;
 pub mod edge;
+pub mod engine;
 pub mod entropy;
 pub mod fetch;
 pub mod gossip;

@@ -67,10 +67,15 @@ impl Tail {
             if len == 0 {
                 return Ok(());
             }
-            self.total_len += len;
-            self.bytes.extend(&buf[..len]);
-            self.bytes.drain(..self.bytes.len().saturating_sub(self.len_max));
+            self.push(&buf[..len]);
         }
+    }
+
+    /// Adds output.
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        self.total_len += bytes.len();
+        self.bytes.extend(bytes);
+        self.bytes.drain(..self.bytes.len().saturating_sub(self.len_max));
     }
 
     /// Returns the captured text. If bytes are missing, it starts with a line that says how many

@@ -32,7 +32,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ("core/wal", &["base"], &["bytes", "crc32fast", "thiserror"]),
     ("core/state", &["acl", "base"], &["bytes", "minicbor", "serde", "thiserror"]),
     ("core/ui", &["acl", "base"], &["maud", "percent-encoding", "similar"]),
-    ("core/local", &["base", "state"], &["bytes", "serde", "serde_json", "thiserror"]),
+    ("core/local", &["base", "state"], &["bytes", "chrono", "serde", "serde_json", "thiserror"]),
     (
         "core/api",
         &["acl", "base", "local", "raft", "state", "ui"],

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
@@ -16,7 +17,7 @@ use crate::plan::{Consistency, Context, Plan, Read, Remote, Write, WriteAnswer};
 use crate::wan;
 use crate::wire::error::Error;
 use crate::wire::http::Request;
-use crate::wire::parameter::{decode, parse, signed_duration, waits_for_lock};
+use crate::wire::parameter::{decode, pairs, parse, signed_duration, waits_for_lock};
 
 /// A request for an endpoint.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_state::acl::StoredSecret;
 use tribune_state::{
-    Author, Command, Entry, Outcome, Reply, Snapshot, Topic, combine, prepared_query, session,
+    Author, Command, Entry, Outcome, Reply, Snapshot, Topic, combine, mesh, prepared_query, session,
 };
 
 use crate::endpoint;

@@ -41,7 +41,9 @@ pub(crate) enum CheckSource {
     Alias(String),
     /// None: the check exists because an operator has enabled maintenance, and is always critical.
     Maintenance,
-    /// None, because this version does not support this kind of check.
+    /// The engine of containers.
+    Container,
+    /// None, because this agent may not run this kind of check.
     Unsupported,
 }
 
@@ -53,6 +55,8 @@ pub(crate) struct Probe {
     interval: Duration,
     thresholds: Thresholds,
     due: Instant,
+    /// Until then, a failed run is repeated soon.
+    eager_until: Instant,
     /// The current run. The next one starts after its end.
     pub(crate) run: Option<RunId>,
 }
@@ -125,6 +129,7 @@ impl LocalCheck {
             CheckSource::Ttl(_)
             | CheckSource::Alias(_)
             | CheckSource::Maintenance
+            | CheckSource::Container
             | CheckSource::Unsupported => None,
         }
     }
@@ -134,7 +139,10 @@ impl LocalCheck {
         let source = match &self.source {
             CheckSource::Ttl(ttl) => ttl.expires(),
             CheckSource::Probe(probe) => probe.deadline(),
-            CheckSource::Alias(_) | CheckSource::Maintenance | CheckSource::Unsupported => None,
+            CheckSource::Alias(_)
+            | CheckSource::Maintenance
+            | CheckSource::Container
+            | CheckSource::Unsupported => None,
         };
         [source, self.deferred].into_iter().flatten().min()
     }
@@ -160,7 +168,20 @@ impl Probe {
         rng: &mut Rng,
     ) -> Self {
         let thresholds = Thresholds::new(definition);
-        Self { spec, timeout, interval, thresholds, due: now + rng.up_to(interval), run: None }
+        Self {
+            spec,
+            timeout,
+            interval,
+            thresholds,
+            due: now + rng.up_to(interval),
+            eager_until: now,
+            run: None,
+        }
+    }
+
+    /// Runs the check now, and for one interval repeats it soon after each failure, because its program is starting.
+    pub(crate) fn hasten(&mut self, now: Instant) {
+        (self.due, self.eager_until) = (now, now + self.interval);
     }
 
     /// When the next run is due. `None` during a run.
@@ -179,7 +200,8 @@ impl Probe {
         assert!(self.run.is_some(), "the check is not running");
         self.run = None;
         // The interval begins at the end of a run, so that slow checks have the same pause as fast ones.
-        self.due = now + self.interval;
+        let is_eager = now < self.eager_until && outcome.status == Status::Critical;
+        self.due = now + if is_eager { EAGER_INTERVAL.min(self.interval) } else { self.interval };
         let status = self.thresholds.count(outcome.status)?;
         Some(CheckOutcome { status, ..outcome })
     }
@@ -228,6 +250,8 @@ pub(crate) fn truncate(output: &str, len_max: usize) -> String {
 
 /// The maximum length of the prefix that the shell may add to the output of a run, in bytes.
 pub(crate) const OUTPUT_PREFIX_MAX: usize = 1024;
+
+const EAGER_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests;

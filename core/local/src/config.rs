@@ -45,6 +45,8 @@ pub struct Config {
     /// Whether registrations are written to files. Off in development mode.
     pub persist: bool,
 
+    /// The settings for the registration of containers. `None`: they are not registered.
+    pub containers: Option<crate::container::Config>,
     /// The ports for sidecars that name none.
     pub sidecar_ports: RangeInclusive<u16>,
     /// Whether this agent runs the checks of external nodes while it is the leader.
@@ -88,6 +90,7 @@ impl Config {
             sync_interval: Duration::from_secs(60),
             sync_retry: Duration::from_secs(15),
             persist: true,
+            containers: None,
             sidecar_ports: 21_000..=21_255,
             external_checks: false,
             service_count_max: 10_000,

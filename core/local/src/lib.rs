@@ -21,18 +21,19 @@
 //! 2. Outputs are independent of each other. At most one `Save` is in progress at a time, and at most
 //!    one of `Sync` and `ReadCatalog`. The next one comes after the completion.
 //! 3. `now` never goes back.
-//! 4. Report the completion of each `Save`, `Sync`, `ReadCatalog` and `RunCheck`, also if it has
-//!    failed. Only a run that a `StopCheck` has stopped needs none.
+//! 4. Report the completion of each `Save`, `Sync`, `ReadCatalog`, `RunCheck` and `Engine`, also if it
+//!    has failed. Only a run that a `StopCheck` has stopped needs none.
 //!
 //! # Where to start reading
 //!
 //! [`LocalServices`] has the tables. `check` decides when checks run and what their results change, and
 //! `sync` decides when the catalog is compared and updated. [`definition`] has the format of services and
-//! checks in requests and files.
+//! checks in requests and files, and [`container`] follows the containers of an engine.
 
 #![forbid(unsafe_code)]
 
 pub mod alias;
+pub mod container;
 pub mod definition;
 pub mod external;
 

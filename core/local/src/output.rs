@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tribune_base::time::Duration;
 use tribune_state::{Check, Command, Node, Service, Status};
 
+use crate::container::{self, engine};
 use crate::definition::CheckSpec;
 
 /// An action for the caller.
@@ -54,6 +55,9 @@ pub enum Output {
         /// The number to pass to that method.
         id: SyncId,
     },
+
+    /// Ask the engine of containers, then call [`LocalServices::on_engine`](crate::LocalServices::on_engine).
+    Engine(engine::Request),
 
     /// Report an event to the operator.
     Event(Event),
@@ -148,4 +152,6 @@ pub enum Event {
     SyncFailed { retry_after: Duration },
     /// The catalog refused a change. The agent tries again after the next full comparison.
     SyncRefused { what: String, reason: String },
+    /// Something has happened to the containers.
+    Container(container::Notice),
 }

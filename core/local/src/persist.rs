@@ -1,9 +1,11 @@
-//! The files that keep registrations over a restart: one JSON file for each registration through the API.
+//! The files that keep registrations over a restart: one JSON file for each registration through the API or of
+//! a container.
 //!
 //! ```text
 //!   services/<hash>      {"Version":1,"Token":"…","Service":{…}}        without its checks
 //!   checks/<hash>        {"Version":1,"Token":"…","Check":{…}}          with `ServiceID`
 //!   checks/state/<hash>  {"Version":1,"CheckID":"…","Status":"…","Output":"…"}
+//!   services/container-<hash>  {"Version":2,"Container":"…","BootID":"…","Service":{…},"Checks":[…]}
 //! ```
 //!
 //! The names are hashes, because an id may contain any characters. Definitions have the format of the API,
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_state::{Check, Status};
 
+use crate::container::engine::is_id;
 use crate::definition::{CheckDefinition, ServiceDefinition, UnknownFields};
 use crate::maintenance;
 use crate::output::{ChangeSeq, Output};
@@ -42,6 +45,15 @@ pub(crate) enum Record {
     Check(Box<CheckDefinition>),
     Maintenance(Check),
     State(State),
+    Container(ContainerService),
+}
+
+/// A service of a container, with the checks of its labels.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ContainerService {
+    pub(crate) container: String,
+    pub(crate) boot_id: String,
+    pub(crate) service: ServiceDefinition,
 }
 
 /// The last report to a TTL check.
@@ -108,6 +120,11 @@ pub(crate) fn service_path(id: &str) -> String {
     format!("services/{}", hash(id))
 }
 
+/// The path of the file of a container's service.
+pub(crate) fn container_path(id: &str) -> String {
+    format!("services/container-{}", hash(id))
+}
+
 /// The path of a check's file.
 pub(crate) fn check_path(id: &str) -> String {
     format!("checks/{}", hash(id))
@@ -121,6 +138,14 @@ pub(crate) fn state_path(id: &str) -> String {
 /// The contents of a service's file.
 pub(crate) fn service(definition: &ServiceDefinition) -> Bytes {
     bytes(&json!({ "Version": VERSION, "Token": definition.token, "Service": definition }))
+}
+
+/// The contents of the file of a container's service.
+pub(crate) fn container(
+    ContainerService { container, boot_id, service }: &ContainerService,
+) -> Bytes {
+    bytes(&json!({ "Version": CONTAINER_VERSION, "Container": container, "BootID": boot_id,
+        "Service": service, "Checks": service.checks }))
 }
 
 /// The contents of a check's file.
@@ -149,6 +174,11 @@ pub(crate) fn state(state: &State) -> Bytes {
 pub(crate) fn read(bytes: &[u8]) -> Result<Record, String> {
     let file: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let version = file.get("Version").ok_or("written by another program")?;
+    if version.as_u64() == Some(CONTAINER_VERSION) && file.get("Container").is_some() {
+        return read_container(&file)
+            .map(Record::Container)
+            .ok_or_else(|| "not a service of a container".into());
+    }
     if version.as_u64() != Some(VERSION) {
         return Err("written by a later release".into());
     }
@@ -174,6 +204,18 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Record, String> {
     Ok(Record::State(state))
 }
 
+fn read_container(file: &Value) -> Option<ContainerService> {
+    let skip = UnknownFields::Skipped;
+    let checks =
+        file["Checks"].as_array()?.iter().map(|it| CheckDefinition::from_value(it, skip).ok());
+    let service = ServiceDefinition::from_value(&file["Service"], skip).ok()?;
+    Some(ContainerService {
+        container: file["Container"].as_str().filter(|it| is_id(it))?.to_owned(),
+        boot_id: file["BootID"].as_str()?.to_owned(),
+        service: ServiceDefinition { checks: checks.collect::<Option<_>>()?, ..service },
+    })
+}
+
 fn bytes(value: &Value) -> Bytes {
     serde_json::to_vec(value).expect("all keys are texts").into()
 }
@@ -188,6 +230,9 @@ fn hash(id: &str) -> String {
 
 /// The version of the files that this release writes.
 const VERSION: u64 = 1;
+
+/// Earlier releases must skip the services of containers, because they would never remove them.
+const CONTAINER_VERSION: u64 = 2;
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! [`LocalServices`], the state machine. `register` has the methods that change registrations, `restore`
 //! reads them again after a restart, and `exchange` has the requests to the catalog.
 
+mod container;
 mod exchange;
 mod limits;
 mod register;
@@ -18,7 +19,7 @@ use crate::alias;
 use crate::check::{Change, CheckSource, LocalCheck, OUTPUT_PREFIX_MAX, truncate};
 use crate::config::Config;
 use crate::output::{ChangeSeq, CheckOutcome, Event, Output, RunId, Settled};
-use crate::persist::Files;
+use crate::persist::{self, Files};
 use crate::sync::{Key, Sync};
 use crate::table::{LocalService, Origin, Tables};
 use crate::ttl::expired_output;
@@ -45,6 +46,10 @@ pub struct LocalServices {
     /// When to search for services that were critical for too long.
     reap_due: Instant,
 
+    /// `None`: this agent registers no containers.
+    registrar: Option<container::Registrar>,
+    /// Whether the registrations come from the files of an earlier start.
+    is_restoring: bool,
     files: Files,
     sync: Sync,
     /// The tokens of removed rows and those that clients have lent, until the catalog has all changes.
@@ -75,6 +80,8 @@ impl LocalServices {
             issued: RunId::default(),
             aliases_stale: false,
             reap_due: now + config.reap_interval,
+            registrar: container::Registrar::new(&config, now),
+            is_restoring: false,
             files: Files::default(),
             sync: Sync::new(seed, now),
             pending_tokens: BTreeMap::new(),
@@ -142,6 +149,7 @@ impl LocalServices {
             self.reap_due = now + self.config.reap_interval;
             self.reap(now);
         }
+        self.handle_container_timeout(now);
         self.finish(now);
     }
 
@@ -153,7 +161,8 @@ impl LocalServices {
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub fn poll_timeout(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|(at, _)| *at);
-        [timer, self.sync.deadline(), Some(self.reap_due)].into_iter().flatten().min()
+        let containers = self.registrar.as_ref().map(container::Registrar::poll_timeout);
+        [timer, containers, self.sync.deadline(), Some(self.reap_due)].into_iter().flatten().min()
     }
 
     /// The current configuration.
@@ -234,6 +243,7 @@ impl LocalServices {
             CheckSource::Probe(_)
             | CheckSource::Alias(_)
             | CheckSource::Maintenance
+            | CheckSource::Container
             | CheckSource::Unsupported => {}
         }
     }
@@ -246,6 +256,8 @@ impl LocalServices {
         let (to, output) = (check.row.status, &check.row.output);
         let is_reported = from != to || (is_first && to == Status::Critical && !output.is_empty());
         let reported = is_reported.then(|| output.clone());
+        // Without its status, a healthy container would leave DNS whenever the agent restarts.
+        let is_saved = check.origin == Origin::Container && from != to;
         match change {
             Change::Nothing => return,
             Change::Later => {}
@@ -254,11 +266,22 @@ impl LocalServices {
                 self.sync.mark(Key::Check(id.to_owned()), self.change);
             }
         }
+        if is_saved {
+            self.save_state(id);
+        }
         self.aliases_stale = true;
         if let Some(output) = reported {
             self.event(Event::StatusChanged { check: id.to_owned(), from, to, output });
         }
         self.schedule(id);
+    }
+
+    /// Writes the status and the output of a check to its file.
+    fn save_state(&mut self, id: &str) {
+        if self.config.persist {
+            let state = persist::State::new(&self.tables.checks[id].row);
+            self.files.write(self.change, persist::state_path(id), Some(persist::state(&state)));
+        }
     }
 
     /// Sets a timer for the next action of a check.

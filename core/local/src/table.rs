@@ -41,6 +41,8 @@ pub enum Origin {
     Api,
     /// A configuration file, which the agent reads again after a restart.
     Config,
+    /// The labels and variables of a container.
+    Container,
 }
 
 impl Tables {

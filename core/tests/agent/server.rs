@@ -114,6 +114,7 @@ impl Server {
                 | Output::ForgetLog { .. }
                 | Output::RunCheck { .. }
                 | Output::StopCheck { .. }
+                | Output::Engine(_)
                 | Output::Event(_)
                 | Output::ReadSnapshot { .. }
                 | Output::WriteSnapshot { .. }

@@ -4,6 +4,7 @@
 //! service.
 
 pub(crate) mod alias;
+pub(crate) mod docker;
 mod http;
 mod http2;
 mod script;
@@ -34,6 +35,7 @@ pub async fn run(connector: &Connector, spec: &CheckSpec, timeout: Duration) -> 
         }
         CheckSpec::OsService { name } => os_service(name, timeout).await,
         CheckSpec::Alias { .. } => unreachable!("the driver runs aliases, which need the agent"),
+        CheckSpec::Docker { .. } => critical("this agent has no engine of containers".into()),
         CheckSpec::Script { args, output_max } => script::run(args, *output_max, timeout).await,
     }
 }
@@ -48,6 +50,15 @@ async fn os_service(name: &str, timeout: Duration) -> CheckOutcome {
 
 fn critical(output: String) -> CheckOutcome {
     CheckOutcome { status: Status::Critical, output }
+}
+
+/// The status for the exit code of a program. One that a signal has ended has no exit code.
+const fn status_of(code: Option<i64>) -> Status {
+    match code {
+        Some(0) => Status::Passing,
+        Some(1) => Status::Warning,
+        Some(_) | None => Status::Critical,
+    }
 }
 
 fn passing(output: String) -> CheckOutcome {

@@ -1,7 +1,7 @@
 //! Script checks, which run a program that the operator configured.
 
 use std::io::{self, ErrorKind};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::unix::pipe;
@@ -10,9 +10,8 @@ use tokio::time;
 use tribune_base::duration;
 use tribune_base::time::Duration;
 use tribune_local::CheckOutcome;
-use tribune_state::Status;
 
-use super::critical;
+use super::{critical, status_of};
 use crate::tail::Tail;
 use crate::tls::reason;
 
@@ -29,7 +28,10 @@ pub(super) async fn run(args: &[String], output_max: usize, timeout: Duration) -
     match result {
         Ok(Ok(status)) => {
             group.disarm();
-            CheckOutcome { status: check_status(status), output: tail.into_output() }
+            CheckOutcome {
+                status: status_of(status.code().map(i64::from)),
+                output: tail.into_output(),
+            }
         }
         Ok(Err(error)) => critical(start_error(program, &error)),
         Err(_) => {
@@ -70,15 +72,6 @@ impl Drop for Group {
             // The group may have ended already.
             _ = kill_process_group(id, Signal::KILL);
         }
-    }
-}
-
-fn check_status(status: ExitStatus) -> Status {
-    match status.code() {
-        Some(0) => Status::Passing,
-        Some(1) => Status::Warning,
-        // A program that a signal has ended has no exit code.
-        Some(_) | None => Status::Critical,
     }
 }
 

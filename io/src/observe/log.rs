@@ -197,6 +197,19 @@ fn report_agent(event: &agent::Event) {
                 "the servers refused to write a service or check to the catalog"
             );
         }
+        Event::Container(notice) => report_container(notice),
+    }
+}
+
+fn report_container(notice: &agent::container::Notice) {
+    use agent::container::Notice;
+    match notice {
+        Notice::Unreachable(error) => warn!(target: TARGET, "{error}"),
+        Notice::Reachable => info!(target: TARGET, "the engine of containers answers again"),
+        Notice::Registered { container, service } => {
+            info!(target: TARGET, container, service, "service registered");
+        }
+        Notice::Problem { container, problem } => warn!(target: TARGET, container, "{problem}"),
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) async fn open(addr: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// Connects to `host:port`.
-pub(super) async fn connect(address: &str) -> Result<(TcpStream, Peer), ConnectError> {
+pub(crate) async fn connect(address: &str) -> Result<(TcpStream, Peer), ConnectError> {
     first_open(lookup(address).await?, ConnectError::Lookup(host(address).to_owned())).await
 }
 

@@ -33,7 +33,7 @@ pub use agents::{AgentTls, IdentityError};
 use credentials::Configs;
 pub use credentials::{Files, FilesError, Material};
 pub use dial::ConnectError;
-pub(crate) use dial::{lookup, open, reason};
+pub(crate) use dial::{connect, lookup, open, reason};
 pub use https::{Accepting, Https, HttpsListener};
 pub(crate) use refusal::describe;
 pub use settings::{Settings, SettingsError, cipher_suite};
@@ -86,7 +86,7 @@ impl Connector {
         tls: Option<&Tls>,
         protocols: Vec<Vec<u8>>,
     ) -> Result<(Stream, Peer), ConnectError> {
-        let (stream, peer) = dial::connect(address).await?;
+        let (stream, peer) = connect(address).await?;
         let Some(tls) = tls else { return Ok((Stream::Plain(stream), peer)) };
         let host = match tls.server_name.as_str() {
             "" => dial::host(address),

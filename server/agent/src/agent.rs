@@ -48,6 +48,7 @@ use tribune_base::time::Instant;
 use tribune_core::{Agent, Call, Input, PoolKind};
 use tribune_io::clock::{self, Clock};
 use tribune_io::driver::{Driver, Parts, Stopped, Storage};
+use tribune_io::engine::Engine;
 use tribune_io::entropy::{self, Ids};
 use tribune_io::gossip::{Guard, Strictness, file};
 use tribune_io::handle::AgentHandle;
@@ -265,6 +266,7 @@ fn spawn<W: Wal + 'static, S: Storage>(
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|it| Failed::new("threads cannot be started", it))?;
     let listen = settings::rpc_listen(config);
+    let engine = Engine::new(config.containers.endpoint.clone());
     let gossip = (settings::gossip_listen(config), settings::gossip_listen_wan(config));
     let thread = thread::Builder::new().name("node".into()).spawn(move || {
         runtime.block_on(async move {
@@ -275,7 +277,8 @@ fn spawn<W: Wal + 'static, S: Storage>(
                     return;
                 }
             };
-            let (driver, handle) = Driver::new(agent(), Clock::start(), parts(sockets));
+            let (mut driver, handle) = Driver::new(agent(), Clock::start(), parts(sockets));
+            driver.set_engine(engine);
             // The main thread waits for both values.
             let _ = started.send(Ok(handle));
             let _ = ended.send(driver.run().await);

@@ -236,6 +236,11 @@ const FLAGS: &[(&str, &str, &str)] = &[
         "cluster_key_file",
         "A file with the output of `keygen`, for secure servers that start together.",
     ),
+    (
+        "containers",
+        "containers.enabled",
+        "Register the containers of Docker or Podman that have SERVICE_* labels or variables.",
+    ),
     ("data-dir", "data_dir", "The directory for the agent's state."),
     ("datacenter", "datacenter", "The name of the agent's datacenter."),
     (

@@ -9,6 +9,7 @@ mod catalog;
 mod client;
 mod completion;
 mod config;
+mod containers;
 mod debug;
 mod elect;
 mod event;
@@ -85,6 +86,7 @@ enum Command {
     /// Manage configuration entries, and review the configuration of a Consul agent
     #[command(subcommand)]
     Config(config::Config),
+    Containers(containers::Containers),
     Debug(debug::Capture),
     Elect(elect::Elect),
     Event(event::Event),
@@ -204,6 +206,7 @@ impl Command {
             Self::ClusterKey(command) => command.run(terminal),
             Self::Completion(command) => command.run(terminal),
             Self::Config(command) => command.run(terminal),
+            Self::Containers(command) => command.run(terminal),
             Self::Debug(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
             Self::Event(command) => command.run(terminal),

@@ -381,7 +381,7 @@ impl World {
             Output::Reply { id, result } => self.on_reply(n, id, result),
             Output::RunCheck { run, .. } => self.start_task(n, Task::RunCheck(run)),
             Output::Save { seq, writes } => self.start_task(n, Task::SaveFiles { seq, writes }),
-            Output::StopCheck { .. } | Output::Event(_) | Output::Stop => {}
+            Output::StopCheck { .. } | Output::Engine(_) | Output::Event(_) | Output::Stop => {}
             _ if !self.hosts[n].is_server => panic!("a client agent has the output {output:?}"),
             Output::Send { to, message } => self.send_message(n, &to, message),
             Output::Probe { to, id, timeout } => self.probe_leader(n, &to, id, timeout),

@@ -45,10 +45,10 @@ fn a_signal_prints_statistics_and_others_are_ignored() {
 }
 
 #[test]
-fn a_service_stays_when_one_of_its_checks_is_not_supported() {
+fn a_service_stays_when_the_engine_of_its_docker_check_is_unreachable() {
     let mut agent = Agent::prepare(&["-dev"]);
     let file = agent.dir().join("web.hcl");
-    let service = "enable_local_script_checks = true\n\
+    let service = "enable_local_script_checks = true\ncontainers { endpoint = \"/nowhere.sock\" }\n\
                    service {\n name = \"web\"\n connect { native = true }\n checks = [\n\
                    { docker_container_id = \"a\", args = [\"b\"], interval = \"1s\" },\n\
                    { id = \"tls\", http = \"https://127.0.0.1:1/\", interval = \"1s\" }]\n}\n";
@@ -61,8 +61,12 @@ fn a_service_stays_when_one_of_its_checks_is_not_supported() {
     agent.add_argument(format!("-config-file={path}"));
     agent.spawn();
     agent.wait_until_ready();
-    let health = agent.get("/v1/health/service/web").text().to_owned();
-    assert!(health.contains("Docker checks are not supported by this version"), "{health}");
+    eventually("the Docker check runs", || {
+        agent
+            .get("/v1/health/service/web")
+            .text()
+            .contains("Docker check in a: no such file or directory")
+    });
     eventually("the HTTPS check runs", || {
         let checks = agent.get("/v1/agent/checks").text().to_owned();
         checks.contains("127.0.0.1:1: connect: connection refused")

@@ -1,5 +1,6 @@
 //! `/v1/agent/*`: the services, checks and members that this agent knows itself.
 
+mod containers;
 mod facts;
 mod health;
 mod itself;
@@ -77,6 +78,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/agent/checks", |ask| {
         plan(AgentCall::Checks { filter: ask.filter(Rows::Checks)?, pretty: ask.pretty() })
     }),
+    (Get, "/v1/agent/containers", |ask| plan(AgentCall::Containers { pretty: ask.pretty() })),
     (Put, "/v1/agent/check/register", |ask| {
         let mut definition = Box::new(CheckDefinition::from_json(&ask.request.body)?);
         keep_token(ask, &mut definition.token);
@@ -126,6 +128,8 @@ pub enum AgentCall {
     Service(ServiceRead),
     /// `/v1/agent/checks`.
     Checks { filter: Option<Filter>, pretty: bool },
+    /// `/v1/agent/containers`.
+    Containers { pretty: bool },
     /// `/v1/agent/health/service/id/<id>`. `text`: the answer is only the status.
     HealthById { id: String, text: bool, pretty: bool },
     /// `/v1/agent/health/service/name/<name>`. `text`: the answer is only the worst status.

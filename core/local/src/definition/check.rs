@@ -113,12 +113,12 @@ pub enum CheckKind {
         /// The maximum duration of a run.
         timeout: Duration,
     },
-    /// This version does not support this kind of check. The check is critical, and its output gives the
+    /// This agent may not run this kind of check. The check is critical, and its output gives the
     /// reason.
     Unsupported(Unsupported),
 }
 
-/// A kind of check that this version does not support.
+/// A kind of check that an agent accepts, although it may not run it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Unsupported {
     /// A program in a Docker container.
@@ -187,6 +187,15 @@ pub enum CheckSpec {
     },
     /// Runs a program. Exit code 0 is passing, 1 is warning, and all others are critical.
     Script {
+        /// The program and its arguments. Never empty.
+        args: Vec<String>,
+        /// The maximum length of the output to keep, in bytes.
+        output_max: usize,
+    },
+    /// Runs a program in a container, with the exit codes of [`Script`](Self::Script).
+    Docker {
+        /// The id or the name of the container.
+        container: String,
         /// The program and its arguments. Never empty.
         args: Vec<String>,
         /// The maximum length of the output to keep, in bytes.
@@ -343,9 +352,6 @@ impl CheckDefinition {
         if self.output_max_size < 0 {
             return Err(InvalidCheck::OutputMaxSize);
         }
-        if matches!(spec, Some(CheckSpec::Script { .. })) && !self.docker_container_id.is_empty() {
-            return Ok(CheckKind::Unsupported(Unsupported::Docker));
-        }
         if alias {
             let (node, service) = (self.alias_node.clone(), self.alias_service.clone());
             return Ok(CheckKind::Alias { node, service });
@@ -386,9 +392,13 @@ impl CheckDefinition {
         if !self.os_service.is_empty() {
             return Some(CheckSpec::OsService { name: self.os_service.clone() });
         }
-        // `shell` has a meaning only for containers.
-        let args = || self.args.clone();
-        (!self.args.is_empty()).then(|| CheckSpec::Script { args: args(), output_max })
+        // `shell` has no effect, because no shell interprets the arguments.
+        let (args, container) = (self.args.clone(), self.docker_container_id.clone());
+        match (args.is_empty(), container.is_empty()) {
+            (true, _) => None,
+            (false, true) => Some(CheckSpec::Script { args, output_max }),
+            (false, false) => Some(CheckSpec::Docker { container, args, output_max }),
+        }
     }
 
     fn tls(&self) -> Tls {
@@ -434,14 +444,12 @@ impl Unsupported {
 
 impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self {
-            Self::Docker => "Docker checks",
-        };
-        write!(
-            f,
-            "{what} are not supported by this version of Tribune, so this check stays critical. \
-             Use an HTTP, TCP, script or TTL check instead"
-        )
+        f.write_str(match self {
+            Self::Docker => {
+                "This Docker check stays critical, because it needs enable_local_script_checks, or \
+                             enable_script_checks if it was registered through the API"
+            }
+        })
     }
 }
 
@@ -457,11 +465,16 @@ impl CheckSpec {
             Self::OsService { .. } => "os_service",
             Self::Alias { .. } => "alias",
             Self::Script { .. } => "script",
+            Self::Docker { .. } => "docker",
         }
     }
 
     /// The default for the maximum duration of a run.
     pub(crate) const fn timeout(&self) -> Duration {
-        Duration::from_secs(if matches!(self, Self::Script { .. }) { 30 } else { 10 })
+        Duration::from_secs(if matches!(self, Self::Script { .. } | Self::Docker { .. }) {
+            30
+        } else {
+            10
+        })
     }
 }

@@ -17,7 +17,8 @@ impl LocalServices {
         for (service, tags) in tags {
             self.adopt_tags(&service, tags);
         }
-        for key in keys {
+        let spared = self.spared_rows(catalog);
+        for key in keys.into_iter().filter(|it| !spared.contains(it)) {
             match &key {
                 Key::Service(id) if !self.tables.services.contains_key(id) => {
                     self.event(Event::ServiceForgotten { service: id.clone() });
@@ -62,6 +63,7 @@ impl LocalServices {
         let sent = self.sync.written(id);
         assert!(sent.len() == outcomes.len(), "{} outcomes for {id:?}", outcomes.len());
         for (keys, outcome) in sent.into_iter().zip(outcomes) {
+            self.on_container_synced(now, &keys, outcome.as_ref().err().map(|it| it.text.as_str()));
             match outcome {
                 Ok(_) => {
                     // The name belongs to this node now. The catalog may have rows of the former owner, so

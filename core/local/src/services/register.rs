@@ -13,6 +13,7 @@ use crate::check::{CheckSource, LocalCheck, Probe, truncate};
 use crate::definition::mesh::sidecar_name;
 use crate::definition::{
     CheckDefinition, CheckKind, CheckSpec, InvalidCheck, InvalidService, ServiceDefinition,
+    Unsupported,
 };
 use crate::maintenance;
 use crate::output::{ChangeSeq, CheckOutcome, Event, Output};
@@ -98,6 +99,19 @@ impl LocalServices {
         origin: Origin,
         replace_existing_checks: bool,
     ) -> Result<ChangeSeq, RegisterError> {
+        self.add_service(now, definition, origin, replace_existing_checks)?;
+        self.finish(now);
+        Ok(self.change)
+    }
+
+    /// Registers a service without producing outputs, so that further changes reach the catalog together with it.
+    pub(super) fn add_service(
+        &mut self,
+        now: Instant,
+        definition: ServiceDefinition,
+        origin: Origin,
+        replace_existing_checks: bool,
+    ) -> Result<(), RegisterError> {
         definition.validate()?;
         let sidecar = definition.sidecar(|| self.sidecar_port(definition.id()).unwrap_or(0));
         if let Some(sidecar) = &sidecar {
@@ -122,6 +136,9 @@ impl LocalServices {
 
         self.change = ChangeSeq(self.change.0 + 1);
         for service in services {
+            if origin != Origin::Container {
+                self.release_container_service(service.id());
+            }
             let is_replaced =
                 |old: &&String| replace_existing_checks && !ids.contains(old.as_str());
             let replaced: Vec<_> =
@@ -132,8 +149,7 @@ impl LocalServices {
         for (check, kind) in checks.into_iter().zip(kinds) {
             self.put_check(now, check, kind, origin);
         }
-        self.finish(now);
-        Ok(self.change)
+        Ok(())
     }
 
     /// The port for the sidecar of a service: the one that it has, or else the first free one.
@@ -226,10 +242,7 @@ impl LocalServices {
         let output = truncate(output, *output_max);
         self.change = ChangeSeq(self.change.0 + 1);
         self.observe(now, id, CheckOutcome { status, output });
-        if self.config.persist {
-            let state = persist::State::new(&self.tables.checks[id].row);
-            self.files.write(self.change, persist::state_path(id), Some(persist::state(&state)));
-        }
+        self.save_state(id);
         self.schedule(id);
         self.finish(now);
         Ok(self.change)
@@ -293,17 +306,24 @@ impl LocalServices {
         {
             return Ok(alias::remote(definition));
         }
-        if matches!(&kind, CheckKind::Probe { spec: CheckSpec::Script { .. }, .. }) {
-            let allowed = self.config.script_checks;
-            match origin {
-                Origin::Api if !allowed.remote => return Err(RegisterError::RemoteScripts),
-                Origin::Config if !allowed.local && !allowed.remote => {
-                    return Err(RegisterError::LocalScripts);
-                }
-                Origin::Api | Origin::Config => {}
-            }
-        }
-        Ok(kind)
+        let CheckKind::Probe {
+            spec: spec @ (CheckSpec::Script { .. } | CheckSpec::Docker { .. }),
+            ..
+        } = &kind
+        else {
+            return Ok(kind);
+        };
+        let allowed = self.config.script_checks;
+        let refusal = match origin {
+            Origin::Api if allowed.remote => return Ok(kind),
+            Origin::Config if allowed.local || allowed.remote => return Ok(kind),
+            Origin::Api => RegisterError::RemoteScripts,
+            Origin::Config | Origin::Container => RegisterError::LocalScripts,
+        };
+        // Files with Docker checks are valid without the switches, so that an agent starts after an upgrade.
+        let is_in_file = origin == Origin::Config || self.is_restoring;
+        let stays = is_in_file && matches!(spec, CheckSpec::Docker { .. });
+        if stays { Ok(CheckKind::Unsupported(Unsupported::Docker)) } else { Err(refusal) }
     }
 
     /// Checks whether the agent has room for the checks with these ids.
@@ -406,7 +426,7 @@ impl LocalServices {
         self.insert_check(check);
     }
 
-    fn insert_check(&mut self, check: LocalCheck) {
+    pub(super) fn insert_check(&mut self, check: LocalCheck) {
         let id = check.row.id.clone();
         let to = check.row.service_id.clone();
         if let Some(old) = self.tables.insert_check(check) {
@@ -434,6 +454,9 @@ impl LocalServices {
         let service =
             self.tables.services.remove(id).expect("the service exists, as checked above");
         self.remove_file(service.origin, persist::service_path(id));
+        if service.origin == Origin::Container {
+            self.save_container_file(id, None);
+        }
         self.sync.mark(Key::Service(id.to_owned()), self.change);
         self.aliases_stale = true;
         if self.sidecar_of(id).is_some() {
@@ -447,7 +470,9 @@ impl LocalServices {
         let check = self.tables.remove_check(id).expect("the caller has found the check");
         self.stop(&check);
         self.remove_file(check.origin, persist::check_path(id));
-        if matches!(check.source, CheckSource::Ttl(_)) && self.config.persist {
+        let has_state =
+            matches!(check.source, CheckSource::Ttl(_)) || check.origin == Origin::Container;
+        if has_state && self.config.persist {
             self.files.write(self.change, persist::state_path(id), None);
         }
         self.sync.mark(Key::Check(id.to_owned()), self.change);
@@ -462,7 +487,7 @@ impl LocalServices {
         }
     }
 
-    fn row(&self, definition: &CheckDefinition, kind: &str) -> Check {
+    pub(super) fn row(&self, definition: &CheckDefinition, kind: &str) -> Check {
         Check {
             node: self.config.node.clone(),
             id: definition.id.clone(),

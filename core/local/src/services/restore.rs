@@ -16,6 +16,7 @@ use crate::table::Origin;
 struct Records {
     services: Vec<(String, ServiceDefinition)>,
     checks: Vec<(String, CheckDefinition)>,
+    containers: Vec<(String, persist::ContainerService)>,
     maintenance: Vec<(String, tribune_state::Check)>,
     /// With the time since the report.
     states: BTreeMap<String, (State, Duration)>,
@@ -35,6 +36,7 @@ impl LocalServices {
         config_checks: Vec<CheckDefinition>,
     ) {
         let records = self.read_files(files);
+        self.is_restoring = true;
         self.change = ChangeSeq(self.change.0 + 1);
         let configured = with_sidecars(&config_services);
         let services: BTreeSet<_> = configured.iter().map(|it| it.id().to_owned()).collect();
@@ -51,6 +53,11 @@ impl LocalServices {
         }
         for service in config_services {
             self.restore_service(now, service, Origin::Config);
+        }
+        for (file, service) in records.containers {
+            if !self.restore_container(now, service) {
+                self.purge(file);
+            }
         }
         self.tables.services.values_mut().for_each(|it| it.is_restored = true);
         for check in config_checks {
@@ -76,6 +83,7 @@ impl LocalServices {
         for (file, (state, age)) in records.states {
             self.restore_state(now, file, state, age);
         }
+        self.is_restoring = false;
         self.finish(now);
     }
 
@@ -84,6 +92,7 @@ impl LocalServices {
         for PersistedFile { name, bytes, age } in files {
             match persist::read(&bytes) {
                 Ok(Record::Service(it)) => records.services.push((name, it)),
+                Ok(Record::Container(it)) => records.containers.push((name, it)),
                 Ok(Record::Check(it)) => records.checks.push((name, *it)),
                 Ok(Record::Maintenance(it)) => records.maintenance.push((name, it)),
                 Ok(Record::State(it)) => _ = records.states.insert(name, (it, age)),
@@ -112,12 +121,16 @@ impl LocalServices {
         }
     }
 
-    /// Restores the last report to a TTL check, if it is still valid. Otherwise removes the file.
+    /// Restores the status of a container's check, or a report to a TTL check that is still valid. Otherwise removes the file.
     fn restore_state(&mut self, now: Instant, file: String, state: State, age: Duration) {
         let check = self.tables.checks.get_mut(&state.check_id);
         let resumed = check.and_then(|check| match &mut check.source {
             CheckSource::Ttl(ttl) => ttl.resume(now, age).then_some(check),
+            CheckSource::Probe(_) | CheckSource::Container if check.origin == Origin::Container => {
+                Some(check)
+            }
             CheckSource::Probe(_)
+            | CheckSource::Container
             | CheckSource::Alias(_)
             | CheckSource::Maintenance
             | CheckSource::Unsupported => None,

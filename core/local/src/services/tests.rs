@@ -11,6 +11,7 @@ use crate::definition::{CheckDefinition, ServiceDefinition};
 use crate::output::{CatalogRows, PersistedFile, SyncFailed, SyncId};
 use crate::table::Origin;
 
+mod containers;
 mod registration;
 mod reloading;
 mod restart;
@@ -28,6 +29,7 @@ struct TestAgent {
     files: BTreeMap<String, bytes::Bytes>,
     runs: Vec<(String, RunId)>,
     stopped: Vec<RunId>,
+    engine: Vec<crate::container::engine::Request>,
     events: Vec<Event>,
     /// The numbers of exchanges with the catalog.
     reads: usize,
@@ -59,6 +61,7 @@ impl TestAgent {
             files: BTreeMap::new(),
             runs: Vec::new(),
             stopped: Vec::new(),
+            engine: Vec::new(),
             events: Vec::new(),
             reads: 0,
             writes: 0,
@@ -76,6 +79,7 @@ impl TestAgent {
             match output {
                 Output::RunCheck { check, run, .. } => self.runs.push((check, run)),
                 Output::StopCheck { run } => self.stopped.push(run),
+                Output::Engine(request) => self.engine.push(request),
                 Output::Save { seq, writes } => {
                     for (path, bytes) in writes {
                         match bytes {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use tribune_base::id::LogId;
+use tribune_base::id::{Index, LogId};
 use tribune_core::{Input, Output};
 use tribune_raft::{self as raft, SnapshotMeta};
 use tribune_state::Store;
@@ -30,6 +30,11 @@ impl Disk {
         self.raft.entries.extend(batch.entries.iter().cloned());
         let indexes: BTreeSet<_> = self.raft.entries.iter().map(|it| it.id.index).collect();
         assert_eq!(indexes.len(), self.raft.entries.len(), "the log has an index twice");
+    }
+
+    /// Removes the beginning of the log.
+    pub fn forget(&mut self, through: Index) {
+        self.raft.entries.retain(|it| through < it.id.index);
     }
 
     /// Executes a snapshot output, and returns its completion.

@@ -134,15 +134,14 @@ impl World {
                 | Output::ReadSnapshot { .. }
                 | Output::WriteSnapshot { .. }
                 | Output::InstallSnapshot(_)) => agent.handle(now, host.disk.snapshot(output)),
-                Output::ForgetLog { through } => {
-                    host.disk.raft.entries.retain(|it| through < it.id.index);
-                }
+                Output::ForgetLog { through } => host.disk.forget(through),
                 Output::Save { seq, .. } => agent.handle(now, Input::Saved(seq)),
                 Output::Event(Event::Conflict { .. }) => host.conflicts += 1,
                 Output::Event(Event::Tolerated { text, .. }) => self.tolerated.push(text),
                 Output::Stop => host.stopped = true,
                 Output::Recovered => host.recover = None,
                 Output::RunCheck { .. } | Output::StopCheck { .. } | Output::Event(_) => {}
+                Output::Engine(_) => {}
             }
         }
         for (id, result) in finished {

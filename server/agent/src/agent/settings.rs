@@ -166,6 +166,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         discard_check_output: config.check.discard_output,
         check_update_interval: config.check.update_interval,
         persist: !config.dev,
+        containers: config.containers.registration.clone(),
         external_checks: config.catalog.external_checks,
         limits: config.limits.work,
         ..tribune_local::Config::new(&config.node_name, id, &address)

@@ -143,6 +143,7 @@ impl Checker<'_> {
             audit: self.audit(),
             check: self.check(),
             catalog: self.catalog(),
+            containers: self.containers(),
             default_query_time: self.span("default_query_time", "300s"),
             max_query_time: self.span("max_query_time", "600s"),
             discovery_max_stale: self.span("discovery_max_stale", "0s"),

@@ -24,6 +24,10 @@ pub struct Host {
     pub addresses: Vec<InterfaceAddress>,
     /// Whether the configuration may be meant for another machine. A missing address is then only a warning.
     pub is_stand_in: bool,
+    /// The id of this start of the kernel.
+    pub boot_id: String,
+    /// The variable `DOCKER_HOST`.
+    pub docker_host: Option<String>,
 }
 
 /// An address of a network interface.
@@ -65,7 +69,12 @@ impl Host {
             })
         });
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        Self { name, ..Self::with(addresses.collect()) }
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
+            .unwrap_or_default()
+            .trim()
+            .to_owned();
+        let docker_host = std::env::var("DOCKER_HOST").ok().filter(|it| !it.is_empty());
+        Self { name, boot_id, docker_host, ..Self::with(addresses.collect()) }
     }
 
     pub(super) fn with(addresses: Vec<InterfaceAddress>) -> Self {

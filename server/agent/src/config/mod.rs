@@ -18,6 +18,7 @@ mod acl;
 mod address;
 mod catalog;
 mod check;
+mod containers;
 mod definition;
 mod effect;
 mod history;
@@ -35,6 +36,7 @@ mod telemetry;
 mod tls;
 
 pub use catalog::Catalog;
+pub use containers::Containers;
 #[doc(hidden)]
 pub use definition::services_in;
 #[doc(hidden)]

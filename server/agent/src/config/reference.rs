@@ -119,11 +119,12 @@ fn effective(path: &str, value: Option<&str>) -> String {
 }
 
 /// Settings without which other keys would have no effect.
-const PREREQUISITES: [(&str, &str); 10] = [
+const PREREQUISITES: [(&str, &str); 11] = [
     ("data_dir", "\"/nowhere\""),
     ("server", "true"),
     ("acl.enabled", "true"),
     ("backup.directory", "\"/nowhere\""),
+    ("containers.enabled", "true"),
     ("log_file", "\"/nowhere\""),
     ("enable_syslog", "true"),
     ("limits.rpc_rate", "1"),

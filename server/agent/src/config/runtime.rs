@@ -91,6 +91,8 @@ pub struct Config {
     pub kv_history: Option<Vec<Rule>>,
     /// Access control.
     pub acl: tribune_api::acl::Settings,
+    /// The engine of containers, and their registration.
+    pub containers: super::Containers,
     /// The backups that this server takes while it leads, if configured.
     pub backup: Option<Schedule>,
     /// The initial autopilot settings of a new cluster.

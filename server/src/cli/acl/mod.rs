@@ -49,7 +49,7 @@ pub(crate) struct Explain {
 /// Give the agent one of its tokens
 #[derive(Args, Debug)]
 pub(crate) struct SetAgentToken {
-    /// `default`, `agent`, `recovery`, `replication`, `dns` or `config_file_service_registration`, and the
+    /// `default`, `agent`, `recovery`, `replication`, `dns`, `config_file_service_registration` or `container_registration`, and the
     /// secret. `@file` reads it from a file, `-` from the standard input.
     #[arg(value_names = ["TYPE", "TOKEN"], num_args = 0..)]
     args: Vec<String>,
@@ -109,7 +109,12 @@ impl SetAgentToken {
         };
         let prefix = match kind {
             "master" | "recovery" => "agent_",
-            "default" | "agent" | "replication" | "dns" | "config_file_service_registration" => "",
+            "default"
+            | "agent"
+            | "replication"
+            | "dns"
+            | "config_file_service_registration"
+            | "container_registration" => "",
             _ => return Err(Failure::new("Unknown token type")),
         };
         let path = format!("/v1/agent/token/{prefix}{kind}");

@@ -82,6 +82,8 @@ pub enum AgentToken {
     ConfigFile,
     /// For DNS.
     Dns,
+    /// For the services of containers.
+    Container,
 }
 
 /// The secret of a token with its digest.
@@ -101,13 +103,14 @@ impl From<&str> for Credential {
 
 impl AgentToken {
     /// All purposes, each with its name and then its earlier names.
-    pub const ALL: [(Self, &[&str]); 6] = [
+    pub const ALL: [(Self, &[&str]); 7] = [
         (Self::Default, &["default", "acl_token"]),
         (Self::Agent, &["agent", "acl_agent_token"]),
         (Self::Recovery, &["agent_recovery", "agent_master", "acl_agent_master_token"]),
         (Self::Replication, &["replication", "acl_replication_token"]),
         (Self::ConfigFile, &["config_file_service_registration"]),
         (Self::Dns, &["dns"]),
+        (Self::Container, &["container_registration"]),
     ];
 
     /// The purpose with this name.

@@ -39,7 +39,11 @@ impl AgentCall {
         };
         match self {
             Self::Members { .. } | Self::Services { .. } | Self::Checks { .. } => {}
-            Self::Itself { .. } | Self::Version { .. } | Self::Metrics(_) | Self::Log(_) => {
+            Self::Itself { .. }
+            | Self::Containers { .. }
+            | Self::Version { .. }
+            | Self::Metrics(_)
+            | Self::Log(_) => {
                 needs.read(Resource::Agent, node);
             }
             Self::Leave | Self::Reload | Self::SetToken(..) => needs.write(Resource::Agent, node),

@@ -4,7 +4,7 @@ use tribune_acl::{Access, Resource, Visibility};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
 
-use super::{AgentCall, AgentService, NodeFacts, health, itself, needs, render};
+use super::{AgentCall, AgentService, NodeFacts, containers, health, itself, needs, render};
 use crate::limits::{Exceeded, Steps};
 use crate::wire::error::Error;
 use crate::wire::http::Response;
@@ -47,6 +47,9 @@ pub fn perform(
         AgentCall::Checks { filter, pretty } => {
             let checks: Vec<_> = local.checks().filter(|it| sees(needs::owner(it))).collect();
             filtered(render::checks(&checks, filter.as_ref(), steps), pretty)
+        }
+        AgentCall::Containers { pretty } => {
+            read(containers::list(local, |name| sees((Resource::Service, name))).response(pretty))
         }
         AgentCall::Service(call) => read(call.answer(local)),
         AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),

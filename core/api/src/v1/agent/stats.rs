@@ -34,6 +34,8 @@ pub struct Stats {
     pub script_checks: usize,
     /// Those of them that are critical.
     pub critical_checks: usize,
+    /// Why the engine is unreachable, if the agent registers containers.
+    pub engine_error: Option<String>,
     /// The agents of this datacenter.
     pub lan: PoolStats,
     /// The servers of all datacenters, if the agent is in their pool.

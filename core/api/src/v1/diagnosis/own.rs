@@ -34,6 +34,7 @@ impl Journal {
         findings.extend(gossip_key(node, &recent));
         findings.extend(certificates(stats, process));
         findings.extend(open_files(node, process));
+        findings.extend(engine(stats));
         let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
         Report {
             node: node.to_owned(),
@@ -115,6 +116,15 @@ impl Journal {
         let advice = "Check that backup.directory is writable and has free space.";
         Some(Warning.finding("backup_failed", node, problem, advice))
     }
+}
+
+fn engine(Stats { node, engine_error, .. }: &Stats) -> Option<Finding> {
+    let problem = format!(
+        "{node} does not follow its containers, and their services keep their last status. {}.",
+        engine_error.as_ref()?
+    );
+    let advice = "Start the engine, or correct containers.endpoint.";
+    Some(Warning.finding("engine_unreachable", node, problem, advice))
 }
 
 fn exclusion(node: &str, reason: Exclusion) -> Finding {

@@ -83,12 +83,21 @@ fn the_status_in_a_definition_is_only_for_new_checks() {
 }
 
 #[test]
-fn an_unsupported_check_is_critical_and_its_output_gives_the_reason() {
-    let mut agent = TestAgent::new();
-    agent.register_check(r#"{"Name":"c","TTL":"60s","Status":"passing"}"#);
-    agent.register_check(r#"{"Name":"c","DockerContainerID":"a","Args":["b"],"Interval":"1s"}"#);
-    assert_eq!(agent.status("c"), Status::Critical);
-    assert!(agent.output("c").starts_with("Docker checks are not supported"));
+fn without_the_switches_for_scripts_a_docker_check_is_refused_or_in_a_file_stays_critical() {
+    let mut agent = TestAgent::with(
+        Config { script_checks: ScriptChecks::default(), ..config() },
+        Store::default(),
+    );
+    let body =
+        br#"{"Name":"c","DockerContainerID":"a","Args":["b"],"Interval":"1s","Status":"passing"}"#;
+    let mut register = |origin| {
+        agent.local.register_check(agent.now, CheckDefinition::from_json(body).unwrap(), origin)
+    };
+    assert_eq!(register(Origin::Api), Err(RegisterError::RemoteScripts));
+    register(Origin::Config).unwrap();
+    agent.advance(5);
+    assert_eq!((agent.status("c"), agent.runs.len()), (Status::Critical, 0));
+    assert!(agent.output("c").contains("needs enable_local_script_checks"));
 }
 
 #[test]

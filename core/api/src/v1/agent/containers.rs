@@ -1,0 +1,43 @@
+//! `/v1/agent/containers`: the containers of this agent's engine, with their services or the reasons for having none.
+
+use tribune_local::container::Summary;
+use tribune_local::{LocalServices, ServiceHealth};
+
+use crate::wire::json::{Json, object};
+
+/// A container with the services that the caller may see.
+struct Container<'a>(Summary<'a>, Vec<Service<'a>>);
+
+struct Service<'a>(ServiceHealth<'a>);
+
+/// `sees` tells whether the caller may see the service with a name.
+pub(super) fn list(local: &LocalServices, sees: impl Fn(&str) -> bool) -> Json {
+    let all = local.containers();
+    let is_enabled = all.is_some();
+    let mut containers = Vec::new();
+    for summary in all.into_iter().flatten() {
+        let services = summary.services.iter().filter_map(|it| local.health_of_service(it));
+        let services = services.filter(|it| sees(&it.service.name)).map(Service).collect();
+        containers.push(Container(summary, services));
+    }
+    containers.sort_by_key(|it| it.0.name);
+    let error = local.engine_error().unwrap_or_default();
+    Json::of(&object! { "Enabled": is_enabled, "EngineError": error, "Containers": containers })
+}
+
+object! { Container<'_>, it =>
+    "ID": it.0.id,
+    "Name": it.0.name,
+    "Image": it.0.image,
+    "State": it.0.state,
+    "Services": it.1,
+    "Problems": it.0.problems,
+}
+
+object! { Service<'_>, it =>
+    "ID": it.0.service.id,
+    "Service": it.0.service.name,
+    "Address": it.0.service.address,
+    "Port": it.0.service.port,
+    "Status": it.0.status.as_str(),
+}

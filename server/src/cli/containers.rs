@@ -1,0 +1,97 @@
+//! `tribune containers`
+
+use clap::Args;
+use serde::Deserialize;
+
+use super::client::Client;
+use super::table;
+use super::target::Target;
+use super::terminal::{Failure, Terminal};
+use crate::text::one_line;
+
+/// List the containers of the agent's machine, with their services or the reasons for having none
+#[derive(Args, Debug)]
+pub(crate) struct Containers {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct List {
+    enabled: bool,
+    engine_error: String,
+    containers: Vec<Container>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Container {
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    state: String,
+    services: Vec<Service>,
+    problems: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Service {
+    service: String,
+    address: String,
+    port: u16,
+    status: String,
+}
+
+impl Containers {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let client = Client::new(&self.target, terminal)
+            .map_err(|error| format!("Error connecting to the agent: {error}"))?;
+        let list = client.get("/v1/agent/containers", &[]).and_then(|it| it.json());
+        let list: List = list.map_err(|error| format!("Error retrieving containers: {error}"))?;
+        if !list.enabled {
+            return Err(Failure::new(
+                "This agent registers no containers. Start it with -containers.",
+            ));
+        }
+        let titles = ["Container", "State", "Service", "Address", "Status"];
+        terminal.line(table::titled(&titles, list.containers.iter().flat_map(Container::rows)));
+        for container in &list.containers {
+            for problem in &container.problems {
+                terminal.line(one_line(&format!("{}: {problem}", container.name())));
+            }
+        }
+        if list.engine_error.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::new(one_line(&list.engine_error)))
+        }
+    }
+}
+
+impl Container {
+    fn name(&self) -> &str {
+        if self.name.is_empty() { self.id.get(..12).unwrap_or(&self.id) } else { &self.name }
+    }
+
+    fn rows(&self) -> Vec<Vec<String>> {
+        let row = |cells: [&str; 3]| {
+            [self.name(), &self.state].into_iter().chain(cells).map(str::to_owned).collect()
+        };
+        if self.services.is_empty() {
+            let why = match (self.state.as_str(), self.problems.is_empty()) {
+                (_, false) => "see below",
+                ("unknown", true) => "not inspected yet",
+                ("crashed" | "restarting" | "created", true) => "does not run",
+                (_, true) => "not labelled, or ignored",
+            };
+            return vec![row(["-", "-", why])];
+        }
+        let rows = self.services.iter().map(|Service { service, address, port, status }| {
+            let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
+            row([service, &format!("{host}:{port}"), status])
+        });
+        rows.collect()
+    }
+}

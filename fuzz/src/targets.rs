@@ -10,6 +10,7 @@ mod corpus {
     mod command;
     mod command_line;
     mod config;
+    mod container;
     mod definition;
     mod dns;
     mod envelope;

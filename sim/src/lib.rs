@@ -7,7 +7,8 @@
 //! * [`turmoil`] is level B. It runs the production driver, HTTP server and log format under turmoil,
 //!   crashes and restarts them on simulated disks, and observes them through real HTTP clients.
 //!
-//! In addition, [`pool`] simulates gossip alone, with up to tens of thousands of members.
+//! In addition, [`pool`] simulates gossip alone, with up to tens of thousands of members, and [`containers`]
+//! the registration of containers.
 //!
 //! # Where to start reading
 //!
@@ -25,6 +26,7 @@ pub mod bugs;
 pub mod chart;
 pub mod choice;
 mod client;
+pub mod containers;
 pub mod depth;
 pub mod linearize;
 pub mod oracle;

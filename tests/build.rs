@@ -16,9 +16,10 @@ use std::process::Command;
 const NEEDS: &[(&str, &str)] = &[
     ("axe", "command -v chromedriver && test -f ../target/axe/axe.min.js"),
     ("browser", "command -v chromedriver"),
+    ("compose", "test -w /var/run/docker.sock -a -x /bin/busybox && command -v docker-compose"),
     ("curl", "command -v curl"),
     ("dig", "command -v dig"),
-    ("docker", "command -v docker && test -S /var/run/docker.sock -a -w /var/run/docker.sock"),
+    ("docker", DOCKER),
     ("faketime", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"),
     ("mdbook", "command -v mdbook"),
     ("openssl", "command -v openssl"),
@@ -27,6 +28,9 @@ const NEEDS: &[(&str, &str)] = &[
     // Attaching to a process that is not a child may need privileges.
     ("strace", "sleep 5 > /dev/null 2>&1 & timeout 0.5 strace -p $! 2>&1 | grep attached"),
 ];
+
+const DOCKER: &str =
+    "command -v docker && test -w /var/run/docker.sock -a -x /bin/busybox && ! ldd /bin/busybox";
 
 /// An earlier release takes minutes to build, so CI may lack it too.
 const OLD_BINARY: &str = "old_binary";

@@ -355,9 +355,14 @@ impl Agent {
         &self.dir
     }
 
+    /// The id of the process.
+    pub fn pid(&self) -> u32 {
+        self.child.as_ref().expect("the agent runs").id()
+    }
+
     /// Returns the resident memory of the process in bytes, without the pages of the program's file.
     pub fn resident(&self) -> u64 {
-        let id = self.child.as_ref().expect("the agent runs").id();
+        let id = self.pid();
         let status = fs::read_to_string(format!("/proc/{id}/status")).expect("the agent runs");
         let line = status
             .lines()

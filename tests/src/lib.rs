@@ -9,6 +9,7 @@ pub mod agent;
 pub mod client;
 pub mod cluster;
 pub mod dns;
+pub mod docker;
 pub mod files;
 pub mod network;
 pub mod ports;

@@ -27,7 +27,6 @@ pub mod chart;
 pub mod choice;
 mod client;
 pub mod containers;
-pub mod depth;
 pub mod linearize;
 pub mod oracle;
 pub mod plan;
@@ -42,3 +41,4 @@ pub mod workload;
 pub mod world;
 
 pub use client::Record;
+pub use tribune_golden::depth;

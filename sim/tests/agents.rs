@@ -2,6 +2,7 @@
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
+use tribune_sim::depth;
 use tribune_sim::oracle::Outcome as RequestOutcome;
 use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::time::SimTime;
@@ -11,7 +12,8 @@ use tribune_sim::world::{self, Outcome};
 #[test]
 fn services_of_client_agents_are_registered_and_found() {
     let (mut changed, mut seen) = (0, 0);
-    for seed in 0..SEEDS {
+    let seeds = depth::seeds(SEEDS).max(4);
+    for seed in 0..seeds {
         let outcome = play(Plan::calm_with(seed, 3, 3, SECONDS * 15));
         assert_eq!(outcome.violation, None, "seed {seed}");
         let answered = |wanted: fn(&Action) -> bool| {
@@ -22,7 +24,7 @@ fn services_of_client_agents_are_registered_and_found() {
         seen += answered(|it| matches!(it, Action::Lookup(..)));
     }
     // The operations are random, so some seeds have few of one kind.
-    assert!(5 * SEEDS < changed && 5 * SEEDS < seen, "{changed} changes, {seen} queries");
+    assert!(5 * seeds < changed && 5 * seeds < seen, "{changed} changes, {seen} queries");
 }
 
 #[test]
@@ -113,7 +115,7 @@ const fn item(millis: u64, what: Fault) -> Item {
 }
 
 fn for_each_seed(run: impl Fn(u64)) {
-    (0..SEEDS).for_each(run);
+    (0..depth::seeds(SEEDS)).for_each(run);
 }
 
 const SECONDS: Duration = Duration::from_secs(1);

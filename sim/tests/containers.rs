@@ -1,6 +1,7 @@
 //! The registration of containers under a faulty engine.
 
-use tribune_sim::{containers, depth};
+use tribune_golden::depth;
+use tribune_sim::containers;
 
 #[test]
 fn no_seed_with_containers_breaks_an_invariant_and_all_three_are_checked() {

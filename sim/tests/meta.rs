@@ -7,6 +7,7 @@ use std::process::Command;
 #[test]
 fn a_seed_gives_the_same_run_in_two_processes() {
     let sim = env!("CARGO_BIN_EXE_sim");
-    let output = Command::new(sim).args(["meta", "--seeds", "10"]).output().unwrap();
+    let seeds = tribune_sim::depth::seeds(10).to_string();
+    let output = Command::new(sim).args(["meta", "--seeds", &seeds]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

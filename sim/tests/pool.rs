@@ -29,7 +29,7 @@ fn no_seed_breaks_an_invariant() {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
-    for seed in 0..10 {
+    for seed in 0..depth::seeds(10) {
         let (a, b) = (swarm::run(seed), swarm::run(seed));
         assert_eq!((a.hash, a.simulated), (b.hash, b.simulated), "seed {seed}");
     }

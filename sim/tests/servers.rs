@@ -1,8 +1,8 @@
 //! Scenarios with a cluster of servers. The oracles check the invariants in each.
 
 use tribune_base::time::Duration;
-use tribune_sim::oracle::Outcome as RequestOutcome;
-use tribune_sim::oracle::Outcome::Done;
+use tribune_sim::depth;
+use tribune_sim::oracle::Outcome::{Done, Refused};
 use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
@@ -93,20 +93,24 @@ fn acknowledged_writes_survive_a_crash_of_all_servers() {
 #[test]
 fn a_leader_with_a_full_disk_refuses_writes_and_recovers() {
     for_each_seed(|seed| {
-        let mut plan = Plan::calm(seed, 3, SECONDS * 10);
-        let full = Fault::Full { target: Target::Leader(0), length: SECONDS * 3 };
-        plan.items = vec![item(4_000, full)];
-        let history = play(plan).history;
-        let after = |seconds| SimTime::default() + SECONDS * seconds;
-        let refusal = history.iter().find(|it| it.observation.outcome == RequestOutcome::Refused);
-        let refusal = refusal.unwrap_or_else(|| panic!("seed {seed}: no write was refused"));
-        assert!(refusal.returned.is_some_and(|it| (after(4)..after(8)).contains(&it)), "{seed}");
-        let recovers = history.iter().any(|it| {
-            matches!(it.observation.outcome, Done(_))
-                && it.request.server == refusal.request.server
-                && after(7) < it.request.sent
+        let [group, mut alone] = [3, 1].map(|servers| {
+            let full = Fault::Full { target: Target::Leader(0), length: SECONDS * 3 };
+            Plan { items: vec![item(4_000, full)], ..Plan::calm(seed, servers, SECONDS * 12) }
         });
-        assert!(recovers, "seed {seed}: the server accepts no write with free space");
+        // In a group, another server takes over, and may do so before the next write.
+        play(group);
+        let gap = Duration::from_millis(230);
+        let ops = (0..48).map(|serial| Op { serial, gap, server: None, action: Action::Set(0) });
+        alone.scripts = vec![Script { ops: ops.collect(), session: SessionOptions::default() }];
+        let history = play(alone).history;
+        for (millis, wanted) in [(4_100..6_900, Refused), (7_100..12_000, Done(true))] {
+            let at = |millis| SimTime::default() + Duration::from_millis(millis);
+            let period = at(millis.start)..at(millis.end);
+            let sent = history.iter().filter(|it| period.contains(&it.request.sent));
+            let mut outcomes: Vec<_> = sent.map(|it| it.observation.outcome).collect();
+            outcomes.dedup();
+            assert_eq!(outcomes, [wanted], "seed {seed}");
+        }
     });
 }
 
@@ -165,7 +169,7 @@ fn a_leader_is_replaced_early_after_a_crash_or_a_partition_but_not_during_a_paus
         (Fault::Stall { target, length }, None),
     ];
     for (fault, limit) in cases {
-        for seed in 0..4 {
+        for seed in 0..depth::seeds(4) {
             let mut plan = Plan::calm(seed, [3, 5][seed as usize % 2], SECONDS * 5);
             plan.knobs.raft = plan.knobs.raft.with_fast_failover();
             plan.items = vec![item(3_000, fault)];
@@ -212,7 +216,7 @@ fn item(millis: u64, what: Fault) -> Item {
 }
 
 fn for_each_seed(run: impl Fn(u64)) {
-    (0..10).for_each(run);
+    (0..depth::seeds(10)).for_each(run);
 }
 
 const SECONDS: Duration = Duration::from_secs(1);

@@ -47,7 +47,7 @@ fn the_oracles_detect_disks_that_confirm_writes_before_they_are_durable() {
 
 #[test]
 fn equal_plans_give_equal_runs_with_and_without_a_trace() {
-    for seed in 0..30 {
+    for seed in 0..depth::seeds(30) {
         let plan = Plan::new(seed);
         let (hashed, traced) = (world::run(&plan, false), world::run(&plan, true));
         assert_eq!(hashed.hash, traced.hash, "seed {seed}: recording a trace changes the run");
@@ -79,10 +79,14 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
 
 #[test]
 fn no_seed_with_access_control_breaks_an_invariant_and_all_ten_are_checked() {
-    let summary = world::access::swarm(0..300, 2, |_| {});
+    let seeds = depth::seeds(300).max(30);
+    let summary = world::access::swarm(0..seeds, 2, |_| {});
     assert_eq!(summary.failures.first_key_value(), None, "repeat it with `sim access --seed`");
     for id in (1..=10).map(|it| format!("AC-{it}")) {
-        assert!(summary.counts.iter().any(|(check, count)| check.0 == id && 300 < *count), "{id}");
+        assert!(
+            summary.counts.iter().any(|(check, count)| check.0 == id && seeds < *count),
+            "{id}"
+        );
     }
     assert_eq!(world::access::run(1, false).hash, world::access::run(1, true).hash);
 }

@@ -93,7 +93,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "sim",
-        &["acl", "api", "base", "core", "gossip", "io", "local", "raft", "state", "wal"],
+        &["acl", "api", "base", "core", "golden", "gossip", "io", "local", "raft", "state", "wal"],
         &[
             "bytes",
             "clap",

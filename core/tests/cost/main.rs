@@ -17,6 +17,7 @@ use tribune_api::http::Method;
 use tribune_api::plan::WriteAnswer;
 use tribune_base::rng::Rng;
 use tribune_core::Call;
+use tribune_golden::depth;
 use tribune_state::{Command, Entry, txn};
 
 use crate::sample::Sample;
@@ -61,9 +62,15 @@ fn no_answer_multiplies_the_rows_of_the_other_tables() {
 }
 
 /// Stores the largest accepted form of each write in a section of `requests.txt`, and then sends all reads.
+/// A shallow search draws some of the writes.
 fn reads_after_writes(section: &str) {
     let mut trial = Trial::new(section);
-    for write in requests(section) {
+    let mut writes = requests(section);
+    let count = depth::seeds(writes.len() as u64) as usize;
+    if count < writes.len() {
+        trial.rng.shuffle(&mut writes);
+    }
+    for write in writes.into_iter().take(count) {
         let mut server = Server::with_instances(150);
         let path = write.to_string();
         assert!(trial.grow(&mut server, write, usize::MAX) < 400, "{path} is invalid");

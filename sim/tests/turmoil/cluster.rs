@@ -3,6 +3,7 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::thread;
 
+use tribune_sim::depth;
 use tribune_sim::turmoil::cluster::{SCENARIOS, Scenario};
 use tribune_sim::turmoil::disk::Disk;
 
@@ -39,9 +40,10 @@ fn equal_seeds_give_equal_runs() {
 #[test]
 fn parallel_runs_do_not_influence_each_other() {
     let scenario = Scenario::find("crash3").expect("the scenario exists");
-    let alone: Vec<_> = (0..12).map(|seed| scenario.run(seed).hash).collect();
+    let seeds = depth::seeds(12).max(2);
+    let alone: Vec<_> = (0..seeds).map(|seed| scenario.run(seed).hash).collect();
     let parallel: Vec<_> = thread::scope(|scope| {
-        let runs: Vec<_> = (0..12).map(|seed| scope.spawn(move || scenario.run(seed))).collect();
+        let runs: Vec<_> = (0..seeds).map(|seed| scope.spawn(move || scenario.run(seed))).collect();
         runs.into_iter().map(|it| it.join().expect("the run did not panic").hash).collect()
     });
     assert_eq!(alone, parallel);

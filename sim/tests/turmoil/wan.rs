@@ -1,5 +1,6 @@
 //! Several datacenters with faults between them.
 
+use tribune_sim::depth;
 use tribune_sim::turmoil::tap::Tap;
 use tribune_sim::turmoil::wan::{Run, Size, WAN_SCENARIOS, WanScenario};
 
@@ -17,8 +18,11 @@ fn run(name: &str, seed: u64) -> Run {
 }
 
 #[test]
-fn invariants_between_datacenters_hold_in_every_scenario() {
-    for scenario in WAN_SCENARIOS {
+fn invariants_between_datacenters_hold_in_the_scenarios() {
+    // A shallow search has time for only some of them.
+    for scenario in
+        WAN_SCENARIOS.iter().rev().take(depth::seeds(WAN_SCENARIOS.len() as u64) as usize)
+    {
         for_each_seed(1, |seed| {
             let run = run(scenario.name, seed);
             let broken = run.verdicts.violations();

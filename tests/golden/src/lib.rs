@@ -1,6 +1,9 @@
 //! Compares the results of tests with files in the repository. `UPDATE_GOLDEN=1` writes these files.
+//! [`depth`] says how far tests search.
 
 #![forbid(unsafe_code)]
+
+pub mod depth;
 
 use std::path::Path;
 use std::{env, fs};

@@ -94,7 +94,7 @@ fn is_chosen(bug: Bug) -> bool {
 /// Finds the first run that fails with `bug`.
 fn find(bug: Bug) -> Option<Found> {
     let start = thread_time();
-    for seed in crate::seeds(SEEDS_MAX) {
+    for seed in crate::chosen_seeds(SEEDS_MAX) {
         for (scenario, run) in SCENARIOS {
             let failed = panic::catch_unwind(AssertUnwindSafe(|| bug::with(bug, || run(seed))));
             let Err(payload) = failed else { continue };

@@ -307,7 +307,12 @@ fn run(seed: u64, faults: Faults) {
     world.expect_progress();
 }
 
-fn seeds(default: u64) -> Vec<u64> {
+/// The seeds of a search that has `full` of them in CI.
+fn seeds(full: u64) -> Vec<u64> {
+    chosen_seeds(tribune_golden::depth::seeds(full))
+}
+
+fn chosen_seeds(default: u64) -> Vec<u64> {
     let number = |name| env::var(name).ok().and_then(|it| it.parse().ok());
     match number("RAFT_SEED") {
         Some(seed) => vec![seed],

@@ -1,4 +1,4 @@
-//! How many seeds the tests search. `SIM_SEEDS` sets the number for the main search of level A, and all other
+//! How many seeds the tests search. `SIM_SEEDS` sets the number for the main search of the simulator, and all other
 //! searches grow in proportion. The default suits an unoptimised build.
 
 use std::env;

@@ -9,6 +9,7 @@
 //! pure: equal arguments give the same step.
 
 mod access;
+pub mod dns;
 
 use tribune_acl::Caller;
 use tribune_api::acl::AgentToken;

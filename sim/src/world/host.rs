@@ -8,6 +8,7 @@
 //! | `probe` | probes of a silent leader |
 //! | `edge` | requests of clients, also those that other agents forward |
 //! | `attempt` | requests that start again after their token was confirmed or has changed |
+//! | `dns` | DNS questions |
 //! | `log` | writes and flushes of the log |
 //! | `task` | snapshots, registration files and health checks |
 //! | `join` | `retry_join` |
@@ -15,6 +16,7 @@
 mod attempt;
 mod call;
 pub(super) mod config;
+pub(super) mod dns;
 mod edge;
 mod join;
 mod log;
@@ -78,6 +80,8 @@ struct Shell {
     senders: BTreeMap<RequestId, Sender>,
     /// With access control: the requests that may start again.
     attempts: BTreeMap<RequestId, InProgress>,
+    /// The DNS questions that wait for the confirmation of the leader.
+    questions: BTreeMap<RequestId, dns::Unconfirmed>,
     next_request: u64,
     /// The number of tasks so far, from which their durations are drawn.
     task_count: u64,

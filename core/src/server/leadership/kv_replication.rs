@@ -10,6 +10,7 @@
 use bytes::Bytes;
 use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::replication::{Listing, PrefixStatus, Status, listing, request};
+use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
@@ -203,7 +204,7 @@ impl Stream {
     fn compare(&mut self, now: Instant, local: &Snapshot) -> Option<Entry> {
         let source = self.source.as_ref()?;
         let here = local.index_of(&kv::Topic::Prefix(self.prefix.clone()).into());
-        if here == self.compared {
+        if here == self.compared || bug!(D09) && self.compared != Index(0) {
             return None;
         }
         let commands = differences(source, &self.prefix, local);

@@ -34,15 +34,11 @@ use tribune_api::acl::Credential;
 use tribune_api::dns::{Config, Elsewhere, ForwardedQuestion, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_api::operator;
-use tribune_api::plan::{Consistency, Read};
 use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
-use tribune_base::secret::Secret;
-use tribune_base::time::Duration;
-use tribune_core::rpc::{Forward, Recipient, Request};
+use tribune_core::request::dns::{Attempt, confirmation};
+use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Call, View};
-use tribune_state::acl::ANONYMOUS_SECRET;
 
 pub use self::recursor::Recursion;
 pub use self::udp::Wildcard;
@@ -66,9 +62,15 @@ pub trait Source: Send + Sync + 'static {
         None
     }
 
+    /// Returns how far the questions have come that this source answers.
+    fn attempt(&self) -> &Attempt {
+        static FIRST: Attempt = Attempt::FIRST;
+        &FIRST
+    }
+
     /// Returns the token with which questions are answered. `None`: the anonymous one.
     fn token<'a>(&'a self, view: &'a View) -> Option<&'a Credential> {
-        view.context.acl.dns_token()
+        self.attempt().token(view)
     }
 
     /// Returns the client for recursors, if there is one.
@@ -140,10 +142,7 @@ pub struct Catalog {
     agent: AgentHandle,
     settings: Settings,
     recursion: Option<Arc<Recursion>>,
-    /// The token of the agent that has forwarded the question.
-    forwarded: Option<Credential>,
-    /// Whether the leader has confirmed the state of this server since the question arrived.
-    is_confirmed: bool,
+    attempt: Attempt,
 }
 
 impl Catalog {
@@ -153,27 +152,20 @@ impl Catalog {
         settings: Settings,
         recursion: Option<Arc<Recursion>>,
     ) -> Self {
-        Self { agent, settings, recursion, forwarded: None, is_confirmed: false }
+        Self { agent, settings, recursion, attempt: Attempt::FIRST }
     }
 }
 
 impl Source for Catalog {
     fn view(&self, allow_stale: bool) -> Option<DnsView> {
         let (view, now) = (self.agent.view(), self.agent.now());
-        let is_fresh = self.is_confirmed
-            || view.satisfies(now, Consistency::Default, None)
-            || allow_stale
-                && view.satisfies(now, Consistency::Stale, self.settings.0.load().max_stale);
-        let caller = view.caller(self.token(&view).map(|it| it.digest), now)?;
-        is_fresh.then(|| DnsView {
-            view: Arc::clone(&view),
-            caller,
-            now_unix: view.wall(now).0 / 1_000,
-        })
+        let max_stale = || self.settings.0.load().max_stale;
+        let caller = self.attempt.caller(&view, now, allow_stale, max_stale)?;
+        Some(DnsView { view: Arc::clone(&view), caller, now_unix: view.wall(now).0 / 1_000 })
     }
 
-    fn token<'a>(&'a self, view: &'a View) -> Option<&'a Credential> {
-        self.forwarded.as_ref().or_else(|| view.context.acl.dns_token())
+    fn attempt(&self) -> &Attempt {
+        &self.attempt
     }
 
     fn config(&self) -> Arc<Config> {
@@ -229,16 +221,10 @@ async fn ask_elsewhere<S: Source>(
 /// Waits until this server has all that the leader has committed, and returns a source that accepts its state.
 async fn confirmed(source: &impl Source) -> Option<Arc<Catalog>> {
     let agent = source.agent()?;
-    // Any read has this effect.
-    let read = Read { consistency: Consistency::Default, ..Read::new(operator::Query::Autopilot) };
-    agent.submit(Call::Read { read, seen: None }).await.ok()?;
+    agent.submit(confirmation()).await.ok()?;
     let config = Config::clone(&source.config());
     let catalog = Catalog::new(agent.clone(), Settings::new(config), source.recursion().cloned());
-    Some(Arc::new(Catalog {
-        forwarded: source.token(&agent.view()).cloned(),
-        is_confirmed: true,
-        ..catalog
-    }))
+    Some(Arc::new(Catalog { attempt: source.attempt().confirmed(&agent.view()), ..catalog }))
 }
 
 /// Returns the response from the data of `source` and from the instances `found` in other datacenters, and
@@ -252,7 +238,7 @@ fn respond<S: Source>(
         Responder::new(Arc::clone(source), source.agent().map_or(0, AgentHandle::draw));
     let (caller, mut response) = (caller_at(question.from), Vec::new());
     responder.respond(&question.packet, question.transport, &caller, found, &mut response);
-    (response.into(), responder.elsewhere())
+    (response.into(), responder.elsewhere().filter(|it| source.attempt().follows(it)))
 }
 
 /// The part of [`ask_elsewhere`] that leaves this datacenter.
@@ -297,19 +283,11 @@ async fn ask(
         node: config.node.clone(),
         zone: config.clone(),
         translate_wan_addrs: config.translate_wan_addrs,
-        token: token_to_send(source, &agent.view()),
+        token: None,
     };
-    let forward = Forward { request: Request::Dns(Box::new(forwarded)), recipient };
-    let reply = agent.submit(Call::Forward { forward, wait: Duration::ZERO }).await?;
+    let call = source.attempt().forward(forwarded, recipient, &agent.view());
+    let reply = agent.submit(call).await?;
     Ok(Response::from(Answer::from(reply)).body)
-}
-
-/// Returns the token for a forwarded question. A server forwards to other datacenters, which get no local token.
-fn token_to_send(source: &impl Source, view: &View) -> Option<Secret> {
-    let token = source
-        .token(view)
-        .filter(|it| !view.is_server || view.snapshot.has_global_token(&it.digest));
-    token.map(|it| it.secret.clone())
 }
 
 /// Answers a question that another agent has forwarded to this server. `own` are the settings of this server.
@@ -319,20 +297,14 @@ pub(crate) async fn answer_forwarded(
     forwarded: ForwardedQuestion,
     recipient: &Recipient,
 ) -> Bytes {
-    let is_remote = matches!(recipient, Recipient::Datacenter(_));
-    let settings = Settings::new(forwarded.config(&own.get(), is_remote));
-    let token = forwarded.token.as_ref().map_or(ANONYMOUS_SECRET, Secret::borrowed);
-    let source = Arc::new(Catalog {
-        forwarded: Some(token.0.into()),
-        ..Catalog::new(agent.clone(), settings, None)
-    });
+    let attempt = Attempt::forwarded(&forwarded, recipient);
+    let settings = Settings::new(attempt.config(&forwarded, &own.get()));
+    let source = Arc::new(Catalog { attempt, ..Catalog::new(agent.clone(), settings, None) });
     let transport = if forwarded.tcp { Transport::Tcp } else { Transport::Udp };
     let from = (forwarded.client, 0).into();
     let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
     let (response, elsewhere) = respond(&source, &question, None);
     match elsewhere {
-        // Each question is forwarded to another datacenter at most once.
-        Some(Elsewhere::Datacenter(_)) if is_remote => response,
         Some(elsewhere) => ask_elsewhere(&source, &question, elsewhere, response).await,
         None => response,
     }
@@ -346,8 +318,8 @@ async fn execute(
     execution: Box<Execution>,
 ) -> Option<Rows> {
     let DnsView { view, caller, .. } = source.view(true)?;
-    let read =
-        Execution { token: token_to_send(source, &view), ..*execution }.read(caller.visibility());
+    let token = source.attempt().token_to_send(&view);
+    let read = Execution { token, ..*execution }.read(caller.visibility());
     let reply = agent.submit(Call::Read { read, seen: None }).await.ok()?;
     let response = Response::from(Answer::from(reply));
     Rows::decode(&response.body).ok().filter(|_| response.status == 200)

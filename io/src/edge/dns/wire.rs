@@ -14,6 +14,7 @@ use tribune_api::dns::{
 };
 use tribune_api::query::{QuerySource, Rows};
 use tribune_base::rng::Rng;
+use tribune_core::request::dns::unavailable;
 
 use super::encode::{Header, Names, Section, Writer};
 use super::{DnsView, Source};
@@ -124,12 +125,8 @@ impl<S: Source> Responder<S> {
         let query_source = &client.caller(caller);
         let question = Question { name: &self.name, kind, answers_max, query_source, found };
         let Some(DnsView { view, caller, now_unix }) = self.source.view(config.allow_stale) else {
-            let mut answer = dns::unavailable(&question, config);
-            let has_leader = self.source.agent().is_some_and(|it| it.view().leader_addr.is_some());
-            if has_leader && answer.rcode == Rcode::ServFail {
-                answer.elsewhere = Some(Elsewhere::Leader);
-            }
-            return answer;
+            let view = self.source.agent().map(|it| Arc::clone(&it.view()));
+            return unavailable(&question, config, view.as_deref());
         };
         let hidden = Cell::new(None);
         let mut answer_for = |caller: &Caller| {

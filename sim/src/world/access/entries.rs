@@ -97,6 +97,11 @@ impl Run {
                 )
             });
         }
+        if let Some(prefix) = self.setup.replicated_prefix.filter(|_| datacenter == 1)
+            && entry.commands.iter().any(|it| matches!(it, Command::Kv(_)))
+        {
+            return self.check_replicated(prefix, entry);
+        }
         self.check_foreign_rows(datacenter, entry);
         for command in &entry.commands {
             if let Command::Catalog(catalog::Command::Register(it)) = command
@@ -188,7 +193,7 @@ impl Run {
         }
     }
 
-    /// Checks that the secondary datacenter follows the primary one, and ends the run when it has caught up.
+    /// Checks that the secondary datacenter follows the primary one, and catches up at the end.
     pub(super) fn check_copy(&mut self) {
         let (now, primary) = (self.now(), &self.logs[0]);
         let is_copy_of =
@@ -202,8 +207,8 @@ impl Run {
             self.checks
                 .require(holds, ("AC-8", "copies within a second"), || "the copy is older".into());
         }
-        self.is_over = is_complete || END + RECOVERY_MAX <= now;
-        if self.is_over && self.setup.has_secondary() {
+        self.is_copied = is_complete || END + RECOVERY_MAX <= now;
+        if self.is_copied && self.setup.has_secondary() {
             self.checks.require(is_complete, ("AC-8", "copies after the faults"), || {
                 "the copy differs".into()
             });

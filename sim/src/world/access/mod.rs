@@ -6,13 +6,15 @@
 //! | `setup` | the hosts, faults, settings and first rows of a seed |
 //! | `request`, `workload` | the requests of clients, and how they are drawn |
 //! | `rules` | a naive model: the right response to a request in a state |
-//! | `responses` | AC-1, AC-3, AC-4, AC-9 and AC-10 |
+//! | `responses` | AC-1, AC-3, AC-4, AC-9, AC-10 and DN-1 |
 //! | `entries` | AC-2, AC-7, AC-8, and the expiry of tokens |
 //! | `secrets` | AC-5, and local tokens in messages |
+//! | `replication` | KR-1 and KR-2 |
 //! | `adversary` | AC-6 |
 
 mod adversary;
 mod entries;
+mod replication;
 mod request;
 mod responses;
 mod rules;
@@ -72,6 +74,8 @@ pub fn run(seed: u64, keep: bool) -> Summary {
         requests: Vec::new(),
         homes: vec![None; Token::FIRST_COUNT],
         attacks: Vec::new(),
+        replicated: Index(0),
+        is_copied: false,
         is_over: false,
     }));
     world.report_panic(World::run_with_access);
@@ -116,6 +120,10 @@ pub(super) struct Run {
     /// By token: the datacenter of a local one.
     homes: Vec<Option<usize>>,
     attacks: Vec<adversary::Attack>,
+    /// The oldest state of the primary datacenter that the last replicated keys may be from.
+    replicated: Index,
+    /// Whether the secondary datacenter has got all global rows after the last request.
+    is_copied: bool,
     is_over: bool,
 }
 
@@ -222,6 +230,7 @@ impl World {
                     .for_each(|(n, it)| run.check_parked(n, it));
                 run.check_expiry();
                 run.check_copy();
+                run.is_over = run.is_copied && run.check_replica();
                 if self.plan.heal_at <= self.now {
                     self.plan.knobs.loss = 0;
                 }
@@ -241,7 +250,7 @@ impl World {
         let sender = Sender::Access(serial);
         self.step(n, |world| {
             if let Action::Dns(service) = request.action {
-                world.ask_dns(n, sender, service, request.address());
+                world.ask_dns(n, sender, request.question(service));
             } else {
                 world.serve_with_token(n, sender, rpc::Request::Http(request.http()), None);
             }

@@ -5,15 +5,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
+use tribune_api::dns::ForwardedQuestion;
 use tribune_api::http::Method::{self, Delete, Get, Put};
 use tribune_api::http::{self, OwnedRequest, Response};
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::Secret;
+use tribune_base::time::Duration;
 use tribune_state::acl::Kind;
 
 use super::secrets::MARK;
 use crate::time::SimTime;
 use crate::world::host::config::DATACENTERS;
+use crate::world::host::dns;
 
 /// A token, by the order of creation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -90,6 +93,8 @@ pub(super) struct Request {
     pub(super) action: Action,
     /// `stale`, `consistent`, or empty.
     pub(super) consistency: Name,
+    /// The setting of this name, for a DNS question.
+    pub(super) max_stale: Option<Duration>,
     pub(super) blocks: bool,
     pub(super) sent: SimTime,
     /// The newest indexes of the datacenters at that time.
@@ -227,6 +232,16 @@ impl Request {
             remote: Some(self.address()),
             ..request
         }
+    }
+
+    pub(super) fn question(&self, service: &str) -> ForwardedQuestion {
+        let name = format!("{service}.service.{}", DATACENTERS[self.datacenter]);
+        let mut question = dns::question(name, self.address());
+        question.token =
+            self.token.filter(|it| *it != Token::for_dns(self.host)).map(Token::secret);
+        question.zone.allow_stale = self.consistency == "stale";
+        question.zone.max_stale = self.max_stale;
+        question
     }
 
     /// `None`: the request has failed for another reason than its token.

@@ -7,6 +7,7 @@ use tribune_acl::Access;
 use tribune_api::acl::Mode;
 use tribune_api::http::Response;
 use tribune_base::id::Index;
+use tribune_base::time::Duration;
 use tribune_core::View;
 use tribune_state::acl::ANONYMOUS;
 
@@ -27,6 +28,28 @@ impl Run {
             request.oldest = request.oldest.min(index);
             request.sources.extend(answers.then_some(index));
         }
+    }
+
+    /// A server answers a DNS question from this view.
+    pub(in crate::world) fn on_dns_answer(&mut self, client: IpAddr, view: &View) {
+        self.on_view(Some(client), view, true);
+        let request = &self.requests[Request::serial_of(client)];
+        let (kind, oldest) = match (request.consistency, request.max_stale) {
+            ("stale", None) => return,
+            ("stale", Some(max)) => {
+                // A follower takes a heartbeat for new when it arrives.
+                let age = max + self.setup.held_max + TRAVEL_MAX;
+                (
+                    "answers with `max_stale`",
+                    self.logs[request.datacenter].index_before(request.sent, age),
+                )
+            }
+            _ => ("answers without `allow_stale`", request.indexes[request.datacenter]),
+        };
+        let index = view.snapshot.index();
+        self.checks.require(oldest <= index, ("DN-1", kind), || {
+            format!("{request} is answered at {index}, before {oldest}")
+        });
     }
 
     pub(super) fn on_response(&mut self, serial: usize, response: &Response) {
@@ -99,10 +122,12 @@ impl Run {
     ) -> impl Iterator<Item = Case> + use<> {
         let Request { datacenter, token, may_be_permissive, .. } = *request;
         let own = self.setup.datacenter(request.host);
-        // A local token stays in its datacenter, and a query fails over only with a token that is known.
+        // A local token stays in its datacenter, and queries and DNS questions take only a known one along.
         let is_dropped = own != datacenter
             && token.is_some_and(|it| {
-                self.homes[it.0] == Some(own) || may_be_permissive && request.action.fails_over()
+                let needs_token =
+                    request.action.fails_over() || matches!(request.action, Action::Dns(_));
+                self.homes[it.0] == Some(own) || may_be_permissive && needs_token
             });
         [token].into_iter().chain(is_dropped.then_some(None)).flat_map(move |token| {
             let modes = [false].into_iter().chain(may_be_permissive.then_some(true));
@@ -213,3 +238,6 @@ impl Run {
         }
     }
 }
+
+/// How long the news of a commit takes to a follower without faults.
+const TRAVEL_MAX: Duration = Duration::from_millis(50);

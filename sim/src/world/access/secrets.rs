@@ -56,9 +56,13 @@ impl Run {
         let local =
             (0..self.homes.len()).filter(|it| self.homes[*it] == Some(datacenter)).map(Token);
         let sent = local.filter(is_valid).find(|it| *secret == Some(it.secret()));
-        self.checks.require(sent.is_none(), ("AC-8", "requests to the other datacenter"), || {
-            format!("{request:?} has the local token {sent:?}")
-        });
+        let check = if matches!(request, rpc::Request::Dns(_)) {
+            ("DN-2", "questions to the other datacenter")
+        } else {
+            ("AC-8", "requests to the other datacenter")
+        };
+        self.checks
+            .require(sent.is_none(), check, || format!("{request:?} has the local token {sent:?}"));
     }
 }
 

@@ -9,7 +9,7 @@ use tribune_api::plan::{self, Context};
 use tribune_base::id::Uuid;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, WallTime};
-use tribune_core::config::Wan;
+use tribune_core::config::{KvReplication, Wan};
 use tribune_core::{Config, Encryption, PoolKind};
 use tribune_raft::Payload;
 use tribune_state::acl::{self, Body, Grants, Link, Policy, Row};
@@ -38,6 +38,10 @@ pub(in crate::world) struct Setup {
     steps: Vec<(SimTime, usize, i64)>,
     /// There is no other fault before this time.
     pub(super) calm_until: SimTime,
+    /// How long faults may hold a message back.
+    pub(super) held_max: Duration,
+    /// The keys that the secondary datacenter replicates.
+    pub(super) replicated_prefix: Option<&'static str>,
 }
 
 impl Setup {
@@ -56,7 +60,17 @@ impl Setup {
         let steps = draw_steps(seed, hosts);
         let step = |&(at, host, ahead_ms)| Item { at, what: Fault::Step { host, ahead_ms } };
         items.extend(steps.iter().map(step));
+        let held = |it: &Item| {
+            if let Fault::Clog { length, .. } | Fault::Pause { length, .. } = it.what {
+                length
+            } else {
+                Duration::ZERO
+            }
+        };
+        let prefix = choice.pick(&[None, None, None, Some(""), Some("a/"), Some("a/b/")]);
         let setup = Self {
+            held_max: items.iter().map(held).sum(),
+            replicated_prefix: prefix.filter(|_| PRIMARY_SERVERS < servers),
             steps,
             servers,
             default: choice.pick(&[Access::Deny, Access::Deny, Access::Write]),
@@ -133,6 +147,12 @@ impl Setup {
             let wan =
                 Wan { address: at.ip(), port: at.port(), gossip, encryption: Encryption::Off };
             config.wan = self.has_secondary().then_some(wan);
+            let prefix = self.replicated_prefix.filter(|_| self.datacenter(n) == 1);
+            config.kv_replication = prefix.map(|it| KvReplication {
+                source: DATACENTERS[0].into(),
+                prefixes: vec![it.into()],
+                token: Some(Token::ROOT.secret()),
+            });
         }
     }
 

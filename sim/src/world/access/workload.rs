@@ -22,6 +22,7 @@ impl Run {
             token: given.or_else(|| self.draw_token()),
             action: self.draw_action(host),
             consistency: "",
+            max_stale: None,
             blocks: false,
             sent: self.now(),
             indexes: self.indexes(),
@@ -35,13 +36,15 @@ impl Run {
         }
         let action = &request.action;
         if self.setup.has_secondary()
-            && (action.is_write() || action.may_block())
+            && (action.is_write() || action.may_block() || matches!(action, Action::Dns(_)))
             && self.choice.permille(200)
         {
             request.datacenter = 1 - own;
         }
         if let Action::Dns(_) = action {
-            (request.token, request.consistency) = (Some(Token::for_dns(host)), "stale");
+            request.token = request.token.or_else(|| Some(Token::for_dns(host)));
+            request.consistency = self.choice.pick(&["", "stale", "stale"]);
+            request.max_stale = self.choice.pick(&[None, Some(Duration::from_millis(50))]);
         } else if let Action::Changes(_) = action {
             request.consistency = "stale";
         } else if action.may_block() {
@@ -84,12 +87,12 @@ impl Run {
             (choice.pick(&KEYS), choice.pick(&PREFIXES), choice.pick(&SERVICES));
         let query =
             choice.below(QUERIES.len() as u64 - u64::from(!self.setup.has_secondary())) as usize;
-        match choice.below(21) {
+        match choice.below(23) {
             0 | 1 => Action::Get(key),
             2..=4 => Action::List(prefix),
             5 => Action::Changes(Index(index.0.saturating_sub(choice.below(8)).max(2))),
             6 | 7 => Action::Health(service),
-            8 => Action::Dns(service),
+            8 | 21 | 22 => Action::Dns(service),
             9..=11 => Action::Execute(query),
             12 if choice.permille(500) => Action::Tokens,
             12 => Action::Define(query),

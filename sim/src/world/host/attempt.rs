@@ -49,6 +49,7 @@ impl World {
 
     /// Starts a request again, unless it was cancelled.
     pub(super) fn retry(&mut self, n: usize, id: RequestId) {
+        self.retry_dns(n, id);
         let shell = &mut self.hosts[n].shell;
         if let (Some(sender), Some(it)) = (shell.senders.remove(&id), shell.attempts.remove(&id)) {
             self.attempt(n, sender, it);

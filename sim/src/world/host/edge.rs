@@ -1,22 +1,19 @@
 //! The edge of an agent. It answers requests from the view, or submits them to the agent.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
-use bytes::Bytes;
-use tribune_api::dns::{self, ForwardedQuestion, Question, Record, RecordData, RecordKind};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::plan::{self, Plan};
-use tribune_api::query::QuerySource;
 use tribune_base::id::Uuid;
-use tribune_base::rng::Rng;
-use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
+use tribune_core::request::dns;
 use tribune_core::rpc::{self, Forward, IncomingId, Recipient};
 use tribune_core::{
     Answer, Arrival, Attempt, Call, Input, RenderJob, Rendered, Reply, RequestId, Step, View,
 };
 
+use super::dns::question;
 use super::{Host, World};
 use crate::client::{Http, Ticket};
 use crate::workload::{Action, Lookup};
@@ -69,7 +66,8 @@ impl World {
         pending.request.incarnation = self.hosts[n].incarnation;
         let (action, sender) = (pending.request.action, Sender::Client(ticket));
         if let Action::Lookup(Lookup::Dns(_), ..) = action {
-            self.ask_dns(n, sender, action.subject(), Ipv4Addr::LOCALHOST.into());
+            let name = format!("{}.service", action.subject());
+            self.ask_dns(n, sender, question(name, Ipv4Addr::LOCALHOST.into()));
         } else {
             let http = Http::of(&pending.request);
             self.serve_http(n, sender, &http.request(), None);
@@ -92,7 +90,10 @@ impl World {
             rpc::Request::Http(it) if self.access.is_none() => {
                 self.serve_http(n, sender, &it.as_request(), from);
             }
-            rpc::Request::Dns(it) => self.serve_dns(n, sender, it),
+            rpc::Request::Dns(it) => {
+                let attempt = dns::Attempt::forwarded(it, &forward.recipient);
+                self.attempt_dns(n, sender, *it.clone(), attempt);
+            }
             request @ (rpc::Request::Http(_)
             | rpc::Request::Query(_)
             | rpc::Request::Report
@@ -131,72 +132,7 @@ impl World {
         }
     }
 
-    /// Looks up the ports of a service. The packet of a simulated question is the name of the service.
-    pub(in crate::world) fn ask_dns(
-        &mut self,
-        n: usize,
-        sender: Sender,
-        service: &str,
-        client: IpAddr,
-    ) {
-        let question = ForwardedQuestion {
-            packet: Bytes::copy_from_slice(service.as_bytes()),
-            tcp: false,
-            client,
-            node: String::new(),
-            zone: dns::Config::new(""),
-            translate_wan_addrs: false,
-            token: self.hosts[n].view().context.acl.dns_token().map(|it| it.secret.clone()),
-        };
-        if self.hosts[n].is_server {
-            return self.serve_dns(n, sender, &question);
-        }
-        let forward = Forward {
-            request: rpc::Request::Dns(question.into()),
-            recipient: Recipient::AnyServer,
-        };
-        self.submit(n, sender, Call::Forward { forward, wait: Duration::ZERO });
-    }
-
-    fn serve_dns(&mut self, n: usize, sender: Sender, asked: &ForwardedQuestion) {
-        let service = &*String::from_utf8_lossy(&asked.packet);
-        let (name, query_source) = (&format!("{service}.service.consul."), &QuerySource::default());
-        let question = Question {
-            name,
-            kind: RecordKind::Srv,
-            answers_max: usize::MAX,
-            query_source,
-            found: None,
-        };
-        let (view, rng) = (self.hosts[n].view(), &mut Rng::new(self.now.0 ^ n as u64));
-        let Some(caller) =
-            view.caller(asked.token.as_ref().map(Secret::digest), self.hosts[n].shell.now)
-        else {
-            return self.respond(n, sender, Ok(Response::text(500, "SERVFAIL")));
-        };
-        let zone =
-            dns::Config { udp_answer_limit: 0, ..dns::Config::new(&view.context.datacenter) };
-        let visibility = caller.visibility();
-        let answer = dns::answer(
-            &question,
-            view.snapshot.reader(&visibility),
-            &view.coordinates,
-            &zone,
-            0,
-            rng,
-        );
-        let port = |it: &Record| {
-            if let RecordData::Srv { port, .. } = it.data { Some(port) } else { None }
-        };
-        let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
-        match &mut self.access {
-            Some(access) => access.on_view(Some(asked.client), &view, true),
-            None => self.oracle.on_resolved(view.snapshot.index(), service, &ports),
-        }
-        self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
-    }
-
-    fn submit(&mut self, n: usize, sender: Sender, call: Call) {
+    pub(super) fn submit(&mut self, n: usize, sender: Sender, call: Call) {
         let host = &mut self.hosts[n];
         let id = RequestId(host.shell.next_request);
         if let Call::Lock(lock) = &call {
@@ -223,7 +159,9 @@ impl World {
             self.oracle.on_rendered(view.snapshot.index(), &job.query, &response);
         }
         for id in &job.ids {
-            if let Some(sender) = self.hosts[n].shell.senders.remove(id) {
+            if !self.confirm_dns(n, *id)
+                && let Some(sender) = self.hosts[n].shell.senders.remove(id)
+            {
                 match self.hosts[n].shell.attempts.remove(id) {
                     Some(it) => self.finish_from_view(n, sender, &it, view, response.clone()),
                     None => self.respond_from_view(n, sender, (view, at), response.clone()),
@@ -236,6 +174,9 @@ impl World {
     pub(super) fn on_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {
         if let Some(it) = self.hosts[n].shell.attempts.remove(&id) {
             return self.on_attempt_reply(n, id, it, result);
+        }
+        if result.is_ok() && self.confirm_dns(n, id) {
+            return;
         }
         if let Ok(reply) = &result {
             self.oracle.on_reply(n, id, reply);

@@ -1,0 +1,118 @@
+//! The steps of a DNS question: whether the view may answer it, and which token it takes to another agent.
+//!
+//! ```text
+//!   question ──> [ caller ] ─┬─> the answer from the view ──> perhaps [ forward ] to another datacenter
+//!       ^                    └─> [ unavailable ] ──> [ confirmation ] ─┐
+//!       └──────────────────────────── [ confirmed ] <──────────────────┘
+//! ```
+
+use tribune_acl::Caller;
+use tribune_api::acl::Credential;
+use tribune_api::dns::{self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode};
+use tribune_api::operator;
+use tribune_api::plan::{Consistency, Read};
+use tribune_base::bug;
+use tribune_base::secret::Secret;
+use tribune_base::time::{Duration, Instant};
+use tribune_state::acl::ANONYMOUS_SECRET;
+
+use crate::call::Call;
+use crate::rpc::{Forward, Recipient, Request};
+use crate::view::View;
+
+/// What an agent knows about a question besides its packet.
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    /// The token that replaces the agent's own one.
+    token: Option<Credential>,
+    /// Whether another datacenter has forwarded the question.
+    is_remote: bool,
+    /// Whether the leader has confirmed the state of this server since the question arrived.
+    is_confirmed: bool,
+}
+
+impl Attempt {
+    /// The first attempt for a client of this agent.
+    pub const FIRST: Self = Self { token: None, is_remote: false, is_confirmed: false };
+
+    /// The first attempt for a question that another agent has forwarded to `recipient`.
+    pub fn forwarded(question: &ForwardedQuestion, recipient: &Recipient) -> Self {
+        let token = question.token.as_ref().map_or(ANONYMOUS_SECRET, Secret::borrowed);
+        let is_remote = matches!(recipient, Recipient::Datacenter(_));
+        Self { token: Some(token.0.into()), is_remote, is_confirmed: false }
+    }
+
+    /// The attempt after a successful [`confirmation`].
+    #[must_use]
+    pub fn confirmed(&self, view: &View) -> Self {
+        Self { token: self.token(view).cloned(), is_confirmed: true, ..*self }
+    }
+
+    /// The settings for the answer to a forwarded question. `own` are those of this server.
+    pub fn config(&self, question: &ForwardedQuestion, own: &Config) -> Config {
+        question.config(own, self.is_remote)
+    }
+
+    /// The token with which the question is answered. `None`: the anonymous one.
+    #[inline]
+    pub fn token<'a>(&'a self, view: &'a View) -> Option<&'a Credential> {
+        self.token.as_ref().or_else(|| view.context.acl.dns_token())
+    }
+
+    /// The holder of the token. `None`: the view is not fresh enough, or lacks the token. `max_stale` returns that
+    /// setting, which a leader does not need.
+    #[inline]
+    pub fn caller(
+        &self,
+        view: &View,
+        now: Instant,
+        allow_stale: bool,
+        max_stale: impl FnOnce() -> Option<Duration>,
+    ) -> Option<Caller> {
+        let is_fresh = self.is_confirmed
+            || view.satisfies(now, Consistency::Default, None)
+            || allow_stale && view.satisfies(now, Consistency::Stale, max_stale());
+        if !is_fresh && !bug!(D07) {
+            return None;
+        }
+        view.caller(self.token(view).map(|it| it.digest), now)
+    }
+
+    /// Whether the question goes on to where a better answer may be. It is confirmed at most once, and crosses the
+    /// border of a datacenter at most once.
+    pub const fn follows(&self, elsewhere: &Elsewhere) -> bool {
+        match elsewhere {
+            Elsewhere::Leader => !self.is_confirmed,
+            Elsewhere::Datacenter(_) => !self.is_remote,
+            Elsewhere::Recursor | Elsewhere::Query(_) => true,
+        }
+    }
+
+    /// The token for another agent. A server forwards to other datacenters, which get no local token.
+    pub fn token_to_send(&self, view: &View) -> Option<Secret> {
+        let may_leave = |it: &&Credential| view.snapshot.has_global_token(&it.digest) || bug!(D08);
+        self.token(view).filter(|it| !view.is_server || may_leave(it)).map(|it| it.secret.clone())
+    }
+
+    /// The call that forwards a question, with the token for it.
+    pub fn forward(&self, question: ForwardedQuestion, recipient: Recipient, view: &View) -> Call {
+        let question = ForwardedQuestion { token: self.token_to_send(view), ..question };
+        let forward = Forward { request: Request::Dns(Box::new(question)), recipient };
+        Call::Forward { forward, wait: Duration::ZERO }
+    }
+}
+
+/// The answer if there is no [caller](Attempt::caller). With a leader, a [`confirmation`] may help.
+pub fn unavailable(question: &Question<'_>, config: &Config, view: Option<&View>) -> Answer {
+    let mut answer = dns::unavailable(question, config);
+    if answer.rcode == Rcode::ServFail && view.is_some_and(|it| it.leader_addr.is_some()) {
+        answer.elsewhere = Some(Elsewhere::Leader);
+    }
+    answer
+}
+
+/// The call that waits until this server has all that the leader has committed. Any read has this effect.
+pub fn confirmation() -> Call {
+    let read = Read { consistency: Consistency::Default, ..Read::new(operator::Query::Autopilot) };
+    Call::Read { read, seen: None }
+}

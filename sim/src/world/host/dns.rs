@@ -1,0 +1,119 @@
+//! DNS questions, by the steps of [`tribune_core::request::dns`]. The packet of a simulated question is its name
+//! without the domain, and the response lists the ports of the instances.
+
+use std::net::IpAddr;
+
+use tribune_api::dns::{
+    self, Elsewhere, ForwardedQuestion, Question, Rcode, Record, RecordData, RecordKind,
+};
+use tribune_api::http::Response;
+use tribune_api::query::QuerySource;
+use tribune_base::rng::Rng;
+use tribune_core::RequestId;
+use tribune_core::request::dns::{Attempt, confirmation, unavailable};
+use tribune_core::rpc::Recipient;
+
+use super::{HostEvent, Sender, Subject, World};
+
+/// A question that waits for the confirmation of the leader.
+pub(super) type Unconfirmed = (ForwardedQuestion, Attempt);
+
+/// A question for the instances with this name, under the default settings.
+pub(in crate::world) fn question(name: String, client: IpAddr) -> ForwardedQuestion {
+    ForwardedQuestion {
+        packet: name.into(),
+        tcp: false,
+        client,
+        node: String::new(),
+        zone: dns::Config::new(""),
+        translate_wan_addrs: false,
+        token: None,
+    }
+}
+
+impl World {
+    /// Serves the question of a client. If it has a token, that is the agent's token for DNS.
+    pub(in crate::world) fn ask_dns(&mut self, n: usize, sender: Sender, asked: ForwardedQuestion) {
+        let attempt = match asked.token {
+            Some(_) => Attempt::forwarded(&asked, &Recipient::AnyServer),
+            None => Attempt::FIRST,
+        };
+        if self.hosts[n].is_server {
+            return self.attempt_dns(n, sender, asked, attempt);
+        }
+        let call = attempt.forward(asked, Recipient::AnyServer, &self.hosts[n].view());
+        self.submit(n, sender, call);
+    }
+
+    pub(super) fn attempt_dns(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        asked: ForwardedQuestion,
+        attempt: Attempt,
+    ) {
+        let (view, now) = (self.hosts[n].view(), self.hosts[n].shell.now);
+        let name = &format!("{}.consul.", String::from_utf8_lossy(&asked.packet));
+        let (kind, query_source) = (RecordKind::Srv, &QuerySource::default());
+        let question = Question { name, kind, answers_max: usize::MAX, query_source, found: None };
+        let own = dns::Config::new(&view.context.datacenter);
+        let zone = dns::Config { udp_answer_limit: 0, ..attempt.config(&asked, &own) };
+        let answer = match attempt.caller(&view, now, zone.allow_stale, || zone.max_stale) {
+            Some(caller) => {
+                let (visibility, mut rng) = (caller.visibility(), Rng::new(self.now.0 ^ n as u64));
+                let rows = view.snapshot.reader(&visibility);
+                dns::answer(&question, rows, &view.coordinates, &zone, 0, &mut rng)
+            }
+            None => unavailable(&question, &zone, Some(&view)),
+        };
+        match answer.elsewhere.filter(|it| attempt.follows(it)) {
+            Some(Elsewhere::Leader) => {
+                let host = &mut self.hosts[n];
+                host.shell.questions.insert(RequestId(host.shell.next_request), (asked, attempt));
+                return host.submit(sender, confirmation());
+            }
+            Some(Elsewhere::Datacenter(it)) => {
+                let call = attempt.forward(asked, Recipient::Datacenter(it), &view);
+                return self.submit(n, sender, call);
+            }
+            Some(it @ (Elsewhere::Recursor | Elsewhere::Query(_))) => {
+                unreachable!("no question needs {it:?}")
+            }
+            None if answer.rcode == Rcode::ServFail => {
+                return self.respond(n, sender, Ok(Response::text(500, "SERVFAIL")));
+            }
+            None => {}
+        }
+        let port = |it: &Record| {
+            if let RecordData::Srv { port, .. } = it.data { Some(port) } else { None }
+        };
+        let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
+        let service = name.split('.').next().unwrap_or_default();
+        match &mut self.access {
+            Some(access) => access.on_dns_answer(asked.client, &view),
+            None => self.oracle.on_resolved(view.snapshot.index(), service, &ports),
+        }
+        self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
+    }
+
+    /// Returns whether the request that has succeeded is a confirmation. Its question then starts again.
+    pub(super) fn confirm_dns(&mut self, n: usize, id: RequestId) -> bool {
+        let is_question = self.hosts[n].shell.questions.contains_key(&id);
+        if is_question {
+            let delay = self.choice(Subject::Retry, n, id.0).up_to(self.plan.knobs.render_max);
+            self.schedule(n, self.now + delay, HostEvent::Retry(id));
+        }
+        is_question
+    }
+
+    /// Answers a question after its confirmation, unless it was cancelled.
+    pub(super) fn retry_dns(&mut self, n: usize, id: RequestId) {
+        let host = &mut self.hosts[n];
+        if let Some((asked, attempt)) = host.shell.questions.remove(&id)
+            && let Some(sender) = host.shell.senders.remove(&id)
+        {
+            let attempt = attempt.confirmed(&host.view());
+            self.attempt_dns(n, sender, asked, attempt);
+        }
+    }
+}

@@ -1,6 +1,16 @@
 //! The keys and certificates of an agent. The shell stores them, and reports each change.
+//!
+//! | module | decides |
+//! | --- | --- |
+//! | [`admission`] | which agent gets a certificate, and with which names |
+//! | [`renewal`] | when and where an agent asks for one |
+//! | [`duty`], [`keys`] | when a server changes its cluster keys, and in which steps |
 
+pub mod admission;
 pub mod duty;
+pub mod enroll;
+pub mod keys;
+pub mod renewal;
 
 use std::collections::BTreeMap;
 

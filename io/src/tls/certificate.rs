@@ -1,10 +1,8 @@
 //! Reads the names and dates of certificates.
 
-use std::fmt;
-
-use minicbor::{Decode, Encode};
-use tribune_base::id::NodeId;
 use tribune_base::time::WallTime;
+pub use tribune_core::security::enroll::Node;
+use tribune_core::security::enroll::SCHEME;
 use x509_parser::extensions::GeneralName;
 
 /// The parts of a certificate that agents use.
@@ -16,20 +14,6 @@ pub struct Certificate {
     pub names: Vec<String>,
     /// The node that it names. Certificates of the cluster's own authority have one.
     pub node: Option<Node>,
-}
-
-/// A node, which a certificate names as `tribune://<datacenter>/<server|agent>/<name>/<id>`.
-#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
-#[allow(missing_docs)] // The fields are the parts of the URI.
-pub struct Node {
-    #[n(0)]
-    pub datacenter: String,
-    #[n(1)]
-    pub is_server: bool,
-    #[n(2)]
-    pub name: String,
-    #[n(3)]
-    pub id: NodeId,
 }
 
 impl Certificate {
@@ -63,27 +47,3 @@ impl Certificate {
             .collect()
     }
 }
-
-impl Node {
-    /// Whether a certificate can name a node that has this name.
-    pub fn is_valid_name(name: &str) -> bool {
-        let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b"-_.".contains(&it);
-        (1..=128).contains(&name.len()) && name.bytes().all(is_allowed)
-    }
-
-    fn parse(path: &str) -> Option<Self> {
-        let parts: Vec<_> = path.split('/').collect();
-        let [datacenter, role @ ("server" | "agent"), name, id] = parts[..] else { return None };
-        let (datacenter, name) = (datacenter.to_owned(), name.to_owned());
-        Some(Self { datacenter, is_server: role == "server", name, id: NodeId(id.parse().ok()?) })
-    }
-}
-
-impl fmt::Display for Node {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let role = if self.is_server { "server" } else { "agent" };
-        write!(f, "{SCHEME}{}/{role}/{}/{}", self.datacenter, self.name, self.id)
-    }
-}
-
-const SCHEME: &str = "tribune://";

@@ -11,10 +11,11 @@ use bytes::BytesMut;
 use minicbor::{Decode, Encode};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-use tribune_acl::ClusterKey;
 use tribune_base::cbor;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::Duration;
+use tribune_core::security::enroll as decided;
+pub use tribune_core::security::enroll::{EnrollError, Grant, Proof};
 use tribune_state::trust::KeyId;
 
 use super::certificate::Node;
@@ -32,7 +33,7 @@ pub struct JoinToken {
     pub secret: Secret,
 }
 
-/// A request for a certificate.
+/// A request for a certificate, as it is sent.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 pub struct Request {
     /// The node that the certificate should name.
@@ -55,56 +56,6 @@ pub struct Request {
     pub names: Vec<String>,
 }
 
-/// Why an agent may have a certificate.
-#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
-pub enum Proof {
-    /// It has presented its previous certificate in the handshake.
-    #[n(0)]
-    Certificate,
-    /// The secret of a join token.
-    #[n(1)]
-    JoinToken(#[n(0)] Secret),
-    /// Its ACL token, under `auto_encrypt`.
-    #[n(2)]
-    AclToken(#[n(0)] Option<Secret>),
-}
-
-/// What a server grants to an agent.
-#[derive(Clone, Debug, Decode, Default, Encode, Eq, PartialEq)]
-pub struct Grant {
-    /// The certificate, in PEM format.
-    #[n(0)]
-    pub certificate: String,
-    /// The authorities to trust, in PEM format.
-    #[n(1)]
-    pub authorities: String,
-    /// The version of their keys.
-    #[n(2)]
-    pub version: u64,
-    /// The keys of the LAN pool, the primary one first.
-    #[n(3)]
-    pub lan_keys: Vec<Secret>,
-    /// The keys of the WAN pool, for a server.
-    #[n(4)]
-    pub wan_keys: Vec<Secret>,
-    /// The cluster keys, for a server.
-    #[n(5)]
-    pub cluster_keys: Vec<ClusterKey>,
-}
-
-/// Why an agent has got no certificate.
-#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq, thiserror::Error)]
-pub enum EnrollError {
-    /// Another attempt or another server may succeed.
-    #[n(0)]
-    #[error("{0}")]
-    Unavailable(#[n(0)] String),
-    /// The cluster has refused the request. The operator has to act.
-    #[n(1)]
-    #[error("{0}")]
-    Refused(#[n(0)] String),
-}
-
 /// A request that a server has received.
 #[derive(Debug)]
 pub struct Enrollment {
@@ -118,6 +69,21 @@ pub struct Enrollment {
 
 /// The channel to the task that answers requests.
 pub type Enrollments = mpsc::Sender<(Enrollment, oneshot::Sender<Result<Grant, EnrollError>>)>;
+
+impl From<decided::Request> for Request {
+    fn from(it: decided::Request) -> Self {
+        let decided::Request { node, proof, public_key, version, attempt, names } = it;
+        Self { node, proof, public_key, version, attempt, names }
+    }
+}
+
+impl From<Enrollment> for decided::Enrollment {
+    fn from(Enrollment { request, certified, address }: Enrollment) -> Self {
+        let Request { node, proof, public_key, version, attempt, names } = request;
+        let request = decided::Request { node, proof, public_key, version, attempt, names };
+        Self { request, certified, address }
+    }
+}
 
 impl JoinToken {
     /// Draws a token for the servers of an authority.

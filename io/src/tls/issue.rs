@@ -1,7 +1,5 @@
 //! Creates keys, certificate authorities and certificates. All new keys use the curve P-256.
 
-use std::net::IpAddr;
-
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
 use aws_lc_rs::{agreement, hkdf};
@@ -16,9 +14,9 @@ use tribune_acl::ClusterKey;
 use tribune_base::json;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
+pub use tribune_core::security::enroll::Subject;
 use tribune_state::trust::KeyId;
 
-use super::certificate::Node;
 use super::trust::key_id;
 use crate::entropy;
 
@@ -39,17 +37,6 @@ pub struct Key {
     pub private: Secret,
     /// The public key, in DER format.
     pub public: Vec<u8>,
-}
-
-/// The names in a certificate.
-#[derive(Clone, Debug, Default)]
-pub struct Subject {
-    /// The DNS names. The first one is also the common name.
-    pub names: Vec<String>,
-    /// The IP addresses.
-    pub addresses: Vec<IpAddr>,
-    /// The node.
-    pub node: Option<Node>,
 }
 
 /// Why a certificate cannot be created. The caller has to correct its input.
@@ -75,24 +62,6 @@ impl Key {
         let lines: String = private.as_ref().chunks(48).map(|it| json::base64(it) + "\n").collect();
         let pem = format!("-----BEGIN EC PRIVATE KEY-----\n{lines}-----END EC PRIVATE KEY-----\n");
         Self { private: Secret(pem), public: public.as_ref().to_vec() }
-    }
-}
-
-impl Subject {
-    /// The names that all agents with this role have: `server`, `client` or `cli`.
-    pub fn of_role(role: &str, datacenter: &str, domain: &str) -> Self {
-        let names = vec![format!("{role}.{datacenter}.{domain}"), "localhost".to_owned()];
-        Self { names, addresses: vec![[127, 0, 0, 1].into()], node: None }
-    }
-
-    /// The names of a node at an address.
-    pub fn of_node(node: &Node, address: IpAddr, domain: &str) -> Self {
-        let role = if node.is_server { "server" } else { "client" };
-        let mut this = Self::of_role(role, &node.datacenter, domain);
-        this.names.push(format!("{}.node.{}.{domain}", node.name, node.datacenter));
-        this.addresses.push(address.to_canonical());
-        this.addresses.dedup();
-        Self { node: Some(node.clone()), ..this }
     }
 }
 

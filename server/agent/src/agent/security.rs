@@ -61,7 +61,6 @@ struct State {
     issued: Material,
     authorities: Arc<Authorities>,
     key_version: u64,
-    confirmed_at: Option<WallTime>,
     /// `None` until the agent runs.
     agent: Option<AgentHandle>,
 }

@@ -1,6 +1,5 @@
 //! Asks the servers for certificates: the first one of an agent, and all later ones of a client agent.
-
-use std::net::SocketAddr;
+//! [`renewal`](tribune_core::security::renewal) decides when and where.
 
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -8,8 +7,10 @@ use tracing::{info, warn};
 use tribune_api::acl::AgentToken;
 use tribune_api::keyring::KeyringOperation;
 use tribune_base::secret::Secret;
-use tribune_base::time::Duration;
-use tribune_core::security::duty::{is_renewal_due, retry_pause};
+use tribune_base::time::Instant;
+use tribune_core::security::renewal::{
+    Applicant, Application, ApplicationStep, Due, Renewal, gossip_changes,
+};
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::clock;
 use tribune_io::handle::AgentHandle;
@@ -17,7 +18,6 @@ use tribune_io::tls::Material;
 use tribune_io::tls::certificate::Node;
 use tribune_io::tls::enroll::{EnrollError, Grant, Proof, Request, draw_secret};
 use tribune_io::tls::issue::Key;
-use tribune_state::trust::KeyId;
 
 use super::Credentials;
 use super::store::Identity;
@@ -25,124 +25,101 @@ use crate::agent::Failed;
 use crate::agent::join::Pool;
 use crate::config::{Config, Issuance};
 
-/// An agent that asks for one certificate, with a new key.
-pub(super) struct Applicant<'a> {
+/// Sends the requests for one certificate, with a new key.
+pub(super) struct Courier<'a> {
     config: &'a Config,
-    node: Node,
+    pub(super) applicant: Applicant,
     /// The configured authorities.
     files: Material,
-    key: Key,
-    attempt: Secret,
+    private_key: Secret,
+    created: tokio::time::Instant,
 }
 
-type Granted = Result<(Identity, Grant), EnrollError>;
-
-impl<'a> Applicant<'a> {
+impl<'a> Courier<'a> {
     pub(super) fn new(config: &'a Config, node: Node, files: Material) -> Self {
-        Self { config, node, files, key: Key::generate(), attempt: draw_secret() }
-    }
-
-    /// Asks with the configured token.
-    pub(super) async fn join(&self, servers: &[SocketAddr]) -> Granted {
-        let tls = &self.config.tls;
-        let (proof, pinned) = match &tls.join_token {
-            Some(token) => (Proof::JoinToken(token.secret.clone()), Some(token.authority)),
-            None if tls.issuance == Issuance::AutoEncrypt => {
-                let token = self.config.acl.token(&[AgentToken::Agent, AgentToken::Default]);
-                (Proof::AclToken(token.map(|it| it.secret.clone())), None)
-            }
-            None => return Err(EnrollError::Refused("this agent needs -join-token".to_owned())),
+        let (tls, Key { private, public }) = (&config.tls, Key::generate());
+        let token = match &tls.join_token {
+            Some(token) => Some(Proof::JoinToken(token.secret.clone())),
+            None => (tls.issuance == Issuance::AutoEncrypt).then(|| {
+                let token = config.acl.token(&[AgentToken::Agent, AgentToken::Default]);
+                Proof::AclToken(token.map(|it| it.secret.clone()))
+            }),
         };
-        self.ask(servers, (proof, None), (&self.files, pinned)).await
-    }
-
-    /// Asks with the previous certificate, and with the token if the servers no longer accept that.
-    pub(super) async fn renew(&self, previous: &Identity, mut servers: Vec<SocketAddr>) -> Granted {
-        if servers.is_empty() {
-            servers = Pool::all(self.config)[0].addresses().await;
-            let stored: Vec<_> =
-                previous.servers.iter().filter(|it| !servers.contains(it)).collect();
-            servers.extend(stored);
-        }
-        let material = previous.material().unwrap_or_default().or(&self.files);
-        match self
-            .ask(&servers, (Proof::Certificate, Some(previous.version)), (&material, None))
-            .await
-        {
-            Err(error @ EnrollError::Unavailable(_)) => {
-                self.join(&servers).await.map_err(|it| match it {
-                    EnrollError::Refused(reason) => EnrollError::Unavailable(format!(
-                        "{error}. It cannot join again either: {reason}"
-                    )),
-                    EnrollError::Unavailable(_) => error,
-                })
-            }
-            result => result,
+        let (attempt, names) = (draw_secret(), tls.auto_encrypt_names.clone());
+        let applicant = Applicant { node, token, public_key: public, attempt, names };
+        Self {
+            config,
+            applicant,
+            files,
+            private_key: private,
+            created: tokio::time::Instant::now(),
         }
     }
 
-    /// Asks one server after the other. `version`: that of the stored authorities, if there are any.
-    async fn ask(
+    pub(super) fn now(&self) -> Instant {
+        Instant::START + self.created.elapsed()
+    }
+
+    /// Executes the steps of an application.
+    pub(super) async fn deliver(
         &self,
-        servers: &[SocketAddr],
-        (proof, version): (Proof, Option<u64>),
-        trust: (&Material, Option<KeyId>),
-    ) -> Granted {
-        let request = Request {
-            node: self.node.clone(),
-            proof,
-            public_key: self.key.public.clone(),
-            version: version.unwrap_or(0),
-            attempt: self.attempt.clone(),
-            names: self.config.tls.auto_encrypt_names.clone(),
+        mut application: Application,
+        previous: Option<&Identity>,
+    ) -> Result<(Identity, Grant), EnrollError> {
+        let certified =
+            previous.and_then(|it| it.material().ok()).unwrap_or_default().or(&self.files);
+        let pinned = self.config.tls.join_token.as_ref().map(|it| it.authority);
+        let mut step = application.begin(self.now());
+        let (standing, grant) = loop {
+            step = match step {
+                ApplicationStep::Ask(server, request) => {
+                    let is_renewal = request.proof == Proof::Certificate;
+                    let trust = if is_renewal { (&certified, None) } else { (&self.files, pinned) };
+                    let answer =
+                        Request::from(request).send(server, trust, &self.config.dns.domain).await;
+                    application.on_answer(answer, self.now())
+                }
+                ApplicationStep::Pause(pause, reason) => {
+                    warn!(
+                        "{reason}. If its agent has stopped, the servers notice that in a few seconds"
+                    );
+                    sleep(pause).await;
+                    application.begin(self.now())
+                }
+                ApplicationStep::Done(result) => break result?,
+            };
         };
-        let mut result =
-            Err(EnrollError::Unavailable("no address of a server is known".to_owned()));
-        for server in servers {
-            result = request.send(*server, trust, &self.config.dns.domain).await;
-            if !matches!(result, Err(EnrollError::Unavailable(_))) {
-                break;
-            }
-        }
-        let grant = result?;
         let identity = Identity {
-            key: self.key.private.0.clone(),
+            key: self.private_key.0.clone(),
             certificate: grant.certificate.clone(),
             authorities: grant.authorities.clone(),
-            version: grant.version,
-            confirmed: version.unwrap_or(grant.version),
-            servers: servers.iter().copied().take(STORED_SERVERS_MAX).collect(),
+            version: standing.version,
+            confirmed: standing.confirmed,
+            servers: standing.servers,
         };
         Ok((identity, grant))
     }
 }
 
 impl Credentials {
-    /// Renews the certificate of this client agent whenever that is due. An agent without servers in its pool
-    /// renews it too: it may have missed a change of the gossip key, which comes with the certificate.
+    /// Renews the certificate of this client agent whenever that is due.
     pub(super) async fn renew_certificate(self, agent: AgentHandle) {
         let mut identity = self.store.identity().expect("the file was read at the start");
-        let mut attempts = 0;
+        let mut renewal = Renewal::default();
         loop {
-            sleep(retry_pause(attempts).max(CHECK_INTERVAL)).await;
+            sleep(renewal.pause()).await;
             let Ok(Reply::Servers(servers)) = agent.submit(Call::Servers).await else { continue };
-            let newest = servers.iter().map(|it| it.1).fold(identity.version, u64::max);
-            let expires = agent.view().tls.expires.unwrap_or_default();
-            if !servers.is_empty()
-                && !is_renewal_due(expires, identity.confirmed, newest, clock::wall())
-            {
-                attempts = 0;
+            let (expires, standing) =
+                (agent.view().tls.expires.unwrap_or_default(), identity.standing());
+            let Some(due) =
+                renewal.check(self.node.id, &standing, &servers, (expires, clock::wall()))
+            else {
                 continue;
-            }
-            // Any member can announce a version, so successful attempts become rarer too.
-            attempts += 1;
-            let mut servers: Vec<_> = servers.into_iter().map(|it| it.0).collect();
-            let first = (self.node.id.0.0 % servers.len().max(1) as u128) as usize;
-            servers.rotate_left(first);
-            match self.renew(&agent, &identity, servers).await {
+            };
+            match self.renew(&agent, &identity, due).await {
                 Ok(renewed) => {
                     info!(version = renewed.version, "renewed the certificate of this agent");
-                    attempts *= u32::from(renewed.version == identity.version);
+                    renewal.on_renewed(&standing, &renewed.standing());
                     identity = renewed;
                 }
                 Err(error) => {
@@ -156,11 +133,17 @@ impl Credentials {
         &self,
         agent: &AgentHandle,
         previous: &Identity,
-        servers: Vec<SocketAddr>,
+        due: Due,
     ) -> Result<Identity, Failed> {
-        let (is_alone, files) = (servers.is_empty(), self.state().configured.rpc.1.clone());
-        let applicant = Applicant::new(&self.config, self.node.clone(), files);
-        let (identity, grant) = applicant.renew(previous, servers).await?;
+        let (is_alone, standing) = (due == Due::Alone, previous.standing());
+        let servers = match due {
+            Due::Pool(servers) => servers,
+            Due::Alone => standing.servers_after(Pool::all(&self.config)[0].addresses().await),
+        };
+        let files = self.state().configured.rpc.1.clone();
+        let courier = Courier::new(&self.config, self.node.clone(), files);
+        let application = courier.applicant.clone().renew(&standing, servers);
+        let (identity, grant) = courier.deliver(application, Some(previous)).await?;
         let issued = identity.material()?;
         block_in_place(|| self.store.write_identity(&identity))?;
         self.update(|it| it.issued = issued)?;
@@ -176,17 +159,9 @@ impl Credentials {
     }
 
     fn replace_gossip_keys(&self, keys: &[Secret]) -> Result<(), String> {
-        let (guard, keys): (_, Vec<_>) =
-            (&self.guards.0, keys.iter().map(|it| it.0.clone()).collect());
-        let Some(primary) = keys.first().cloned() else { return Ok(()) };
-        let before = guard.execute(&KeyringOperation::List)?;
-        let removed =
-            before.into_iter().filter(|it| !keys.contains(it)).map(KeyringOperation::Remove);
-        let installed = keys.iter().cloned().map(KeyringOperation::Install);
-        let mut operations = installed.chain([KeyringOperation::Use(primary)]).chain(removed);
-        operations.try_for_each(|it| guard.execute(&it).map(drop))
+        let guard = &self.guards.0;
+        let own =
+            if keys.is_empty() { Vec::new() } else { guard.execute(&KeyringOperation::List)? };
+        gossip_changes(own, keys).iter().try_for_each(|it| guard.execute(it).map(drop))
     }
 }
-
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const STORED_SERVERS_MAX: usize = 16;

@@ -5,23 +5,23 @@ use std::net::SocketAddr;
 
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
-use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_acl::{Caller, ClusterKey, ClusterKeys};
 use tribune_api::acl::{AgentToken, Settings};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
-use tribune_core::security::duty::is_ahead;
+use tribune_core::security::enroll::{commit, committed};
+use tribune_core::security::renewal::renews_at_start;
 use tribune_io::gossip::{Key, Keyring, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::certificate::Node;
-use tribune_io::tls::enroll::{EnrollError, Grant, JoinToken};
+use tribune_io::tls::enroll::{EnrollError, JoinToken};
 use tribune_io::tls::issue::derive_secret;
 use tribune_io::{clock, entropy};
-use tribune_state::trust::{Command, GRACE, Invitation, NAME_TAKEN};
+use tribune_state::trust::{Command, Invitation};
 
-use super::keys::commit;
-use super::renewal::Applicant;
-use super::store::{self, IDENTITY, Identity, JOIN_TOKEN, KEYS, Store};
+use super::renewal::Courier;
+use super::store::{self, IDENTITY, JOIN_TOKEN, KEYS, Store};
 use super::{Credentials, DAY, own_node};
 use crate::agent::join::Pool;
 use crate::agent::{ConfigLoader, Failed};
@@ -113,11 +113,12 @@ async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> 
     if config.join.retry_join.is_empty() && config.join.start_join.is_empty() {
         return Err(Failed::new("cannot get a certificate", "name a server with -retry-join"));
     }
-    let applicant =
-        Applicant::new(config, node, config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?);
+    let courier =
+        Courier::new(config, node, config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?);
     let mut tries = 0;
     let (identity, grant) = loop {
-        let error = match join_when_free(&applicant, &pool.addresses().await).await {
+        let application = courier.applicant.clone().join(pool.addresses().await, courier.now());
+        let error = match courier.deliver(application, None).await {
             Ok(joined) => break joined,
             Err(error) => error,
         };
@@ -144,27 +145,6 @@ async fn join(config: &Config, store: &Store, node: Node) -> Result<(), Failed> 
     }
 }
 
-/// Asks with the token, and waits while the servers count an earlier agent with this name as alive.
-async fn join_when_free(
-    applicant: &Applicant<'_>,
-    servers: &[SocketAddr],
-) -> Result<(Identity, Grant), EnrollError> {
-    let deadline = Instant::now() + FAILURE_DETECTION_MAX;
-    loop {
-        match applicant.join(servers).await {
-            Err(EnrollError::Refused(reason))
-                if reason.ends_with(NAME_TAKEN) && Instant::now() < deadline =>
-            {
-                warn!(
-                    "{reason}. If its agent has stopped, the servers notice that in a few seconds"
-                );
-                sleep(Duration::from_secs(1)).await;
-            }
-            result => return result,
-        }
-    }
-}
-
 /// Checks the stored certificate of a client agent. Tries to renew one that is not valid now, which `start_join` needs.
 async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed> {
     let identity = store.identity()?;
@@ -174,17 +154,14 @@ async fn resume(config: &Config, store: &Store, node: Node) -> Result<(), Failed
                       again with an empty data directory";
         return Err(Failed::new(store.path(IDENTITY).display(), advice));
     };
-    if certificate.expires <= clock::wall() || is_ahead(certificate.expires, clock::wall()) {
+    if renews_at_start(certificate.expires, clock::wall()) {
         let files = config.tls.rpc.read().map_err(|it| Failed::new("tls", it))?;
-        let applicant = Applicant::new(config, node, files);
-        let mut result = applicant.renew(&identity, Vec::new()).await;
-        // Once this agent gossips, its node stays alive, and its token would not admit it.
-        if result.is_err() && certificate.expires + GRACE <= clock::wall() {
-            let servers = [Pool::all(config)[0].addresses().await, identity.servers].concat();
-            result = join_when_free(&applicant, &servers).await;
-        }
+        let (courier, standing) = (Courier::new(config, node, files), identity.standing());
+        let servers = standing.servers_after(Pool::all(config)[0].addresses().await);
+        let times = (certificate.expires, clock::wall());
+        let application = courier.applicant.clone().resume(&standing, servers, times);
         // After a failure, the running agent tries again and logs the reason.
-        if let Ok((renewed, _)) = result {
+        if let Ok((renewed, _)) = courier.deliver(application, Some(&identity)).await {
             store.write_identity(&renewed)?;
         }
     }
@@ -209,7 +186,8 @@ impl Credentials {
             uses: None,
         };
         let Secret(token) = token.text();
-        let invited = commit(&agent, Command::Invite(Box::new(invitation), DAY)).await;
+        let call = commit(Caller::UNRESTRICTED, Command::Invite(Box::new(invitation), DAY));
+        let invited = committed(agent.submit(call).await);
         if let Err(error) = invited
             .map_err(Failed::from)
             .and_then(|()| self.store.write(JOIN_TOKEN, &format!("{token}\n")))
@@ -240,6 +218,3 @@ impl Credentials {
 }
 
 const RECOVERY_TOKEN: &str = Settings::RECOVERY_FILE;
-
-/// Gossip notices a stopped agent within this time, also in a large pool.
-const FAILURE_DETECTION_MAX: Duration = Duration::from_mins(3);

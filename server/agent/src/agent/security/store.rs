@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tribune_acl::{ClusterKey, ClusterKeys};
 use tribune_base::json;
+use tribune_core::security::renewal::Standing;
 use tribune_io::storage;
 use tribune_io::tls::Material;
 
@@ -74,6 +75,10 @@ impl Store {
 }
 
 impl Identity {
+    pub(super) fn standing(&self) -> Standing {
+        Standing { version: self.version, confirmed: self.confirmed, servers: self.servers.clone() }
+    }
+
     pub(super) fn material(&self) -> Result<Material, Failed> {
         Material::from_pem(&self.authorities, Some((&self.certificate, &self.key)))
             .ok_or_else(damaged_identity)

@@ -1,0 +1,263 @@
+//! Keeps the cluster keys of a server in step with the replicated state. [`ServerKeys`] says which step is due, and
+//! the [`Keeper`] turns it into tasks for the shell, which executes one at a time.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use tribune_acl::{Caller, ClusterKey, ClusterKeys};
+use tribune_api::error::Error;
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_state::trust::{Command, KeyId, Stage};
+use tribune_state::{Entry, Snapshot, acl};
+
+use super::duty::{KeyStep, ServerKeys, is_renewal_due, retry_pause};
+use super::enroll::{Node, commit, committed};
+use crate::{Call, Reply, View};
+
+/// The maintenance of the keys of one server, since its start.
+#[derive(Debug)]
+pub struct Keeper {
+    node: Node,
+    is_secure: bool,
+    /// Returns the id of a key.
+    id_of: fn(&ClusterKey) -> KeyId,
+    /// The rest of the current step. A failure ends it.
+    work: VecDeque<Work>,
+    /// The number of consecutive steps that have failed.
+    failures: u32,
+    confirmed_at: Option<WallTime>,
+    /// The keys that a new server had before it got those of the cluster, and when to replace their secrets.
+    former: Option<(Instant, ClusterKeys)>,
+}
+
+/// The keys on the disk of a server.
+#[derive(Clone, Copy, Debug)]
+pub struct Stored<'a> {
+    /// The keys.
+    pub keys: &'a ClusterKeys,
+    /// Their ids, in the same order.
+    pub ids: &'a [KeyId],
+    /// The version that the server has announced.
+    pub version: u64,
+}
+
+/// What the shell does next. Then it asks for another task.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // A task exists only for a moment.
+pub enum KeyTask {
+    /// Wait for this time at most: until the table `trust`, the role of the server or its keys change.
+    Idle(Duration),
+    /// Wait for this time.
+    Sleep(Duration),
+    /// Log a warning.
+    Warn(String),
+    /// Report to the agent that the stored keys have this version.
+    Announce(u64, Stage),
+    /// Make these keys durable, and use them. Report an error to [`Keeper::on_failure`].
+    Store(ClusterKeys),
+    /// Submit the call, and pass its result to [`Keeper::on_reply`].
+    Submit(Call),
+}
+
+#[derive(Debug)]
+enum Work {
+    Task(Box<KeyTask>),
+    /// Store the keys with these ids. The servers that were not asked yet may have the unknown ones.
+    Adopt {
+        ids: Vec<KeyId>,
+        known: Vec<ClusterKey>,
+        servers: VecDeque<SocketAddr>,
+    },
+    /// Encrypt all secrets with the first of these keys.
+    Reseal(ClusterKeys),
+    /// The server has committed its confirmation.
+    Confirmed(WallTime),
+    /// The end of a step.
+    Succeeded,
+    /// The end of the replacement of the secrets of [`Keeper::former`].
+    Replaced,
+}
+
+impl Keeper {
+    /// `is_secure`: all certificates of the cluster come from its own authority.
+    pub const fn new(node: Node, is_secure: bool, id_of: fn(&ClusterKey) -> KeyId) -> Self {
+        let work = VecDeque::new();
+        Self { node, is_secure, id_of, work, failures: 0, confirmed_at: None, former: None }
+    }
+
+    /// Whether the next task takes long to compute, because it encrypts all secrets.
+    pub fn is_resealing(&self) -> bool {
+        matches!(self.work.front(), Some(Work::Reseal(_)))
+    }
+
+    /// Returns the next task. `draw` returns an unpredictable key.
+    pub fn next(
+        &mut self,
+        stored: Stored<'_>,
+        view: &View,
+        now: Instant,
+        draw: &mut dyn FnMut() -> ClusterKey,
+    ) -> KeyTask {
+        loop {
+            match self.work.pop_front() {
+                None => {
+                    if let Some(task) = self.plan(stored, view, now, draw) {
+                        return task;
+                    }
+                }
+                Some(Work::Task(task)) => return *task,
+                Some(Work::Adopt { ids, known, mut servers }) => {
+                    let find =
+                        |id: &KeyId| known.iter().find(|it| (self.id_of)(it) == *id).cloned();
+                    if let Some(keys) = ids.iter().map(find).collect() {
+                        // A new server encrypts secrets with a key of its own until it has the cluster's.
+                        if !stored.ids.is_empty() && !stored.ids.iter().any(|it| ids.contains(it)) {
+                            self.former = Some((now + SETTLE, stored.keys.clone()));
+                        }
+                        return KeyTask::Store(ClusterKeys(keys));
+                    }
+                    let server = servers.pop_front();
+                    self.work.push_front(Work::Adopt { ids, known, servers });
+                    match server {
+                        Some(server) => return KeyTask::Submit(Call::ClusterKeys(server)),
+                        None => self.on_failure(LOST),
+                    }
+                }
+                Some(Work::Reseal(keys)) => {
+                    for entry in resealed(&view.snapshot, &keys).into_iter().rev() {
+                        self.work.push_front(Work::commit(entry));
+                    }
+                }
+                Some(Work::Confirmed(at)) => self.confirmed_at = Some(at),
+                Some(Work::Succeeded) => self.failures = 0,
+                Some(Work::Replaced) => {}
+            }
+        }
+    }
+
+    /// The call of the last task has ended.
+    pub fn on_reply(&mut self, reply: Result<Reply, Error>) {
+        if let Some(Work::Adopt { known, .. }) = self.work.front_mut() {
+            if let Ok(Reply::ClusterKeys(keys)) = reply {
+                known.extend(keys);
+            }
+        } else if let Err(error) = committed(reply) {
+            self.on_failure(&format!("certificate authority: {error}"));
+        }
+    }
+
+    /// The last task has failed.
+    pub fn on_failure(&mut self, reason: &str) {
+        let is_replacing = matches!(self.work.back(), Some(Work::Replaced));
+        self.work.clear();
+        if is_replacing {
+            let text = format!("the secrets of the newest tokens may be shown as hidden: {reason}");
+            return self.work.push_back(KeyTask::Warn(text).into());
+        }
+        // A change of the leader or of a holder causes single failures.
+        if 3 <= self.failures {
+            self.work.push_back(KeyTask::Warn(reason.to_owned()).into());
+        }
+        self.work.push_back(KeyTask::Idle(retry_pause(self.failures)).into());
+        self.failures += 1;
+    }
+
+    /// Begins the step that is due. Returns a task that comes before its work, or instead of it.
+    fn plan(
+        &mut self,
+        stored: Stored<'_>,
+        view: &View,
+        now: Instant,
+        draw: &mut dyn FnMut() -> ClusterKey,
+    ) -> Option<KeyTask> {
+        if let Some((_, former)) = self.former.take_if(|it| it.0 <= now) {
+            let all = ClusterKeys([&*stored.keys.0, &former.0].concat().into());
+            self.work.extend([Work::Reseal(all), Work::Replaced]);
+            return Some(KeyTask::Sleep(Duration::ZERO));
+        }
+        let idle = KeyTask::Idle(self.former.as_ref().map_or(CHECK_INTERVAL, |it| it.0.since(now)));
+        let leads = view.freshness.leads;
+        let is_current = leads || view.freshness.current_as_of.is_some();
+        let Some(keys) = view.snapshot.all().cluster_keys().filter(|_| is_current) else {
+            return Some(idle);
+        };
+        if keys.ids == stored.ids && keys.version != stored.version {
+            return Some(KeyTask::Announce(keys.version, keys.stage));
+        }
+        // The leader's time stamps come from this clock.
+        let (wall, Self { is_secure, confirmed_at, .. }) = (view.wall(now), &*self);
+        let (id, is_secure, confirmed_at) = (self.node.id, *is_secure, *confirmed_at);
+        let server = ServerKeys { id, confirmed_at, leads, is_secure, stored: stored.ids };
+        let set = |keys| Work::commit(Command::SetKeys(keys).into());
+        match server.next_step(&view.snapshot, wall) {
+            None => return Some(idle),
+            Some(KeyStep::Adopt(ids)) => {
+                let peers = view.peers.iter().map(String::as_str);
+                let servers = view.leader_addr.as_deref().into_iter().chain(peers);
+                let servers = servers.filter_map(|it| it.parse().ok()).collect();
+                self.work.push_back(Work::Adopt { ids, known: stored.keys.0.to_vec(), servers });
+            }
+            Some(KeyStep::Draw(mut keys)) => {
+                let new = draw();
+                keys.ids.push((self.id_of)(&new));
+                let both =
+                    ClusterKeys(stored.keys.0.iter().take(1).cloned().chain([new]).collect());
+                self.work.extend([KeyTask::Store(both).into(), set(keys)]);
+            }
+            Some(KeyStep::Reseal(keys)) => {
+                let reseal = Work::Reseal(stored.keys.clone());
+                self.work.extend([KeyTask::Sleep(SETTLE).into(), reseal, set(keys)]);
+            }
+            Some(KeyStep::Commit(keys)) => self.work.push_back(set(keys)),
+            Some(KeyStep::Confirm(version)) => {
+                let confirm = Work::commit(Command::Confirm(self.node.holder(version)).into());
+                self.work.extend([confirm, Work::Confirmed(wall)]);
+            }
+        }
+        self.work.push_back(Work::Succeeded);
+        None
+    }
+}
+
+impl Work {
+    fn commit(entry: Entry) -> Self {
+        KeyTask::Submit(commit(Caller::UNRESTRICTED, entry)).into()
+    }
+}
+
+impl From<KeyTask> for Work {
+    fn from(task: KeyTask) -> Self {
+        Self::Task(Box::new(task))
+    }
+}
+
+/// The entries that encrypt all secrets in the state with the first key.
+fn resealed(state: &Snapshot, keys: &ClusterKeys) -> Vec<Entry> {
+    let changes = state.sealed_secrets().filter_map(|(row, owner, old)| {
+        let new = keys.seal(&owner, keys.open(&owner, old)?.borrowed())?;
+        (new != *old).then(|| (row, old.clone(), new))
+    });
+    let changes: Vec<_> = changes.collect();
+    changes.chunks(RESEALED_MAX).map(|it| acl::Command::Reseal(it.to_vec()).into()).collect()
+}
+
+/// Whether a server signs a new certificate for itself, if its own one `expires` then. It asks every
+/// [`CLOCK_INTERVAL`], beside the tasks of its keeper: without a valid certificate, none of them succeeds.
+pub fn renews_own_certificate(expires: Option<WallTime>, now: WallTime) -> bool {
+    expires.is_some_and(|it| is_renewal_due(it, 0, 0, now))
+}
+
+/// How often a server compares its certificate with the clock, which may be set at any time.
+pub const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a server checks for steps that time alone makes due, and tries again to sign its own certificate.
+pub const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The time for requests that still use the old key or a certificate of it, before that key is dropped.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// The number of secrets in one log entry.
+const RESEALED_MAX: usize = 1_000;
+
+const LOST: &str =
+    "no reachable server has the cluster key: if it is lost, replace it with `cluster-key rotate`";

@@ -10,7 +10,7 @@
 //! send them. With TLS, a member gets the operation from the sender of the query, with a call that only a
 //! server can answer. So client agents cannot change or list keys, and evicted ones do not learn a new key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -51,6 +51,8 @@ struct PendingKeyringQuery {
     keys: PoolKeys,
     /// Whether one server answers for its whole datacenter.
     remote: bool,
+    /// The members that were alive when the query was sent, and have not answered.
+    awaited: BTreeSet<Arc<str>>,
 }
 
 /// A keyring query from another member, by its scope.
@@ -98,14 +100,17 @@ impl KeyringQueries {
         }
         // An evicted member cannot get the operation.
         let is_evicted = |id| state.all().holder(id).is_some_and(|it| it.is_evicted);
-        keys.members =
-            pool.members().filter(|it| it.status == Status::Alive && !is_evicted(it.id)).count();
+        let alive = pool.members().filter(|it| it.status == Status::Alive && !is_evicted(it.id));
+        let awaited: BTreeSet<_> = alive.map(|it| Arc::clone(&it.name)).collect();
+        keys.members = awaited.len();
         let options = QueryOptions { relays: call.relays, timeout: Duration::ZERO, to: Vec::new() };
         match pool.query(now, KEYS, self.payload(call), options) {
             Ok(query) => {
                 let operation = call.operation.clone();
-                self.pending
-                    .insert(query, PendingKeyringQuery { request, operation, keys, remote: false });
+                self.pending.insert(
+                    query,
+                    PendingKeyringQuery { request, operation, keys, remote: false, awaited },
+                );
                 None
             }
             Err(error) => Some((request, keys.unsent(&own, error.to_string()))),
@@ -132,8 +137,16 @@ impl KeyringQueries {
                 // Without an answer, the server counts as one member that has not responded.
                 keys.members = 1;
                 let operation = call.operation.clone();
-                self.pending
-                    .insert(query, PendingKeyringQuery { request, operation, keys, remote: true });
+                self.pending.insert(
+                    query,
+                    PendingKeyringQuery {
+                        request,
+                        operation,
+                        keys,
+                        remote: true,
+                        awaited: BTreeSet::new(),
+                    },
+                );
                 None
             }
             Err(error) => Some((request, keys.unsent(&server, error.to_string()))),
@@ -239,6 +252,8 @@ impl KeyringQueries {
             pending.keys = PoolKeys { datacenter, ..answer };
         } else {
             pending.keys.add_response(from, cbor::decode(payload).ok()?);
+            // The answer of a member that has just joined or returned does not replace a missing one.
+            pending.keys.members += usize::from(!pending.awaited.remove(from));
             if pending.keys.answered < pending.keys.members {
                 return None;
             }

@@ -151,6 +151,9 @@ struct Size {
 
 #[derive(clap::Args)]
 struct AccessArguments {
+    /// Run secure clusters, whose agents join with tokens, renew their certificates and rotate their keys.
+    #[arg(long)]
+    secure: bool,
     /// Run only this seed, and print its events.
     #[arg(long, conflicts_with_all = ["seeds", "first"])]
     seed: Option<u64>,
@@ -293,11 +296,12 @@ fn processors() -> usize {
     thread::available_parallelism().map_or(1, Into::into)
 }
 
-fn access(&AccessArguments { seed, seeds, first, threads }: &AccessArguments) -> ExitCode {
+fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArguments) -> ExitCode {
     let bar = bar(seeds);
+    let run = if secure { world::access::run_secure } else { world::access::run };
     let summary = match seed {
-        Some(seed) => world::access::run(seed, true),
-        None => world::access::swarm(first..first.saturating_add(seeds), threads, |it| {
+        Some(seed) => run(seed, true),
+        None => world::access::swarm_of(run, first..first.saturating_add(seeds), threads, |it| {
             bar.set_position(it);
         }),
     };
@@ -315,7 +319,7 @@ fn access(&AccessArguments { seed, seeds, first, threads }: &AccessArguments) ->
     );
     for (seed, it) in &summary.failures {
         eprintln!("seed {seed}: {} at {}: {}", it.id, it.at, it.text);
-        eprintln!("    sim access --seed {seed}");
+        eprintln!("    sim access{} --seed {seed}", if secure { " --secure" } else { "" });
     }
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -172,7 +172,7 @@ impl Host {
     }
 
     /// Returns the published view.
-    fn view(&mut self) -> Arc<View> {
+    pub(super) fn view(&mut self) -> Arc<View> {
         let agent = self.agent.as_ref().expect("an agent is up during its step");
         Arc::clone(self.shell.view.get_or_insert_with(|| Arc::new(agent.view())))
     }
@@ -188,7 +188,7 @@ impl Host {
 impl World {
     /// Starts an agent from its disk, unless it is up.
     pub(super) fn start(&mut self, n: usize) {
-        if self.hosts[n].agent.is_some() {
+        if self.hosts[n].agent.is_some() || !self.may_start(n) {
             return;
         }
         let incarnation = self.hosts[n].incarnation + 1;
@@ -223,6 +223,7 @@ impl World {
             )
         });
         self.step(n, |_| {});
+        self.begin_security(n);
         self.begin_joining(n);
     }
 
@@ -385,6 +386,7 @@ impl World {
             Output::Reply { id, result } => self.on_reply(n, id, result),
             Output::RunCheck { run, .. } => self.start_task(n, Task::RunCheck(run)),
             Output::Save { seq, writes } => self.start_task(n, Task::SaveFiles { seq, writes }),
+            Output::Keyring { pool, id, operation } => self.execute_keyring(n, pool, id, operation),
             Output::StopCheck { .. } | Output::Engine(_) | Output::Event(_) | Output::Stop => {}
             _ if !self.hosts[n].is_server => panic!("a client agent has the output {output:?}"),
             Output::Send { to, message } => self.send_message(n, &to, message),
@@ -415,7 +417,7 @@ impl World {
             }
             // The log was written before all other outputs.
             Output::Persist(_) => {}
-            Output::Keyring { .. } | Output::Recovered => {
+            Output::Recovered => {
                 unreachable!("no plan causes {output:?}")
             }
         }

@@ -119,7 +119,9 @@ impl Run {
                         format!("no token permits {command:?}")
                     });
                 }
-            } else if let Command::Acl(command) = command {
+            } else if let Command::Acl(command) = command
+                && self.secure.is_none()
+            {
                 self.check_tokens(datacenter, command, proposal);
             }
         }

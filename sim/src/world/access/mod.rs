@@ -11,6 +11,7 @@
 //! | `secrets` | AC-5, and local tokens in messages |
 //! | `replication` | KR-1 and KR-2 |
 //! | `adversary` | AC-6 |
+//! | `security` | longer runs without clients, in which certificates and keys change |
 
 mod adversary;
 mod entries;
@@ -19,6 +20,7 @@ mod request;
 mod responses;
 mod rules;
 mod secrets;
+mod security;
 mod setup;
 mod workload;
 
@@ -63,8 +65,18 @@ pub struct Summary {
 
 /// Runs a seed. `keep` says whether to keep the lines of the trace.
 pub fn run(seed: u64, keep: bool) -> Summary {
+    run_kind(seed, keep, false)
+}
+
+/// Runs a seed of a secure cluster, whose agents join with tokens, renew their certificates and rotate their keys.
+pub fn run_secure(seed: u64, keep: bool) -> Summary {
+    run_kind(seed, keep, true)
+}
+
+fn run_kind(seed: u64, keep: bool, is_secure: bool) -> Summary {
     let mut choice = SeededChoice::about(seed, &[Subject::Access as u64]);
-    let (setup, plan) = Setup::draw(seed, &mut choice);
+    let draw = if is_secure { Setup::draw_secure } else { Setup::draw };
+    let (setup, plan) = draw(seed, &mut choice);
     let mut world = World::new(&plan, keep);
     world.access = Some(Box::new(Run {
         setup,
@@ -77,8 +89,9 @@ pub fn run(seed: u64, keep: bool) -> Summary {
         replicated: Index(0),
         is_copied: false,
         is_over: false,
+        secure: is_secure.then(Default::default),
     }));
-    world.report_panic(World::run_with_access);
+    world.report_panic(if is_secure { World::run_secure } else { World::run_with_access });
     let Checks { report, counts } = std::mem::take(&mut world.access().checks);
     let violation = report.first.or(world.oracle.report.first);
     let failures = violation.map(|it| (seed, it)).into_iter().collect();
@@ -93,6 +106,16 @@ pub fn run(seed: u64, keep: bool) -> Summary {
 
 /// Runs many seeds, unless too many fail. Calls `progress` with the number of completed ones.
 pub fn swarm(seeds: Range<u64>, threads: usize, progress: impl Fn(u64)) -> Summary {
+    swarm_of(run, seeds, threads, progress)
+}
+
+/// Like [`swarm`], with [`run`] or [`run_secure`].
+pub fn swarm_of(
+    run: fn(u64, bool) -> Summary,
+    seeds: Range<u64>,
+    threads: usize,
+    progress: impl Fn(u64),
+) -> Summary {
     let mut all = Summary::default();
     let take = |_, one: Summary| {
         all.seeds += 1;
@@ -125,6 +148,7 @@ pub(super) struct Run {
     /// Whether the secondary datacenter has got all global rows after the last request.
     is_copied: bool,
     is_over: bool,
+    secure: Option<security::Secure>,
 }
 
 /// The first violation, and the number of checks.
@@ -154,6 +178,8 @@ pub(super) enum AccessEvent {
     CrashLeader,
     /// The oracles check their time limits.
     Tick,
+    /// The job with this number is due, in a secure cluster.
+    Job(usize),
 }
 
 impl Run {
@@ -181,11 +207,16 @@ impl World {
         self.access.as_mut().expect("the run has access control")
     }
 
-    fn run_with_access(&mut self) {
+    fn prepare_disks(&mut self) {
         let run = self.access.as_mut().expect("the run has access control");
         for (n, disk) in run.setup.first_disks(&mut run.choice).into_iter().enumerate() {
             (self.disks[n], self.hosts[n].datacenter) = (disk, run.setup.datacenter(n));
         }
+    }
+
+    fn run_with_access(&mut self) {
+        self.prepare_disks();
+        let run = self.access.as_mut().expect("the run has access control");
         let switches = if run.setup.switches_modes { 8 } else { 0 };
         for (count, event) in [
             (40, AccessEvent::Request(None)),
@@ -197,6 +228,10 @@ impl World {
             }
         }
         self.heap.push(BEGIN, Event::Access(AccessEvent::Tick));
+        self.run_until_over();
+    }
+
+    fn run_until_over(&mut self) {
         self.begin();
         while self.oracle.report.first.is_none()
             && self.access().checks.report.first.is_none()
@@ -213,6 +248,7 @@ impl World {
                     self.send_access_request(request);
                 }
             }
+            AccessEvent::Job(serial) => self.run_job(serial),
             AccessEvent::Attack => self.attack(),
             AccessEvent::SwitchMode => self.switch_mode(),
             AccessEvent::CrashLeader => {

@@ -42,6 +42,8 @@ pub(in crate::world) struct Setup {
     pub(super) held_max: Duration,
     /// The keys that the secondary datacenter replicates.
     pub(super) replicated_prefix: Option<&'static str>,
+    /// Whether gossip is encrypted.
+    encryption: Encryption,
 }
 
 impl Setup {
@@ -49,8 +51,9 @@ impl Setup {
         let (servers, agents) =
             (PRIMARY_SERVERS + choice.pick(&[0, 0, 1, 1, 1, 3]), choice.pick(&[1, 2]));
         let hosts = servers + agents;
-        let mut items: Vec<_> =
-            (0..choice.pick(&[0, 1, 2, 4])).map(|_| draw_fault(choice, servers, hosts)).collect();
+        let mut items: Vec<_> = (0..choice.pick(&[0, 1, 2, 4]))
+            .map(|_| draw_fault(choice, (servers, hosts), END, Duration::from_secs(2)))
+            .collect();
         let knobs = Knobs {
             loss: if items.is_empty() { 0 } else { choice.pick(&[0, 0, 0, 20]) },
             ..draw_knobs(choice, servers)
@@ -71,6 +74,7 @@ impl Setup {
         let setup = Self {
             held_max: items.iter().map(held).sum(),
             replicated_prefix: prefix.filter(|_| PRIMARY_SERVERS < servers),
+            encryption: Encryption::Off,
             steps,
             servers,
             default: choice.pick(&[Access::Deny, Access::Deny, Access::Write]),
@@ -94,6 +98,43 @@ impl Setup {
                 quorum_only,
             },
         )
+    }
+
+    /// A secure cluster has one datacenter. Its faults last longer, so that gossip notices them.
+    pub(super) fn draw_secure(seed: u64, choice: &mut SeededChoice) -> (Self, Plan) {
+        let (servers, agents, end) = (PRIMARY_SERVERS, choice.pick(&[2, 3]), super::security::END);
+        let (hosts, length_max) = (servers + agents, Duration::from_secs(choice.pick(&[2, 8, 20])));
+        let count = choice.pick(&[0, 2, 4, 8]);
+        let mut items: Vec<_> =
+            (0..count).map(|_| draw_fault(choice, (servers, hosts), end, length_max)).collect();
+        if choice.permille(500) {
+            let at = BEGIN + choice.up_to(Duration::from_secs(8));
+            items.push(Item {
+                at,
+                what: Fault::Crash { target: Target::Host(servers), down: end.since(at) },
+            });
+        }
+        let knobs = draw_knobs(choice, servers);
+        let raft = tribune_raft::Config {
+            snapshot_entries_min: knobs.raft.snapshot_entries_min,
+            trailing_entries_max: 2,
+            ..tribune_raft::Config::lan(1)
+        };
+        let knobs = Knobs { raft, loss: choice.pick(&[0, 0, 20, 100]), ..knobs };
+        let setup = Self {
+            servers,
+            default: Access::Deny,
+            modes: vec![Mode::Enforcing; hosts],
+            switches_modes: false,
+            offsets: (0..hosts).map(|_| choice.up_to(Duration::from_secs(2))).collect(),
+            steps: Vec::new(),
+            calm_until: SimTime(0),
+            held_max: length_max,
+            replicated_prefix: None,
+            encryption: Encryption::On,
+        };
+        let calm = Plan::calm_with(seed, servers, agents, Duration::ZERO);
+        (setup, Plan { knobs, items, scripts: Vec::new(), heal_at: end, ..calm })
     }
 
     pub(super) const fn has_secondary(&self) -> bool {
@@ -140,6 +181,7 @@ impl Setup {
     pub(in crate::world) fn configure(&self, n: usize, now: SimTime, config: &mut Config) {
         let context = Arc::make_mut(&mut config.context);
         context.acl = self.settings(n);
+        config.encryption = self.encryption;
         config.started = self.unset_wall(n, now);
         if config.server {
             context.cluster_keys = cluster_keys(self.datacenter(n));
@@ -190,7 +232,7 @@ impl Setup {
     }
 }
 
-fn cluster_keys(datacenter: usize) -> ClusterKeys {
+pub(super) fn cluster_keys(datacenter: usize) -> ClusterKeys {
     ClusterKeys([ClusterKey([datacenter as u8; 32])].into())
 }
 
@@ -235,10 +277,15 @@ fn draw_steps(seed: u64, hosts: usize) -> Vec<(SimTime, usize, i64)> {
     steps
 }
 
-/// Returns a fault that is over at [`END`].
-fn draw_fault(choice: &mut SeededChoice, servers: usize, hosts: usize) -> Item {
-    let at = BEGIN + choice.up_to(END.since(BEGIN));
-    let length = choice.up_to(Duration::from_secs(2)).min(END.since(at));
+/// Returns a fault that is over at `end`.
+fn draw_fault(
+    choice: &mut SeededChoice,
+    (servers, hosts): (usize, usize),
+    end: SimTime,
+    length_max: Duration,
+) -> Item {
+    let at = BEGIN + choice.up_to(end.since(BEGIN));
+    let length = choice.up_to(length_max).min(end.since(at));
     let [from, to, any] = [servers, servers, hosts].map(|it| choice.below(it as u64) as usize);
     let target = choice.pick(&[Target::Leader(from), Target::Host(from)]);
     let what = match choice.below(9) {

@@ -30,6 +30,8 @@ pub(crate) enum Sender {
     Join,
     /// The shell itself, which reloads the configuration.
     Reload,
+    /// The shell itself, with this number of a call about certificates and keys.
+    Security(usize),
 }
 
 impl Host {
@@ -183,6 +185,7 @@ impl World {
         }
         match self.hosts[n].shell.senders.remove(&id) {
             Some(Sender::Join) => self.on_join_reply(n, &result),
+            Some(Sender::Security(serial)) => self.on_security_reply(n, serial, result),
             Some(sender) => self.respond(n, sender, result.map(|it| Answer::from(it).into())),
             None => {}
         }
@@ -214,6 +217,7 @@ impl World {
                 self.on_access_response(serial, &result.unwrap_or_else(Response::from));
             }
             Sender::Reload => {}
+            Sender::Security(_) => unreachable!("the shell takes the reply itself"),
             Sender::Join => unreachable!("a join has no response"),
         }
     }

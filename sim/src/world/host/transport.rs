@@ -59,12 +59,15 @@ impl World {
     }
 
     /// Returns the number of the host at `host:port`.
-    pub(super) fn resolve(&self, address: &str) -> Option<usize> {
+    pub(in crate::world) fn resolve(&self, address: &str) -> Option<usize> {
         host_at(&self.hosts, address.parse().ok()?)
     }
 
     /// Sends traffic, which may be lost or delayed. Raft messages and packets may also arrive twice.
     pub(super) fn send(&mut self, from: usize, to: usize, traffic: Traffic) {
+        if !self.is_readable(from, to, &traffic) {
+            return self.lose(from, to, &traffic);
+        }
         let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
         let may_repeat = matches!(&traffic, Traffic::Message(it) if it.raft().is_some())
@@ -78,6 +81,20 @@ impl World {
             None => {}
         }
         self.heap.push(first, event(traffic));
+    }
+
+    /// Whether the keys and certificates of two hosts let this traffic pass.
+    fn is_readable(&self, from: usize, to: usize, traffic: &Traffic) -> bool {
+        match traffic {
+            Traffic::Packet(..) => self.reads_gossip(to, from),
+            Traffic::Call { call, .. } if matches!(**call, Call::Exchange { .. }) => {
+                self.shakes_hands(from, to)
+                    && self.reads_gossip(to, from)
+                    && self.reads_gossip(from, to)
+            }
+            Traffic::Call { .. } | Traffic::Message(_) => self.shakes_hands(from, to),
+            Traffic::Response { .. } | Traffic::Cancel(_) => true,
+        }
     }
 
     fn lose(&mut self, from: usize, to: usize, traffic: &Traffic) {

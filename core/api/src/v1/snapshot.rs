@@ -9,12 +9,15 @@
 //! | `GET` | `agent`, `download`, `piece` | returns a piece of the archive from that server |
 //! | `PUT` | `upload`, `step` | commits an [`UploadStep`] |
 //!
-//! The shell writes and reads the archive.
+//! The shell writes and reads the archive, and [`Upload`] decides which step comes next.
+
+mod upload;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_base::id::{Index, Uuid};
 use tribune_state::restore::{Command, Part};
 
+pub use self::upload::{Upload, UploadAction};
 use crate::ask::Ask;
 use crate::endpoint::Endpoint;
 use crate::plan::{Plan, Read, WriteAnswer};

@@ -77,6 +77,7 @@ pub use call::Call;
 pub use config::{Config, Encryption};
 pub use event::Event;
 pub use input::Input;
+pub use membership::{join, recovery};
 pub use message::ServerMessage;
 pub use output::Output;
 pub use pending::RequestId;

@@ -3,8 +3,10 @@
 //! The WAN pool contains only servers. Each server brings the other servers of its datacenter into it.
 
 pub(crate) mod claims;
+pub mod join;
 mod keyring;
 mod pool;
+pub mod recovery;
 pub(crate) mod user_event;
 
 use std::collections::BTreeMap;

@@ -266,6 +266,7 @@ impl Calls {
             let error = match &pending.sent_to {
                 Some((server, _)) => {
                     servers.mark_unreachable(now, *server);
+                    servers.set_silent(*server, true);
                     RpcError::DeadlineExceeded
                 }
                 None => pending.error,

@@ -1,5 +1,6 @@
 //! A simulated agent: the production driver and its edges on a simulated network and disk.
 
+use std::future::ready;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -11,7 +12,8 @@ use tribune_base::id::{NodeId, Uuid};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::config::Wan;
-use tribune_core::{Agent, Call, Config, PoolKind, Reply, Restored};
+use tribune_core::join::{self, RetryPolicy, Source};
+use tribune_core::{Agent, Config, PoolKind, Restored};
 use tribune_io::clock::Clock;
 use tribune_io::dns::{Catalog, Settings, serve_udp};
 use tribune_io::driver::{Driver, Parts};
@@ -19,6 +21,7 @@ use tribune_io::entropy::Ids;
 use tribune_io::gossip::Guard;
 use tribune_io::handle::AgentHandle;
 use tribune_io::http::{self, Api};
+use tribune_io::join::stay_joined;
 use tribune_io::limit::Connections;
 use tribune_io::net::Net as _;
 use tribune_io::raft_log;
@@ -158,10 +161,10 @@ impl Host {
         let packets = self.net.bind(any_address(DNS_PORT)).await?;
         tokio::spawn(serve_udp(packets, catalog, seed));
         if self.client || 1 < self.servers.len() {
-            tokio::spawn(join(handle.clone(), PoolKind::Lan, self.servers.clone()));
+            tokio::spawn(join(handle.clone(), PoolKind::Lan, self.client, self.servers.clone()));
         }
         if self.is_in_wan() {
-            tokio::spawn(join(handle.clone(), PoolKind::Wan, self.wan_servers.clone()));
+            tokio::spawn(join(handle.clone(), PoolKind::Wan, false, self.wan_servers.clone()));
         }
         let api = Arc::new(Api {
             agent: handle,
@@ -253,29 +256,21 @@ impl Host {
     }
 }
 
-/// Joins a pool, and joins again when the agent is alone in it or misses servers.
-async fn join(agent: AgentHandle, pool: PoolKind, others: Vec<String>) {
+/// Joins a pool at the hosts with these names, as `retry_join` does. These agents store no members.
+async fn join(agent: AgentHandle, pool: PoolKind, is_client: bool, others: Vec<String>) {
     let port = if pool == PoolKind::Lan { GOSSIP_PORT } else { WAN_PORT };
-    let addr = |it: &String| SocketAddr::new(turmoil::lookup(it.as_str()), port);
-    loop {
-        let addrs = others.iter().map(addr).collect();
-        let joined = agent.submit(Call::Join { pool, addrs }).await.is_ok();
-        tokio::time::sleep(JOIN_RETRY).await;
-        while joined && !is_alone(&agent, pool).await {
-            tokio::time::sleep(ALONE_CHECK).await;
-        }
-    }
+    let addresses = |source| {
+        let names = others.iter().filter(|_| source != Source::Stored);
+        ready(Ok(names.map(|it| SocketAddr::new(turmoil::lookup(it.as_str()), port)).collect()))
+    };
+    let retry = RetryPolicy { interval: RETRY_INTERVAL, intervals_max: 0 };
+    let settings = join::Settings { is_client, has_names: true, has_commands: false, retry };
+    let why = stay_joined(&agent, (pool, settings), addresses, || {}).await;
+    unreachable!("an agent without `retry_max` gives up: {why}");
 }
 
-async fn is_alone(agent: &AgentHandle, pool: PoolKind) -> bool {
-    matches!(agent.submit(Call::NeedsRejoin { pool }).await, Ok(Reply::NeedsRejoin(true)))
-}
-
-/// How soon an agent tries to join again after it found no member.
-const JOIN_RETRY: Duration = Duration::from_secs(1);
-
-/// How often an agent checks whether it has to join again.
-const ALONE_CHECK: Duration = Duration::from_secs(30);
+/// `retry_interval`
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 fn any_address(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)

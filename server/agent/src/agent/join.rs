@@ -1,15 +1,16 @@
-//! Joins the gossip pools at the configured addresses, until a member answers.
+//! The addresses at which to join the gossip pools. [`tribune_core::join`] decides when.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
 
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, info, warn};
+use tokio::time::timeout;
+use tracing::warn;
 use tribune_base::time::Duration;
-use tribune_core::{Call, PoolKind, Reply};
+use tribune_core::PoolKind;
+use tribune_core::join::{RetryPolicy, Settings, Source};
 use tribune_io::handle::AgentHandle;
-use tribune_io::join::resolve;
+use tribune_io::join::{join, resolve, stay_joined};
 
 use super::rejoin::StoredMembers;
 use super::{Failed, settings, systemd};
@@ -29,14 +30,6 @@ pub(super) struct Pool {
     /// `retry_join`: the agent tries these again until one answers.
     retry: Vec<JoinSource>,
     retry_policy: RetryPolicy,
-}
-
-/// How long to pause between attempts to join, and when to give up.
-#[derive(Clone, Copy, Debug)]
-struct RetryPolicy {
-    interval: Duration,
-    /// The agent gives up after this many intervals. Zero means never.
-    intervals_max: u32,
 }
 
 impl Pool {
@@ -92,88 +85,37 @@ impl Pool {
         if self.start.is_empty() {
             return Ok(());
         }
-        let joined = self.join(&self.start, agent).await;
+        let joined = join(agent, self.pool, all_addresses(&self.start, self.port).await).await;
         joined.map_err(|why| Failed::new(self.key("start_join"), why))
     }
 
-    /// Joins a member that `retry_join` names, and tries again after failures. Returns the last error when
-    /// `retry_max` is exceeded.
-    async fn until_joined(&self, agent: &AgentHandle) -> Result<(), Failed> {
-        let (pool, started) = (self.pool.name(), Instant::now());
-        let mut tries = 0;
-        loop {
-            let Err(why) = self.join(&self.retry, agent).await else {
-                info!(pool, "joined the pool");
-                return Ok(());
-            };
-            tries += 1;
-            let Some(pause) = self.retry_policy.pause(tries, started.elapsed()) else {
-                let what = format!("{}: max join retry exhausted", self.key("retry_join"));
-                return Err(Failed::new(what, why));
-            };
-            warn!(pool, retry_in = ?pause, "no member could be joined: {why}");
-            sleep(pause).await;
-        }
-    }
-
-    /// Joins again while members are missing: the known ones may have failed or moved, or the servers of a
-    /// new cluster may have formed two pools that do not know each other.
-    async fn stay_joined(&self, agent: &AgentHandle) -> Result<(), Failed> {
-        let (pool, mut pause) = (self.pool.name(), Duration::from_secs(1));
-        loop {
-            sleep(pause.min(self.retry_policy.interval)).await;
-            if !self.misses_members(agent).await {
-                pause = self.retry_policy.interval;
-                continue;
+    /// Joins the pool, and joins it again while members are missing. Returns when `retry_max` is exceeded.
+    async fn stay_joined(&self, agent: &AgentHandle) -> Failed {
+        let (names, commands): (Vec<_>, Vec<_>) =
+            self.retry.iter().cloned().partition(|it| matches!(it, JoinSource::Address(_)));
+        let settings = Settings {
+            is_client: self.is_client,
+            has_names: !names.is_empty(),
+            has_commands: !commands.is_empty(),
+            retry: self.retry_policy,
+        };
+        let addresses = |source| {
+            let sources = if source == Source::Names { names.clone() } else { self.retry.clone() };
+            let (stored, port) = (self.stored.clone(), self.port);
+            async move {
+                match source {
+                    Source::Stored => Ok(stored.map(|it| it.read()).unwrap_or_default()),
+                    Source::All | Source::Names => all_addresses(&sources, port).await,
+                }
             }
-            pause = pause.saturating_mul(2).min(self.retry_policy.interval);
-            let Err(why) = self.join(&self.retry, agent).await else {
-                debug!(pool, "joined again, because members are missing");
-                continue;
-            };
-            if let Some(stored) = &self.stored {
-                stored.rejoin(agent).await;
+        };
+        let on_ready = || {
+            if self.pool == PoolKind::Lan {
+                tokio::spawn(systemd::ready(agent.clone()));
             }
-            if self.misses_members(agent).await {
-                warn!(pool, retry_in = ?pause, "servers are missing in the gossip pool, and no address could be joined: {why}");
-            }
-        }
-    }
-
-    /// Looks up the names in `retry_join` again as soon as most servers do not answer this client agent: they may have
-    /// moved. Commands may be expensive, so they run only at the pace of [`Self::stay_joined`].
-    async fn follow_servers(&self, agent: &AgentHandle) -> Result<(), Failed> {
-        let names = self.retry.iter().filter(|it| matches!(it, JoinSource::Address(_)));
-        let names: Vec<_> = names.cloned().collect();
-        while self.is_client && !names.is_empty() {
-            sleep(QUICK_PAUSE).await;
-            if self.misses_members(agent).await {
-                // The other task reports failures.
-                _ = timeout(QUICK_PAUSE * 2, self.join(&names, agent)).await;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether this agent should join the pool again, because members are missing.
-    async fn misses_members(&self, agent: &AgentHandle) -> bool {
-        let needs_rejoin = agent.submit(Call::NeedsRejoin { pool: self.pool }).await;
-        matches!(needs_rejoin, Ok(Reply::NeedsRejoin(true)))
-    }
-
-    async fn join(&self, sources: &[JoinSource], agent: &AgentHandle) -> Result<(), String> {
-        let (mut addrs, mut errors) = (Vec::new(), Vec::new());
-        for source in sources {
-            match addresses(source, self.port).await {
-                Ok(found) => addrs.extend(found),
-                Err(error) => errors.push(error),
-            }
-        }
-        if addrs.is_empty() {
-            return Err(errors.join("; "));
-        }
-        let joined = agent.submit(Call::Join { pool: self.pool, addrs }).await;
-        joined.map(drop).map_err(|error| error.to_string())
+        };
+        let why = stay_joined(agent, (self.pool, settings), addresses, on_ready).await;
+        Failed::new(format!("{}: max join retry exhausted", self.key("retry_join")), why)
     }
 
     /// Returns the name of a configuration key for this pool.
@@ -185,21 +127,16 @@ impl Pool {
     }
 }
 
-impl RetryPolicy {
-    /// Returns the pause after failure number `tries`, at `elapsed` since the first attempt. `None` means
-    /// to give up.
-    ///
-    /// The first attempts follow each other quickly, because the first servers of a cluster find no member
-    /// yet. They do not count towards `retry_max`, which limits the time: that many intervals.
-    fn pause(self, tries: u32, elapsed: Duration) -> Option<Duration> {
-        let pause = if tries < QUICK_TRIES { QUICK_PAUSE } else { self.interval };
-        let pause = pause.min(self.interval);
-        if self.intervals_max == 0 {
-            return Some(pause);
+/// Returns the addresses that `sources` currently stand for, or their errors if there is none.
+async fn all_addresses(sources: &[JoinSource], port: u16) -> Result<Vec<SocketAddr>, String> {
+    let (mut addrs, mut errors) = (Vec::new(), Vec::new());
+    for source in sources {
+        match addresses(source, port).await {
+            Ok(found) => addrs.extend(found),
+            Err(error) => errors.push(error),
         }
-        let left = (self.interval * self.intervals_max).saturating_sub(elapsed);
-        (!left.is_zero()).then(|| pause.min(left))
     }
+    if addrs.is_empty() { Err(errors.join("; ")) } else { Ok(addrs) }
 }
 
 /// Returns the addresses that `source` currently stands for.
@@ -239,33 +176,12 @@ async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, St
 /// Joins the pools concurrently, and joins a pool again when its members are missing. Returns an error if
 /// no member of a pool could be joined at first.
 pub(super) async fn all_joined(pools: &[Pool], agent: &AgentHandle) -> Result<(), Failed> {
-    let one = |pool: Option<&Pool>| {
-        let pool = pool.cloned();
-        async move {
-            let Some(pool) = pool else { return Ok(()) };
-            if let Some(stored) = &pool.stored {
-                stored.rejoin(agent).await;
-            }
-            let joins = !pool.retry.is_empty();
-            if joins {
-                pool.until_joined(agent).await?;
-            }
-            if pool.pool == PoolKind::Lan {
-                tokio::spawn(systemd::ready(agent.clone()));
-            }
-            if joins {
-                tokio::try_join!(pool.stay_joined(agent), pool.follow_servers(agent))?;
-            }
-            Ok(())
-        }
+    let one = async |pool: Option<&Pool>| match pool {
+        Some(pool) => Err(pool.stay_joined(agent).await),
+        None => Ok(()),
     };
-    let (lan, wan) = (pools.first(), pools.get(1));
-    tokio::try_join!(one(lan), one(wan)).map(|_| ())
+    tokio::try_join!(one(pools.first()), one(pools.get(1))).map(drop)
 }
-
-/// The number of attempts that follow each other quickly.
-const QUICK_TRIES: u32 = 5;
-const QUICK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The time limit for a command that prints addresses.
 const COMMAND_MAX: Duration = Duration::from_secs(30);
@@ -273,24 +189,6 @@ const COMMAND_MAX: Duration = Duration::from_secs(30);
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn retry_max_counts_intervals_and_not_quick_tries() {
-        let gives_up_after = |interval, intervals_max| {
-            let policy = RetryPolicy { interval: Duration::from_secs(interval), intervals_max };
-            let (mut elapsed, mut tries) = (Duration::ZERO, 1);
-            while let Some(pause) = policy.pause(tries, elapsed) {
-                (elapsed, tries) = (elapsed + pause, tries + 1);
-                assert!(tries < 1_000, "the attempts do not end");
-            }
-            elapsed.as_secs()
-        };
-        assert_eq!(gives_up_after(30, 3), 90);
-        assert_eq!(gives_up_after(30, 1), 30);
-        assert_eq!(gives_up_after(1, 2), 2);
-        let policy = RetryPolicy { interval: Duration::from_secs(30), intervals_max: 0 };
-        assert_eq!(policy.pause(1_000, Duration::from_secs(1 << 20)), Some(policy.interval));
-    }
 
     #[tokio::test]
     async fn the_addresses_to_join_are_read_from_the_output_of_a_command() {

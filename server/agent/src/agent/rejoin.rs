@@ -8,9 +8,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use tokio::time::sleep;
-use tracing::{info, warn};
-use tribune_api::agent::{Member, MemberStatus};
-use tribune_base::time::Duration;
+use tracing::warn;
+use tribune_core::join::{STORE_INTERVAL, members_to_store};
 use tribune_core::{Call, PoolKind, Reply};
 use tribune_io::handle::AgentHandle;
 use tribune_io::storage;
@@ -39,26 +38,10 @@ impl StoredMembers {
         Some(Self { pool, file: dir.join(file), own })
     }
 
-    /// Joins the stored members. If none of them answers, this is logged and not an error.
-    pub(super) async fn rejoin(&self, agent: &AgentHandle) {
+    /// Returns the stored addresses. A file that cannot be read has none.
+    pub(super) fn read(&self) -> Vec<SocketAddr> {
         let stored = read_optional(&self.file).ok().flatten().unwrap_or_default();
-        let addrs: Vec<SocketAddr> = stored.lines().filter_map(|it| it.parse().ok()).collect();
-        if addrs.is_empty() {
-            return;
-        }
-        let (pool, name, count) = (self.pool, self.pool.name(), addrs.len());
-        match agent.submit(Call::Join { pool, addrs }).await {
-            Ok(_) => {
-                info!(pool = name, "joined the pool again at an address from before the restart");
-            }
-            Err(_) => {
-                warn!(
-                    pool = name,
-                    members = count,
-                    "none of the members from before the restart could be joined"
-                );
-            }
-        }
+        stored.lines().filter_map(|it| it.parse().ok()).collect()
     }
 
     /// Stores the addresses of the members periodically, as long as the future is polled.
@@ -66,13 +49,13 @@ impl StoredMembers {
         let Self { pool, file, own } = self;
         let mut written = String::new();
         loop {
-            sleep(INTERVAL).await;
+            sleep(STORE_INTERVAL).await;
             let Ok(Reply::Members(members)) = agent.submit(Call::Members { pool }).await else {
                 return;
             };
-            let known = addresses(&members, &own);
-            // An agent that sees no other member may be partitioned. Keep the previous list.
-            if known.is_empty() || known == written {
+            let Some(known) = members_to_store(&members, &own) else { continue };
+            let known = known.iter().map(|it| it.to_string() + "\n").collect::<String>();
+            if known == written {
                 continue;
             }
             let (path, text) = (file.clone(), known.clone());
@@ -99,40 +82,6 @@ fn write(file: &Path, text: &str) -> std::io::Result<()> {
     storage::replace(file, text.as_bytes())
 }
 
-/// Returns the addresses of the members that are alive, one per line, servers first. Omits the member
-/// `own`.
-fn addresses(members: &[Member], own: &str) -> String {
-    let is_alive = |it: &&Member| it.status == MemberStatus::Alive && it.name != own;
-    let mut known: Vec<_> = members.iter().filter(is_alive).collect();
-    known.sort_by_key(|it| it.tags.get("role").is_none_or(|role| role != "consul"));
-    let line = |it: &&Member| format!("{}\n", SocketAddr::new(it.address, it.port));
-    known.iter().map(line).take(KNOWN_MAX).collect()
-}
-
 /// The files in the data directory.
 const LAN: &str = "serf/local.snapshot";
 const WAN: &str = "serf/remote.snapshot";
-
-/// The interval between updates of the list.
-const INTERVAL: Duration = Duration::from_secs(5);
-
-/// The maximum number of stored members. One that is alive is enough to rejoin.
-const KNOWN_MAX: usize = 32;
-
-#[test]
-fn the_stored_list_has_live_members_only_with_servers_first() {
-    let member = |name: &str, address: &str, role: &str, status| Member {
-        name: name.to_owned(),
-        address: address.parse().unwrap(),
-        port: 8_301,
-        tags: [("role".to_owned(), role.to_owned())].into(),
-        status,
-    };
-    let members = [
-        member("c1", "10.0.0.1", "node", MemberStatus::Alive),
-        member("c2", "10.0.0.9", "node", MemberStatus::Alive),
-        member("n1", "10.0.0.2", "consul", MemberStatus::Failed),
-        member("n2", "fd00::3", "consul", MemberStatus::Alive),
-    ];
-    assert_eq!(addresses(&members, "c2"), "[fd00::3]:8301\n10.0.0.1:8301\n");
-}

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tribune_api::http::{Method, OwnedRequest, Response};
+use tribune_base::bug;
 use tribune_base::time::{Duration, Instant};
 
 use crate::cx::Cx;
@@ -151,8 +152,8 @@ fn leave_consensus(
 ) -> bool {
     let (configuration, own) = (consensus.raft().configuration(), consensus.raft().id());
     let is_alone = configuration.voters.keys().all(|it| *it == own);
-    let is_member = configuration.is_member(own) && *removal != Removal::Confirmed;
-    let has_left = if permanent { !is_member } else { !consensus.raft().is_leader() };
+    let has_left =
+        if permanent { is_removed(consensus, *removal) } else { has_handed_over(consensus) };
     if is_alone || has_left {
         return true;
     }
@@ -168,6 +169,15 @@ fn leave_consensus(
         request_removal(cx);
     }
     false
+}
+
+fn is_removed(consensus: &Consensus, removal: Removal) -> bool {
+    let raft = consensus.raft();
+    removal == Removal::Confirmed || !raft.configuration().is_member(raft.id()) || bug!(M14)
+}
+
+fn has_handed_over(consensus: &Consensus) -> bool {
+    !consensus.raft().is_leader() || bug!(M13)
 }
 
 /// Checks for requests in progress, if that is due. Returns whether this check and the previous one found none.

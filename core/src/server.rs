@@ -23,6 +23,7 @@ use std::sync::Arc;
 use tribune_acl::{Access, Caller, Resource, Visibility};
 use tribune_api::kv::LockWait;
 use tribune_api::operator::OperatorReply;
+use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, MemberEvent};
@@ -140,6 +141,11 @@ impl Server {
     /// Processes a message of another server.
     fn on_message(&mut self, cx: &mut Cx, from: ServerId, message: ServerMessage) {
         let consensus = &mut self.consensus;
+        if bug!(M09)
+            && let (ServerMessage::Raft(cluster, _), None) = (&message, consensus.cluster())
+        {
+            consensus.on_admitted(*cluster);
+        }
         match message {
             ServerMessage::Vote(.., candidate) if candidate != consensus.raft().id() => {}
             ServerMessage::Raft(cluster, message) | ServerMessage::Vote(cluster, message, _)
@@ -580,7 +586,6 @@ impl Server {
         }
         if has_configuration {
             self.consensus.update_directory(cx);
-            self.consensus.on_configuration(cx);
         }
         self.reads.on_applied(cx, &mut self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);

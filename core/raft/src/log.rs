@@ -20,7 +20,7 @@ pub(crate) struct Log {
     /// The configurations with the indexes from which they are in force. Invariant: ascending, and never
     /// empty.
     configurations: Vec<(Index, Configuration)>,
-    /// The configuration that an operator has put in force, and the end of the log at that time.
+    /// The configuration that an operator has put in force, and the index up to which others are older.
     forced: Option<(Index, Configuration)>,
 }
 
@@ -110,16 +110,23 @@ impl Log {
         known.peek().is_some() && known.all(|(_, it)| it.is_lone_voter(id))
     }
 
-    /// Puts `configuration` in force until a leader has committed a later one.
+    /// Puts `configuration` in force until a leader has committed it, or a later one.
     pub(crate) fn force(&mut self, configuration: Configuration) {
-        self.forced = Some((self.last().index, configuration));
+        // Every configuration with a new id of the cluster is a later one, also if it replaces entries of this log.
+        let is_new = configuration.clusters != self.latest().1.clusters;
+        self.forced = Some((if is_new { Index(0) } else { self.last().index }, configuration));
     }
 
-    /// All entries up to `commit` are committed. A committed configuration from after the call of
-    /// [`Self::force`] replaces the forced one.
+    /// All entries up to `commit` are committed. The forced configuration ends as soon as it is among them, although
+    /// further changes may be in progress: it must not be forced again after those.
     pub(crate) fn on_committed(&mut self, commit: Index) {
-        let latest = self.latest().0;
-        self.forced = self.forced.take().filter(|(end, _)| latest <= *end || commit < latest);
+        let Self { configurations, forced, .. } = self;
+        forced.take_if(|(end, forced)| {
+            let committed = configurations.iter().rfind(|(at, _)| *at <= commit);
+            committed.is_some_and(|(at, it)| {
+                it == forced || *end < *at && it.clusters == forced.clusters
+            })
+        });
     }
 
     /// The last entry.

@@ -20,8 +20,8 @@
 //! committed may be committed now. If a quorum of the old group still runs, there are two groups from then
 //! on. The same happens if the survivors get different configurations. Raft cannot detect either.
 //!
-//! A restart loses the configuration in memory. So pass it at every start until
-//! [`Node::is_configuration_settled`], and not after that.
+//! A restart loses the configuration in memory. So pass it at every start while
+//! [`Node::is_recovering`], and not after that.
 
 use tribune_base::time::Instant;
 

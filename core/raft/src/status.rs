@@ -129,6 +129,11 @@ impl Node {
         !is_forced && is_committed && !self.configuration().is_joint()
     }
 
+    /// Whether the configuration of [`Node::recover`] is in force only because it was passed there.
+    pub fn is_recovering(&self) -> bool {
+        self.log.forced().is_some()
+    }
+
     /// The term of the entry at `index`, if the entry is in memory or is [`Self::base`].
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term(index)

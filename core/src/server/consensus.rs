@@ -82,6 +82,9 @@ impl Consensus {
             raft.recover(now, configuration)
                 .expect("the shell has checked that this server can take part in a recovery");
         }
+        if bug!(M15) && recovering {
+            cx.push(Output::Recovered);
+        }
         let this = Self {
             raft,
             admitted: None,
@@ -113,6 +116,10 @@ impl Consensus {
             (false, true) => cx.event(Event::LogIncomplete { last: self.raft.last().index }),
             (true, false) => cx.event(Event::LogRepaired),
             (false, false) | (true, true) => {}
+        }
+        if self.recovering && !self.raft.is_recovering() {
+            self.recovering = false;
+            cx.push(Output::Recovered);
         }
         cx.directory.set_leader(self.other_leader());
         result
@@ -286,14 +293,6 @@ impl Consensus {
     /// The log before this index is not needed: two snapshots contain it.
     pub(crate) fn discardable(&self, through: Index) -> Index {
         through.min(self.snapshots.0)
-    }
-
-    /// The Raft configuration has changed. Reports the end of a recovery.
-    pub(crate) fn on_configuration(&mut self, cx: &mut Cx) {
-        if self.recovering && self.raft.is_configuration_settled() {
-            self.recovering = false;
-            cx.push(Output::Recovered);
-        }
     }
 
     /// Whether this server has no log. It may have lost one, and does not know what it voted for.

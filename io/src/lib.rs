@@ -2,7 +2,7 @@
 //! processes.
 //!
 //! This crate executes the agent's outputs and returns the results as inputs. The agent makes the
-//! decisions, except for the steps of a backup's upload.
+//! decisions.
 //! The crate is generic over the network and the disk: production uses [`net::TokioNet`]
 //! and [`wal::MappedWal`], and tests use simulated ones. All other code is the same in both.
 //!

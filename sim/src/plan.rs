@@ -9,6 +9,7 @@
 
 mod agents;
 mod machines;
+mod operations;
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
@@ -204,6 +205,57 @@ pub enum Fault {
         /// The server to add, promote, demote or remove.
         server: usize,
     },
+    /// An operator stops an agent in order.
+    Stop {
+        /// The agent.
+        target: Target,
+        /// How long the agent stays down after it has stopped.
+        down: Duration,
+    },
+    /// A server leaves the cluster. Later it starts with its data, and joins again.
+    Leave {
+        /// The server.
+        target: Target,
+        /// How long the server stays down after it has left.
+        down: Duration,
+    },
+    /// All servers crash, and return at addresses that no agent knows.
+    Move {
+        /// How long the servers stay down at most.
+        down: Duration,
+    },
+    /// A server crashes, and returns with an empty disk. Nothing happens if the others need it for a quorum.
+    Wipe {
+        /// The server.
+        target: Target,
+        /// Whether its configuration has its id. Otherwise it draws a new one.
+        keeps_id: bool,
+        /// How long the server stays down.
+        down: Duration,
+    },
+    /// An operator restores a backup of this cluster.
+    Restore {
+        /// The number of the agent that gets the request.
+        host: usize,
+        /// How many entries were committed since the backup.
+        age: usize,
+        /// Whether the checksums of the archive are wrong.
+        is_damaged: bool,
+    },
+    /// All servers crash. One or two survive and get a `peers.json`, and the others return with empty disks.
+    Recover {
+        /// The survivors, which may be the same server.
+        survivors: [Target; 2],
+        /// How long the servers stay down at most.
+        down: Duration,
+    },
+}
+
+impl Fault {
+    /// Whether the fault takes servers out of the Raft group, which then have to join it again.
+    pub const fn replaces_members(&self) -> bool {
+        matches!(self, Self::Leave { .. } | Self::Wipe { .. } | Self::Recover { .. })
+    }
 }
 
 /// The agent that a fault affects.
@@ -283,6 +335,8 @@ impl Plan {
         let duplicate_name =
             agents != 0 && agents::draw(seed, (servers, agents), heal_at, &mut knobs, &mut items);
         machines::draw(seed, (servers, agents), heal_at, changes, &mut items);
+        operations::draw(seed, (servers, agents), heal_at, &mut items);
+        let quorum_only = quorum_only && !items.iter().any(|it| it.what.replaces_members());
         items.sort_by_key(|it| it.at);
         let scripts = workload::draw(seed, length, servers, agents);
         Self { seed, servers, agents, duplicate_name, knobs, items, scripts, heal_at, quorum_only }
@@ -581,7 +635,7 @@ fn every_kind_of_fault_is_in_some_plans_and_not_in_others() {
     let with = |wanted: fn(&Fault) -> bool| {
         plans.iter().filter(|it| it.items.iter().any(|it| wanted(&it.what))).count()
     };
-    let cases: [Kind; 12] = [
+    let cases: [Kind; 18] = [
         ("split", |it| matches!(it, Fault::Split { .. })),
         ("isolate", |it| matches!(it, Fault::Isolate { .. })),
         ("bridge", |it| matches!(it, Fault::Bridge { .. })),
@@ -594,6 +648,12 @@ fn every_kind_of_fault_is_in_some_plans_and_not_in_others() {
         ("rate", |it| matches!(it, Fault::Rate { .. })),
         ("transfer", |it| matches!(it, Fault::Transfer { .. })),
         ("change", |it| matches!(it, Fault::Change { .. })),
+        ("stop", |it| matches!(it, Fault::Stop { .. })),
+        ("leave", |it| matches!(it, Fault::Leave { .. })),
+        ("move", |it| matches!(it, Fault::Move { .. })),
+        ("wipe", |it| matches!(it, Fault::Wipe { .. })),
+        ("restore", |it| matches!(it, Fault::Restore { .. })),
+        ("recover", |it| matches!(it, Fault::Recover { .. })),
     ];
     for (name, wanted) in cases {
         let count = with(wanted);

@@ -11,6 +11,7 @@ use tribune_base::time::Duration;
 use crate::linearize::{self, Verdict};
 use crate::oracle::Violation;
 use crate::plan::Plan;
+use crate::time::SimTime;
 use crate::world::{self, Outcome};
 
 /// The seeds to run, and the limits.
@@ -132,7 +133,14 @@ impl Swarm {
 /// gave up.
 pub fn search(plan: &Plan, outcome: &mut Outcome) -> (u64, u64) {
     let mut searched = (0, 0);
-    let histories = linearize::histories(&outcome.history, !plan.knobs.drift_exceeded);
+    // A restore brings old values back, so the history ends there.
+    let mut records = outcome.history.clone();
+    let end = outcome.restored_at.unwrap_or(SimTime::NEVER);
+    records.retain(|it| it.request.sent < end);
+    for record in records.iter_mut().filter(|it| it.returned.is_some_and(|at| end <= at)) {
+        (record.returned, record.observation, record.seen) = Default::default();
+    }
+    let histories = linearize::histories(&records, !plan.knobs.drift_exceeded);
     for (key, history) in histories {
         if OPERATIONS_MAX < history.len() {
             continue;

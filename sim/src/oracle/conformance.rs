@@ -1,6 +1,6 @@
 //! After each log entry, the store equals the [model](super::model): its sessions (LK-3), lock delays (LK-2),
 //! queues (LK-5), locks (LK-1), TTLs (EX-1) and keys (KV-2). TX-1: the same operations of an atomic entry fail
-//! in both, and then the entry changes nothing and wakes no query.
+//! in both, and then the entry changes nothing and wakes no query. RS-2: a difference after a restore.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +22,7 @@ pub(super) fn check(
     let real = committed.state.all();
     let rows = || real.kv_list(b"").1;
     let mut require = |holds, id, what| {
+        let id = if committed.restores.is_some() { "RS-2" } else { id };
         report.require(holds, if is_atomic(entry) { "TX-1" } else { id }, || {
             let (at, rows) = (committed.id, rows().map(|it| it.1).collect::<Vec<_>>());
             format!("the {what} are wrong after {at}, {entry:?}: the store has {rows:?}, the model {model:?}")

@@ -3,7 +3,7 @@
 use tribune_api::http::Response;
 use tribune_base::id::{Index, SessionId};
 
-use super::kv::{answer, write_row};
+use super::kv::{answer_with, write_row};
 use super::{ClientRequest, Observation, Oracle, Outcome};
 use crate::workload::{Action, Coordination, Mode, SHARED_PREFIX};
 
@@ -29,7 +29,7 @@ impl Oracle {
                     body.split('"').nth(3).and_then(|it| it.parse().ok()).map(SessionId);
                 let state = observation
                     .modify
-                    .and_then(|it| self.truth.get(Index(it)))
+                    .and_then(|it| self.truth.find(Index(it)))
                     .map(|it| it.state.all());
                 let created = observation.session.and_then(|it| state?.session(it).1);
                 ("LK-3", created.is_some_and(|it| it.name == request.value))
@@ -57,10 +57,11 @@ impl Oracle {
                 ("TX-1", self.has_results(request, body))
             }
             (C::AsOf(_), 200 | 404) => {
-                let (_, expected) = answer(
+                let (_, expected) = answer_with(
                     model,
                     Action::List(SHARED_PREFIX, Mode::Consistent),
                     Index(request.known),
+                    |_, row| row,
                 );
                 ("KH-1", expected == body)
             }

@@ -1,7 +1,7 @@
 //! RI-1, election safety: a term has at most one leader in the whole run, including leaders that
 //! crashed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_base::id::{ServerId, Term};
 
@@ -14,6 +14,11 @@ pub(crate) struct Election {
 }
 
 impl Election {
+    /// Forgets the lost leaders of the terms after `term`.
+    pub(crate) fn forget_after(&mut self, term: Term, survivors: &BTreeSet<ServerId>) {
+        self.leaders.retain(|it, leader| *it <= term || survivors.contains(leader));
+    }
+
     pub(crate) fn on_leader(&mut self, report: &mut Report, id: ServerId, term: Term) {
         let leader = *self.leaders.entry(term).or_insert(id);
         report.require(leader == id, "RI-1", || {

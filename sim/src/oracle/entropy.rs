@@ -22,6 +22,8 @@ pub(crate) struct Entropy {
     registered: BTreeMap<(usize, String), Option<bool>>,
     /// The id of the node that has the agent's name in the catalog, in the last response to each agent.
     owners: BTreeMap<usize, Option<NodeId>>,
+    /// The last incarnation of each agent whose disk is lost.
+    wiped: BTreeMap<usize, u32>,
 }
 
 impl Entropy {
@@ -35,9 +37,16 @@ impl Entropy {
     /// Records an agent's response to a client.
     pub(crate) fn on_response_to_client(&mut self, request: &ClientRequest, response: &Response) {
         let Some((instance, exists)) = registration(request) else { return };
-        if response.status == 200 {
+        let is_lost = self.wiped.get(&request.server).is_some_and(|it| request.incarnation <= *it);
+        if response.status == 200 && !is_lost {
             self.registered.insert((request.server, instance), Some(exists));
         }
+    }
+
+    /// Forgets the registrations of an agent, up to and including this incarnation.
+    pub(crate) fn on_new_disk(&mut self, host: usize, incarnation: u32) {
+        self.registered.retain(|it, _| it.0 != host);
+        self.wiped.insert(host, incarnation);
     }
 
     /// Checks that the agent with the number `host` has the instances that it acknowledged.

@@ -74,6 +74,12 @@ impl Expiry {
         Self { rate_max: knobs.rate_max, trusts_leases: !knobs.drift_exceeded, ..Self::default() }
     }
 
+    /// Forgets the leaders of the terms after `term`, which are lost.
+    pub(crate) fn forget_after(&mut self, term: Term) {
+        self.proposed.retain(|it, _| it.0 <= term);
+        self.leader = Leader::default();
+    }
+
     /// Advances the countdowns by the time since the leader's last step.
     pub(crate) fn on_leader_step(
         &mut self,

@@ -2,9 +2,9 @@
 //! rule allows, and no more.
 
 use bytes::Bytes;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, Uuid};
 use tribune_state::kv_history::{Command, Keys, Moment, Rule};
-use tribune_state::{Entry, Reader, kv};
+use tribune_state::{Entry, Reader, Snapshot, kv};
 
 use super::Report;
 use super::model::{Model, Row};
@@ -20,6 +20,16 @@ pub(crate) struct History {
 impl History {
     pub(crate) const fn new(rule: Option<Rule>) -> Self {
         Self { rule, since: None }
+    }
+
+    /// A cluster without any version takes over those of a backup. They are not the newest ones of the model, so the
+    /// checks end there.
+    pub(crate) fn on_restore(&mut self, before: &Snapshot, model: &Model, upload: Uuid) {
+        let has_versions = |state: &Snapshot| {
+            let mut keys = model.versions().keys().map(|it| Keys::one(it.clone()));
+            keys.any(|it| state.all().kv_versions(&it).is_ok_and(|it| !it.is_empty()))
+        };
+        self.rule.take_if(|_| !has_versions(before) && has_versions(&model.backups[&upload]));
     }
 
     /// Checks the keys that an entry has changed, or all keys if it has removed old versions.

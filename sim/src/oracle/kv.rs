@@ -201,7 +201,7 @@ impl Kv {
         request: &ClientRequest,
         response: &Response,
     ) -> Observation {
-        let end = Index(truth.len() as u64 - 1);
+        let end = truth.last().index;
         if !request.action.is_about_keys() {
             return Self::on_other(report, request, response, end);
         }
@@ -340,11 +340,12 @@ impl Kv {
         let concerns = |key: &Bytes| if exact { key == subject } else { key.starts_with(subject) };
         let changes = self.model.changes(floor, end).iter();
         let changes = changes.filter(|(_, key)| concerns(key)).map(|(at, _)| *at);
-        let mut positions = std::iter::once(floor).chain(changes);
-        positions.find(|at| {
+        let fits = |at: &Index| {
             let (status, body) = answer(&self.model, action, *at);
             status == response.status && body.as_bytes() == response.body
-        })
+        };
+        let amended = self.model.amendments().filter(|it| floor < *it).find(fits);
+        std::iter::once(floor).chain(changes).find(fits).into_iter().chain(amended).min()
     }
 
     fn rows(&self, action: Action, at: Index) -> impl Iterator<Item = (&Bytes, &Row)> {
@@ -390,13 +391,23 @@ fn expected(model: &Model, action: Action, at: Index) -> String {
 
 /// Returns the expected response about keys in the state after `at`, computed from the API's
 /// documentation.
-pub(super) fn answer(model: &Model, action: Action, at: Index) -> (u16, String) {
+fn answer(model: &Model, action: Action, at: Index) -> (u16, String) {
+    answer_with(model, action, at, |key, row| model.as_read(key, row, at))
+}
+
+/// The same, with the rows that `shown` returns for the versions.
+pub(super) fn answer_with<'a>(
+    model: &'a Model,
+    action: Action,
+    at: Index,
+    shown: impl Fn(&[u8], &'a Row) -> &'a Row,
+) -> (u16, String) {
     let subject = action.subject().as_bytes();
     let mut body = String::with_capacity(128);
     body.push('[');
     if is_about_one(action) {
         let Some(row) = model.row(subject, at) else { return (404, String::new()) };
-        write_row(&mut body, subject, row);
+        write_row(&mut body, subject, shown(subject, row));
     } else {
         let names = matches!(action, Action::Keys(..) | Action::WatchKeys(..));
         for (n, (key, row)) in model.rows(subject, at).enumerate() {
@@ -404,7 +415,7 @@ pub(super) fn answer(model: &Model, action: Action, at: Index) -> (u16, String) 
             if names {
                 let _ = write!(body, "\"{}\"", String::from_utf8_lossy(key));
             } else {
-                write_row(&mut body, key, row);
+                write_row(&mut body, key, shown(key, row));
             }
         }
         if body.len() == 1 && !(names && subject.is_empty()) {

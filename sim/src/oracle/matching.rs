@@ -33,6 +33,11 @@ impl Matching {
         Self { entries: Vec::new(), logs: vec![Chain::default(); servers] }
     }
 
+    /// Forgets the entries of the terms after `term`, which only lost servers had.
+    pub(crate) fn forget_after(&mut self, term: Term) {
+        self.entries.iter_mut().for_each(|it| it.retain(|it| it.0 <= term));
+    }
+
     /// Returns the hash of a server's log up to `index`.
     pub(crate) fn chain(&self, server: usize, index: Index) -> Option<u64> {
         let log = &self.logs[server];

@@ -12,6 +12,7 @@ mod completeness;
 mod conformance;
 mod contact;
 mod coordination;
+mod departure;
 pub(crate) mod detection;
 mod disruption;
 mod election;
@@ -31,20 +32,25 @@ mod orphans;
 mod passing;
 mod persisted;
 mod quorum;
+mod restore;
 mod safety;
 mod snapshot;
 mod transfer;
 mod truth;
 mod views;
 mod wakeup;
+mod wipe;
+
+use std::collections::BTreeSet;
 
 use tribune_api::http::{ReadMeta, Response};
 use tribune_api::operator::OperatorReply;
 use tribune_api::plan::Query;
-use tribune_base::id::{Index, ServerId, Term};
+use tribune_base::id::{Index, ServerId, Term, Uuid};
 use tribune_base::time::Instant;
 use tribune_core::{Agent, Reply, RequestId, View, ViewVersion};
 use tribune_raft::{Message, Persist};
+use tribune_state::Snapshot;
 
 use crate::plan::Knobs;
 use crate::time::{Clock, SimTime};
@@ -90,12 +96,14 @@ pub(crate) struct Before {
     pub(crate) leads: bool,
     pub(crate) commit: Index,
     pub(crate) applied: Index,
+    pub(crate) last: Index,
 }
 
 impl Before {
     pub(crate) fn of(agent: &Agent, applied: Index) -> Self {
         let raft = agent.raft();
-        Self { term: raft.term(), leads: raft.is_leader(), commit: raft.commit(), applied }
+        let (commit, last) = (raft.commit(), raft.last().index);
+        Self { term: raft.term(), leads: raft.is_leader(), commit, applied, last }
     }
 }
 
@@ -117,6 +125,11 @@ impl After<'_> {
     }
 }
 
+/// Returns the number of the host that has or had this id.
+fn host_of(id: ServerId) -> usize {
+    usize::from(id.0 as u8).wrapping_sub(1)
+}
+
 /// All oracles.
 #[derive(Debug)]
 pub(crate) struct Oracle {
@@ -129,7 +142,10 @@ pub(crate) struct Oracle {
     election: election::Election,
     matching: matching::Matching,
     monotone: monotone::Monotone,
-    membership: membership::Membership,
+    pub(crate) membership: membership::Membership,
+    pub(crate) departures: departure::Departures,
+    pub(crate) wipes: wipe::Wipes,
+    pub(crate) restores: restore::Restores,
     disruption: disruption::Disruption,
     contact: contact::Contact,
     lease: lease::Lease,
@@ -158,6 +174,9 @@ impl Oracle {
             matching: matching::Matching::new(servers),
             monotone: monotone::Monotone::new(servers),
             membership: membership::Membership::default(),
+            departures: departure::Departures::default(),
+            wipes: wipe::Wipes::default(),
+            restores: restore::Restores::default(),
             disruption: disruption::Disruption::new(servers),
             contact: contact::Contact::new(servers),
             lease: lease::Lease::new(servers, drift_exceeded),
@@ -188,6 +207,29 @@ impl Oracle {
         self.last_contact.on_crash(server);
         self.wakeup.on_crash(server);
         self.locks.on_crash(server);
+        self.departures.on_crash(server);
+    }
+
+    /// Forgets what a server had stored, up to and including this incarnation.
+    pub(crate) fn on_new_disk(&mut self, server: usize, incarnation: u32) {
+        self.monotone.on_new_disk(server);
+        self.entropy.on_new_disk(server, incarnation);
+        self.addresses.on_new_disk(server);
+    }
+
+    /// Records a recovery. The logs of the survivors end in `term`, so later terms may be used again.
+    pub(crate) fn on_recovery(&mut self, survivors: BTreeSet<ServerId>, term: Term) {
+        self.election.forget_after(term, &survivors);
+        self.matching.forget_after(term);
+        self.expiry.forget_after(term);
+        self.wipes = wipe::Wipes::default();
+        self.membership.on_recovery(survivors);
+    }
+
+    /// Records that an operator uploads a backup.
+    pub(crate) fn on_upload(&mut self, id: Uuid, backup: Snapshot, is_damaged: bool) {
+        self.restores.on_upload(id, is_damaged);
+        self.kv.model.backups.insert(id, backup);
     }
 
     /// Checks a batch that a server passes to its disk.
@@ -195,7 +237,7 @@ impl Oracle {
         let report = &mut self.report;
         append_only::check(report, it, before, batch);
         self.disruption.on_persist(report, it, batch);
-        membership::check_append(report, it, batch);
+        self.membership.check_append(report, it, batch);
         self.matching.on_persist(report, &self.truth, it.server, batch);
         self.detection.on_persist(report, &self.truth, it, before, batch);
     }
@@ -208,6 +250,7 @@ impl Oracle {
     /// Checks a message that a server sends.
     pub(crate) fn on_send(&mut self, it: &After<'_>, message: &Message, disk: &Disk) {
         persisted::check(&mut self.report, it, message, disk);
+        self.wipes.on_send(&mut self.report, it, message);
     }
 
     /// Records a message that a server receives at `local`, by its own clock.
@@ -242,21 +285,30 @@ impl Oracle {
             let first_new = self.truth.len();
             safety::on_applied(report, &mut self.truth, &self.matching, it, before);
             if first_new < self.truth.len() {
-                quorum::check(report, &self.truth, it, disks);
                 self.membership.on_committed(report, &self.truth, first_new);
+                quorum::check(report, &self.truth, it, before, self.membership.committed(), disks);
                 self.on_committed(first_new);
             }
-            self.wakeup.on_applied(&self.kv.model, it, before);
+            self.wakeup.on_applied(&self.kv.model, &self.truth, it, before);
         }
         self.wakeup.on_step(it);
+        self.departures.on_step(&mut self.report, it, self.membership.committed());
         self.lease.on_step(&mut self.report, it, self.truth.len());
     }
 
     /// Checks the commands of the committed entries from the position `first` on.
     fn on_committed(&mut self, first: usize) {
         let report = &mut self.report;
-        for committed in self.truth.since(first) {
+        for (previous, committed) in self.truth.since(first - 1).iter().zip(self.truth.since(first))
+        {
+            if let Content::Configuration(group) = &committed.content {
+                self.wipes.on_group(group);
+            }
             let Content::Commands(entry) = &committed.content else { continue };
+            if let Some(id) = committed.restores {
+                self.restores.on_committed(report, id);
+                self.history.on_restore(&previous.state, &self.kv.model, id);
+            }
             self.kv.on_committed(report, committed, entry);
             let model = &self.kv.model;
             self.locks.on_committed(report, &model.state);

@@ -6,10 +6,10 @@ mod state;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tribune_base::id::{Index, SessionId};
+use tribune_base::id::{Index, SessionId, Uuid};
 use tribune_base::time::LeaderTime;
 use tribune_state::kv_history::{self, Moment};
-use tribune_state::{Command, Entry, kv, session, txn};
+use tribune_state::{Command, Entry, Snapshot, kv, session, txn};
 
 use self::state::{Effects, written};
 pub(crate) use self::state::{Row, Rows, State, lifetime, ttl};
@@ -19,10 +19,14 @@ use super::truth::CommittedEntry;
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     pub(crate) state: State,
+    /// The backups that operators have uploaded. Each is a state that was compared with the model.
+    pub(crate) backups: BTreeMap<Uuid, Snapshot>,
     /// The versions of each key, oldest first.
     keys: BTreeMap<Bytes, Vec<Version>>,
     /// The changed keys, in the order of the log.
     changes: Vec<(Index, Bytes)>,
+    /// The rows that have kept their version in a restore, which may have set their TTL and lock index.
+    amended: Vec<(Index, Bytes, Row)>,
     /// The index of the entry with each [`value`], and the results of its commands.
     writes: BTreeMap<Bytes, (Index, Vec<Rows>)>,
     /// All deletions, in the order of the log.
@@ -53,7 +57,7 @@ pub(crate) struct Delete {
 impl Model {
     /// Applies the commands of a committed entry, and returns their results.
     pub(crate) fn apply(&mut self, committed: &CommittedEntry, entry: &Entry) -> Vec<Rows> {
-        let (at, clock) = (committed.id.index, self.state.clock.max(entry.clock));
+        let (at, clock) = (committed.index, self.state.clock.max(entry.clock));
         self.state.clock = clock;
         self.state.effects = Effects { at, stamp: entry.stamp, ..Effects::default() };
         let before = is_atomic(entry).then(|| self.state.clone());
@@ -76,6 +80,10 @@ impl Model {
             });
             self.changes.push((at, key.clone()));
         }
+        if committed.restores.is_some() {
+            let kept = rows.iter().filter(|it| it.1.modify < at);
+            self.amended.extend(kept.map(|(key, row)| (at, key.clone(), row.clone())));
+        }
         self.ended.extend(
             effects.sessions.iter().filter(|it| !sessions.contains_key(it)).map(|it| (*it, at)),
         );
@@ -93,7 +101,7 @@ impl Model {
             held = self.state.apply_kv(command);
             if matches!(command, kv::Command::Delete { .. } | DeleteCas { .. } | DeleteTree { .. })
             {
-                let (at, command) = (committed.id.index, command.clone());
+                let (at, command) = (committed.index, command.clone());
                 self.deletes.push(Delete { at, command, held, claimed: false });
             }
         } else if let Command::Session(command) = command {
@@ -107,6 +115,8 @@ impl Model {
             && held
         {
             self.roll_back(&keys.name, *to);
+        } else if let Some(id) = committed.restores {
+            self.state.restore(&self.backups[&id], &committed.state);
         }
         held.then(Vec::new)
     }
@@ -142,6 +152,18 @@ impl Model {
         let versions = self.keys.get(key)?;
         let count = versions.partition_point(|it| it.at <= at);
         versions[..count].last()?.row.as_ref()
+    }
+
+    /// Returns a version of a key as a read after index `at` shows it. The history shows it unchanged.
+    pub(crate) fn as_read<'a>(&'a self, key: &[u8], row: &'a Row, at: Index) -> &'a Row {
+        let is_same =
+            |it: &&(Index, Bytes, Row)| it.0 <= at && it.1 == key && it.2.modify == row.modify;
+        self.amended.iter().rfind(is_same).map_or(row, |it| &it.2)
+    }
+
+    /// Returns the indexes at which [`Self::as_read`] may change.
+    pub(crate) fn amendments(&self) -> impl Iterator<Item = Index> {
+        self.amended.chunk_by(|a, b| a.0 == b.0).map(|it| it[0].0)
     }
 
     /// Returns all keys under a prefix, with their versions after index `at`.

@@ -19,6 +19,10 @@ impl Monotone {
         Self { durable: vec![(HardState::default(), Index(0)); servers] }
     }
 
+    pub(crate) fn on_new_disk(&mut self, server: usize) {
+        self.durable[server] = Default::default();
+    }
+
     /// Compares a disk with its previous content.
     pub(crate) fn on_durable(&mut self, report: &mut Report, server: usize, disk: &Disk) {
         let (old, covered) = self.durable[server];

@@ -23,7 +23,7 @@ pub(crate) fn on_rendered(
     let Query::Health(health::Query::Service { service, passing: true, tags, .. }) = query else {
         return;
     };
-    let Some(committed) = truth.get(applied).filter(|_| tags.is_empty() && response.status == 200)
+    let Some(committed) = truth.find(applied).filter(|_| tags.is_empty() && response.status == 200)
     else {
         return;
     };
@@ -45,7 +45,7 @@ pub(crate) fn on_resolved(
     service: &str,
     ports: &[u16],
 ) {
-    let Some(committed) = truth.get(applied) else { return };
+    let Some(committed) = truth.find(applied) else { return };
     let usable = |checks: &[&Check]| matches!(worst(checks), Status::Passing | Status::Warning);
     let returned: BTreeSet<i64> = ports.iter().map(|it| i64::from(*it)).collect();
     let want = ports_of(&committed.state, service, usable);

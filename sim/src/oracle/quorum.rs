@@ -2,19 +2,32 @@
 //! of earlier terms only together with one of its own term.
 
 use tribune_base::id::ServerId;
+use tribune_raft::Configuration;
 
-use super::{After, Before, Report, Truth};
+use super::{After, Before, Report, Truth, host_of};
 use crate::world::disk::Disk;
 
-/// Checks the disks when a server is the first to apply a committed entry.
-pub(crate) fn check(report: &mut Report, truth: &Truth, it: &After<'_>, disks: &[Disk]) {
+/// Checks the disks when a server is the first to apply a committed entry. `group` is the committed
+/// configuration.
+pub(crate) fn check(
+    report: &mut Report,
+    truth: &Truth,
+    it: &After<'_>,
+    before: &Before,
+    group: Option<&Configuration>,
+    disks: &[Disk],
+) {
     let last = truth.last().id;
     let configuration = it.agent.raft().configuration();
     let holds = |id: ServerId| {
-        let disk = disks.get((id.0 as usize).wrapping_sub(1));
+        let disk = disks.get(host_of(id));
         u64::from(disk.is_some_and(|it| it.has_confirmed(last)))
     };
-    report.require(configuration.agreed(holds) == 1, "RI-6", || {
+    // A leader may commit an entry and then begin a change of the group in the same step.
+    let earlier =
+        group.filter(|_| before.leads && before.last < it.agent.raft().configuration_index());
+    let is_safe = earlier.into_iter().chain([configuration]).any(|it| it.agreed(holds) == 1);
+    report.require(is_safe, "RI-6", || {
         let holders: Vec<_> = configuration.members().filter(|it| holds(*it) == 1).collect();
         format!("{} committed {last}, but only {holders:?} have it on disk", it.id())
     });

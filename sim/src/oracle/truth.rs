@@ -1,8 +1,8 @@
 //! The committed log, as the first server to apply each entry had it, and the state after each entry.
 
-use tribune_base::id::{Index, LogId, Term};
+use tribune_base::id::{Index, LogId, Term, Uuid};
 use tribune_raft::{Configuration, Payload};
-use tribune_state::{Applied, ChangedTopic, Command, Entry, Snapshot, Store, has_failed};
+use tribune_state::{Applied, ChangedTopic, Command, Entry, Snapshot, Store, has_failed, restore};
 
 /// The committed log that all servers must agree with.
 #[derive(Debug)]
@@ -16,6 +16,10 @@ pub(crate) struct Truth {
 #[derive(Debug)]
 pub(crate) struct CommittedEntry {
     pub(crate) id: LogId,
+    /// The index that clients see. It is that of the log until a restore skips indexes.
+    pub(crate) index: Index,
+    /// The upload that this entry has restored.
+    pub(crate) restores: Option<Uuid>,
     /// The term of the first server that knew that the entry is committed.
     pub(crate) known_in: Term,
     /// A hash of this entry and all entries before it.
@@ -31,10 +35,10 @@ pub(crate) struct CommittedEntry {
 }
 
 impl CommittedEntry {
-    /// Whether the entry has a catalog command.
+    /// Whether the entry may change the catalog.
     pub(crate) fn is_about_catalog(&self) -> bool {
         let Content::Commands(entry) = &self.content else { return false };
-        entry.commands.iter().any(|it| matches!(it, Command::Catalog(_)))
+        self.restores.is_some() || entry.commands.iter().any(|it| matches!(it, Command::Catalog(_)))
     }
 }
 
@@ -51,6 +55,8 @@ impl Default for Truth {
         let store = Store::default();
         let beginning = CommittedEntry {
             id: LogId::default(),
+            index: Index(0),
+            restores: None,
             known_in: Term(0),
             chain: 0,
             content: Content::Empty,
@@ -75,6 +81,11 @@ impl Truth {
 
     pub(crate) fn get(&self, index: Index) -> Option<&CommittedEntry> {
         self.entries.get(usize::try_from(index.0).ok()?)
+    }
+
+    /// Returns the entry with an index that clients see.
+    pub(crate) fn find(&self, index: Index) -> Option<&CommittedEntry> {
+        self.entries.binary_search_by_key(&index, |it| it.index).ok().map(|it| &self.entries[it])
     }
 
     /// Returns the entries from position `from` on.
@@ -102,8 +113,15 @@ impl Truth {
             }
         };
         let state = self.store.snapshot();
+        let has_restored = state.restored_at() != self.last().state.restored_at();
+        let restores = match &content {
+            Content::Commands(it) if has_restored => it.commands.iter().find_map(upload),
+            Content::Commands(_) | Content::Empty | Content::Configuration(_) => None,
+        };
         self.entries.push(CommittedEntry {
             id: entry.id,
+            index: if has_restored { state.index() } else { self.last().index.next() },
+            restores,
             known_in: term,
             chain,
             content,
@@ -119,5 +137,14 @@ impl Truth {
         let payload = Payload::Command(Entry::from(command).encode());
         let id = LogId::new(Term(1), Index(self.entries.len() as u64));
         self.commit(Term(1), &tribune_raft::Entry { id, payload }, 0);
+    }
+}
+
+/// Returns the upload that a command commits.
+const fn upload(command: &Command) -> Option<Uuid> {
+    if let Command::Restore(restore::Command::Commit { id, .. }) = command {
+        Some(*id)
+    } else {
+        None
     }
 }

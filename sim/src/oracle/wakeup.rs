@@ -8,7 +8,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_core::RequestId;
 
 use super::model::Model;
-use super::{After, Before, ClientRequest, Report};
+use super::{After, Before, ClientRequest, Report, Truth};
 use crate::time::SimTime;
 use crate::workload::Action;
 
@@ -93,10 +93,16 @@ impl Wakeup {
     }
 
     /// Marks the blocking queries whose keys changed with the newly applied entries.
-    pub(crate) fn on_applied(&mut self, model: &Model, it: &After<'_>, before: &Before) {
+    pub(crate) fn on_applied(
+        &mut self,
+        model: &Model,
+        truth: &Truth,
+        it: &After<'_>,
+        before: &Before,
+    ) {
         let now = it.clock.global(it.local);
-        let applied = it.version.applied;
-        let changes = model.changes(before.applied, applied);
+        let seen = |applied| truth.get(applied).unwrap_or_else(|| truth.last()).index;
+        let changes = model.changes(seen(before.applied), seen(it.version.applied));
         for blocked in self.blocked.iter_mut().filter(|blocked| blocked.server == it.server) {
             let subject = blocked.action.subject().as_bytes();
             let affects = |(index, key): &(Index, Bytes)| {

@@ -2,6 +2,7 @@
 //! snapshots and files that are saved atomically. A crash may lose everything that is not durable.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use tribune_base::cbor;
@@ -34,6 +35,12 @@ pub(crate) struct Disk {
     replaced: Option<(Index, Vec<Entry>)>,
     /// Confirmed entries that damage has destroyed, until the log is repaired.
     lost: Vec<LogId>,
+    /// The entries that earlier disks of this host had confirmed.
+    wiped: Vec<LogId>,
+    /// The stored members of the pool.
+    pub(crate) members: Vec<SocketAddr>,
+    /// The content of `peers.json`.
+    pub(crate) peers: Option<String>,
     /// Whether the log needs a repair.
     pub(crate) is_incomplete: bool,
     /// The number of flushes so far, from which their latencies are drawn.
@@ -126,6 +133,13 @@ impl Disk {
         }
     }
 
+    /// Replaces the disk of a crashed host by an empty one.
+    pub(crate) fn wipe(&mut self) {
+        let mut wiped = std::mem::take(&mut self.wiped);
+        wiped.extend(self.entries.iter().map(|it| it.id).chain(self.lost.drain(..)));
+        *self = Self { wiped, flushes: self.flushes, ..Self::default() };
+    }
+
     /// An agent starts, and confirms the last flush.
     pub(crate) fn open(&mut self) {
         self.replaced = None;
@@ -141,9 +155,9 @@ impl Disk {
         !self.lost.is_empty()
     }
 
-    /// Returns whether the disk has confirmed an entry, and has kept it unless it was damaged.
+    /// Returns whether the disk has confirmed an entry, and has kept it unless it was damaged or wiped.
     pub(crate) fn has_confirmed(&self, id: LogId) -> bool {
-        self.holds(id) || self.lost.contains(&id)
+        self.holds(id) || self.lost.contains(&id) || self.wiped.contains(&id)
     }
 
     /// Returns what an agent finds when it starts. All entries are encoded and decoded on the way.
@@ -178,6 +192,18 @@ impl Disk {
         log.chain(self.snapshots.last().map(|it| &it.meta.configuration))
     }
 
+    /// Whether `group` is the newest configuration here, and damage to the last flush would not destroy it.
+    pub(crate) fn keeps(&self, group: &Configuration) -> bool {
+        let logged = self.entries.iter().rev().find_map(|it| match &it.payload {
+            Payload::Configuration(found) => Some((it.id.index, &**found)),
+            Payload::Command(_) | Payload::Empty => None,
+        });
+        match logged.filter(|it| self.covered() < it.0) {
+            Some((at, it)) => it == group && self.replaced.as_ref().is_none_or(|it| at < it.0),
+            None => self.snapshots.last().is_some_and(|it| it.meta.configuration == *group),
+        }
+    }
+
     /// Returns the durable term and vote.
     pub(crate) const fn hard_state(&self) -> HardState {
         self.hard_state
@@ -192,6 +218,12 @@ impl Disk {
     pub(crate) fn last(&self) -> Index {
         let log = self.entries.back().map_or(Index(0), |it| it.id.index);
         log.max(self.covered())
+    }
+
+    /// Returns the last durable entry, in the log or in a snapshot.
+    pub(crate) fn last_id(&self) -> LogId {
+        let snapshot = self.snapshots.last().map(|it| it.meta.last);
+        self.entries.back().map(|it| it.id).max(snapshot).unwrap_or_default()
     }
 
     /// Returns the last index that a durable snapshot covers.

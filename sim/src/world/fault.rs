@@ -4,8 +4,7 @@ use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_raft as raft;
 
-use super::host::config::server_id;
-use super::{Event, Host, Subject, World};
+use super::{Event, Host, World};
 use crate::plan::{Change, Direction, FOREVER, Fault, Target};
 use crate::trace::Place;
 
@@ -67,7 +66,20 @@ impl World {
             }
             Fault::Full { target, length } => self.fill(item, target, length),
             Fault::Transfer { to } => self.transfer(to),
+            // The others may need every voter to remove a server that has lost its disk.
+            Fault::Change { .. } | Fault::Leave { .. } if self.oracle.wipes.is_open() => {}
+            Fault::Leave { .. } if self.disks.iter().any(|it| it.is_incomplete) => {}
             Fault::Change { change, server } => self.change(change, server),
+            Fault::Stop { target, down } => self.ask_to_stop(self.target_host(target), false, down),
+            Fault::Leave { target, down } => self.ask_to_stop(self.target_host(target), true, down),
+            Fault::Move { down } => self.move_servers(item, down),
+            Fault::Wipe { target, keeps_id, down } => {
+                self.wipe(item, self.target_host(target), keeps_id, down);
+            }
+            Fault::Restore { host, age, is_damaged } => self.restore(item, host, age, is_damaged),
+            Fault::Recover { survivors, down } => {
+                self.recover(item, survivors.map(|it| self.target_host(it)).into(), down);
+            }
         }
     }
 
@@ -125,7 +137,7 @@ impl World {
         }
     }
 
-    fn crash_target(&mut self, item: usize, target: Target, down: Duration) {
+    pub(super) fn crash_target(&mut self, item: usize, target: Target, down: Duration) {
         let host = self.target_host(target);
         if self.hosts[host].agent().is_none() {
             return;
@@ -147,7 +159,13 @@ impl World {
         let has_copies = groups.all(|it| 1 < it.voters.len())
             && self.disks.iter().all(|it| !it.has_lost_entries());
         self.crash_target(item, target, down);
-        self.disks[server].damage(has_copies);
+        // A repair may need every voter that the server knows, also one that has left or has lost its disk.
+        let knows_group =
+            self.oracle.membership.committed().is_some_and(|it| self.disks[server].keeps(it));
+        let is_replacing = self.plan.items.iter().any(|it| it.what.replaces_members());
+        if !is_replacing || knows_group && !self.oracle.wipes.is_open() {
+            self.disks[server].damage(has_copies);
+        }
     }
 
     fn rotate(&mut self, item: usize, servers: u64, down: Duration) {
@@ -155,8 +173,7 @@ impl World {
         let mut places: Vec<_> = moving.iter().map(|it| self.hosts[*it].place).collect();
         places.rotate_left(1.min(moving.len()));
         for (server, place) in moving.into_iter().zip(places) {
-            let down = self.choice(Subject::Rotate, server, item as u64).up_to(down);
-            self.crash_target(item, Target::Host(server), down);
+            self.crash_among_others(item, server, down);
             self.hosts[server].place = place;
         }
     }
@@ -200,10 +217,11 @@ impl World {
 
     fn transfer(&mut self, to: Option<usize>) {
         let Some(leader) = self.leader() else { return };
+        let to = to.map(|it| self.hosts[it].id.into());
         self.step(leader, |world| {
             let (agent, now) = world.hosts[leader].stepping();
             // A refused transfer changes nothing. One that is already in progress must still end in time.
-            if agent.transfer(now, to.map(server_id)).is_ok() {
+            if agent.transfer(now, to).is_ok() {
                 world.oracle.on_transfer(leader);
             }
         });
@@ -211,7 +229,12 @@ impl World {
 
     fn change(&mut self, change: Change, server: usize) {
         let Some(leader) = self.leader() else { return };
-        let id = server_id(server);
+        // No request gives a vote to a new server that has not caught up.
+        let term = self.hosts[leader].agent().map(|it| it.raft().term());
+        if self.hosts[server].was_replaced && Some(self.disks[server].last_id().term) < term {
+            return;
+        }
+        let id = self.hosts[server].id.into();
         let address = self.hosts[server].rpc_address();
         let change = match change {
             Change::AddVoter => raft::Change::AddVoter { id, address },

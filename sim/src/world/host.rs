@@ -11,7 +11,8 @@
 //! | `dns` | DNS questions |
 //! | `log` | writes and flushes of the log |
 //! | `task` | snapshots, registration files and health checks |
-//! | `join` | `retry_join` |
+//! | `join` | `retry_join`, and the stored members |
+//! | `upload` | restores of backups |
 
 mod attempt;
 mod call;
@@ -23,20 +24,26 @@ mod log;
 mod probe;
 mod task;
 mod transport;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 
+use tribune_api::agent::AgentCall;
+use tribune_api::http::OwnedRequest;
+use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::{Agent, Input, Output, RequestId, View, ViewVersion};
+use tribune_core::{Agent, Input, Output, RequestId, View, ViewVersion, recovery};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
 
 use self::attempt::InProgress;
 pub(super) use self::edge::Sender;
+use self::join::Joining;
 use self::task::Task;
 pub(super) use self::transport::Arrival;
+use self::upload::Uploading;
 use super::{Event, RESET, Subject, World};
 use crate::client::Reply;
 use crate::oracle::{After, Before};
@@ -48,11 +55,14 @@ use crate::trace::Place;
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) name: String,
+    pub(super) id: NodeId,
     pub(super) is_server: bool,
     /// The position of its datacenter in [`DATACENTERS`](config::DATACENTERS).
     pub(super) datacenter: usize,
-    /// The third byte of the address. A client agent may restart with another one.
-    subnet: u8,
+    /// The third byte of the address. An agent may restart with another one.
+    pub(super) subnet: u8,
+    /// Whether the host has got an empty disk.
+    pub(super) was_replaced: bool,
     /// The number of the host that had this address at first. Servers may exchange their addresses.
     pub(super) place: usize,
     /// How far the wall clock was set ahead.
@@ -95,6 +105,10 @@ struct Shell {
     backlog: Option<Vec<Event>>,
     /// The last role in the trace.
     role: Option<Role>,
+    joining: Option<Joining>,
+    uploads: BTreeMap<Uuid, Uploading>,
+    /// If a fault stops the agent: whether it leaves, and how long it stays down.
+    stop: Option<(bool, Duration)>,
 }
 
 /// An event inside a host. It is dropped if the agent has crashed since it was scheduled.
@@ -112,8 +126,12 @@ pub(super) enum HostEvent {
     Retry(RequestId),
     /// The agent gets an input.
     Input(Box<Input>),
-    /// The agent joins a pool. If it has joined, it checks whether it is alone there.
-    Join { has_joined: bool },
+    /// The task that joins a pool has waited for this time.
+    Join(SimTime),
+    /// The shell stores the members of the pool.
+    StoreMembers,
+    /// This upload takes a step.
+    Upload(Uuid, Box<OwnedRequest>),
 }
 
 impl Host {
@@ -121,6 +139,8 @@ impl Host {
         let rate = plan.knobs.rates.get(n).copied().unwrap_or(1_000);
         Self {
             name: config::name(n, plan),
+            id: config::node_id(n),
+            was_replaced: false,
             is_server: n < plan.servers,
             datacenter: 0,
             subnet: 0,
@@ -139,7 +159,7 @@ impl Host {
     }
 
     pub(super) fn rpc_address(&self) -> String {
-        config::server_address(self.place)
+        config::server_address(self.place, self.subnet)
     }
 
     /// Returns the agent, unless it is down.
@@ -150,6 +170,11 @@ impl Host {
     /// Whether the agent is up and not paused.
     pub(super) const fn is_running(&self) -> bool {
         self.agent.is_some() && !self.is_paused()
+    }
+
+    /// Whether a fault has asked the agent to stop or to leave.
+    pub(super) const fn is_stopping(&self) -> bool {
+        self.shell.stop.is_some()
     }
 
     pub(super) const fn is_paused(&self) -> bool {
@@ -202,13 +227,17 @@ impl World {
         } else if !host.is_server && 1 < incarnation && choice.permille(NEW_ADDRESS_PERMILLE) {
             host.subnet ^= 1;
         }
-        let mut config = config::agent(n, host, &self.plan.knobs);
+        let mut config = config::agent(host, &self.plan);
         if let Some(access) = &self.access {
             access.setup.configure(n, self.now, &mut config);
         }
         host.shell.started = config.started;
         config.started = host.wall(Instant::START);
-        let mut agent = Agent::new(config, disk.restored(self.now), choice.draw(), Instant::START);
+        let mut restored = disk.restored(self.now);
+        restored.recover = disk.peers.as_ref().map(|it| {
+            recovery::configuration(it, &restored.raft, host.id).expect("peers.json is valid")
+        });
+        let mut agent = Agent::new(config, restored, choice.draw(), Instant::START);
         if disk.is_incomplete {
             agent.repair_log();
         }
@@ -251,11 +280,35 @@ impl World {
         self.note(Place::Host(n), "crash", lost as u64, || format!("{lost} writes are lost"));
     }
 
-    /// Stops an agent that has left the cluster. It starts again some time later.
+    /// Asks a running agent to stop in order, or to leave.
+    pub(super) fn ask_to_stop(&mut self, n: usize, leaves: bool, down: Duration) {
+        if !self.hosts[n].is_running() || self.hosts[n].is_stopping() {
+            return;
+        }
+        self.hosts[n].shell.stop = Some((leaves, down));
+        self.step(n, |world| {
+            let host = &mut world.hosts[n];
+            if host.is_server {
+                world.oracle.departures.on_request(&host.after(n), leaves);
+            }
+            if leaves {
+                host.submit(Sender::Reload, AgentCall::Leave.into());
+            } else {
+                host.handle(Input::Stop);
+            }
+        });
+    }
+
+    /// Ends an agent that has left the cluster or is ready to stop. It starts again some time later.
     fn stop(&mut self, n: usize) {
-        self.crash(n);
         let incarnation = self.hosts[n].incarnation;
-        let down = self.choice(Subject::Stop, n, incarnation.into()).up_to(STOPPED_MAX);
+        let drawn = self.choice(Subject::Stop, n, incarnation.into()).up_to(STOPPED_MAX);
+        let (has_left, down) = self.hosts[n].shell.stop.unwrap_or((true, drawn));
+        self.oracle.departures.on_stop(&mut self.oracle.report, n);
+        if has_left {
+            self.disks[n].members.clear();
+        }
+        self.crash(n);
         self.after(down, Event::Restart { host: n, incarnation });
     }
 
@@ -304,7 +357,9 @@ impl World {
             }
             HostEvent::Retry(id) => self.step(n, |world| world.retry(n, id)),
             HostEvent::Input(input) => self.input(n, *input),
-            HostEvent::Join { has_joined } => self.join(n, has_joined),
+            HostEvent::Join(at) => self.run_joiner(n, at),
+            HostEvent::StoreMembers => self.list_members(n),
+            HostEvent::Upload(id, request) => self.send_upload_step(n, id, &request),
         }
     }
 
@@ -418,7 +473,8 @@ impl World {
             // The log was written before all other outputs.
             Output::Persist(_) => {}
             Output::Recovered => {
-                unreachable!("no plan causes {output:?}")
+                self.oracle.membership.on_file_deleted(&mut self.oracle.report, n);
+                self.disks[n].peers = None;
             }
         }
     }

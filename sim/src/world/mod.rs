@@ -22,6 +22,7 @@ mod fault;
 pub(crate) mod heap;
 mod host;
 mod net;
+mod operation;
 mod recovery;
 
 use std::cell::RefCell;
@@ -70,6 +71,8 @@ pub struct Outcome {
     pub liveness: Liveness,
     /// The requests of all clients, with their outcomes.
     pub history: Vec<Record>,
+    /// When the first restore of a backup was committed, if there was one.
+    pub restored_at: Option<SimTime>,
     /// The lines of the trace, if they were kept.
     pub lines: Vec<Line>,
     /// The number of agents (servers and client agents) and the number of clients.
@@ -119,7 +122,7 @@ enum Event {
     Host { host: usize, incarnation: u32, what: HostEvent },
     /// An event for one request of a client.
     Client { ticket: Ticket, what: ClientEvent },
-    /// An agent that left the cluster in this incarnation starts again.
+    /// An agent that stopped or left in this incarnation starts again.
     Restart { host: usize, incarnation: u32 },
     /// A fault of the plan begins.
     Fault { item: usize },
@@ -297,6 +300,7 @@ impl World {
             crashes: self.crashes,
             liveness: self.oracle.liveness,
             history,
+            restored_at: self.oracle.restores.first_at,
             lines: self.trace.lines().to_vec(),
             slots,
         }

@@ -3,7 +3,6 @@
 use tribune_base::time::Duration;
 use tribune_raft as raft;
 
-use super::host::config::{node_id, server_id};
 use super::{Event, Host, World};
 use crate::oracle::{Observation, Outcome, detection, entropy};
 use crate::trace::Place;
@@ -13,6 +12,12 @@ impl World {
     /// Heals all faults of the client agents, and of all servers or a quorum of them. The other servers stay
     /// cut off.
     pub(super) fn heal(&mut self) {
+        // A stop that ends later would be another fault.
+        for n in 0..self.hosts.len() {
+            if self.hosts[n].is_stopping() {
+                self.crash(n);
+            }
+        }
         let servers = self.servers_to_heal();
         self.healed = servers.iter().copied().chain(self.plan.servers..self.hosts.len()).collect();
         self.note(Place::World, "heal", servers.len() as u64, || {
@@ -48,7 +53,8 @@ impl World {
         majority.truncate(self.plan.servers / 2 + 1);
         majority.sort_unstable();
         let is_quorum = |group: &raft::Configuration| {
-            group.agreed(|id| u8::from(majority.iter().any(|it| server_id(*it) == id))) == 1
+            group.agreed(|id| u8::from(majority.iter().any(|it| id == self.hosts[*it].id.into())))
+                == 1
         };
         let suffices = self.disks.iter().all(|it| it.configurations().all(is_quorum))
             && agents.all(|it| is_quorum(it.raft().configuration()));
@@ -71,7 +77,8 @@ impl World {
             liveness.agreed = Some(self.now);
         }
         if liveness.agreed.is_some() && liveness.synced.is_none() {
-            match self.catalog_problem().or_else(|| self.lock_problem()) {
+            let problem = self.group_problem().or_else(|| self.catalog_problem());
+            match problem.or_else(|| self.lock_problem()) {
                 None => liveness.synced = Some(self.now),
                 Some((id, text)) if liveness.is_late(self.now, self.plan.knobs.sync) => {
                     self.oracle.report.require(false, id, || text);
@@ -80,6 +87,7 @@ impl World {
             }
         }
         self.oracle.liveness = liveness;
+        self.check_joined();
         let leader_wait_max = self.plan.knobs.raft.election_timeout * 2;
         if let Some((id, text)) = liveness.overdue(self.now, leader_wait_max) {
             let states = self.describe_servers();
@@ -129,7 +137,7 @@ impl World {
             let Some(agent) = self.hosts[*n].agent().filter(|it| it.waiting() == 0) else {
                 return false;
             };
-            let address = leader.raft().configuration().address(server_id(*n));
+            let address = leader.raft().configuration().address(self.hosts[*n].id.into());
             let is_current = agent.version().applied == last.id.index;
             let is_whole = is_current && !agent.raft().is_repairing();
             (!is_current || *agent.store().view() == last.state)
@@ -150,8 +158,7 @@ impl World {
         for (n, host) in self.hosts.iter().enumerate() {
             // If two agents have the same name, the catalog has only one of them.
             let is_shared = 1 < self.hosts.iter().filter(|it| it.name == host.name).count();
-            if is_shared && state.all().node(&host.name).1.and_then(|it| it.id) != Some(node_id(n))
-            {
+            if is_shared && state.all().node(&host.name).1.and_then(|it| it.id) != Some(host.id) {
                 continue;
             }
             let is_healed = self.healed.contains(&n);
@@ -173,7 +180,7 @@ impl World {
     /// Returns a request for a lock that its server has not withdrawn, with the violated invariant.
     fn lock_problem(&self) -> Option<(&'static str, String)> {
         let group = self.hosts[self.leader()?].agent()?.raft().configuration();
-        let is_connected = |n| self.healed.contains(&n) && group.is_member(server_id(n));
+        let is_connected = |n| self.healed.contains(&n) && group.is_member(self.hosts[n].id.into());
         let request = self.oracle.locks.abandoned(&self.oracle.kv.model.state, is_connected)?;
         Some(("LK-6", format!("{request:?} waits or holds the lock, but has no client")))
     }

@@ -281,6 +281,36 @@ impl State {
         self.end_sessions(|it, _| is_ended(it) || !is_healthy(it, real));
     }
 
+    /// Gives the keys that are not locked the rows of a backup, whose sessions count as ended.
+    pub(super) fn restore(&mut self, backup: &Snapshot, real: &Snapshot) {
+        let saved = backup.all();
+        let holder = |it: &kv::Entry| saved.session(it.session()?).1;
+        let is_kept = |it: &&kv::Entry| holder(it).is_none_or(|it| !it.delete_keys);
+        self.delete(|key, row| row.lock.is_none() && saved.kv_get(key).1.filter(is_kept).is_none());
+        for (key, it) in saved.kv_list(b"").1 {
+            let key = Bytes::copy_from_slice(key);
+            if self.holder(&key).is_some() {
+                continue;
+            }
+            if is_kept(&it) {
+                let ttl = it.expiry().map(|it| it.due.since(backup.clock()));
+                let row = Row {
+                    value: Bytes::copy_from_slice(it.value()),
+                    flags: it.flags(),
+                    lock_index: it.lock_index().max(self.row(&key).lock_index),
+                    expiry: ttl
+                        .map(|it| Expiry { due: self.clock + it, at: self.effects.stamp + it }),
+                    ..self.row(&key)
+                };
+                self.put(&key, row);
+            }
+            if let Some(delay) = holder(it).map(|it| it.lock_delay).filter(|it| !it.is_zero()) {
+                self.delays.entry(key).or_insert(self.clock + delay);
+            }
+        }
+        self.end_sessions(|it, _| !is_healthy(it, real));
+    }
+
     fn end_sessions(&mut self, which: impl Fn(&Session, Option<LeaderTime>) -> bool) {
         let ended: Vec<_> = self.sessions.extract_if(.., |_, it| which(&it.0, it.1)).collect();
         for (id, (session, _)) in ended {

@@ -8,7 +8,6 @@ use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Reply, RpcError};
 
-use super::config::node_id;
 use super::transport::Traffic;
 use super::{Event, HostEvent, RESET, Subject, World};
 
@@ -20,7 +19,8 @@ impl World {
 
     /// Sends a call to the agent at `address`.
     pub(super) fn call(&mut self, n: usize, address: &str, id: CallId, wait: Duration, call: Call) {
-        let node = (self.hosts[n].name.as_str(), node_id(n));
+        let node = (self.hosts[n].name.as_str(), self.hosts[n].id);
+        self.oracle.addresses.on_call(node.1.into(), &call);
         self.oracle.entropy.on_call(&mut self.oracle.report, n, node, &call);
         self.check_encoding(|| Frame::Request { id, wait_ms: 0, call: call.clone() });
         let id = IncomingId { connection: self.connection(n), call: id };

@@ -11,12 +11,13 @@ use tribune_core::{Config, PoolKind};
 use tribune_raft::{Configuration, Entry, Payload};
 
 use super::Host;
-use crate::plan::{Knobs, Plan};
+use crate::plan::Plan;
 use crate::world::disk::Disk;
 
-/// Returns the configuration of the agent on the host with the number `n`.
-pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
-    let (id, name, datacenter) = (node_id(n), &host.name, DATACENTERS[host.datacenter]);
+/// Returns the configuration of the agent on a host.
+pub(super) fn agent(host: &Host, plan: &Plan) -> Config {
+    let knobs = &plan.knobs;
+    let (id, name, datacenter) = (host.id, &host.name, DATACENTERS[host.datacenter]);
     let address = gossip_address(host.place, host.subnet).ip().to_string();
     let (sync_interval, sync_retry) = knobs.sync;
     let agent = tribune_local::Config {
@@ -47,7 +48,8 @@ pub(super) fn agent(n: usize, host: &Host, knobs: &Knobs) -> Config {
         version: "0.0.0".into(),
         revision: String::new(),
         build_date: String::new(),
-        bootstrap_expect: 0,
+        // A server with an empty disk must not found another cluster.
+        bootstrap_expect: if host.was_replaced { plan.servers as u64 } else { 0 },
         raft: knobs.raft.clone(),
         agent,
         hold_max: Duration::from_secs(7),
@@ -70,7 +72,7 @@ pub(crate) fn first_disk(n: usize, plan: &Plan) -> Disk {
 
 /// Returns a disk with the first configuration of a cluster of these servers.
 pub(crate) fn founding_disk(servers: Range<usize>) -> Disk {
-    let voters = servers.map(|it| (server_id(it), server_address(it)));
+    let voters = servers.map(|it| (server_id(it), server_address(it, 0)));
     let payload = Payload::Configuration(Box::new(Configuration::of_voters(voters)));
     Disk::beginning(Entry { id: LogId::new(Term(1), Index(1)), payload })
 }
@@ -88,12 +90,17 @@ pub(crate) const fn node_id(n: usize) -> NodeId {
     NodeId(Uuid(n as u128 + 1))
 }
 
+/// Returns the id that a server draws on a new disk. The last byte stays the number of its host.
+pub(crate) const fn next_id(NodeId(Uuid(id)): NodeId) -> NodeId {
+    NodeId(Uuid(id + 256))
+}
+
 pub(crate) const fn server_id(n: usize) -> ServerId {
     ServerId(n as u128 + 1)
 }
 
-pub(crate) fn server_address(n: usize) -> String {
-    format!("10.0.0.{}:{SERVER_PORT}", n + 1)
+pub(crate) fn server_address(n: usize, subnet: u8) -> String {
+    format!("10.0.{subnet}.{}:{SERVER_PORT}", n + 1)
 }
 
 pub(super) fn gossip_address(n: usize, subnet: u8) -> SocketAddr {

@@ -7,6 +7,7 @@ use tribune_api::http::{Request, Response};
 use tribune_api::plan::{self, Plan};
 use tribune_base::id::Uuid;
 use tribune_base::time::{Duration, Instant};
+use tribune_core::join;
 use tribune_core::request::dns;
 use tribune_core::rpc::{self, Forward, IncomingId, Recipient};
 use tribune_core::{
@@ -27,8 +28,12 @@ pub(crate) enum Sender {
     /// Another agent that has forwarded the request, and how long it waits.
     Agent(IncomingId, Duration),
     /// The shell itself, which joins a pool.
-    Join,
-    /// The shell itself, which reloads the configuration.
+    Join(join::Action),
+    /// The shell itself, which stores the members of the pool.
+    StoreMembers,
+    /// The shell itself, which restores a backup.
+    Upload(Uuid),
+    /// The shell itself, which reloads the configuration or leaves.
     Reload,
     /// The shell itself, with this number of a call about certificates and keys.
     Security(usize),
@@ -105,7 +110,7 @@ impl World {
         }
     }
 
-    fn serve_http(
+    pub(super) fn serve_http(
         &mut self,
         n: usize,
         sender: Sender,
@@ -184,7 +189,8 @@ impl World {
             self.oracle.on_reply(n, id, reply);
         }
         match self.hosts[n].shell.senders.remove(&id) {
-            Some(Sender::Join) => self.on_join_reply(n, &result),
+            Some(Sender::Join(action)) => self.on_join_reply(n, action, &result),
+            Some(Sender::StoreMembers) => self.store_members(n, &result),
             Some(Sender::Security(serial)) => self.on_security_reply(n, serial, result),
             Some(sender) => self.respond(n, sender, result.map(|it| Answer::from(it).into())),
             None => {}
@@ -218,7 +224,10 @@ impl World {
             }
             Sender::Reload => {}
             Sender::Security(_) => unreachable!("the shell takes the reply itself"),
-            Sender::Join => unreachable!("a join has no response"),
+            Sender::Upload(id) => {
+                self.on_upload_response(n, id, result.unwrap_or_else(Response::from));
+            }
+            Sender::Join(_) | Sender::StoreMembers => unreachable!("{sender:?} gets no response"),
         }
     }
 }

@@ -3,7 +3,7 @@
 use tribune_base::time::Duration;
 use tribune_core::{Event, Input, Output, PoolKind};
 
-use super::config::{host_at, server_id};
+use super::config::host_at;
 use super::{HostEvent, Subject, World};
 use crate::oracle::Before;
 use crate::trace::Place;
@@ -18,7 +18,8 @@ impl World {
                 self.oracle.detection.on_member(n, name, self.now);
             } else if let Output::Event(Event::MembersChanged { change }) = output {
                 let oracle = &mut self.oracle;
-                let server_at = |address| host_at(&self.hosts, address).map(server_id);
+                let server_at =
+                    |address| host_at(&self.hosts, address).map(|it| self.hosts[it].id.into());
                 oracle.addresses.on_change(
                     &mut oracle.report,
                     &self.hosts[n].after(n),

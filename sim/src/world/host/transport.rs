@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use tribune_base::cbor;
+use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Call, IncomingId, Peer, Reply, Role, RpcError};
 use tribune_core::{Input, PoolKind, ServerMessage};
 
-use super::config::{DATACENTERS, host_at, pool_address, server_id};
+use super::config::{DATACENTERS, host_at, pool_address};
 use super::{Event, Host, RESET, World};
 use crate::client::{self, Ticket};
 use crate::time::SimTime;
@@ -25,10 +26,18 @@ pub(crate) enum Arrival {
 /// Data that one host sends to another.
 #[derive(Clone, Debug)]
 pub(crate) enum Traffic {
-    Message(Box<ServerMessage>),
+    /// With the id of its sender.
+    Message(ServerId, Box<ServerMessage>),
     Packet(PoolKind, Bytes),
-    Call { id: IncomingId, wait: Duration, call: Box<Call> },
-    Response { id: IncomingId, result: Box<Result<Reply, RpcError>> },
+    Call {
+        id: IncomingId,
+        wait: Duration,
+        call: Box<Call>,
+    },
+    Response {
+        id: IncomingId,
+        result: Box<Result<Reply, RpcError>>,
+    },
     Cancel(IncomingId),
 }
 
@@ -42,7 +51,7 @@ impl World {
             assert_eq!(decoded.as_ref(), Ok(&message), "encoding changes a message");
         }
         if let Some(to) = self.resolve(address) {
-            self.send(n, to, Traffic::Message(Box::new(message)));
+            self.send(n, to, Traffic::Message(self.hosts[n].id.into(), Box::new(message)));
         }
     }
 
@@ -70,7 +79,7 @@ impl World {
         }
         let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
         let Some(first) = fate.first else { return self.lose(from, to, &traffic) };
-        let may_repeat = matches!(&traffic, Traffic::Message(it) if it.raft().is_some())
+        let may_repeat = matches!(&traffic, Traffic::Message(_, it) if it.raft().is_some())
             || matches!(traffic, Traffic::Packet(..));
         let sent = self.now;
         let event =
@@ -99,7 +108,7 @@ impl World {
 
     fn lose(&mut self, from: usize, to: usize, traffic: &Traffic) {
         match traffic {
-            Traffic::Message(message) => self.note(Place::Host(from), "lost", to as u64, || {
+            Traffic::Message(_, message) => self.note(Place::Host(from), "lost", to as u64, || {
                 format!("to {}: {}", Place::Host(to), describe::message(message))
             }),
             Traffic::Call { id, .. } | Traffic::Response { id, .. } => self.break_call(*id),
@@ -181,17 +190,13 @@ impl World {
     fn receive(&mut self, n: usize, from: usize, sent: SimTime, traffic: Traffic) {
         let (now, place, sender) = (self.now, Place::Host(n), Some((Place::Host(from), sent)));
         let input = match traffic {
-            Traffic::Message(message) => {
+            Traffic::Message(id, message) => {
                 if let Some(message) = message.raft() {
                     self.oracle.on_receive(n, message, self.hosts[n].shell.now);
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));
                 self.trace.note_from(now, place, "deliver", sender, digest, text);
-                Input::Message {
-                    from: server_id(from),
-                    peer: self.peer(from, n),
-                    message: *message,
-                }
+                Input::Message { from: id, peer: self.peer(from, n), message: *message }
             }
             Traffic::Packet(pool, packet) => {
                 let from = pool_address(pool, self.hosts[from].place, self.hosts[from].subnet);

@@ -1,0 +1,97 @@
+//! Executes the actions of an [`Upload`]. The backup is an earlier state of the same cluster.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use tribune_api::error::Error;
+use tribune_api::http::{Method, OwnedRequest, Request, Response};
+use tribune_api::snapshot::{PATH, Upload, UploadAction};
+use tribune_base::id::Uuid;
+use tribune_state::Snapshot;
+use tribune_state::snapshot::DecodedChunk;
+
+use super::{HostEvent, Sender, World};
+use crate::trace::Place;
+
+/// The task of a shell that restores a backup.
+#[derive(Debug)]
+pub(super) struct Uploading {
+    upload: Upload,
+    /// The chunks that were not read yet.
+    chunks: VecDeque<Bytes>,
+    /// Whether the checksums after the chunks are wrong.
+    is_damaged: bool,
+}
+
+impl World {
+    /// Begins to restore the state from before the last `age` entries, for the fault with the number `item`.
+    pub(in crate::world) fn restore(
+        &mut self,
+        item: usize,
+        n: usize,
+        age: usize,
+        is_damaged: bool,
+    ) {
+        if !self.hosts[n].is_running() {
+            return;
+        }
+        let (truth, id) = (&self.oracle.truth, Uuid::from_entropy(item as u128));
+        let backup = truth.since(truth.len().saturating_sub(age + 1))[0].state.to_backup();
+        let request = Request::new(Method::Put, PATH, "", Bytes::new());
+        let (upload, action) = Upload::begin(id, request.to_owned(&self.hosts[n].name));
+        let chunks = chunks(&backup);
+        self.hosts[n].shell.uploads.insert(id, Uploading { upload, chunks, is_damaged });
+        self.oracle.on_upload(id, backup, is_damaged);
+        self.advance_upload(n, id, action);
+    }
+
+    pub(super) fn send_upload_step(&mut self, n: usize, id: Uuid, request: &OwnedRequest) {
+        self.note(Place::Host(n), "upload", 0, || request.query.clone());
+        self.step(n, |world| world.serve_http(n, Sender::Upload(id), &request.as_request(), None));
+    }
+
+    pub(super) fn on_upload_response(&mut self, n: usize, id: Uuid, response: Response) {
+        self.note(Place::Host(n), "upload", response.status.into(), || {
+            format!("{id}: {response:?}")
+        });
+        let action = self.uploading(n, id).upload.on_response(response);
+        self.advance_upload(n, id, action);
+    }
+
+    fn advance_upload(&mut self, n: usize, id: Uuid, action: UploadAction) {
+        match action {
+            UploadAction::Send { request, pause } => {
+                self.schedule(n, self.now + pause, HostEvent::Upload(id, request.into()));
+            }
+            UploadAction::Read => {
+                let it = self.uploading(n, id);
+                let action = it.upload.on_read(match it.chunks.pop_front() {
+                    None if it.is_damaged => Err(Error::bad("the checksums are wrong")),
+                    chunk => Ok(chunk),
+                });
+                self.advance_upload(n, id, action);
+            }
+            UploadAction::Done(response) => {
+                self.hosts[n].shell.uploads.remove(&id);
+                self.oracle.restores.on_response(&mut self.oracle.report, id, response.status);
+            }
+        }
+    }
+
+    fn uploading(&mut self, n: usize, id: Uuid) -> &mut Uploading {
+        self.hosts[n].shell.uploads.get_mut(&id).expect("an upload has one step at a time")
+    }
+}
+
+/// Returns the chunks of a backup. A simulated state would fit into one, so it is cut between two records.
+fn chunks(backup: &Snapshot) -> VecDeque<Bytes> {
+    let mut chunks = VecDeque::from(backup.to_chunks());
+    let len = chunks[0].len();
+    if let Some(at) =
+        (len / 4..len).find(|it| 0 < *it && DecodedChunk::new(&chunks[0][..*it], true).is_ok())
+    {
+        let first = chunks[0].split_to(at);
+        chunks.push_front(first);
+    }
+    chunks
+}

@@ -44,6 +44,10 @@ impl Departures {
         self.left.extend(is_permanent.then_some(it.server));
     }
 
+    pub(crate) fn is_departing(&self, server: usize) -> bool {
+        self.open.contains_key(&server)
+    }
+
     pub(crate) fn has_left(&self, server: usize) -> bool {
         self.left.contains(&server)
     }

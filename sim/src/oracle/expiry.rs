@@ -85,7 +85,7 @@ impl Expiry {
         &mut self,
         report: &mut Report,
         it: &After<'_>,
-        is_disk_full: bool,
+        refuses_entries: bool,
     ) {
         let (raft, leader) = (it.agent.raft(), &mut self.leader);
         let (term, last) = (raft.term(), raft.last().index);
@@ -116,7 +116,7 @@ impl Expiry {
             }
         }
         let is_log_full = raft.config().uncommitted_entries_max <= last.0 - raft.commit().0;
-        leader.is_blocked = is_disk_full || is_log_full || raft.transferring_to().is_some();
+        leader.is_blocked = refuses_entries || is_log_full || raft.transferring_to().is_some();
         (leader.local, leader.is_idle) = (it.local, it.version.applied == last);
     }
 

@@ -275,7 +275,8 @@ impl Oracle {
             membership::check_leader(report, it);
         }
         if raft.is_leader() {
-            self.expiry.on_leader_step(report, it, disks[it.server].full);
+            let refuses = disks[it.server].full || self.departures.is_departing(it.server);
+            self.expiry.on_leader_step(report, it, refuses);
         }
         self.last_contact.on_step(report, it, before);
         if before.commit < raft.commit() {
@@ -379,7 +380,10 @@ impl Oracle {
     /// Checks the time limits of a leader when its server's timer fires.
     pub(crate) fn on_timer(&mut self, it: &After<'_>) {
         self.contact.on_timer(&mut self.report, it);
-        self.transfer.on_timer(&mut self.report, it);
+        // A leader that departs begins the next transfer in the step that abandons one. ST-1 limits them all.
+        if !self.departures.is_departing(it.server) {
+            self.transfer.on_timer(&mut self.report, it);
+        }
     }
 
     /// Records that a server starts a leadership transfer.

@@ -10,8 +10,9 @@ use tribune_sim::turmoil::disk::Disk;
 use crate::for_each_seed;
 
 #[test]
-fn acknowledged_writes_survive_in_every_scenario() {
-    for scenario in SCENARIOS {
+fn acknowledged_writes_survive_in_the_scenarios() {
+    // A shallow search has time for only some of them.
+    for scenario in SCENARIOS.iter().take(depth::seeds(SCENARIOS.len() as u64) as usize) {
         for_each_seed(3, |seed| {
             let outcome = scenario.run(seed);
             assert!(0 < outcome.acknowledged, "{} {seed}: nothing was written", scenario.name);

@@ -35,13 +35,13 @@ fn main() {
     for n in 0..COUNT {
         let label = format!("SERVICE_NAME={}", engine.named(&n.to_string()));
         measure("start", n, 1, &|| {
-            _ = engine.run(&n.to_string(), &["-p", "80", "-l", &label], &[])
+            _ = engine.run(&n.to_string(), &["-p", "80", "-l", &label], &[]);
         });
     }
     idle(&agent, "100 containers");
     for n in 0..COUNT {
         measure("kill", n, 0, &|| {
-            _ = docker(&["kill", "--signal=TERM", &engine.named(&n.to_string())])
+            _ = docker(&["kill", "--signal=TERM", &engine.named(&n.to_string())]);
         });
     }
 

@@ -9,7 +9,7 @@ use crate::agent::scratch;
 /// The containers and images of one test. Dropping it removes them.
 #[derive(Debug)]
 pub struct Docker {
-    /// The beginning of their names, and the name of an image with only BusyBox.
+    /// The beginning of their names, and the name of an image with only `busybox`.
     pub name: String,
     dir: PathBuf,
 }
@@ -48,7 +48,7 @@ impl Docker {
         format!("{}-{name}", self.name)
     }
 
-    /// Starts a container of BusyBox, and returns its full name.
+    /// Starts a container of `busybox`, and returns its full name.
     pub fn run(&self, name: &str, options: &[&str], command: &[&str]) -> String {
         let name = self.named(name);
         docker(&[&["run", "--detach", "--name", &name], options, &[&self.name], command].concat());

@@ -127,6 +127,8 @@ fn report_change(change: &Change) {
     }
 }
 
+const FILE_PURGED: &str = "a registration in the data directory was removed";
+
 fn report_agent(event: &agent::Event) {
     use agent::Event;
     match event {
@@ -164,9 +166,7 @@ fn report_agent(event: &agent::Event) {
         Event::FileSkipped { name, reason } => {
             warn!(target: TARGET, name, reason, "a registration in the data directory was skipped");
         }
-        Event::FilePurged { name } => {
-            info!(target: TARGET, name, "a registration in the data directory was removed");
-        }
+        Event::FilePurged { name } => info!(target: TARGET, name, "{FILE_PURGED}"),
         Event::DefinitionRefused { id, reason } => {
             error!(target: TARGET, id, reason, "the definition of a service or check was refused");
         }

@@ -14,7 +14,7 @@ mod wan;
 /// Runs `count` seeds at full depth, or only the one in `SIM_SEED`.
 fn for_each_seed(count: u64, run: impl Fn(u64)) {
     let wanted = env::var("SIM_SEED").ok().and_then(|it| it.parse::<u64>().ok());
-    for seed in wanted.map_or(0..depth::seeds(count), |it| it..it + 1) {
+    for seed in wanted.map_or_else(|| 0..depth::seeds(count), |it| it..it + 1) {
         // Setting this variable repeats a failed run.
         eprintln!("SIM_SEED={seed}");
         run(seed);

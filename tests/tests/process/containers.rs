@@ -24,7 +24,7 @@ fn instances(agent: &Agent, service: &str) -> BTreeMap<String, Value> {
 }
 
 fn own_check(instance: &Value) -> &Value {
-    instance["Checks"].as_array().unwrap().iter().find(|it| it["Type"] == "container").unwrap()
+    instance["Checks"].as_array().unwrap().iter().find(|it| it["Name"] == "Container").unwrap()
 }
 
 #[test]

@@ -101,7 +101,7 @@ impl World {
                     && self.reads_gossip(to, from)
                     && self.reads_gossip(from, to)
             }
-            Traffic::Call { .. } | Traffic::Message(_) => self.shakes_hands(from, to),
+            Traffic::Call { .. } | Traffic::Message(..) => self.shakes_hands(from, to),
             Traffic::Response { .. } | Traffic::Cancel(_) => true,
         }
     }

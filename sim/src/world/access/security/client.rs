@@ -171,7 +171,7 @@ impl World {
         match step {
             ApplicationStep::Done(result) => then(self, result),
             ApplicationStep::Pause(pause, _) => {
-                self.later(n, pause, move |world| world.apply(n, application, then))
+                self.later(n, pause, move |world| world.apply(n, application, then));
             }
             ApplicationStep::Ask(server, request) => {
                 let handshake = if request.proof == Proof::Certificate {
@@ -235,7 +235,7 @@ impl World {
                 pending.server = Some(process);
             }
             world.later(to, Duration::ZERO, move |world| {
-                world.admit_node(to, serial, enrollment, world.instant(to))
+                world.admit_node(to, serial, enrollment, world.instant(to));
             });
         });
     }

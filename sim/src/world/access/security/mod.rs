@@ -282,7 +282,7 @@ impl World {
         match owner {
             Some(it) if !self.is_alive(it) => {}
             Some((n, _)) if self.hosts[n].is_paused() => {
-                self.schedule_job(owner, self.now + TICK, job)
+                self.schedule_job(owner, self.now + TICK, job);
             }
             Some(_) | None => job(self),
         }

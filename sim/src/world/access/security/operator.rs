@@ -214,7 +214,7 @@ impl World {
         let number = self.below(count + 1);
         let command = Command::Revoke(Secret(number.to_string()).digest());
         self.command(command, move |world, _| {
-            world.secure().operator.tokens[number].is_deleted = true
+            world.secure().operator.tokens[number].is_deleted = true;
         });
     }
 

@@ -642,7 +642,9 @@ fn write_tables(document: &Path, text: &str) -> io::Result<()> {
 
 fn meta(seeds: u64, print: bool) -> ExitCode {
     let program = std::env::current_exe().expect("the path of this program is known");
-    let worlds = [("--level", "a", seeds), ("--level", "b", seeds), ("--scenario", "worst-day", 1)];
+    // The run of three datacenters takes minutes without optimisation, so the shortest search omits it.
+    let wan = u64::from(1 < seeds);
+    let worlds = [("--level", "a", seeds), ("--level", "b", seeds), ("--scenario", "worst-day", wan)];
     for (option, world, seeds) in worlds {
         for seed in 0..seeds {
             let run = || {
@@ -668,7 +670,7 @@ fn meta(seeds: u64, print: bool) -> ExitCode {
         }
     }
     println!(
-        "{seeds} seeds of each level and one of three datacenters gave equal runs in two processes"
+        "{seeds} seeds of each level and {wan} of three datacenters gave equal runs in two processes"
     );
     ExitCode::SUCCESS
 }

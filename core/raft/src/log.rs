@@ -45,6 +45,12 @@ impl Log {
         }
     }
 
+    /// Discards all entries for a snapshot. It may be from before a recovery, so a forced configuration stays.
+    pub(crate) fn replace(&mut self, snapshot: &SnapshotMeta) {
+        *self = Self { forced: self.forced.take(), ..Self::after(snapshot) };
+        self.on_committed(snapshot.last.index);
+    }
+
     /// A log of `entries`. Only followers need those that the snapshot contains.
     pub(crate) fn overlapping(snapshot: &SnapshotMeta, entries: Vec<Entry>) -> Self {
         let mut entries = entries.into_iter().peekable();

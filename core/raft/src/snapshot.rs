@@ -336,7 +336,7 @@ impl Node {
             self.disk.on_snapshot(last.index);
             self.log.discard(last.index);
         } else {
-            self.log = Log::after(snapshot);
+            self.log.replace(snapshot);
             self.disk.replace_log(last.index);
         }
     }

@@ -644,7 +644,8 @@ fn meta(seeds: u64, print: bool) -> ExitCode {
     let program = std::env::current_exe().expect("the path of this program is known");
     // The run of three datacenters takes minutes without optimisation, so the shortest search omits it.
     let wan = u64::from(1 < seeds);
-    let worlds = [("--level", "a", seeds), ("--level", "b", seeds), ("--scenario", "worst-day", wan)];
+    let worlds =
+        [("--level", "a", seeds), ("--level", "b", seeds), ("--scenario", "worst-day", wan)];
     for (option, world, seeds) in worlds {
         for seed in 0..seeds {
             let run = || {

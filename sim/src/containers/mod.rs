@@ -223,6 +223,8 @@ impl World {
                 let agent =
                     self.agent.insert(LocalServices::new(config, self.rng.draw(), self.now));
                 agent.restore(self.now, files.collect(), Vec::new(), Vec::new());
+                let saved = self.files.keys().filter(|it| it.starts_with("services/")).count();
+                self.oracle.check_restart(saved, agent.services().count());
             }
             Part::Agent => {
                 if self.queue.values().any(|it| matches!(it, Step::Execute(Output::Save { .. }))) {

@@ -83,6 +83,13 @@ impl Oracle {
         }
     }
 
+    /// CT-4: a restarted agent has the services that it has saved, before the engine answers.
+    pub(super) fn check_restart(&mut self, saved: usize, restored: usize) {
+        self.check("CT-4", saved == restored, || {
+            format!("{restored} of {saved} services are restored")
+        });
+    }
+
     /// `None`: the agent may have missed the stop signal, or its mark is about to end.
     fn should_pass(&self, now: Instant, it: &Container) -> Option<bool> {
         match it.signalled.filter(|at| it.is_healthy() && now < *at + STOP_TIMEOUT + RECOVERY_MAX) {

@@ -5,6 +5,7 @@ use tribune_sim::turmoil::datacenter;
 use crate::for_each_seed;
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn clients_find_only_healthy_services_while_agents_and_leaders_fail() {
     for_each_seed(10, |seed| {
         datacenter::run(seed);
@@ -12,6 +13,7 @@ fn clients_find_only_healthy_services_while_agents_and_leaders_fail() {
 }
 
 #[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn equal_seeds_give_equal_runs() {
     let (first, second) = (datacenter::run(3), datacenter::run(3));
     let differs = first.lines.iter().zip(&second.lines).find(|(one, other)| one != other);

@@ -12,7 +12,6 @@ use tribune_base::bug;
 use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::Instant;
 
-use crate::log::Log;
 use crate::message::Message;
 use crate::node::{Node, RoleState};
 use crate::output::{Output, SnapshotMeta};

@@ -1,7 +1,7 @@
 //! Watches: run a handler after each change of a part of the catalog or of the key-value store.
 //!
 //! `tribune watch` and the agent's `watches` share this code. A [`Plan`] describes the request, and a
-//! [`Watcher`] repeats it as a blocking query. [`Progress`](progress::Progress) decides which responses are
+//! [`Watcher`] repeats it as a blocking query. `Progress` decides which responses are
 //! changes, and a [`Handler`] receives them.
 //!
 //! ```text

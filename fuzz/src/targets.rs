@@ -12,6 +12,7 @@ mod corpus {
     mod config;
     mod container;
     mod definition;
+    mod delivery;
     mod dns;
     mod envelope;
     mod filter;

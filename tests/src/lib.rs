@@ -8,10 +8,12 @@
 pub mod agent;
 pub mod client;
 pub mod cluster;
+pub mod delivery;
 pub mod dns;
 pub mod docker;
 pub mod files;
 pub mod network;
 pub mod ports;
 pub mod secure;
+pub mod templates;
 pub mod web;

@@ -128,8 +128,25 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         ],
     ),
     (
+        "server/delivery",
+        &["agent", "api", "base", "io"],
+        &[
+            "bytes",
+            "chrono",
+            "gotmpl",
+            "hyper",
+            "nix",
+            "regex",
+            "rustix",
+            "serde",
+            "serde_json",
+            "thiserror",
+            "tokio",
+        ],
+    ),
+    (
         "server",
-        &["agent", "api", "base", "io", "local", "state"],
+        &["agent", "api", "base", "delivery", "io", "local", "state"],
         &[
             "bytes",
             "chrono",
@@ -154,8 +171,8 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (
         "fuzz",
         &[
-            "acl", "agent", "api", "base", "core", "gossip", "io", "local", "raft", "server",
-            "state", "wal",
+            "acl", "agent", "api", "base", "core", "delivery", "gossip", "io", "local", "raft",
+            "server", "state", "wal",
         ],
         &[
             "arbitrary",

@@ -75,7 +75,8 @@ pub mod filter;
 pub mod limits;
 pub mod page;
 pub mod plan;
-mod regexp;
+#[doc(hidden)]
+pub mod regexp;
 pub mod v1;
 mod wan;
 pub mod wire;

@@ -23,7 +23,7 @@ pub(crate) struct Compiled {
 }
 
 /// Compiles the only expression of a request.
-pub(crate) fn compile(text: &str) -> Result<Regex, String> {
+pub fn compile(text: &str) -> Result<Regex, String> {
     compile_within(text, &mut Cost::default()).map(|it| it.regex)
 }
 

@@ -4,6 +4,7 @@
 //! The commands and the watches of an agent use it.
 
 pub mod connection;
+pub mod events;
 pub mod kv;
 pub mod own;
 pub mod session;
@@ -72,6 +73,8 @@ pub struct Reply {
     pub fencing_token: Option<u64>,
     /// Whether rows are missing that the token may not see.
     pub is_filtered: bool,
+    /// Whether access control is on, and denies what no rule permits.
+    pub denies_by_default: bool,
     pub body: Bytes,
 }
 
@@ -142,14 +145,11 @@ impl ApiClient {
         let target = self.target(path, query);
         let response = self.send(&Method::GET, &target, Full::<Bytes>::default()).await;
         let response = response.map_err(|reason| self.failed(&Method::GET, &target, reason))?;
-        let status = response.status().as_u16();
-        let mut body = response.into_body();
-        if status != 200 {
-            let body = body.collect().await.map(|it| it.to_bytes()).unwrap_or_default();
-            return Reply { status, index: None, fencing_token: None, is_filtered: false, body }
-                .ok()
-                .map(drop);
+        if response.status() != 200 {
+            let reply = Reply::read(response).await;
+            return reply.map_err(|it| self.failed(&Method::GET, &target, it))?.ok().map(drop);
         }
+        let mut body = response.into_body();
         while let Some(Ok(frame)) = body.frame().await {
             if frame.data_ref().is_some_and(|it| out(it).is_err()) {
                 break;
@@ -212,12 +212,18 @@ impl Reply {
         let status = response.status().as_u16();
         let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
         let (index, fencing_token) = (number("X-Consul-Index"), number("X-Fencing-Token"));
-        let is_filtered = response
-            .headers()
-            .get("X-Consul-Results-Filtered-By-ACLs")
-            .is_some_and(|it| it == "true");
+        let has = |name, value| response.headers().get(name).is_some_and(|it| it == value);
+        let is_filtered = has("X-Consul-Results-Filtered-By-ACLs", "true");
+        let denies_by_default = has("X-Consul-Default-ACL-Policy", "deny");
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
-        Ok(Self { status, index, fencing_token, is_filtered, body: body.to_bytes() })
+        Ok(Self {
+            status,
+            index,
+            fencing_token,
+            is_filtered,
+            denies_by_default,
+            body: body.to_bytes(),
+        })
     }
 
     /// Returns the response if its status is 200, and an error otherwise.

@@ -52,6 +52,13 @@ pub(crate) enum TargetError {
 impl Client {
     /// Creates a client with the settings of the flags and of the environment. Does not connect yet.
     pub(crate) fn new(target: &Target, terminal: &Terminal<'_>) -> Result<Self, TargetError> {
+        let api = Self::api(target, terminal)?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        Ok(Self { api, runtime: runtime.map_err(TargetError::Runtime)?, has_hidden: false.into() })
+    }
+
+    /// Like [`new`](Self::new), for a caller that has a runtime.
+    pub(crate) fn api(target: &Target, terminal: &Terminal<'_>) -> Result<ApiClient, TargetError> {
         let address = target.http_addr.as_deref().or_else(|| terminal.env("CONSUL_HTTP_ADDR"));
         let mut endpoint = Endpoint::parse(address.unwrap_or("127.0.0.1:8500"))?;
         if flag(terminal, "CONSUL_HTTP_SSL") == Some(true) {
@@ -72,15 +79,9 @@ impl Client {
         if target.stale {
             shared.push(("stale", String::new()));
         }
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(TargetError::Runtime)?;
         let connector = Connector::new(&files(target, terminal))?;
         let tls = tls(target, terminal);
-        Ok(Self {
-            api: ApiClient { endpoint, headers, shared, connector, tls },
-            runtime,
-            has_hidden: false.into(),
-        })
+        Ok(ApiClient { endpoint, headers, shared, connector, tls })
     }
 
     /// Creates a client and checks that its agent answers. Also returns the name of the agent's node.

@@ -11,6 +11,7 @@ mod completion;
 mod config;
 mod containers;
 mod debug;
+mod delivery;
 mod elect;
 mod event;
 mod exec;
@@ -88,7 +89,11 @@ enum Command {
     Config(config::Config),
     Containers(containers::Containers),
     Debug(debug::Capture),
+    /// Show which instances of an application run which version of its keys
+    #[command(subcommand)]
+    Delivery(delivery::Delivery),
     Elect(elect::Elect),
+    Env(delivery::Env),
     Event(event::Event),
     /// End the connections of a node, and its right to a certificate
     Evict(authority::Named),
@@ -128,6 +133,7 @@ enum Command {
     /// Save, restore and inspect backups of the servers' state
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
+    Template(delivery::Template),
     /// Create a certificate authority and certificates
     #[command(subcommand)]
     Tls(tls::Tls),
@@ -208,7 +214,9 @@ impl Command {
             Self::Config(command) => command.run(terminal),
             Self::Containers(command) => command.run(terminal),
             Self::Debug(command) => command.run(terminal),
+            Self::Delivery(command) => command.run(terminal),
             Self::Elect(command) => command.run(terminal),
+            Self::Env(command) => return command.run(terminal),
             Self::Event(command) => command.run(terminal),
             Self::Evict(command) => command.evict(terminal),
             Self::Exec(command) => command.run(terminal),
@@ -235,6 +243,7 @@ impl Command {
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
             Self::Snapshot(command) => command.run(terminal),
+            Self::Template(command) => return command.run(terminal),
             Self::Tls(command) => command.run(terminal),
             Self::Validate(command) => command.run(terminal),
             Self::Version(command) => command.run(terminal),

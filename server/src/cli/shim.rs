@@ -7,6 +7,7 @@
 
 use clap::builder::ValueRange;
 use clap::{Arg, ArgAction, Command};
+pub(crate) use tribune_delivery::boolean;
 
 /// The meaning of a command line.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -145,15 +146,6 @@ fn switch(arg: &Arg, name: &str, value: &str) -> Result<bool, String> {
         };
         format!("invalid boolean value {value:?} for -{name}: {reason}")
     })
-}
-
-/// Parses a boolean in one of the forms that the original accepts.
-pub(crate) fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod clocks;
 mod cluster;
 mod compat;
 mod containers;
+mod delivery;
 mod dns;
 mod durability;
 mod files;

@@ -8,5 +8,6 @@ mod nomad;
 mod opentofu;
 mod sandbox;
 mod site;
+mod templates;
 mod traefik;
 mod vault;

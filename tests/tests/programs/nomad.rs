@@ -12,7 +12,7 @@ use crate::site::{Site, output};
 #[ignore = "needs Nomad: use tests/run-programs"]
 fn a_job_with_workload_identity_reads_a_key_and_is_found_in_dns() {
     sandbox::run("nomad::a_job_with_workload_identity_reads_a_key_and_is_found_in_dns", |site| {
-        site.write("nomad.hcl", &configuration(site));
+        site.write("nomad.hcl", &configuration(site, RULES));
         let _nomad = site.spawn("nomad agent -config=nomad.hcl");
         eventually("Nomad registers itself", || {
             site.resolves("nomad.service.consul") && site.resolves("nomad-client.service.consul")
@@ -41,9 +41,9 @@ fn a_job_with_workload_identity_reads_a_key_and_is_found_in_dns() {
 }
 
 /// One agent is server and client. It has only the driver `raw_exec`, and asks no cloud for metadata.
-fn configuration(site: &Site) -> String {
+pub(crate) fn configuration(site: &Site, rules: &str) -> String {
     let (dir, docker, token) =
-        (site.dir.display(), site.no_docker(), site.founder.new_token(RULES));
+        (site.dir.display(), site.no_docker(), site.founder.new_token(rules));
     format!(
         r#"
 data_dir = "{dir}/nomad"

@@ -13,7 +13,9 @@ use crate::page::{Block, Page};
 pub(crate) fn missing_program(page: &Page) -> Option<&'static str> {
     let runs = |program: &str| {
         page.blocks().iter().any(|block| match block {
-            Block::Commands(text) => text.contains(&format!("{program} ")),
+            Block::Commands(text) => {
+                [" ", "\""].iter().any(|end| text.contains(&format!("{program}{end}")))
+            }
             Block::Background(_) => READY.contains(program),
             Block::Configuration(_) | Block::Skipped(_) | Block::Shown => false,
         })
@@ -21,6 +23,7 @@ pub(crate) fn missing_program(page: &Page) -> Option<&'static str> {
     let programs = [
         ("curl", cfg!(lacks = "curl")),
         ("dig", cfg!(lacks = "dig")),
+        ("haproxy", cfg!(lacks = "haproxy")),
         ("openssl", cfg!(lacks = "openssl")),
         ("python3", cfg!(lacks = "python3")),
     ];

@@ -1,11 +1,11 @@
 //! `tribune watch -stream`: prints changes as they happen.
 
-use std::io::{self, Write};
 use std::time::Duration;
 
 use super::Watch;
 use crate::cli::client::{Client, RequestError};
 use crate::cli::terminal::{Failure, Terminal};
+use crate::client::events::Events;
 use crate::log;
 
 impl Watch {
@@ -62,44 +62,5 @@ impl Watch {
 
 type Parameters<'a> = Vec<(&'a str, &'a str)>;
 
-/// Server-sent events that arrive in pieces.
-#[derive(Debug, Default)]
-struct Events {
-    /// The beginning of a line whose end has not arrived.
-    line: Vec<u8>,
-    /// The id of the last event, from which another connection continues.
-    id: Option<String>,
-}
-
-impl Events {
-    /// Writes the data of the events in `bytes` to `out`, one line for each event.
-    fn read(&mut self, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
-        for part in bytes.split_inclusive(|it| *it == b'\n') {
-            self.line.extend_from_slice(part);
-            if !part.ends_with(b"\n") {
-                continue;
-            }
-            let line = std::mem::take(&mut self.line);
-            if let Some(id) = line.strip_prefix(b"id: ") {
-                self.id = Some(String::from_utf8_lossy(id).trim_end().to_owned());
-            } else if let Some(data) = line.strip_prefix(b"data: ") {
-                out.write_all(data)?;
-            }
-        }
-        Ok(())
-    }
-}
-
 /// The pause before the next connection.
 const RETRY: Duration = Duration::from_secs(1);
-
-#[test]
-fn each_event_is_printed_on_one_line_even_if_it_arrives_in_pieces() {
-    let text = b"id: 7\n\nid: 9\ndata: [1]\n\nevent: compacted\nid: 12\ndata: {}\n\n";
-    for len in 1..text.len() {
-        let (mut events, mut out) = (Events::default(), Vec::new());
-        text.chunks(len).for_each(|it| events.read(it, &mut out).unwrap());
-        assert_eq!(out, b"[1]\n{}\n", "in pieces of {len} bytes");
-        assert_eq!(events.id.as_deref(), Some("12"));
-    }
-}

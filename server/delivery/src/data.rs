@@ -1,0 +1,78 @@
+//! What is known about the sources at one moment.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gotmpl::Value;
+use tribune_base::secret::Digest;
+
+use crate::source::{Place, Source, What};
+use crate::template::rows;
+
+/// A copy is cheap.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Data(pub(crate) BTreeMap<Place, Arc<Part>>);
+
+/// The sources of one place. All keys in it are from one state of the servers.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Part {
+    pub(crate) answers: BTreeMap<What, Answer>,
+    /// Why sources may not be read. They have no answers.
+    pub(crate) refusals: BTreeMap<What, String>,
+    /// Set while the place does not answer. The earlier answers stay.
+    pub(crate) outage: Option<Outage>,
+    /// The index at which the keys were first read as they are now.
+    pub(crate) index: u64,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Outage {
+    pub(crate) error: String,
+    pub(crate) attempts: u32,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    /// The JSON of the API, or the text of a file.
+    pub(crate) text: Arc<str>,
+    /// The same as templates see it.
+    pub(crate) value: Value,
+}
+
+impl Answer {
+    pub(crate) fn new(what: &What, text: &str) -> Result<Self, String> {
+        Ok(Self { value: rows::decode(what, text)?, text: text.into() })
+    }
+}
+
+impl PartialEq for Answer {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.text, &other.text) || self.text == other.text
+    }
+}
+
+impl Data {
+    pub(crate) fn answer(&self, source: &Source) -> Option<&Answer> {
+        self.0.get(&source.place)?.answers.get(&source.what)
+    }
+
+    pub(crate) fn refusal(&self, source: &Source) -> Option<&str> {
+        self.0.get(&source.place)?.refusals.get(&source.what).map(String::as_str)
+    }
+
+    pub(crate) fn outage(&self, place: &Place) -> Option<&Outage> {
+        self.0.get(place)?.outage.as_ref()
+    }
+}
+
+impl Part {
+    /// Names a version of these keys and prefixes. It is made of names and indexes, so it reveals no value.
+    pub(crate) fn version(&self, keys: &[What]) -> String {
+        let answers = keys.iter().filter_map(|it| self.answers.get(it));
+        let pairs = answers.flat_map(|it| rows::items(&it.value));
+        let line = |it| format!("{:?} {}\n", rows::text(it, "Path"), rows::get(it, "ModifyIndex"));
+        let mut digest = Digest::of(&[pairs.map(line).collect::<String>().as_bytes()]).to_string();
+        digest.truncate(16);
+        digest
+    }
+}

@@ -1,0 +1,374 @@
+//! Carries the data of the feed to the outputs, and does what [`Progress`] decides.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+use tribune_agent::client::ApiClient;
+use tribune_base::duration;
+use tribune_io::{clock, entropy};
+
+use crate::copy::CopyFile;
+use crate::data::{Answer, Data};
+use crate::feed::Feed;
+use crate::log::Level;
+use crate::progress::{Progress, State};
+use crate::report::{Outbox, Report};
+use crate::settings::{Form, Mode, Settings};
+use crate::source::{Place, Source};
+use crate::supervise::Order;
+use crate::template::{Environment, Hindrance, Rendering};
+
+/// The ways to the other parts of the process.
+pub(crate) struct Links<'a> {
+    pub(crate) orders: &'a mpsc::Sender<Order>,
+    pub(crate) outbox: &'a watch::Sender<Outbox>,
+    pub(crate) reload: &'a Notify,
+}
+
+pub(crate) enum Ending {
+    Reload,
+    /// `-once` has delivered.
+    Done {
+        has_program: bool,
+    },
+    Failed(String),
+}
+
+pub(crate) struct Delivery {
+    settings: Settings,
+    api: ApiClient,
+    feed: Feed,
+    progress: Progress,
+    /// The last rendering of each output.
+    rendered: Vec<Rendered>,
+    /// The variables that the program has to have.
+    variables: Environment,
+    copy_file: Option<CopyFile>,
+    /// The last good copy with its age, until the cluster has answered for all sources.
+    copy: Option<(Data, Duration)>,
+    started: Instant,
+    /// The places whose outage is in the log.
+    outages: BTreeSet<Place>,
+    uses_copy: bool,
+    /// Whether the supervisor knows of all that is installed.
+    is_launched: bool,
+    has_program: bool,
+    /// The index and the version of the keys that were last applied.
+    applied: (u64, String),
+}
+
+#[derive(Default)]
+struct Rendered {
+    used: BTreeMap<Source, Option<Answer>>,
+    content: Option<Content>,
+}
+
+#[derive(PartialEq)]
+enum Content {
+    File(Vec<u8>),
+    Variables(Environment),
+}
+
+/// How long the start waits for the cluster before it takes the last good copy.
+const COPY_AFTER: Duration = Duration::from_secs(3);
+
+impl Delivery {
+    pub(crate) fn new(settings: Settings, api: ApiClient) -> Self {
+        let names: Vec<_> = settings.outputs.iter().map(|it| it.name.as_str()).collect();
+        let copy_file = settings.cache_dir.as_ref().map(|it| CopyFile::new(it, &names.join("\n")));
+        let copy =
+            copy_file.as_ref().and_then(|it| it.load().map_err(|it| Level::Warn.log(it)).ok()?);
+        Self {
+            feed: Feed::new(api.clone(), settings.feed.clone()),
+            progress: Progress::new(settings.outputs.iter().map(|it| (it.wait, it.command))),
+            rendered: settings.outputs.iter().map(|_| Rendered::default()).collect(),
+            variables: Environment::new(),
+            started: Instant::now(),
+            outages: BTreeSet::new(),
+            uses_copy: false,
+            is_launched: false,
+            has_program: false,
+            applied: Default::default(),
+            settings,
+            api,
+            copy_file,
+            copy,
+        }
+    }
+
+    /// The delivery after a reload. It owes the commands that have not yet succeeded.
+    pub(crate) fn succeeded_by(self, mut settings: Settings, api: ApiClient) -> Self {
+        settings.timeout = settings.timeout.filter(|_| !self.progress.has_all());
+        let mut next = Self::new(settings, api);
+        (next.applied, next.has_program) = (self.applied, self.has_program);
+        let owed = self.progress.owed().map(|it| &self.settings.commands[it]);
+        let owed = owed.filter_map(|old| next.settings.commands.iter().position(|it| it == old));
+        next.progress.inherit(owed, &self.progress, Instant::now());
+        next
+    }
+
+    pub(crate) async fn run(&mut self, links: &Links<'_>) -> Ending {
+        loop {
+            match self.round(links).await {
+                Ok(None) => {}
+                Ok(Some(ending)) => return ending,
+                Err(error) => return Ending::Failed(error),
+            }
+            let copy_at = (self.copy.is_some()).then_some(self.started + COPY_AFTER);
+            let times = [copy_at.filter(|it| Instant::now() < *it), self.give_up_at()];
+            let deadline = times.into_iter().flatten().chain(self.progress.deadline()).min();
+            tokio::select! {
+                _ = self.feed.data.changed() => {}
+                () = sleep_until(deadline.unwrap_or(self.started)), if deadline.is_some() => {}
+                () = links.reload.notified() => return Ending::Reload,
+            }
+        }
+    }
+
+    fn give_up_at(&self) -> Option<Instant> {
+        Some(self.started + self.settings.timeout.filter(|_| !self.progress.has_all())?)
+    }
+
+    async fn round(&mut self, links: &Links<'_>) -> Result<Option<Ending>, String> {
+        let live = self.feed.data.borrow_and_update().clone();
+        self.log_outages(&live);
+        let data = self.with_copy(&live);
+        (0..self.rendered.len()).try_for_each(|n| self.render(n, &data))?;
+        self.feed.want(&mut self.rendered.iter().flat_map(|it| it.used.keys()));
+        if self.sources().all(|it| live.answer(it).is_some()) {
+            self.copy = None;
+        }
+        self.progress.take_overdue(Instant::now()).iter().for_each(|it| Level::Warn.log(it));
+        self.install().await;
+        self.run_commands().await;
+        if !self.settings.replaces_process() {
+            self.launch(links).await;
+        }
+        let state = self.progress.state();
+        if let (State::Applied, Some(file), false) = (&state, &self.copy_file, self.uses_copy) {
+            file.store(&data).await.unwrap_or_else(|it| Level::Warn.log(it));
+        }
+        if self.settings.report.is_some() {
+            self.report(&state, &data, links);
+        }
+        self.ending(state, &data)
+    }
+
+    fn sources(&self) -> impl Iterator<Item = &Source> {
+        self.rendered.iter().flat_map(|it| it.used.keys())
+    }
+
+    fn log_outages(&mut self, live: &Data) {
+        for (place, part) in &live.0 {
+            match &part.outage {
+                Some(outage) if self.outages.insert(place.clone()) => {
+                    Level::Warn.log(format!("no answer, trying again: {}", outage.error));
+                }
+                None if self.outages.remove(place) => Level::Warn.log("the agent answers again"),
+                _ => {}
+            }
+        }
+    }
+
+    /// Takes from the copy each place that does not answer. A refusal is an answer.
+    fn with_copy(&mut self, live: &Data) -> Data {
+        let (mut data, used_copy) = (live.clone(), std::mem::take(&mut self.uses_copy));
+        let Some((copy, age)) = &self.copy else { return data };
+        for (place, part) in &copy.0 {
+            let is_down = match live.0.get(place) {
+                Some(live) => live.outage.is_some() && live.refusals.is_empty(),
+                None => COPY_AFTER <= self.started.elapsed(),
+            };
+            if is_down {
+                data.0.insert(place.clone(), Arc::clone(part));
+                self.uses_copy = true;
+            }
+        }
+        if self.uses_copy && !used_copy {
+            let age = duration::format(*age);
+            Level::Warn.log(format!("using the last good copy, which was written {age} ago"));
+        }
+        data
+    }
+
+    /// Renders an output, unless its sources are as before. An error ends the process.
+    fn render(&mut self, n: usize, data: &Data) -> Result<(), String> {
+        let (output, last) = (&self.settings.outputs[n], &mut self.rendered[n]);
+        if last.content.is_some() && last.used.iter().all(|it| data.answer(it.0) == it.1.as_ref()) {
+            return Ok(());
+        }
+        let (result, used) = match &output.form {
+            Form::File(template, _) => {
+                let Rendering { result, used } = template.render(data, clock::wall());
+                (result.map(Content::File), used)
+            }
+            Form::Variables(variables) => {
+                let Rendering { result, used } = variables.render(data);
+                (result.map(Content::Variables), used)
+            }
+        };
+        let (name, before) = (&output.name, last.content.take());
+        last.used = used;
+        let error = match result {
+            Ok(content) => {
+                if before.as_ref() != Some(&content) {
+                    self.progress.on_content(n, Instant::now());
+                }
+                last.content = Some(content);
+                return Ok(());
+            }
+            Err(Hindrance::Error(error)) if output.is_error_fatal => {
+                return Err(format!("{name}: {error}"));
+            }
+            Err(Hindrance::Error(error)) => error,
+            Err(Hindrance::Missing(sources)) => {
+                let refusal = |it| Some(format!("cannot read {it}: {}", data.refusal(it)?));
+                let Some(error) = sources.iter().find_map(refusal) else {
+                    let is_reading =
+                        |it: &Source| data.answer(it).is_none() && data.outage(&it.place).is_none();
+                    let what = format!("{name} waits for {}", enumerate(&sources));
+                    self.progress.on_missing(
+                        n,
+                        what,
+                        sources.iter().any(is_reading),
+                        Instant::now(),
+                    );
+                    return Ok(());
+                };
+                error
+            }
+        };
+        let error = format!("{name}: {error}");
+        if self.progress.on_error(n, &error) {
+            self.log_failure(&error);
+        }
+        Ok(())
+    }
+
+    /// With `-once`, the error is in the last line of the log.
+    fn log_failure(&self, error: &str) {
+        if self.settings.mode != Mode::Once {
+            Level::Error.log(error);
+        }
+    }
+
+    async fn install(&mut self) {
+        for n in self.progress.installs(Instant::now()) {
+            let output = &self.settings.outputs[n];
+            let result = match (&output.form, &self.rendered[n].content) {
+                (Form::File(_, destination), Some(Content::File(bytes)))
+                    if self.settings.is_dry =>
+                {
+                    print(&destination.path.display().to_string(), bytes);
+                    Ok(false)
+                }
+                (Form::File(_, destination), Some(Content::File(bytes))) => {
+                    destination.install(bytes).await.map_err(|it| format!("{}: {it}", output.name))
+                }
+                (_, Some(Content::Variables(variables))) => {
+                    self.variables.clone_from(variables);
+                    Ok(false)
+                }
+                _ => unreachable!("an output is due only with content"),
+            };
+            match &result {
+                Ok(true) => Level::Info.log(format!("{} is installed", output.name)),
+                Ok(false) => {}
+                Err(error) => self.log_failure(error),
+            }
+            self.is_launched = false;
+            self.progress.on_installed(n, result, Instant::now());
+        }
+    }
+
+    async fn run_commands(&mut self) {
+        for n in self.progress.commands(Instant::now()) {
+            let result = self.settings.commands[n].run().await;
+            let result = result.map_err(|it| format!("the command has failed: {it}"));
+            result.as_ref().err().inspect(|it| self.log_failure(it));
+            self.progress.on_ran(n, result, Instant::now());
+        }
+    }
+
+    /// Tells the supervisor what has to run. It compares that with what does.
+    async fn launch(&mut self, links: &Links<'_>) {
+        let Some(has_changes) = self.progress.take_changes() else { return };
+        if std::mem::replace(&mut self.is_launched, true) || self.settings.is_dry {
+            return;
+        }
+        let Some(program) = self.settings.program(&self.variables) else { return };
+        if std::mem::replace(&mut self.has_program, true) && !program.splay.is_zero() {
+            let pause = entropy::draw().unwrap_or_default() % program.splay.as_nanos();
+            sleep(Duration::from_nanos(pause as u64)).await;
+        }
+        let (done, is_done) = oneshot::channel();
+        _ = links.orders.send(Order::Run { program: program.into(), has_changes, done }).await;
+        _ = is_done.await;
+    }
+
+    fn report(&mut self, state: &State, data: &Data, links: &Links<'_>) {
+        let is_own_key = |it: &&Source| it.place == Place::HOME && it.what.path().is_some();
+        let reads: BTreeSet<_> =
+            self.sources().filter(is_own_key).map(|it| it.what.clone()).collect();
+        let reads = Vec::from_iter(reads);
+        let part = data.0.get(&Place::HOME).cloned().unwrap_or_default();
+        let seen = part.version(&reads);
+        if *state == State::Applied && self.applied.1 != seen {
+            self.applied = (part.index, seen.clone());
+        }
+        let (index, version) = self.applied.clone();
+        let report = Report { index, version, state: state.clone(), seen, reads };
+        links.outbox.send_if_modified(|outbox| {
+            let old = outbox.replace((self.api.clone(), report.clone()));
+            old.is_none_or(|it| it.1 != report)
+        });
+    }
+
+    fn ending(&self, state: State, data: &Data) -> Result<Option<Ending>, String> {
+        let outages = data.0.values().filter_map(|it| it.outage.as_ref());
+        let outage = outages.max_by_key(|it| it.attempts);
+        if self.give_up_at().is_some_and(|it| it <= Instant::now()) {
+            let mut reasons = self.progress.missing();
+            reasons.extend(if let State::Failed(error) = &state { Some(&**error) } else { None });
+            reasons.extend(outage.map(|it| it.error.as_str()));
+            return Err(format!("the time is up: {}", reasons.join("; ")));
+        }
+        if self.settings.mode != Mode::Once {
+            return Ok(None);
+        }
+        match (state, outage) {
+            (State::Failed(error), _) => Err(error),
+            (State::Applied, _) => match self.settings.program(&self.variables) {
+                Some(it) if self.settings.replaces_process() => {
+                    Err(it.command.explain(&it.command.prepare(None).exec()))
+                }
+                _ => Ok(Some(Ending::Done { has_program: self.has_program })),
+            },
+            (_, Some(outage)) if self.settings.attempts.is_some_and(|it| it <= outage.attempts) => {
+                Err(format!("giving up: {}", outage.error))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+/// Names the first ten.
+fn enumerate(sources: &[Source]) -> String {
+    let mut names: Vec<_> = sources.iter().take(10).map(Source::to_string).collect();
+    names.extend((names.len() < sources.len()).then(|| format!("{} more", sources.len() - 10)));
+    names.join(", ")
+}
+
+/// The output of `-dry`.
+fn print(path: &str, content: &[u8]) {
+    let mut bytes = [format!("> {path}\n").as_bytes(), content].concat();
+    if io::stdout().is_terminal() {
+        bytes = tribune_agent::text::inert(&String::from_utf8_lossy(&bytes)).into_bytes();
+    }
+    _ = io::stdout().write_all(&bytes).and_then(|()| io::stdout().flush());
+}

@@ -1,0 +1,282 @@
+//! Keeps the data of the wanted sources current.
+//!
+//! Streams of changes only tell what to read again. So there is one way in which data arrive, changes that follow
+//! each other quickly cause one read, and an error of access is found by a request, where a stream would hide it.
+
+mod plan;
+pub(crate) mod read;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep, sleep_until};
+use tribune_agent::client::events::Events;
+use tribune_agent::client::{ApiClient, RequestError};
+
+use crate::data::{Answer, Data, Outage, Part};
+use crate::progress::Backoff;
+use crate::source::{Place, Source, What};
+use plan::{Plan, Stream};
+use read::{Failure, Reader};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    /// Whether it follows changes, or reads each source once.
+    pub(crate) follows: bool,
+    pub(crate) backoff: Backoff,
+    /// How old the first answers may be if there is no leader.
+    pub(crate) max_stale: Option<String>,
+}
+
+pub(crate) struct Feed {
+    api: ApiClient,
+    options: Options,
+    places: BTreeMap<Place, (Rc<Shared>, Task)>,
+    pub(crate) data: watch::Receiver<Data>,
+    sender: watch::Sender<Data>,
+}
+
+/// What the tasks of one place share.
+#[derive(Default)]
+struct Shared {
+    plan: RefCell<Plan>,
+    has_news: Notify,
+}
+
+/// A task that ends when the value is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Shared {
+    fn change(&self, change: impl FnOnce(&mut Plan)) {
+        change(&mut self.plan.borrow_mut());
+        self.has_news.notify_one();
+    }
+}
+
+impl Feed {
+    pub(crate) fn new(api: ApiClient, options: Options) -> Self {
+        let (sender, data) = watch::channel(Data::default());
+        Self { api, options, places: BTreeMap::new(), data, sender }
+    }
+
+    /// Replaces the wanted sources.
+    pub(crate) fn want(&mut self, sources: &mut dyn Iterator<Item = &Source>) {
+        let mut by_place = BTreeMap::<_, BTreeSet<_>>::new();
+        for source in sources {
+            by_place.entry(&source.place).or_default().insert(source.what.clone());
+        }
+        self.places.retain(|place, _| by_place.contains_key(place));
+        self.sender.send_if_modified(|data| {
+            data.0.retain(|place, _| by_place.contains_key(place));
+            false
+        });
+        for (place, wanted) in by_place {
+            if !self.places.contains_key(place) {
+                self.start(place.clone());
+            }
+            let shared = &self.places[place].0;
+            if shared.plan.borrow().wanted != wanted {
+                shared.change(|it| it.want(wanted));
+            }
+        }
+    }
+
+    fn start(&mut self, place: Place) {
+        let mut api = self.api.clone();
+        if let Place::Datacenter(name) = &place {
+            api.shared.extend((!name.is_empty()).then(|| ("dc", name.clone())));
+        }
+        let shared = Rc::new(Shared::default());
+        let follower = Follower {
+            place: place.clone(),
+            reader: Reader::new(api),
+            options: self.options.clone(),
+            shared: Rc::clone(&shared),
+            part: Part::default(),
+            streams: BTreeMap::new(),
+            has_met_leader: false,
+            failures: 0,
+        };
+        self.places.insert(place, (shared, Task(spawn_local(follower.run(self.sender.clone())))));
+    }
+}
+
+/// Reads the sources of one place.
+struct Follower {
+    place: Place,
+    reader: Reader,
+    options: Options,
+    shared: Rc<Shared>,
+    part: Part,
+    streams: BTreeMap<Stream, Task>,
+    has_met_leader: bool,
+    /// The rounds in a row that have left something to try again.
+    failures: u32,
+}
+
+impl Follower {
+    async fn run(mut self, sender: watch::Sender<Data>) {
+        // No stream reports changes of files, access rules, distances and datacenters.
+        let interval = Duration::from_secs(if self.place == Place::Machine { 2 } else { 60 });
+        let (mut review_at, mut retry_at) = (Instant::now() + interval, None);
+        loop {
+            let is_clean = self.round().await;
+            sender.send_if_modified(|data| {
+                let is_new = data.0.get(&self.place).is_none_or(|it| **it != self.part);
+                is_new.then(|| data.0.insert(self.place.clone(), Arc::new(self.part.clone())));
+                is_new
+            });
+            if is_clean {
+                (self.failures, retry_at) = (0, None);
+            } else if retry_at.is_none() {
+                self.failures += 1;
+                retry_at = Some(Instant::now() + self.options.backoff.pause(self.failures));
+            }
+            self.adjust_streams();
+            tokio::select! {
+                () = self.shared.has_news.notified() => {}
+                () = sleep_until(retry_at.unwrap_or(review_at)), if retry_at.is_some() => {
+                    retry_at = None;
+                    let Self { part, has_met_leader, .. } = &self;
+                    let is_open = |it: &What| !has_met_leader || part.refusals.contains_key(it);
+                    self.shared.plan.borrow_mut().outdate(is_open);
+                }
+                () = sleep_until(review_at), if self.options.follows => {
+                    review_at = Instant::now() + interval;
+                    self.shared.plan.borrow_mut().outdate(|_| true);
+                }
+            }
+        }
+    }
+
+    /// Reads what is outdated. Returns whether nothing is left to try again.
+    async fn round(&mut self) -> bool {
+        let (keys, others) = self.shared.plan.borrow_mut().take_outdated();
+        if !keys.is_empty() || !others.is_empty() {
+            let may_be_stale = !self.has_met_leader && self.part.outage.is_some();
+            self.reader.max_stale = self.options.max_stale.clone().filter(|_| may_be_stale);
+            match self.read(&keys, &others).await {
+                Ok(()) => {
+                    self.part.outage = None;
+                    self.has_met_leader |= self.reader.max_stale.is_none();
+                }
+                Err(error) => {
+                    let attempts = 1 + self.part.outage.as_ref().map_or(0, |it| it.attempts);
+                    self.part.outage = Some(Outage { error, attempts });
+                    self.shared.plan.borrow_mut().outdate(|_| true);
+                }
+            }
+        }
+        let wanted = &self.shared.plan.borrow().wanted;
+        self.part.answers.retain(|it, _| wanted.contains(it));
+        self.part.refusals.retain(|it, _| wanted.contains(it));
+        self.has_met_leader && self.part.outage.is_none() && self.part.refusals.is_empty()
+    }
+
+    async fn read(&mut self, keys: &[What], others: &[What]) -> Result<(), String> {
+        if !keys.is_empty() {
+            let (index, answers) = self.reader.keys(keys).await?;
+            // A key that was not read with these is from another state.
+            self.part.answers.retain(|it, _| it.path().is_none() || answers.contains_key(it));
+            for (what, answer) in answers {
+                if self.store(what, answer) {
+                    self.part.index = index;
+                }
+            }
+        }
+        for what in others {
+            let answer = match self.reader.other(what).await {
+                Err(Failure::Outage(error)) => return Err(error),
+                Err(Failure::Refusal(error)) => Err(error),
+                Ok(text) => Ok(text),
+            };
+            self.store(what.clone(), answer);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the answer is new.
+    fn store(&mut self, what: What, answer: Result<String, String>) -> bool {
+        let Part { answers, refusals, .. } = &mut self.part;
+        if answers.get(&what).is_some_and(|it| answer.as_deref() == Ok(&it.text)) {
+            return false;
+        }
+        answers.remove(&what);
+        refusals.remove(&what);
+        match answer.and_then(|it| Answer::new(&what, &it)) {
+            Ok(answer) => _ = answers.insert(what, answer),
+            Err(error) => _ = refusals.insert(what, error),
+        }
+        true
+    }
+
+    fn adjust_streams(&mut self) {
+        if !self.options.follows {
+            return;
+        }
+        let streams = self.shared.plan.borrow().streams();
+        self.streams.retain(|it, _| streams.contains(it));
+        for stream in streams {
+            self.streams.entry(stream).or_insert_with_key(|stream| {
+                let (api, shared) = (self.reader.api.clone(), Rc::clone(&self.shared));
+                Task(spawn_local(listen(api, stream.clone(), shared, self.options.backoff)))
+            });
+        }
+    }
+}
+
+/// Passes the events of a stream to the plan. Connects again when the stream ends or falls silent.
+async fn listen(api: ApiClient, stream: Stream, shared: Rc<Shared>, backoff: Backoff) {
+    let (path, query): (_, &[_]) = match &stream {
+        Stream::Key(key) => (format!("/v1/changes/kv/{key}"), &[("exact", "")]),
+        Stream::Prefix(prefix) => (format!("/v1/changes/kv/{prefix}"), &[]),
+        Stream::Health(service) => (format!("/v1/changes/health/{service}"), &[]),
+        Stream::Nodes => ("/v1/changes/nodes/".to_owned(), &[]),
+    };
+    let mut failures = 0;
+    loop {
+        let (mut events, mut is_first) = (Events::default(), true);
+        let heard = Cell::new(Instant::now());
+        let follow = api.follow(&path, query, |bytes| {
+            heard.set(Instant::now());
+            if std::mem::take(&mut is_first) {
+                shared.change(|it| it.on_gap(&stream));
+            }
+            let mut lines = Vec::new();
+            events.read(bytes, &mut lines)?;
+            for data in lines.split_inclusive(|it| *it == b'\n') {
+                shared.change(|it| it.on_event(&stream, data));
+            }
+            Ok(())
+        });
+        let silence = async {
+            while heard.get().elapsed() < SILENCE_MAX {
+                sleep_until(heard.get() + SILENCE_MAX).await;
+            }
+        };
+        tokio::select! {
+            ended = follow => if let Err(RequestError::Status { status: 403, .. }) = ended {
+                shared.change(|it| it.on_refusal(&stream));
+            },
+            () = silence => {}
+        }
+        // The read finds out why, and stands in for a stream that cannot begin.
+        shared.change(|it| it.on_gap(&stream));
+        failures = if is_first { failures + 1 } else { 1 };
+        sleep(backoff.pause(failures)).await;
+    }
+}
+
+/// A stream has an event at least every ten seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(30);

@@ -1,0 +1,229 @@
+//! Decides what to read, with which requests, and which streams of changes tell when to read it again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use serde_json::Value;
+
+use crate::source::What;
+
+/// A stream of `/v1/changes`. An empty name stands for all rows.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Stream {
+    Key(String),
+    Prefix(String),
+    Health(String),
+    Nodes,
+}
+
+/// The sources of one place that are wanted, and those of them that have to be read.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) wanted: BTreeSet<What>,
+    outdated: BTreeSet<What>,
+    /// Whether the token may not follow a prefix that several sources share.
+    is_narrow: bool,
+}
+
+impl Plan {
+    pub(super) fn want(&mut self, wanted: BTreeSet<What>) {
+        self.outdated.retain(|it| wanted.contains(it));
+        self.outdated.extend(wanted.difference(&self.wanted).cloned());
+        self.wanted = wanted;
+    }
+
+    pub(super) fn outdate(&mut self, is_outdated: impl Fn(&What) -> bool) {
+        self.outdated.extend(self.wanted.iter().filter(|it| is_outdated(it)).cloned());
+    }
+
+    /// Returns the keys and prefixes to read, and the other sources. With one key, all are read again, so that they
+    /// are from one state.
+    pub(super) fn take_outdated(&mut self) -> (Vec<What>, Vec<What>) {
+        let is_key = |it: &&What| it.path().is_some();
+        let outdated = mem::take(&mut self.outdated);
+        let has_key = outdated.iter().any(|it| is_key(&it));
+        let keys = self.wanted.iter().filter(|it| has_key && is_key(it)).cloned().collect();
+        (keys, outdated.into_iter().filter(|it| it.path().is_none()).collect())
+    }
+
+    pub(super) fn streams(&self) -> BTreeSet<Stream> {
+        let mut streams = BTreeSet::new();
+        for what in &self.wanted {
+            match what {
+                What::Health { service, .. } => streams.extend([Stream::Health(service.clone())]),
+                What::Services => streams.extend([ALL_SERVICES]),
+                What::Node(_) => streams.extend([ALL_SERVICES, Stream::Nodes]),
+                What::Nodes { .. } => streams.extend([Stream::Nodes]),
+                What::Key(_) | What::Prefix(_) | What::Datacenters { .. } | What::File { .. } => {}
+            }
+        }
+        if streams.contains(&ALL_SERVICES) || SERVICE_STREAMS_MAX < streams.len() {
+            streams.retain(|it| *it == Stream::Nodes);
+            streams.insert(ALL_SERVICES);
+        }
+        streams.extend(self.key_streams());
+        streams
+    }
+
+    /// One stream for each of at most two top folders, or else one for the prefix of all keys.
+    fn key_streams(&self) -> Vec<Stream> {
+        let count = self.wanted.iter().filter_map(What::path).count();
+        // With more, the refused stream stays. Each of its failures causes a read.
+        let is_narrow = self.is_narrow && count <= KEY_STREAMS_MAX;
+        let mut folders = BTreeMap::<_, Vec<_>>::new();
+        for what in &self.wanted {
+            let Some(path) = what.path() else { continue };
+            let top = if is_narrow { Some(path) } else { path.split('/').next() };
+            folders.entry(top).or_default().push(what);
+        }
+        let mut groups: Vec<_> = folders.into_values().collect();
+        if 2 < groups.len() && !is_narrow {
+            groups = vec![groups.concat()];
+        }
+        let stream = |group: &Vec<&What>| match group[..] {
+            [What::Key(key)] => Stream::Key(key.clone()),
+            _ => {
+                let common = group.iter().filter_map(|it| it.path()).reduce(common_prefix);
+                Stream::Prefix(common.unwrap_or_default().to_owned())
+            }
+        };
+        groups.iter().map(stream).collect()
+    }
+
+    /// The stream has begun, or has lost changes.
+    pub(super) fn on_gap(&mut self, stream: &Stream) {
+        self.outdate(|what| match (stream, what) {
+            (Stream::Key(_) | Stream::Prefix(_), _) => what.path().is_some(),
+            (Stream::Health(name), What::Health { service, .. }) => is_named(name, service),
+            (Stream::Health(name), What::Services | What::Node(_)) => name.is_empty(),
+            (Stream::Nodes, What::Node(_) | What::Nodes { .. }) => true,
+            _ => false,
+        });
+    }
+
+    pub(super) fn on_refusal(&mut self, stream: &Stream) {
+        self.is_narrow |= matches!(stream, Stream::Prefix(_));
+    }
+
+    pub(super) fn on_event(&mut self, stream: &Stream, data: &[u8]) {
+        let Ok(changes) = serde_json::from_slice::<Vec<Value>>(data) else {
+            return self.on_gap(stream);
+        };
+        for change in changes {
+            let [old, new] = ["Old", "New"].map(|it| &change[it]["Service"]);
+            let key = change["Key"].as_str().unwrap_or_default();
+            match stream {
+                Stream::Key(_) | Stream::Prefix(_) => self.outdate(|it| it.covers(key)),
+                Stream::Nodes => self.on_gap(stream),
+                Stream::Health(_) => self.outdate(|what| {
+                    let What::Health { service, .. } = what else {
+                        return old != new && matches!(what, What::Services | What::Node(_));
+                    };
+                    let mut names = [old, new].into_iter().filter_map(|it| it["Service"].as_str());
+                    names.any(|it| is_named(it, service))
+                }),
+            }
+        }
+    }
+}
+
+const ALL_SERVICES: Stream = Stream::Health(String::new());
+
+/// More services than this share one stream.
+const SERVICE_STREAMS_MAX: usize = 16;
+
+const KEY_STREAMS_MAX: usize = 32;
+
+fn is_named(name: &str, service: &str) -> bool {
+    name.is_empty() || name.eq_ignore_ascii_case(service)
+}
+
+fn common_prefix<'a>(a: &'a str, b: &'a str) -> &'a str {
+    let equal = a.chars().zip(b.chars()).take_while(|it| it.0 == it.1);
+    &a[..equal.map(|it| it.0.len_utf8()).sum()]
+}
+
+/// The API's limit for one transaction.
+pub(super) const OPERATIONS_MAX: usize = 128;
+
+/// Returns operations of one transaction that read all of `keys`. If these are too many, the deepest ones are replaced
+/// by their folders. `None`: that would read the whole store.
+pub(super) fn operations(keys: &[What]) -> Option<Vec<What>> {
+    let depth = |it: &What| it.path().map_or(0, |it| it.matches('/').count());
+    let mut depths = (1..=keys.iter().map(depth).max()?).rev();
+    let mut operations: BTreeSet<_> = keys.iter().cloned().collect();
+    while OPERATIONS_MAX < operations.len() {
+        let depth = depths.next()?;
+        let folder = |what: What| {
+            let folder =
+                what.path().and_then(|it| Some(&it[..=it.match_indices('/').nth(depth - 1)?.0]));
+            folder.map(|it| What::Prefix(it.to_owned())).unwrap_or(what)
+        };
+        operations = operations.into_iter().map(folder).collect();
+    }
+    Some(operations.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(names: &str) -> BTreeSet<What> {
+        let what = |it: &str| match it.strip_suffix('*') {
+            Some(prefix) => What::Prefix(prefix.to_owned()),
+            None => What::Key(it.to_owned()),
+        };
+        names.split(' ').map(what).collect()
+    }
+
+    fn health(service: &str) -> What {
+        What::Health { service: service.to_owned(), near: String::new() }
+    }
+
+    fn plan(wanted: BTreeSet<What>) -> Plan {
+        let mut plan = Plan::default();
+        plan.want(wanted);
+        plan.take_outdated();
+        plan
+    }
+
+    #[test]
+    fn keys_share_at_most_two_streams_unless_the_token_forbids_it() {
+        let streams = |plan: &Plan| format!("{:?}", plan.streams());
+        assert_eq!(streams(&plan(keys("a/b/é a/b/è c"))), r#"{Key("c"), Prefix("a/b/")}"#);
+        let mut wide = plan(keys("a/* b/1 c/1"));
+        assert_eq!(streams(&wide), r#"{Prefix("")}"#);
+        wide.on_refusal(&Stream::Prefix(String::new()));
+        assert_eq!(streams(&wide), r#"{Key("b/1"), Key("c/1"), Prefix("a/")}"#);
+    }
+
+    #[test]
+    fn many_services_share_a_stream_and_an_event_outdates_only_its_own() {
+        let mut plan = plan((0..17).map(|n| health(&format!("s{n}"))).collect());
+        assert_eq!(plan.streams(), [ALL_SERVICES].into());
+        plan.on_event(&ALL_SERVICES, br#"[{"Old":{"Service":{"Service":"S3"}},"New":null}]"#);
+        assert_eq!(plan.take_outdated().1, [health("s3")]);
+        plan.on_event(&ALL_SERVICES, br#"{"Error":"compacted"}"#);
+        assert_eq!(plan.take_outdated().1.len(), 17);
+    }
+
+    #[test]
+    fn a_change_of_one_key_outdates_all_and_a_report_none() {
+        let (mut plan, stream) = (plan(keys("a d*")), Stream::Prefix(String::new()));
+        plan.on_event(&stream, br#"[{"Key":"ab"},{"Key":"delivery/shop/instances/1"}]"#);
+        assert_eq!(plan.take_outdated().0, []);
+        plan.on_event(&stream, br#"[{"Key":"a"}]"#);
+        assert_eq!(plan.take_outdated().0.len(), 2);
+    }
+
+    #[test]
+    fn too_many_keys_for_a_transaction_are_read_by_their_folders() {
+        let many = |name: &dyn Fn(u32) -> String| {
+            operations(&(0..200).map(|n| What::Key(name(n))).collect::<Vec<_>>())
+        };
+        let want = |names| Some(keys(names).into_iter().collect());
+        assert_eq!(many(&|n| format!("a/{}/{n}", n % 2)), want("a/0/* a/1/*"));
+        assert_eq!(many(&|n| format!("a/{n}/x")), want("a/*"));
+        assert_eq!(many(&|n| n.to_string()), None);
+    }
+}

@@ -1,0 +1,41 @@
+//! The log. It goes to the standard error, because the standard output belongs to the program.
+
+use std::cell::Cell;
+use std::io::{self, Write as _};
+
+use tribune_agent::text::inert;
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Level {
+    Error,
+    Warn,
+    Info,
+}
+
+thread_local! {
+    static SHOWN: Cell<Level> = const { Cell::new(Level::Warn) };
+}
+
+impl Level {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        match name.to_lowercase().as_str() {
+            "err" | "error" => Some(Self::Error),
+            "warn" => Some(Self::Warn),
+            "info" | "debug" | "trace" => Some(Self::Info),
+            _ => None,
+        }
+    }
+
+    /// Shows this level and the more severe ones.
+    pub(crate) fn show(self) {
+        SHOWN.set(self);
+    }
+
+    pub(crate) fn log(self, text: impl AsRef<str>) {
+        if self <= SHOWN.get() {
+            let (now, level) = (tribune_agent::log::now(), format!("{self:?}").to_uppercase());
+            let line = format!("{now} [{level}] {}\n", inert(text.as_ref()));
+            _ = io::stderr().write_all(line.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The block `exec`: a command, and its variables.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::block::{Block, Taken, matches};
+use crate::child::Command;
+use crate::supervise::Program;
+use crate::template::Environment;
+
+/// Which variables a process gets.
+#[derive(Debug, Default)]
+pub(super) struct Inheritance {
+    pub(super) is_pristine: bool,
+    allowed: Vec<String>,
+    denied: Vec<String>,
+    custom: Vec<String>,
+}
+
+impl Inheritance {
+    pub(super) fn read(exec: &mut Block) -> Result<Self, String> {
+        let mut block = exec.block("env")?;
+        let inheritance = Self {
+            is_pristine: block.flag("pristine")?.unwrap_or_default(),
+            allowed: [block.texts("allowlist")?, block.texts("whitelist")?].concat(),
+            denied: [block.texts("denylist")?, block.texts("blacklist")?].concat(),
+            custom: block.texts("custom")?,
+        };
+        if !inheritance.custom.iter().all(|it| it.contains('=')) {
+            return Err(block.error("custom", "expected NAME=value"));
+        }
+        block.finish("", &mut Vec::new())?;
+        Ok(inheritance)
+    }
+
+    /// Combines the variables of this process with those from keys.
+    pub(super) fn apply(&self, own: &Environment, keys: &Environment) -> Environment {
+        let mut all = if self.is_pristine { Environment::new() } else { own.clone() };
+        all.extend(keys.clone());
+        all.retain(|name, _| {
+            let is_in =
+                |list: &[String]| list.iter().any(|it| matches(it, &name.to_string_lossy()));
+            (self.allowed.is_empty() || is_in(&self.allowed)) && !is_in(&self.denied)
+        });
+        let custom = self.custom.iter().filter_map(|it| it.split_once('='));
+        all.extend(custom.map(|(name, value)| (name.into(), value.into())));
+        all
+    }
+}
+
+/// Takes a line or a list of words. An empty one is none.
+pub(super) fn words(block: &mut Block, name: &str) -> Taken<Vec<String>> {
+    Ok(Some(block.texts(name)?).filter(|it| it.first().is_some_and(|it| !it.trim().is_empty())))
+}
+
+/// Reads the block at the top. The variables of the program are still to be set.
+pub(super) fn program(mut block: Block, notes: &mut Vec<String>) -> Taken<Program> {
+    let words = words(&mut block, "command")?;
+    let is_on = block.flag("enabled")? != Some(false);
+    let reload_signal = block.signal("reload_signal")?.flatten();
+    let kill_signal = block.signal("kill_signal")?.unwrap_or(Some(Signal::INT));
+    let kill_timeout = block.duration("kill_timeout")?.unwrap_or(Duration::from_secs(30));
+    let splay = block.duration("splay")?.unwrap_or_default();
+    block.finish("timeout", notes)?;
+    Ok(words.filter(|_| is_on).map(|words| Program {
+        command: Command { words, timeout: Duration::ZERO, environment: Environment::new() },
+        reload_signal,
+        kill_signal: kill_signal.unwrap_or(Signal::KILL),
+        kill_timeout,
+        splay,
+    }))
+}

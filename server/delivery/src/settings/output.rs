@@ -1,0 +1,181 @@
+//! The blocks `template` and `prefix`: what is delivered.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::unistd::{Group, User};
+use tribune_agent::client::describe;
+
+use super::block::{Block, Taken};
+use super::exec::{self, Inheritance};
+use crate::child::Command;
+use crate::install::Destination;
+use crate::progress::Wait;
+use crate::source::Source;
+use crate::template::value::from_bytes;
+use crate::template::{Environment, Options, Template};
+use crate::variables::{self, Prefix, Variables};
+
+#[derive(Debug)]
+pub(crate) struct Output {
+    /// What the log calls it.
+    pub(crate) name: String,
+    pub(crate) form: Form,
+    pub(crate) wait: Wait,
+    /// The position of its command.
+    pub(crate) command: Option<usize>,
+    pub(crate) is_error_fatal: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum Form {
+    File(Template, Destination),
+    Variables(Variables),
+}
+
+/// The settings at the top that hold for each template, and the distinct commands of those that are read.
+#[derive(Debug)]
+pub(super) struct Templates<'a> {
+    pub(super) wait: Wait,
+    pub(super) delimiters: [String; 2],
+    pub(super) is_error_fatal: bool,
+    pub(super) is_dry: bool,
+    pub(super) environment: Arc<Environment>,
+    pub(super) commands: Vec<Command>,
+    pub(super) notes: &'a mut Vec<String>,
+}
+
+impl Templates<'_> {
+    pub(super) fn read(&mut self, mut block: Block) -> Result<Output, String> {
+        let (origin, text) = text(&mut block)?;
+        let [left, right] = self.delimiters.clone();
+        let options = Options {
+            delimiters: [
+                block.text("left_delimiter")?.unwrap_or(left),
+                block.text("right_delimiter")?.unwrap_or(right),
+            ],
+            is_strict: block.flag("error_on_missing_key")?.unwrap_or_default(),
+            denied: [block.texts("function_denylist")?, block.texts("function_blacklist")?]
+                .concat(),
+            sandbox: block.text("sandbox_path")?.map(PathBuf::from),
+            environment: Arc::clone(&self.environment),
+        };
+        let path = block.text("destination")?.unwrap_or_default();
+        let origin = origin.unwrap_or_else(|| format!("the contents of {path:?}"));
+        let template = Template::parse(&text, options).map_err(|it| format!("{origin}: {it}"))?;
+        if path.is_empty() && !self.is_dry {
+            return Err(format!("{origin}: the template has no destination"));
+        }
+        let [command, check] = self.commands(&mut block)?;
+        let destination = Destination {
+            path: path.clone().into(),
+            mode: block.mode("perms")?,
+            user: owner(&mut block, ["user", "uid"], |it| {
+                Some(User::from_name(it).ok()??.uid.as_raw())
+            })?,
+            group: owner(&mut block, ["group", "gid"], |it| {
+                Some(Group::from_name(it).ok()??.gid.as_raw())
+            })?,
+            creates_folders: block.flag("create_dest_dirs")?.unwrap_or(true),
+            keeps_backup: block.flag("backup")?.unwrap_or_default(),
+            check,
+        };
+        let output = Output {
+            name: if path.is_empty() { origin } else { path },
+            form: Form::File(template, destination),
+            wait: block.wait()?.unwrap_or(self.wait),
+            command: command.map(|it| self.position(it)),
+            is_error_fatal: block.flag("error_fatal")?.unwrap_or(self.is_error_fatal),
+        };
+        block.finish("", self.notes)?;
+        Ok(output)
+    }
+
+    /// Returns the command and the check.
+    fn commands(&mut self, template: &mut Block) -> Result<[Option<Command>; 2], String> {
+        let mut block = template.block("exec")?;
+        let environment =
+            Inheritance::read(&mut block)?.apply(&self.environment, &Environment::new());
+        let timeout = block.duration("timeout")?.or(template.duration("command_timeout")?);
+        let timeout = timeout.unwrap_or(Duration::from_secs(30));
+        let words = exec::words(&mut block, "command")?.or(exec::words(template, "command")?);
+        let is_on = block.flag("enabled")? != Some(false);
+        block.finish("splay reload_signal kill_signal kill_timeout", self.notes)?;
+        let check = exec::words(template, "check")?;
+        if check.as_ref().is_some_and(|it| !it.iter().any(|it| it.contains("{}"))) {
+            return Err(template.error("check", "expected {} in the place of the new file"));
+        }
+        let command = |words| Command { words, timeout, environment: environment.clone() };
+        Ok([words.filter(|_| is_on), check].map(|it| it.map(command)))
+    }
+
+    fn position(&mut self, command: Command) -> usize {
+        self.commands.iter().position(|it| *it == command).unwrap_or_else(|| {
+            self.commands.push(command);
+            self.commands.len() - 1
+        })
+    }
+}
+
+/// Returns the path of the template, if it has one, and its text.
+fn text(block: &mut Block) -> Result<(Option<String>, String), String> {
+    match (block.text("source")?, block.text("contents")?) {
+        (None, Some(text)) => Ok((None, from_bytes(text.as_bytes()))),
+        (Some(path), None) => {
+            let bytes = fs::read(&path).map_err(|it| format!("{path}: {}", describe(&it)))?;
+            // The bytes of other encodings reach the file as they are.
+            let text = tribune_base::text::decode(&bytes);
+            Ok((Some(path), from_bytes(text.as_ref().map_or(&bytes, |it| it.as_bytes()))))
+        }
+        _ => Err(block.error("source", "expected either this or contents")),
+    }
+}
+
+/// Takes a number or a name, under one of two spellings.
+fn owner(block: &mut Block, names: [&str; 2], find: fn(&str) -> Option<u32>) -> Taken<u32> {
+    let Some(name) = block.text(names[0])?.or(block.text(names[1])?) else { return Ok(None) };
+    let id = name.parse().ok().or_else(|| find(&name));
+    id.map(Some).ok_or_else(|| block.error(names[0], &format!("this machine has no {name:?}")))
+}
+
+/// Reads the settings of `tribune env`.
+pub(super) fn variables(top: &mut Block, wait: Wait) -> Result<Output, String> {
+    let drops_prefixes = top.flag("no_prefix")?;
+    let (mut prefixes, mut paths) = (Vec::new(), Vec::new());
+    for mut block in top.blocks("prefix")? {
+        let path = block.text("path")?.ok_or_else(|| block.error("path", "expected a prefix"))?;
+        let format = block.text("format")?.unwrap_or_default().replace("{{ key }}", "{{key}}");
+        let frame = if format.is_empty() { Some(("", "")) } else { format.split_once("{{key}}") };
+        let Some((before, after)) = frame.filter(|it| !it.0.contains("{{") && !it.1.contains("{{"))
+        else {
+            return Err(block.error("format", "expected a text around one {{ key }}"));
+        };
+        let kept = match block.flag("no_prefix")?.or(drops_prefixes) {
+            Some(false) => variables::sanitized(&path) + "_",
+            _ => String::new(),
+        };
+        block.finish("", &mut Vec::new())?;
+        let frame = [format!("{before}{kept}"), after.to_owned()];
+        prefixes.push(Prefix { source: Source::prefix(&path)?, frame });
+        paths.push(path);
+    }
+    if prefixes.is_empty() {
+        return Err("no prefix is given: use -prefix".to_owned());
+    }
+    let variables = Variables {
+        prefixes,
+        upcases: top.flag("upcase")?.unwrap_or_default(),
+        sanitizes: top.flag("sanitize")?.unwrap_or_default(),
+        allowed: top.texts("allow")?,
+    };
+    let name = format!("the environment of {}", paths.join(", "));
+    Ok(Output {
+        name,
+        form: Form::Variables(variables),
+        wait,
+        command: None,
+        is_error_fatal: false,
+    })
+}

@@ -1,0 +1,140 @@
+//! The functions that read sources. Without an answer, each notes that, and returns something empty, so that the
+//! rendering goes on and finds the other sources.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+
+use gotmpl::Value;
+
+use super::rows::{get, items, text};
+use super::value::{from_bytes, list, string};
+use super::{Outcome, Run, texts, unfit};
+use crate::source::{Place, Source, What};
+
+impl Run {
+    fn read(&mut self, source: &Source) -> Option<Value> {
+        let answer = self.data.answer(source).cloned();
+        if answer.is_none() {
+            self.missing.push(source.clone());
+        }
+        self.used.insert(source.clone(), answer.clone());
+        answer.map(|it| it.value)
+    }
+
+    fn read_list(&mut self, source: &Source) -> Value {
+        self.read(source).unwrap_or_else(|| list([]))
+    }
+}
+
+pub(super) fn key(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let (key, default) = match (name, &texts(args)?[..]) {
+        ("key" | "keyExists", &[key]) => (key, ""),
+        ("keyOrDefault" | "key_or_default", &[key, default]) => (key, default),
+        _ => return Err(unfit(args)),
+    };
+    let mut pair = None;
+    if !key.is_empty() {
+        let source = Source::key(key)?;
+        pair = items(&run.read_list(&source)).first().cloned();
+        if name == "key" && pair.is_none() {
+            run.missing.push(source);
+        }
+    }
+    if name == "keyExists" {
+        return Ok(Value::Bool(pair.is_some()));
+    }
+    let value = pair.map(|it| get(&it, "Value").clone());
+    Ok(value.filter(Value::is_truthy).unwrap_or_else(|| string(default)))
+}
+
+pub(super) fn keys(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let [prefix] = texts(args)?[..] else { return Err(unfit(args)) };
+    if prefix.is_empty() {
+        return Ok(list([]));
+    }
+    let source = Source::prefix(prefix)?;
+    let is_listed = |pair: &&Value| {
+        let key = text(pair, "Key");
+        let is_deep = matches!(name, "ls" | "safeLs") && key.contains('/');
+        !key.is_empty() && !key.ends_with('/') && !is_deep
+    };
+    let pairs = list(items(&run.read_list(&source)).iter().filter(is_listed).cloned());
+    if name.starts_with("safe") && !pairs.is_truthy() {
+        run.missing.push(source);
+    }
+    Ok(pairs)
+}
+
+/// Takes `tag.name@datacenter~near|statuses`. The statuses may be an argument of their own.
+pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let words = texts(args)?;
+    if words.first().is_none_or(|it| it.is_empty()) {
+        return Ok(list([]));
+    }
+    let query = words.join("|");
+    let (rest, statuses) = query.split_once('|').unwrap_or((&query, "passing"));
+    let statuses: Vec<_> = statuses.split(',').map(str::trim).collect();
+    let known = ["any", "passing", "warning", "critical", "maintenance"];
+    if let Some(status) = statuses.iter().find(|it| !known.contains(it)) {
+        return Err(format!("{status:?} is none of {}", known.join(", ")));
+    }
+    let (rest, near) = rest.split_once('~').unwrap_or((rest, ""));
+    let mut tag = String::new();
+    let source = Source::parse(rest, |name| {
+        let (before, service) = name.rsplit_once('.').unwrap_or(("", name));
+        before.clone_into(&mut tag);
+        What::Health { service: service.to_owned(), near: near.to_owned() }
+    })?;
+    let is_tag = |it: &Value| it.as_str().is_some_and(|it| it.eq_ignore_ascii_case(&tag));
+    let is_wanted = |it: &&Value| {
+        (statuses.contains(&"any") || statuses.contains(&text(it, "Status")))
+            && (tag.is_empty() || items(get(it, "Tags")).iter().any(is_tag))
+    };
+    Ok(list(items(&run.read_list(&source)).iter().filter(is_wanted).cloned()))
+}
+
+pub(super) fn catalog(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let query = texts(args)?.concat();
+    if name == "node" {
+        let source = Source::parse(&query, |it| What::Node(it.to_owned()))?;
+        return Ok(run.read(&source).unwrap_or(Value::Nil));
+    }
+    let (rest, near) = query.split_once('~').unwrap_or((&query, ""));
+    if !rest.is_empty() && !rest.starts_with(['@', '?']) {
+        return Err(format!("{query:?} does not begin with the @ of a datacenter"));
+    }
+    let what = if name == "nodes" { What::Nodes { near: near.to_owned() } } else { What::Services };
+    Ok(run.read_list(&Source::parse(rest, |_| what)?))
+}
+
+pub(super) fn datacenters(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let only_reachable = match args {
+        [] => false,
+        [Value::Bool(it)] => *it,
+        _ => return Err(unfit(args)),
+    };
+    Ok(run.read_list(&Source { place: Place::HOME, what: What::Datacenters { only_reachable } }))
+}
+
+pub(super) fn file(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let [path] = texts(args)?[..] else { return Err(unfit(args)) };
+    if path.is_empty() {
+        return Ok(string(""));
+    }
+    let what = What::File { path: path.trim().into(), sandbox: run.options.sandbox.clone() };
+    Ok(run.read(&Source { place: Place::Machine, what }).unwrap_or_else(|| string("")))
+}
+
+pub(super) fn variable(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let (variable, default) = match (name, &texts(args)?[..]) {
+        ("env" | "mustEnv", &[variable]) => (variable, ""),
+        ("envOrDefault", &[variable, default]) => (variable, default),
+        _ => return Err(unfit(args)),
+    };
+    let value = run.options.environment.get(OsStr::new(variable));
+    let value = value.map_or_else(|| default.to_owned(), |it| from_bytes(it.as_bytes()));
+    if name == "mustEnv" && value.is_empty() {
+        return Err(format!("the variable {variable} is empty"));
+    }
+    Ok(string(value))
+}

@@ -1,0 +1,78 @@
+//! The functions for numbers.
+
+use gotmpl::Value;
+
+use super::value::list;
+use super::{Outcome, Run, texts, unfit};
+
+/// An empty text is zero or false.
+pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let [text] = texts(args)?[..] else { return Err(unfit(args)) };
+    let text = if text.is_empty() { "0" } else { text };
+    let (value, kind) = match name {
+        "parseBool" => (crate::settings::boolean(text).map(Value::Bool), "true or false"),
+        "parseInt" => (text.parse().ok().map(Value::Int), "an integer"),
+        "parseUint" => (text.parse().ok().map(Value::Uint), "an integer without a sign"),
+        _ => (text.parse().ok().map(Value::Float), "a number"),
+    };
+    value.ok_or_else(|| format!("{:?} is not {kind}", text.chars().take(40).collect::<String>()))
+}
+
+/// The second argument is the left operand, so that it can come from a pipeline.
+pub(super) fn calculate(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let [right, left] = args else { return Err(unfit(args)) };
+    let (Some(a), Some(b)) = (left.as_float(), right.as_float()) else { return Err(unfit(args)) };
+    let integers = integer(left).zip(integer(right));
+    if let "minimum" | "maximum" = name {
+        let (is_less, is_greater) = integers.map_or((a < b, b < a), |(a, b)| (a < b, b < a));
+        let is_left = if name == "minimum" { is_less } else { is_greater };
+        return Ok(if is_left { left } else { right }.clone());
+    }
+    let Some((a, b)) = integers else {
+        return Ok(Value::Float(match name {
+            "add" => a + b,
+            "subtract" => a - b,
+            "multiply" => a * b,
+            "divide" => a / b,
+            _ => return Err(unfit(args)),
+        }));
+    };
+    let result = match name {
+        "add" => a + b,
+        "subtract" => a - b,
+        "multiply" => a.wrapping_mul(b),
+        "divide" => a.checked_div(b).ok_or("division by zero")?,
+        _ => a.checked_rem(b).ok_or("division by zero")?,
+    };
+    // A result that does not fit wraps around, as in Go.
+    Ok(match args {
+        [Value::Uint(_), Value::Uint(_)] => Value::Uint(result as u64),
+        _ => Value::Int(result as i64),
+    })
+}
+
+fn integer(value: &Value) -> Option<i128> {
+    if let Value::Uint(number) = value {
+        return Some(i128::from(*number));
+    }
+    if let Value::Int(number) = value { Some(i128::from(*number)) } else { None }
+}
+
+/// The function `loop`.
+pub(super) fn count(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let mut bound = |it: &Value| match integer(it) {
+        Some(number) => Ok::<_, String>(number as i64),
+        None => Ok(parse(run, "parseInt", std::slice::from_ref(it))?.as_int().unwrap_or_default()),
+    };
+    let range = match args {
+        [end] => 0..bound(end)?,
+        [start, end] => bound(start)?..bound(end)?,
+        _ => return Err(unfit(args)),
+    };
+    if COUNT_MAX < range.end.saturating_sub(range.start) {
+        return Err(format!("more than {COUNT_MAX} numbers"));
+    }
+    Ok(list(range.map(Value::Int)))
+}
+
+const COUNT_MAX: i64 = 1_000_000;

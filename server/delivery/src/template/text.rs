@@ -1,0 +1,93 @@
+//! The functions for texts.
+
+use gotmpl::Value;
+use tribune_base::json::{base64, base64_decode};
+use tribune_base::secret::Digest;
+
+use super::value::{LEN_MAX, TOO_LONG, from_bytes, string, to_bytes};
+use super::{Outcome, Run, texts, unfit};
+
+pub(super) fn edit(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    Ok(match (name, &texts(args)?[..]) {
+        ("toLower", [text]) => string(each_letter(text, char::to_lowercase)),
+        ("toUpper", [text]) => string(each_letter(text, char::to_uppercase)),
+        ("toTitle", [text]) => string(title(text)),
+        ("trimSpace", [text]) => string(text.trim()),
+        ("trim", [set, text]) => string(text.trim_matches(|it| set.contains(it))),
+        ("trimPrefix", [prefix, text]) => string(text.strip_prefix(prefix).unwrap_or(text)),
+        ("trimSuffix", [suffix, text]) => string(text.strip_suffix(suffix).unwrap_or(text)),
+        ("replaceAll", [old, new, text]) => {
+            check_growth(text.matches(old).count(), new.len())?;
+            string(text.replace(old, new))
+        }
+        _ => return Err(unfit(args)),
+    })
+}
+
+/// Go leaves a letter alone that would become several, like `ß`.
+fn each_letter<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
+    let one = |it| Some(change(it)).filter(|it| it.len() == 1)?.next();
+    text.chars().map(|it| one(it).unwrap_or(it)).collect()
+}
+
+/// Digits, `_`, and a single apostrophe, dot or colon do not end a word.
+fn title(text: &str) -> String {
+    let (mut out, mut is_in_word, mut follows_sign) = (String::new(), false, false);
+    for it in text.chars() {
+        let (is_cased, is_sign) = (it.is_lowercase() || it.is_uppercase(), "'’.:·".contains(it));
+        if is_cased && !is_in_word {
+            out.extend(it.to_uppercase());
+        } else {
+            out.push(it);
+        }
+        let continues = it.is_alphanumeric() || it == '_' || is_sign && !follows_sign;
+        (is_in_word, follows_sign) = (is_cased || is_in_word && continues, is_sign);
+    }
+    out
+}
+
+pub(super) fn encode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let [text] = texts(args)?[..] else { return Err(unfit(args)) };
+    let decode =
+        |it: &str| base64_decode(it).map(|it| from_bytes(&it)).map_err(|it| it.to_string());
+    Ok(string(match name {
+        "base64Encode" => base64(&to_bytes(text)),
+        "base64URLEncode" => base64(&to_bytes(text)).replace('+', "-").replace('/', "_"),
+        "base64Decode" => decode(text)?,
+        "base64URLDecode" => decode(&text.replace('-', "+").replace('_', "/"))?,
+        _ => Digest::of(&[&to_bytes(text)]).to_string(),
+    }))
+}
+
+pub(super) fn search(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let words = texts(args)?;
+    let (pattern, rest) = words.split_first().ok_or_else(|| unfit(args))?;
+    if !run.expressions.contains_key(*pattern) {
+        run.expressions.insert((*pattern).to_owned(), tribune_api::regexp::compile(pattern)?);
+    }
+    let expression = &run.expressions[*pattern];
+    match (name, rest) {
+        ("regexMatch", [text]) => Ok(Value::Bool(expression.is_match(text))),
+        ("regexReplaceAll", [new, text]) => {
+            check_growth(expression.find_iter(text).count(), new.len())?;
+            check_growth(new.matches('$').count(), text.len())?;
+            Ok(string(expression.replace_all(text, *new)))
+        }
+        _ => Err(unfit(args)),
+    }
+}
+
+pub(super) fn indent(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let [Value::Int(width), Value::String(text)] = args else { return Err(unfit(args)) };
+    let width = usize::try_from(*width).or(Err("the width is negative"))?;
+    check_growth(text.lines().count().max(1), width)?;
+    let margin = " ".repeat(width);
+    let lines =
+        text.split_inclusive('\n').flat_map(|it| [if it == "\n" { "" } else { &margin }, it]);
+    Ok(string(lines.collect::<String>()))
+}
+
+/// Refuses `count` insertions of `len` bytes before they take the memory.
+fn check_growth(count: usize, len: usize) -> Result<(), &'static str> {
+    if LEN_MAX < count.saturating_mul(len) { Err(TOO_LONG) } else { Ok(()) }
+}

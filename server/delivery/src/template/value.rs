@@ -1,0 +1,214 @@
+//! What Go's values have and those of the template library lack: structs, bytes, and their ways to be printed.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::{Arc, LazyLock};
+
+use gotmpl::Value;
+
+pub(super) type Map = BTreeMap<Arc<str>, Value>;
+
+/// Builds a struct: a map that knows the order of its fields, and has no others.
+pub(super) fn record(fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+    let mut map = Map::new();
+    let mut order = Vec::new();
+    for (name, value) in fields {
+        map.insert(name.into(), value);
+        order.push(name);
+    }
+    map.insert(ORDER.into(), string(order.join(" ")));
+    Value::Map(map.into())
+}
+
+pub(super) fn is_record(map: &Map) -> bool {
+    map.contains_key(ORDER)
+}
+
+/// The entry of a struct that lists its fields.
+const ORDER: &str = "\0fields";
+
+/// The fields of a struct in their order, or the sorted entries of a map.
+fn entries(map: &Map) -> Vec<(&str, &Value)> {
+    match map.get(ORDER).and_then(Value::as_str) {
+        Some(order) => order.split(' ').filter_map(|it| Some((it, map.get(it)?))).collect(),
+        None => map.iter().map(|(name, value)| (&**name, value)).collect(),
+    }
+}
+
+/// Go's nil map, which is empty, and `null` in JSON.
+pub(super) static NIL_MAP: LazyLock<Arc<Map>> = LazyLock::new(Arc::default);
+
+pub(super) fn string(text: impl Into<Arc<str>>) -> Value {
+    Value::String(text.into())
+}
+
+pub(super) fn list(items: impl IntoIterator<Item = Value>) -> Value {
+    Value::List(items.into_iter().collect())
+}
+
+/// Returns a text for any bytes. Each byte that is not UTF-8 becomes one of the last 128 characters of Unicode.
+pub(crate) fn from_bytes(bytes: &[u8]) -> String {
+    let carry = |byte: &u8| char::from_u32(CARRIER + u32::from(*byte));
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for it in chunk.valid().chars() {
+            match carried(it) {
+                Some(_) => text.extend(it.to_string().as_bytes().iter().filter_map(carry)),
+                None => text.push(it),
+            }
+        }
+        text.extend(chunk.invalid().iter().filter_map(carry));
+    }
+    text
+}
+
+/// The reverse of [`from_bytes`].
+pub(crate) fn to_bytes(text: &str) -> Cow<'_, [u8]> {
+    if text.is_ascii() {
+        return text.as_bytes().into();
+    }
+    let mut bytes = Vec::with_capacity(text.len());
+    for it in text.chars() {
+        match carried(it) {
+            Some(byte) => bytes.push(byte),
+            None => bytes.extend_from_slice(it.encode_utf8(&mut [0; 4]).as_bytes()),
+        }
+    }
+    bytes.into()
+}
+
+fn carried(it: char) -> Option<u8> {
+    u8::try_from(u32::from(it).checked_sub(CARRIER)?).ok().filter(|it| !it.is_ascii())
+}
+
+const CARRIER: u32 = 0x10_ff00;
+
+/// A text that refuses to grow beyond [`LEN_MAX`].
+#[derive(Debug, Default)]
+pub(super) struct Text(pub(super) String);
+
+/// The longest file, and the longest text in a template, in bytes.
+pub(super) const LEN_MAX: usize = 64 << 20;
+
+pub(super) const TOO_LONG: &str = "a text is longer than 64 MiB";
+
+impl fmt::Write for Text {
+    fn write_str(&mut self, more: &str) -> fmt::Result {
+        if LEN_MAX < self.0.len() + more.len() {
+            return Err(fmt::Error);
+        }
+        self.0.write_str(more)
+    }
+}
+
+/// Writes a value like Go's verb `%v`.
+pub(super) fn show(value: &Value, out: &mut Text) -> fmt::Result {
+    match value {
+        Value::Float(number) if number.is_infinite() => {
+            out.write_str(if 0.0 < *number { "+Inf" } else { "-Inf" })
+        }
+        Value::Float(number) => match scientific(*number, -4..6) {
+            Some((digits, exponent)) => write!(out, "{digits}e{exponent:+03}"),
+            None => write!(out, "{number}"),
+        },
+        Value::List(items) => {
+            out.write_char('[')?;
+            for (n, item) in items.iter().enumerate() {
+                out.write_str(if n == 0 { "" } else { " " })?;
+                show(item, out)?;
+            }
+            out.write_char(']')
+        }
+        Value::Map(map) => {
+            let is_record = is_record(map);
+            out.write_str(if is_record { "{" } else { "map[" })?;
+            for (n, (name, item)) in entries(map).into_iter().enumerate() {
+                out.write_str(if n == 0 { "" } else { " " })?;
+                if !is_record {
+                    write!(out, "{name}:")?;
+                }
+                show(item, out)?;
+            }
+            out.write_char(if is_record { '}' } else { ']' })
+        }
+        Value::Nil
+        | Value::Bool(_)
+        | Value::Int(_)
+        | Value::Uint(_)
+        | Value::String(_)
+        | Value::Function(_) => write!(out, "{value}"),
+    }
+}
+
+/// The digits and the exponent of a number, unless the exponent is one of the `plain` ones.
+fn scientific(number: f64, plain: std::ops::Range<i32>) -> Option<(String, i32)> {
+    let text = format!("{number:e}");
+    let (digits, exponent) = text.split_once('e')?;
+    let exponent = exponent.parse().ok().filter(|it| !plain.contains(it))?;
+    Some((digits.to_owned(), exponent))
+}
+
+/// How a value is written as JSON.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Style {
+    pub(super) is_pretty: bool,
+    pub(super) escapes_html: bool,
+}
+
+impl Style {
+    /// Writes the bytes of Go's package `encoding/json`.
+    pub(super) fn write(self, value: &Value, depth: usize, out: &mut Text) -> fmt::Result {
+        let (brackets, members): (_, Vec<_>) = match value {
+            Value::Nil | Value::Function(_) => return out.write_str("null"),
+            Value::Map(map) if Arc::ptr_eq(map, &NIL_MAP) => return out.write_str("null"),
+            Value::String(text) => return self.quote(text, out),
+            Value::Float(number) => {
+                return match scientific(*number, -6..21) {
+                    Some((digits, exponent)) => write!(out, "{digits}e{exponent:+}"),
+                    None => write!(out, "{number}"),
+                };
+            }
+            Value::Bool(_) | Value::Int(_) | Value::Uint(_) => return write!(out, "{value}"),
+            Value::List(items) => ("[]", items.iter().map(|it| (None, it)).collect()),
+            Value::Map(map) => {
+                ("{}", entries(map).into_iter().map(|(name, it)| (Some(name), it)).collect())
+            }
+        };
+        out.write_str(&brackets[..1])?;
+        for (n, (name, member)) in members.iter().enumerate() {
+            out.write_str(if n == 0 { "" } else { "," })?;
+            self.new_line(depth + 1, out)?;
+            if let Some(name) = name {
+                self.quote(name, out)?;
+                out.write_str(if self.is_pretty { ": " } else { ":" })?;
+            }
+            self.write(member, depth + 1, out)?;
+        }
+        if !members.is_empty() {
+            self.new_line(depth, out)?;
+        }
+        out.write_str(&brackets[1..])
+    }
+
+    fn new_line(self, depth: usize, out: &mut Text) -> fmt::Result {
+        if self.is_pretty { write!(out, "\n{}", "  ".repeat(depth)) } else { Ok(()) }
+    }
+
+    fn quote(self, text: &str, out: &mut Text) -> fmt::Result {
+        serde_json::Value::from(text).to_string().chars().try_for_each(|it| match it {
+            '<' | '>' | '&' if self.escapes_html => write!(out, "\\u{:04x}", u32::from(it)),
+            '\u{2028}' | '\u{2029}' => write!(out, "\\u{:04x}", u32::from(it)),
+            _ if carried(it).is_some() => out.write_str("\\ufffd"),
+            _ => out.write_char(it),
+        })
+    }
+}
+
+#[test]
+fn all_bytes_survive_as_text() {
+    let all: Vec<u8> = (0..=255).collect();
+    for bytes in [&all, "é\u{10ff80}\u{10ff7f}".as_bytes(), b"\xc3", b"\xf4\x8f\xbe"] {
+        assert_eq!(to_bytes(&from_bytes(bytes)), bytes);
+    }
+}

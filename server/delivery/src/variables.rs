@@ -1,0 +1,98 @@
+//! Turns the keys under some prefixes into the variables of a program.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+
+use crate::data::Data;
+use crate::source::Source;
+use crate::template::rows::{items, text};
+use crate::template::value::to_bytes;
+use crate::template::{Environment, Hindrance, Rendering};
+
+#[derive(Debug, Default)]
+pub(crate) struct Variables {
+    /// A later prefix wins.
+    pub(crate) prefixes: Vec<Prefix>,
+    pub(crate) upcases: bool,
+    pub(crate) sanitizes: bool,
+    /// Patterns for the guarded variables that keys may set.
+    pub(crate) allowed: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Prefix {
+    pub(crate) source: Source,
+    /// What stands before and after the name of each key.
+    pub(crate) frame: [String; 2],
+}
+
+impl Variables {
+    pub(crate) fn render(&self, data: &Data) -> Rendering<Environment> {
+        let sources = self.prefixes.iter().map(|it| &it.source);
+        let used: BTreeMap<_, _> =
+            sources.map(|it| (it.clone(), data.answer(it).cloned())).collect();
+        let missing: Vec<_> =
+            used.iter().filter(|it| it.1.is_none()).map(|it| it.0.clone()).collect();
+        let result = if missing.is_empty() {
+            self.all(data).map_err(Hindrance::Error)
+        } else {
+            Err(Hindrance::Missing(missing))
+        };
+        Rendering { result, used }
+    }
+
+    fn all(&self, data: &Data) -> Result<Environment, String> {
+        let mut all = Environment::new();
+        for Prefix { source, frame: [before, after] } in &self.prefixes {
+            let mut paths = BTreeMap::new();
+            for pair in data.answer(source).into_iter().flat_map(|it| items(&it.value)) {
+                let (path, key) = (text(pair, "Path"), text(pair, "Key"));
+                if key.trim().is_empty() || key.ends_with('/') {
+                    continue;
+                }
+                let name = self.name(&format!("{before}{key}{after}"));
+                let value = to_bytes(text(pair, "Value")).into_owned();
+                self.check(&name, &value).map_err(|why| format!("the key {path:?} {why}"))?;
+                if let Some(other) = paths.insert(name.clone(), path) {
+                    return Err(format!("the keys {other:?} and {path:?} both set {name}"));
+                }
+                all.insert(name.into(), OsString::from_vec(value));
+            }
+        }
+        if TOTAL_MAX < all.iter().map(|(name, value)| name.len() + value.len() + 10).sum() {
+            return Err("the variables take more than 1 MiB".to_owned());
+        }
+        Ok(all)
+    }
+
+    fn name(&self, key: &str) -> String {
+        let name = if self.sanitizes { sanitized(key) } else { key.to_owned() };
+        if self.upcases { name.to_uppercase() } else { name }
+    }
+
+    /// A variable that the system would refuse is found here, while the running program is not yet stopped.
+    fn check(&self, name: &str, value: &[u8]) -> Result<(), String> {
+        let is_guarded = name == "PATH" || name.starts_with("LD_");
+        if is_guarded && !self.allowed.iter().any(|it| crate::settings::matches(it, name)) {
+            Err(format!("would set {name}, which chooses the code that runs; -allow permits it"))
+        } else if name.contains(['=', '\0']) {
+            Err("has = or a NUL byte in its name; -sanitize replaces them".to_owned())
+        } else if value.contains(&0) {
+            Err("has a NUL byte in its value".to_owned())
+        } else if ONE_MAX < name.len() + value.len() + 2 {
+            Err("is longer than the 128 KiB that Linux allows for a variable".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+pub(crate) fn sanitized(name: &str) -> String {
+    name.replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+}
+
+const ONE_MAX: usize = 128 << 10;
+
+/// Half of Linux's usual room for arguments and variables.
+const TOTAL_MAX: usize = 1 << 20;

@@ -1,0 +1,72 @@
+//! Delivery while the cluster is down.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+
+use tribune_tests::agent::Agent;
+use tribune_tests::cluster::Cluster;
+use tribune_tests::delivery::Workplace;
+
+#[test]
+fn programs_start_from_the_last_good_copy_and_catch_up() {
+    let mut agent = Agent::durable();
+    let place = Workplace::new(agent.http);
+    place.write("in", "{{ key (key `pointer`) | parseInt }} {{ len (service `web`) }}");
+    agent.put("/v1/kv/pointer", "app/n");
+    agent.put("/v1/kv/app/n", "1");
+    let files = "template -cache-dir=cache -template=in:out";
+    let variables = "env -once -cache-dir=cache -prefix=app/ printenv n";
+    assert_eq!(place.run(variables, &[]), (Some(0), "1\n".to_owned()));
+    let first = place.spawn(files, &[]);
+    place.expect("out", "1 0");
+    agent.put("/v1/kv/app/n", "bad");
+    first.expect("is not an integer");
+    agent.kill();
+    first.expect("no answer, trying again");
+    drop(first);
+
+    for copy in fs::read_dir(place.dir.join("cache")).unwrap() {
+        assert_eq!(copy.unwrap().metadata().unwrap().mode() & 0o777, 0o600);
+    }
+    fs::remove_file(place.dir.join("out")).unwrap();
+    let second = place.spawn(files, &[]);
+    place.expect("out", "1 0");
+    second.expect("using the last good copy, which was written ");
+    let (code, log) = place.run(variables, &[]);
+    assert!(code == Some(0) && log.ends_with("ago\n1\n"), "{log}");
+    let (code, log) = place.run("env -once -consul-retry-attempts=1 -prefix=app/ true", &[]);
+    assert!(code == Some(14) && log.contains("giving up"), "{log}");
+
+    agent.spawn();
+    agent.wait_until_ready();
+    agent.put("/v1/kv/app/n", "2");
+    place.expect("out", "2 0");
+}
+
+#[test]
+fn a_damaged_copy_is_named_and_replaced() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    let line = "env -once -cache-dir=cache -prefix=app/ true";
+    assert_eq!(place.run(line, &[]), (Some(0), String::new()));
+    let copy = fs::read_dir(place.dir.join("cache")).unwrap().next().unwrap().unwrap();
+    fs::write(copy.path(), "{").unwrap();
+    let (code, log) = place.run(line, &[]);
+    assert!(code == Some(0) && log.contains("is unusable"), "{log}");
+    assert_eq!(place.run(line, &[]), (Some(0), String::new()));
+}
+
+#[test]
+fn max_stale_lets_a_start_succeed_without_a_leader() {
+    let mut cluster = Cluster::start(2);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.servers[leader].put("/v1/kv/app/n", "1");
+    tribune_tests::agent::eventually("the follower has the key", || {
+        cluster.servers[follower].get("/v1/kv/app/n?stale").status == 200
+    });
+    cluster.servers[leader].kill();
+    let place = Workplace::new(cluster.servers[follower].http);
+    let (code, log) =
+        place.run("env -once -max-stale=10m -prefix=app/ -prefix=none/ printenv n", &[]);
+    assert!(code == Some(0) && log.ends_with("\n1\n"), "{log}");
+}

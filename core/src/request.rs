@@ -198,6 +198,7 @@ impl<A: Answers> Arrival<'_, A> {
 pub fn read(mut read: Read, view: &View, now: Instant, answers: &impl Answers) -> Step {
     // Instances at equal distance have a random order, which spreads the load.
     read.shuffle(now.since_start().as_nanos() as u64);
+    read.set_time(view.wall(now));
     let is_fresh = view.satisfies(now, read.consistency, read.max_stale);
     if !is_fresh || read.query.fails_over(view.snapshot.reader(&read.visibility), &view.coordinates)
     {

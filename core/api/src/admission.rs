@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use percent_encoding::percent_decode_str;
 
-use crate::v1::ui;
+use crate::v1::{flags, ui};
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request, Response};
 pub use browser::Sender;
@@ -62,7 +62,8 @@ impl HttpAdmission {
             let is_page = path == "/ui" || path.starts_with("/ui/");
             return if is_page { Err(Error::NoWebInterface.into()) } else { Ok(path.into()) };
         };
-        if path.starts_with("/v1/") || root == "/ui/" && path.starts_with("/ui/") {
+        let is_api = path.starts_with("/v1/") || path.starts_with(flags::PROTOCOL);
+        if is_api || root == "/ui/" && path.starts_with("/ui/") {
             return Ok(path.into());
         }
         match path.strip_prefix(root.as_str()) {
@@ -93,7 +94,7 @@ impl HttpAdmission {
         }
         // Clients of a Unix socket have no address, and thus belong to none of the networks.
         let may_write = || request.remote.is_some_and(|it| self.is_writer(it));
-        let changes = request.method.changes() && !ui::Session::handles(request.path);
+        let changes = request.changes() && !ui::Session::handles(request.path);
         if !changes || self.writers.is_empty() || may_write() {
             return Ok(());
         }
@@ -202,6 +203,18 @@ mod tests {
     }
 
     #[test]
+    fn each_client_may_evaluate_flags_but_not_change_them() {
+        let (writers, blocked) = (vec![network("10.0.0.0/8")], vec!["/v1/kv/flags/b".to_owned()]);
+        let admission = HttpAdmission { writers, blocked, ..HttpAdmission::default() };
+        let ask = |path| admit(&admission, Method::Post, path, Some("192.0.2.1"));
+        for (_, path, _) in flags::ENDPOINTS {
+            assert_eq!(ask(path), Ok(()));
+        }
+        assert_eq!(ask("/ui/dc1/flags/a"), Err(Error::Restricted));
+        assert_eq!(ask("/ui/dc1/flags/b"), Err(Error::Blocked));
+    }
+
+    #[test]
     fn a_page_is_blocked_together_with_the_endpoints_for_the_same_data() {
         let admission =
             HttpAdmission { blocked: vec!["/v1/health/".to_owned()], ..HttpAdmission::default() };
@@ -258,6 +271,7 @@ mod tests {
             (Some("/"), "/", "/ui/"),
             (Some("/"), "/dc1/services", "/ui/dc1/services"),
             (Some("/"), "/v1/kv/a", "/v1/kv/a"),
+            (Some("/"), "/ofrep/v1/evaluate/flags", "/ofrep/v1/evaluate/flags"),
         ];
         for (ui, path, want) in cases {
             let found = at(ui).locate(path).map(Cow::into_owned);

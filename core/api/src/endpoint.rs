@@ -16,6 +16,7 @@ use crate::ask::Ask;
 use crate::evaluate::Evaluate;
 use crate::limits;
 use crate::plan::{Context, Plan};
+use crate::v1::flags;
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request, Response};
 
@@ -69,6 +70,7 @@ modules! {
     kv Kv,
     health Health,
     catalog Catalog,
+    flags Flags,
     query PreparedQuery,
     session Session,
     coordinate Coordinate,
@@ -140,7 +142,7 @@ pub fn count() -> usize {
 
 /// The number of the endpoint for a request, smaller than [`count`]. `path` is still percent-encoded.
 pub fn number(method: Method, path: &str) -> Option<usize> {
-    let rest = path.strip_prefix("/v1/")?;
+    let rest = if path.starts_with(flags::PROTOCOL) { "flags" } else { path.strip_prefix("/v1/")? };
     let mut first = 0;
     for (module, endpoints) in MODULES {
         let rest = rest.strip_prefix(module);
@@ -214,10 +216,13 @@ fn decode(path: &str) -> Result<Cow<'_, [u8]>, Error> {
     }
 }
 
-/// The endpoints of the module that the path `/v1/MODULE/…` names, or `/ui/…`.
+/// The endpoints of the module that the path `/v1/MODULE/…` names, or `/ui/…` or `/ofrep/…`.
 fn module_of(path: &[u8]) -> &'static [Endpoint] {
     if path.starts_with(b"/ui/") {
         return crate::v1::ui::ENDPOINTS;
+    }
+    if path.starts_with(flags::PROTOCOL.as_bytes()) {
+        return flags::ENDPOINTS;
     }
     let Some(path) = path.strip_prefix(b"/v1/") else { return &[] };
     let name = path.split(|it| *it == b'/').next().unwrap_or_default();
@@ -260,8 +265,9 @@ fn redirect(path: String, query: &str) -> Response {
     Response::empty(301).with_header("Location", location)
 }
 
-/// The endpoints whose bodies are not JSON.
-const OPAQUE_BODIES: [&str; 4] = ["/v1/kv/", "/v1/event/fire/", "/v1/snapshot", "/ui/"];
+/// The endpoints whose bodies are not JSON, or have limits of their own.
+const OPAQUE_BODIES: [&str; 7] =
+    ["/v1/kv/", "/v1/event/fire/", "/v1/snapshot", "/ui/", flags::ALL, flags::ONE, flags::SETS];
 
 /// Endpoints of the original that this release does not have, with everything below them.
 const UNSUPPORTED: &[(&str, &str)] = &[

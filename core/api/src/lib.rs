@@ -81,8 +81,8 @@ mod wan;
 pub mod wire;
 
 pub use self::v1::{
-    acl, agent, catalog, changes, config, connect, coordinate, diagnosis, event, health, history,
-    internal, keyring, kv, login, openapi, operator, peerings, query, replication, session,
-    snapshot, txn, ui,
+    acl, agent, catalog, changes, config, connect, coordinate, diagnosis, event, flags, health,
+    history, internal, keyring, kv, login, openapi, operator, peerings, query, replication,
+    session, snapshot, txn, ui,
 };
 pub use self::wire::{error, http};

@@ -9,6 +9,7 @@ pub mod connect;
 pub mod coordinate;
 pub mod diagnosis;
 pub mod event;
+pub mod flags;
 pub mod health;
 pub mod history;
 pub mod internal;

@@ -260,7 +260,7 @@ document.addEventListener("click", (event) => {
 
 // Keyboard shortcuts. Those without Ctrl can be turned off, as WCAG 2.1.4 requires.
 
-const GO = { s: "services", n: "nodes", k: "keys", l: "locks", c: "cluster", a: "access", d: "datacenters" };
+const GO = { s: "services", n: "nodes", k: "keys", f: "flags", l: "locks", c: "cluster", a: "access", d: "datacenters" };
 let before = "";
 document.addEventListener("keydown", (event) => {
   const { key } = event;
@@ -300,7 +300,7 @@ function help() {
     ["a", "", "actions for the selected rows, or for this page"],
     ["e", "", "edit this object"],
     ["Ctrl", "and Enter", "save in the editor"],
-    ["g", "then s, n, k, l, c, a or d", "go to the page with this initial"],
+    ["g", "then s, n, k, f, l, c, a or d", "go to the page with this initial"],
   ];
   const off = make("input", {
     type: "checkbox",

@@ -100,14 +100,16 @@ pub enum Section {
     Cluster,
     Access,
     Datacenters,
+    Flags,
 }
 
 impl Section {
     /// All sections, in the order of the navigation.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Services,
         Self::Nodes,
         Self::Keys,
+        Self::Flags,
         Self::Locks,
         Self::Cluster,
         Self::Access,
@@ -120,6 +122,7 @@ impl Section {
             Self::Services => "services",
             Self::Nodes => "nodes",
             Self::Keys => "kv/",
+            Self::Flags => "flags/",
             Self::Locks => "locks",
             Self::Cluster => "cluster",
             Self::Access => "acls/tokens",
@@ -133,6 +136,7 @@ impl Section {
             Self::Services => "Services",
             Self::Nodes => "Nodes",
             Self::Keys => "Keys",
+            Self::Flags => "Flags",
             Self::Locks => "Locks",
             Self::Cluster => "Cluster",
             Self::Access => "Access",
@@ -146,6 +150,7 @@ impl Section {
             Self::Services => "service",
             Self::Nodes => "node",
             Self::Keys => "key",
+            Self::Flags => "flag",
             Self::Locks => "lock",
             Self::Cluster => "server",
             Self::Access => "access control",
@@ -159,6 +164,7 @@ impl Section {
             Self::Services => "services",
             Self::Nodes => "nodes",
             Self::Keys => "keys",
+            Self::Flags => "flags",
             Self::Locks => "locks",
             Self::Cluster => "cluster",
             Self::Access => "access",
@@ -229,6 +235,7 @@ impl Frame<'_> {
             Section::Services => self.critical_services,
             Section::Nodes => self.critical_nodes,
             Section::Keys
+            | Section::Flags
             | Section::Locks
             | Section::Cluster
             | Section::Access

@@ -46,6 +46,11 @@ impl Links {
         format!("{}kv/{}", self.base, key_path(key, false))
     }
 
+    /// The page of a set of flags. `set` is empty or ends with a slash.
+    pub(crate) fn flags(&self, set: &[u8]) -> String {
+        format!("{}flags/{}", self.base, key_path(set, false))
+    }
+
     /// The editor of a key.
     pub fn edit(&self, key: &[u8]) -> String {
         format!("{}kv/{}/edit", self.base, key_path(key, true))

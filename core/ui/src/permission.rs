@@ -75,7 +75,7 @@ impl Section {
         match self {
             Self::Services => &[Resource::Service, Resource::Node],
             Self::Nodes => &[Resource::Node],
-            Self::Keys => &[Resource::Key],
+            Self::Keys | Self::Flags => &[Resource::Key],
             Self::Locks => &[Resource::Session],
             Self::Cluster => &[Resource::Operator],
             Self::Access => &[Resource::Acl],

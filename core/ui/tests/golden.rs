@@ -11,10 +11,11 @@ use tribune_base::id::{Index, Term};
 use tribune_base::time::{Duration, WallTime};
 use tribune_ui::page::{
     Absent, AccessTest, AclEditor, AclKind, AclList, AclObject, AclOff, AclRow, Agent, Agents,
-    CheckRow, Cluster, Comparison, Datacenters, Editor, Fact, Failure, Field, Finding, Folder,
-    Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow, NodeService, Nodes, Pane,
-    Question, RaftLog, Replication, Restore, Role, Search, Server, Service, ServiceRow, Services,
-    Session, Size, TreeRow, Value, Verdict, Version, Versions,
+    CheckRow, Cluster, Comparison, Datacenters, Editor, Fact, Failure, Field, Finding, FlagKind,
+    FlagRow, Flags, Folder, Found, Hit, Instance, Keys, Leader, Lock, Locks, Node, NodeRow,
+    NodeService, Nodes, Pane, Question, RaftLog, Replication, Restore, Role, Search, Server,
+    Service, ServiceRow, Services, Session, Size, TreeRow, Tried, Value, Verdict, Version,
+    Versions,
 };
 use tribune_ui::user::{self, User};
 use tribune_ui::{
@@ -36,6 +37,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         ("nodes", render(&nodes(text, &list))),
         ("node", render(&node(text))),
         ("locks", render(&locks(text, &list))),
+        ("flags", render(&flags(text, &list))),
         ("cluster", render(&cluster(text))),
         ("leaderless", render(&Cluster { frame: leaderless, ..cluster(text) })),
         ("datacenters", render(&Datacenters { frame: frame(), unreachable: Some("dc2") })),
@@ -323,6 +325,35 @@ fn locks<'a>(text: &'a str, list: &'a List) -> Locks<'a> {
         list,
         session_count: 1,
         sessions: vec![session],
+    }
+}
+
+fn flags<'a>(text: &'a str, list: &'a List) -> Flags<'a> {
+    let own = || text.to_owned();
+    let row = |key, kind: FlagKind, tried| FlagRow {
+        key,
+        name: own(),
+        stored: kind.is_on().map(|_| (own(), 1, Index(7))),
+        percentage: Some((own(), 12.5)),
+        kind,
+        tried,
+    };
+    let variants = FlagKind::Variants { is_enabled: true, default: Some(own()), has_rule: true };
+    let tried = |value| Some(Ok(Tried { value, reason: "STATIC" }));
+    Flags {
+        frame: frame(text, Section::Flags),
+        set: text.as_bytes(),
+        list,
+        context: text,
+        invalid: None,
+        is_incomplete: true,
+        sets: vec![text.as_bytes()],
+        rows: vec![
+            row(b"flags/<a>", variants, Some(Err(own()))),
+            row(b"flags/b", FlagKind::Boolean(false), tried(None)),
+            row(b"flags/c", FlagKind::Constant(own()), tried(Some(own()))),
+            row(b"flags/d", FlagKind::Broken(own()), None),
+        ],
     }
 }
 

@@ -47,10 +47,7 @@ impl HttpAdmission {
         // A page that embeds an answer cannot read it, but learns from its status whether a key exists.
         let is_embedded =
             sender.destination.is_some_and(|it| it != "document") && sender.site != Some("none");
-        if (request.method.changes() || is_embedded)
-            && names_page
-            && !sender.is_own_page()
-            && !is_invited
+        if (request.changes() || is_embedded) && names_page && !sender.is_own_page() && !is_invited
         {
             return Err(Error::OtherSite);
         }

@@ -285,7 +285,7 @@ fn refuse_conflicts(ask: &Ask<'_>, names: &[&str]) -> Result<(), Error> {
 }
 
 /// The names under `prefix`, from the key `from` on. Of the keys in a folder, it reads only the first one.
-fn names<'a>(
+pub(crate) fn names<'a>(
     rows: Reader<'a>,
     prefix: &'a [u8],
     separator: &'a [u8],

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::endpoint::{self, Endpoint};
 use crate::plan::Plan;
+use crate::v1::flags;
 use crate::wire::http::Method::Get;
 use crate::wire::json::{Json, Raw};
 
@@ -51,8 +52,9 @@ pub fn document() -> Value {
 }
 
 fn operation(path: &str, id: &str, lines: &[&str]) -> Value {
-    let mut it =
-        json!({ "operationId": id, "tags": [path.split('/').nth(2)], "summary": lines[0] });
+    let tag =
+        if path.starts_with(flags::PROTOCOL) { Some("flags") } else { path.split('/').nth(2) };
+    let mut it = json!({ "operationId": id, "tags": [tag], "summary": lines[0] });
     let mut parameters: Vec<_> =
         path.split('/').filter(|it| it.starts_with('{')).map(parameter).collect();
     let (mut responses, mut errors, mut headers) = (Map::new(), Vec::new(), Vec::new());

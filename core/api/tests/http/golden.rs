@@ -82,6 +82,11 @@ fn history() {
 }
 
 #[test]
+fn flags() {
+    check("flags.txt");
+}
+
+#[test]
 fn mesh() {
     check("mesh.txt");
 }

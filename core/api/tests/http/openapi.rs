@@ -14,7 +14,7 @@ fn every_public_endpoint_is_described() {
     for (number, (method, path)) in endpoint::all().enumerate() {
         let is_described = operations(&document)
             .any(|it| it.0 == method.name() && endpoint::number(method, it.1) == Some(number));
-        let is_public = path.starts_with("/v1/") && !path.starts_with("/v1/acl/internal/");
+        let is_public = !path.starts_with("/ui/") && !path.starts_with("/v1/acl/internal/");
         assert_eq!(is_described, is_public, "{method:?} {path} in src/openapi/operations.txt");
     }
 }
@@ -153,7 +153,7 @@ fn kind(it: &Value) -> String {
         .or_else(|| it.get("additionalProperties").map(|it| format!("map of {}", kind(it))))
         .or_else(|| it.get("pattern").map(|_| "duration".to_owned()))
         .or_else(|| it["format"].as_str().map(|it| it.replace("byte", "Base64")))
-        .unwrap_or_else(|| text(&it["type"]).to_owned());
+        .unwrap_or_else(|| it["type"].as_str().unwrap_or("any").to_owned());
     if it["nullable"] == true { name + ", or null" } else { name }
 }
 

@@ -180,6 +180,8 @@ fn example_cluster() -> (World, [(&'static str, String); 5]) {
         ("agent/service/register", json!({ "Name": "entrance", "Kind": "ingress-gateway" })),
         ("agent/service/register", json!({ "Name": "mail", "Connect": { "Native": true } })),
         ("kv/app/size", json!(1)),
+        ("kv/flags/dark", json!(true)),
+        ("kv/flags/shop/dark", json!(true)),
         ("event/fire/deploy", Value::Null),
         ("coordinate/update", json!({ "Node": "n1", "Coord": coordinate })),
         (

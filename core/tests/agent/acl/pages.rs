@@ -42,6 +42,7 @@ fn example() -> World {
             }
         }
         world.manage(Post, "query", &json!({ "Name": node, "Service": { "Service": "plain" } }));
+        world.manage(Put, &format!("kv/flags/{node}/{node}"), &json!(true));
         for (method, value) in [(Put, 1), (Put, 2), (Delete, 0)] {
             world.manage(method, &format!("kv/app/{node}/deleted"), &json!(value));
         }
@@ -101,6 +102,7 @@ fn plain(access: &str) -> String {
     let rule = |it| format!("{it} \"plain\" {{ policy = {access:?} }}\n");
     ["service", "node", "session", "query"].map(rule).concat()
         + &format!("key_prefix \"app/plain/\" {{ policy = {access:?} }}\n")
+        + &format!("key_prefix \"flags/plain/\" {{ policy = {access:?} }}\n")
 }
 
 const NOWHERE: [&str; 0] = [];
@@ -123,7 +125,7 @@ fn no_page_contains_a_hidden_name_or_a_forbidden_action() {
             "n2",
             "n3",
             "c9",
-            "all 8 keys",
+            "all 10 keys",
             "2 with a critical",
             "dc1/cluster\"><i",
             "dc1/acls",

@@ -8,6 +8,7 @@ mod cluster;
 mod datacenters;
 mod editor;
 mod failure;
+mod flags;
 mod folder;
 mod keys;
 mod locks;
@@ -28,6 +29,7 @@ pub use cluster::{Agents, Cluster, Finding, Leader, RaftLog, Replication, Server
 pub use datacenters::Datacenters;
 pub use editor::Editor;
 pub use failure::Failure;
+pub use flags::{FlagKind, FlagRow, Flags, Tried};
 pub use folder::{Folder, Found};
 pub use keys::{Keys, Pane, Size, TreeRow};
 pub use locks::{Lock, Locks, Session};

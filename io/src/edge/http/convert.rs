@@ -32,6 +32,9 @@ pub(super) fn method(method: &hyper::Method) -> Method {
 pub(super) struct RequestHeaders<'a> {
     token: Option<&'a str>,
     authorization: Option<&'a str>,
+    /// `X-API-Key`, in which providers of feature flags can send the token.
+    pub(super) api_key: Option<&'a str>,
+    pub(super) if_none_match: Option<&'a str>,
     accept: Option<&'a str>,
     forwarded_for: Option<&'a str>,
     last_event_id: Option<&'a str>,
@@ -46,6 +49,8 @@ impl<'a> RequestHeaders<'a> {
             let field = match name.as_str() {
                 "x-consul-token" => &mut found.token,
                 "authorization" => &mut found.authorization,
+                "x-api-key" => &mut found.api_key,
+                "if-none-match" => &mut found.if_none_match,
                 "accept" => &mut found.accept,
                 "x-forwarded-for" => &mut found.forwarded_for,
                 "last-event-id" => &mut found.last_event_id,

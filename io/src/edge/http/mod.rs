@@ -38,7 +38,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
-use tribune_api::{acl, snapshot};
+use tribune_api::{acl, flags, snapshot};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
@@ -261,13 +261,17 @@ async fn respond(
     let (query, token) = acl::split_token(sent);
     let parameters = headers.parameters(&query);
     let token = ui::token(&path, &head.headers, body.as_deref().unwrap_or_default(), api).or(token);
-    let request = Request {
+    let mut request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| headers.token().map(Secret)),
         remote: Some(from.ip()),
         forwarded_for: headers.forwarded_for(),
         wants_text: headers.wants_text(),
         ..Request::new(method, &path, &parameters, body.clone().unwrap_or_default())
     };
+    // Other endpoints ignore this header, because it may be meant for a proxy.
+    if request.token.is_none() && request.is_for_flags() {
+        request.token = headers.api_key.filter(|it| !it.is_empty()).map(Secret);
+    }
     let mut answer = {
         let answering = pin!(async {
             body?;
@@ -294,6 +298,7 @@ async fn respond(
     };
     let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     answer.response.redirect_with(sent);
+    flags::revalidate(&request, headers.if_none_match.unwrap_or_default(), &mut answer.response);
     let status = answer.response.status;
     if 500 <= status {
         api.agent.meter().count(Counter::HttpErrors, 1);

@@ -119,7 +119,7 @@ impl RateLimiter {
         {
             return Ok(());
         }
-        let is_write = request.method.changes();
+        let is_write = request.changes();
         let check = |name, limit: &Limit, key: Key<'_>, is_last_resort| {
             let Some(rate) = (if is_write { limit.writes } else { limit.reads }) else {
                 return Ok(());

@@ -102,13 +102,13 @@ impl Description {
         {
             return variants.iter().map(|it| self.validate(value, it)).reduce(Result::or).unwrap();
         }
-        let is_right = match (schema["type"].as_str().unwrap(), value) {
+        let is_right = match (schema["type"].as_str().unwrap_or("any"), value) {
             ("array", Value::Array(items)) => {
                 return items.iter().try_for_each(|it| self.validate(it, &schema["items"]));
             }
             ("object", Value::Object(_)) => return self.validate_fields(value, schema),
             ("integer", Value::Number(it)) => !it.is_f64(),
-            ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => true,
+            ("any", _) | ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => true,
             ("string", Value::String(_)) => {
                 schema["enum"].as_array().is_none_or(|it| it.contains(value))
             }

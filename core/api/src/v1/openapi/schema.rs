@@ -32,7 +32,8 @@ pub(super) fn all() -> Value {
 
 /// The schema of a type in the notation of `schemas.txt`.
 pub(super) fn of(kind: &str) -> Value {
-    if kind.contains('|') {
+    let is_one_list = kind.find(']') == Some(kind.len() - 1) && kind.starts_with('[');
+    if kind.contains('|') && !is_one_list {
         return json!({ "anyOf": kind.split('|').map(of).collect::<Value>() });
     }
     if let Some(kind) = kind.strip_suffix('?') {
@@ -44,6 +45,7 @@ pub(super) fn of(kind: &str) -> Value {
         "binary" | "byte" | "date-time" | "uuid" => json!({ "type": "string", "format": kind }),
         "int" => json!({ "type": "integer", "format": "int64" }),
         "uint" => json!({ "type": "integer", "format": "uint64", "minimum": 0 }),
+        "any" => json!({}),
         "flag" => json!({ "type": "boolean", "enum": [true] }),
         "duration" => json!({ "type": "string", "pattern": DURATION, "example": "10s" }),
         _ if kind.starts_with('[') => json!({ "type": "array", "items": of(inner) }),

@@ -10,7 +10,7 @@ use tribune_state::{Entry, kv};
 use tribune_ui::{Done, Links, Syntax};
 
 use super::keys::{Draft, KeysPage, is_folder};
-use super::{AclPage, Page, Path, read, see_other};
+use super::{AclPage, Page, Path, flags, read, see_other};
 use crate::ask::Ask;
 use crate::plan::{Plan, WriteAnswer};
 use crate::wire::error::Error;
@@ -26,6 +26,8 @@ pub enum Form {
     Delete,
     /// Puts an earlier value back, unless the key has changed.
     Restore,
+    /// Changes a flag, unless its key has changed.
+    Flag,
 }
 
 impl Form {
@@ -39,6 +41,9 @@ impl Form {
             (Self::Save, false) => (307, "?do=review".to_owned()),
             (Self::Delete, true) => done(Done::Deleted),
             (Self::Restore, true) => done(Done::Restored),
+            // The form is sent to the URL of the flag, below that of its set.
+            (Self::Flag, true) => (303, format!("./?done={}", Done::Saved.word())),
+            (Self::Flag, false) => (303, format!("./?done={}", Done::Conflict.word())),
             (Self::Delete | Self::Restore, false) => {
                 (303, format!("?done={}", Done::Conflict.word()))
             }
@@ -73,7 +78,7 @@ impl<'a> Fields<'a> {
         base64_decode(self.get(name)?).ok().map(Bytes::from)
     }
 
-    fn number(&self, name: &str) -> u64 {
+    pub(super) fn number(&self, name: &str) -> u64 {
         self.get(name).and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
@@ -133,6 +138,7 @@ pub(super) fn post(ask: &Ask<'_>) -> Result<Plan, Error> {
                 Form::Restore,
             )
         }
+        ("flags", _) => commit(flags::change(ask, &path, &fields)?.into(), Form::Flag),
         ("acls", "review") => match ask.other_datacenter(&path.datacenter) {
             Some(plan) => Ok(plan),
             None => read(ask, path.depth, Page::Acl(AclPage::review(path.rest, &body)?)),

@@ -13,6 +13,7 @@ mod cluster;
 mod condition;
 mod datacenters;
 mod failure;
+mod flags;
 mod folder;
 mod form;
 mod frame;
@@ -36,6 +37,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_acl::Needs;
+use tribune_base::time::WallTime;
 use tribune_state::{Topic, catalog};
 use tribune_ui::asset::Asset;
 pub use tribune_ui::page::RaftLog;
@@ -43,6 +45,7 @@ use tribune_ui::{Action, Done, Health, Links, List, Order, Section, instance_anc
 
 use self::acl::AclPage;
 pub use self::failure::{explain, is_local, without_datacenter, without_leader};
+use self::flags::FlagsPage;
 pub use self::form::Form;
 use self::keys::KeysPage;
 pub use self::leader::{LeaderPage, LeaderView};
@@ -94,6 +97,7 @@ enum Page {
     Nodes(List),
     Node(String),
     Keys(KeysPage),
+    Flags(FlagsPage),
     Acl(AclPage),
     /// The datacenters, and the one whose page could not be shown.
     Datacenters(Option<String>),
@@ -101,6 +105,15 @@ enum Page {
     Search(String),
     /// An asset whose URL has the hash of another release.
     Asset(String),
+}
+
+impl Query {
+    /// Sets the time for the flags of a page that tries a context.
+    pub(crate) const fn set_time(&mut self, now: WallTime) {
+        if let Page::Flags(FlagsPage { trial: Some((_, time)), .. }) = &mut self.page {
+            *time = now;
+        }
+    }
 }
 
 impl Evaluate for Query {
@@ -118,12 +131,15 @@ impl Evaluate for Query {
             Page::Service(name, _) => catalog::Topic::health(name).into(),
             Page::Node(name) => catalog::Topic::node_checks(name).into(),
             Page::Keys(page) => page.topic(),
+            Page::Flags(page) => page.topic(),
             Page::Acl(_) => tribune_state::acl::Topic.into(),
         }
     }
 
     fn needs(&self, context: &Context, needs: &mut Needs<'_>) {
         if let Page::Keys(page) = &self.page {
+            page.needs(context, needs);
+        } else if let Page::Flags(page) = &self.page {
             page.needs(context, needs);
         } else if let Page::Acl(page) = &self.page {
             page.needs(needs);
@@ -137,6 +153,7 @@ impl Evaluate for Query {
             Page::Nodes(list) => (200, nodes::render(self.place, list, cx)),
             Page::Node(name) => node::render(self.place, name, cx),
             Page::Keys(page) => return page.answer(self.place, cx),
+            Page::Flags(page) => (200, page.render(self.place, cx)),
             Page::Acl(page) => page.render(self.place, cx),
             Page::Datacenters(name) => datacenters::render(self.place, name.as_deref(), cx),
             Page::Question(subject, action) => (200, subject.render(self.place, *action, cx)),
@@ -151,6 +168,7 @@ impl Evaluate for Query {
 
     fn is_cacheable(&self) -> bool {
         !matches!(&self.page, Page::Keys(page) if page.is_personal())
+            && !matches!(&self.page, Page::Flags(page) if page.trial.is_some())
             && !matches!(&self.page, Page::Acl(page) if page.is_personal())
     }
 
@@ -221,6 +239,7 @@ fn get(ask: &Ask<'_>) -> Result<Plan, Error> {
             Ok(page) => Page::Keys(page),
             Err(plan) => return Ok(plan),
         },
+        ("flags", _) => Page::Flags(FlagsPage::get(ask, &path)?),
         ("acls", rest) => Page::Acl(AclPage::get(ask, rest)?),
         ("snapshot", "") => return crate::v1::snapshot::save(ask),
         ("cluster", "") if ask.has("ask") => {
@@ -266,6 +285,7 @@ fn moved_page(path: &Path<'_>) -> Option<String> {
         ("acls", [only]) if only.is_empty() => Some(links.section(Section::Access)),
         ("overview", _) => Some(links.section(Section::Cluster)),
         ("kv", _) if path.depth == 1 => Some(links.section(Section::Keys)),
+        ("flags", _) if path.depth == 1 => Some(links.section(Section::Flags)),
         _ => None,
     }
 }
@@ -297,6 +317,7 @@ pub(crate) fn same_data(path: &str) -> Vec<String> {
         "services" => &["/v1/catalog/service", "/v1/health/service"],
         "nodes" => &["/v1/catalog/node", "/v1/health/node"],
         "kv" => &["/v1/kv", "/v1/history/versions"],
+        "flags" => return vec![format!("/v1/kv/flags/{name}")],
         "acls" => return acl::same_data(name),
         "snapshot" => return vec![crate::v1::snapshot::PATH.to_owned()],
         "locks" => &["/v1/session/list"],

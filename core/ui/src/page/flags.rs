@@ -1,0 +1,277 @@
+//! The feature flags of a set.
+
+use maud::{Markup, html};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use tribune_acl::Resource;
+use tribune_base::id::Index;
+
+use crate::Page;
+use crate::component::{heading, hidden, live_every, note, terminal};
+use crate::frame::Frame;
+use crate::link::key_path;
+use crate::list::List;
+
+/// The flags of a set, and the sets in it.
+#[derive(Clone, Debug)]
+pub struct Flags<'a> {
+    /// The part around the page.
+    pub frame: Frame<'a>,
+    /// The folder below `flags/`. It is empty or ends with a slash.
+    pub set: &'a [u8],
+    /// The filter.
+    pub list: &'a List,
+    /// The context that the user tries; empty if there is none.
+    pub context: &'a str,
+    /// Why that context is invalid.
+    pub invalid: Option<&'a str>,
+    /// Whether more flags or sets may match the filter than the page has.
+    pub is_incomplete: bool,
+    /// The inner sets, in the form of `set`.
+    pub sets: Vec<&'a [u8]>,
+    /// The flags.
+    pub rows: Vec<FlagRow<'a>>,
+}
+
+/// A flag.
+#[derive(Clone, Debug)]
+pub struct FlagRow<'a> {
+    /// Its key.
+    pub key: &'a [u8],
+    /// The last segment of the key.
+    pub name: String,
+    /// What its value is.
+    pub kind: FlagKind,
+    /// If a form can change it: the value in base64, the flags and the index of the key.
+    pub stored: Option<(String, u64, Index)>,
+    /// The variant whose percentage the user can set, and that percentage.
+    pub percentage: Option<(String, f64)>,
+    /// The result for the context, or why there is none.
+    pub tried: Option<Result<Tried, String>>,
+}
+
+/// What the value of a flag is.
+#[derive(Clone, Debug)]
+pub enum FlagKind {
+    /// `true` or `false`.
+    Boolean(bool),
+    /// Another constant, as JSON.
+    Constant(String),
+    /// A flag in the format of flagd.
+    Variants {
+        /// Its state.
+        is_enabled: bool,
+        /// The name of its default variant.
+        default: Option<String>,
+        /// Whether it has targeting.
+        has_rule: bool,
+    },
+    /// No valid flag, for this reason.
+    Broken(String),
+}
+
+/// The result of a flag for a context.
+#[derive(Clone, Debug)]
+pub struct Tried {
+    /// The value as JSON. `None`: the program uses its own default.
+    pub value: Option<String>,
+    /// The reason, as the protocol names it.
+    pub reason: &'static str,
+}
+
+impl FlagKind {
+    /// The position of the flag's switch, if it has one.
+    pub const fn is_on(&self) -> Option<bool> {
+        match self {
+            Self::Boolean(is_on) | Self::Variants { is_enabled: is_on, .. } => Some(*is_on),
+            Self::Constant(_) | Self::Broken(_) => None,
+        }
+    }
+
+    fn description(&self) -> Markup {
+        let symbol = match (self, self.is_on()) {
+            (Self::Broken(_), _) => "s crit",
+            (_, Some(false)) => "s none",
+            _ => "s pass",
+        };
+        html! {
+            span class=(symbol) aria-hidden="true" {} " "
+            @match self {
+                Self::Boolean(is_on) => code { (is_on) },
+                Self::Constant(json) => code { (short(json)) },
+                Self::Variants { is_enabled: false, .. } => "Disabled",
+                Self::Variants { default, has_rule, .. } => {
+                    @if *has_rule { "By rule, else " }
+                    @if let Some(name) = default { code { (short(name)) } } @else { (OWN_DEFAULT) }
+                }
+                Self::Broken(why) => span.crit-ink { "Broken: " (short(why)) },
+            }
+        }
+    }
+}
+
+impl Page for Flags<'_> {
+    fn frame(&self) -> &Frame<'_> {
+        &self.frame
+    }
+
+    fn title(&self) -> &str {
+        "Flags"
+    }
+
+    fn content(&self) -> Markup {
+        let (links, set) = (&self.frame.links, key_path(self.set, false));
+        let base = if set.is_empty() { String::new() } else { format!("v1/flags/{set}") };
+        let example = format!("tribune kv put flags/{set}dark true");
+        html! {
+            (self.heading())
+            (self.frame.result())
+            @if self.rows.is_empty() && self.sets.is_empty() && self.list.filter.is_empty() {
+                (self.frame.empty(html! {
+                    div.empty {
+                        h2 { "No flags" }
+                        p { "A flag is a key below " code { "flags/" } ", which programs read through OpenFeature." }
+                        pre.block tabindex="0" { code { (example) } }
+                    }
+                }))
+            } @else {
+                (self.controls())
+                @if let Some(why) = self.invalid {
+                    (note("crit", "alert", &html! { b { "Not a context. " } (short(why)) }))
+                }
+                @if !self.sets.is_empty() {
+                    nav.page #sets aria-label="Sets" {
+                        "Sets" @for it in &self.sets { " " a.button href=(links.flags(it)) { (last(it)) } }
+                    }
+                }
+                div #flags { (self.table()) }
+            }
+            (terminal(&[
+                ("API", format!("curl -X POST localhost:8500/{base}ofrep/v1/evaluate/flags")),
+                ("Command", format!("tribune kv get -recurse flags/{set}")),
+            ]))
+        }
+    }
+}
+
+impl Flags<'_> {
+    fn heading(&self) -> Markup {
+        let Some((_, inner)) = self.set.split_last() else {
+            return html! { div.top { h1 { "Flags" } div.end { (live_every(2)) } } };
+        };
+        let links = &self.frame.links;
+        let outer = inner.iter().rposition(|it| *it == b'/').map(|end| &inner[..=end]);
+        let breadcrumbs = html! {
+            a href=(links.flags(b"")) { "Flags" }
+            @if let Some(outer) = outer { " / " a href=(links.flags(outer)) { (last(outer)) } }
+        };
+        heading(&breadcrumbs, &html! { (last(self.set)) }, &live_every(2))
+    }
+
+    /// The filter and the context are in one form, so that a change of one keeps the other.
+    fn controls(&self) -> Markup {
+        html! {
+            form.filter #filter role="search" {
+                (self.list.input("flags", "Name of a flag or set"))
+                input.context.mono name="context" value=(self.context) aria-label="Context to try"
+                    placeholder=r#"{"targetingKey": "user-1"}"# autocomplete="off" spellcheck="false";
+                button { "Try" }
+            }
+        }
+    }
+
+    fn table(&self) -> Markup {
+        let is_tried = !self.context.is_empty() && self.invalid.is_none();
+        html! {
+            @if !self.rows.is_empty() {
+                table {
+                    thead {
+                        tr {
+                            th { "Flag" }
+                            th.w2[is_tried] { "Value" }
+                            @if is_tried { th { "Result" } }
+                            th { span.vh { "Actions" } }
+                        }
+                    }
+                    @for row in &self.rows { (self.row(row, is_tried)) }
+                }
+            } @else if self.sets.is_empty() { (self.list.no_match("flags")) }
+            @if self.is_incomplete { p.page { "These are the first ones. The filter finds others." } }
+        }
+    }
+
+    fn row(&self, row: &FlagRow<'_>, is_tried: bool) -> Markup {
+        let link = self.frame.links.key(row.key);
+        let name = row.key.rsplit(|it| *it == b'/').next().unwrap_or_default();
+        let name = percent_encode(name, NON_ALPHANUMERIC);
+        html! {
+            tbody id={ "f-" (name) } {
+                tr {
+                    td.fill { a.name href=(link) { (row.name) } }
+                    td.fill.w2[is_tried] { (row.kind.description()) }
+                    @if is_tried { td.fill { (row.result()) } }
+                    td {
+                        div.flag {
+                            @if self.frame.may_write(Resource::Key, row.key) {
+                                form method="post" action={ "./" (name) } { (row.controls()) }
+                            }
+                            a.button.plain href={ (link) "#versions" } aria-label={ "History of " (row.name) } {
+                                "History"
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl FlagRow<'_> {
+    fn result(&self) -> Markup {
+        html! {
+            @match &self.tried {
+                Some(Ok(Tried { value, reason })) => {
+                    @if let Some(json) = value { code { (short(json)) } } @else { (OWN_DEFAULT) }
+                    " " small { (reason) }
+                }
+                Some(Err(why)) => span.crit-ink { (short(why)) },
+                None => span.crit-ink { "Broken" },
+            }
+        }
+    }
+
+    /// The button of the percentage comes first, because Enter in a field presses the first one.
+    fn controls(&self) -> Markup {
+        let Some((bytes, flags, index)) = &self.stored else { return html! {} };
+        let switch = match (&self.kind, self.kind.is_on() == Some(true)) {
+            (FlagKind::Boolean(_), true) => "Turn off",
+            (FlagKind::Boolean(_), false) => "Turn on",
+            (_, true) => "Disable",
+            (_, false) => "Enable",
+        };
+        html! {
+            (hidden("bytes", bytes)) (hidden("flags", flags)) (hidden("cas", index.0))
+            @if let Some((variant, percent)) = &self.percentage {
+                input type="number" name="percent" value=(percent) min="0" max="100" step="0.01" required
+                    aria-label={ "Percentage of " (self.name) };
+                span { "% " (short(variant)) }
+                button name="do" value="percentage" aria-label={ "Set the percentage of " (self.name) } { "Set" }
+            }
+            button.switch name="do" value="switch" formnovalidate aria-label={ (switch) " " (self.name) } { (switch) }
+        }
+    }
+}
+
+/// The name of a set without the sets around it.
+fn last(set: &[u8]) -> String {
+    String::from_utf8_lossy(set.rsplit(|it| *it == b'/').nth(1).unwrap_or_default()).into_owned()
+}
+
+/// The beginning of a text. The page of the key has the whole value.
+fn short(text: &str) -> Markup {
+    let end = text.floor_char_boundary(SHOWN_MAX);
+    html! { (text[..end]) @if end < text.len() { "…" } }
+}
+
+const OWN_DEFAULT: &str = "the program's default";
+
+const SHOWN_MAX: usize = 160;

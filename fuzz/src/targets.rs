@@ -15,6 +15,7 @@ mod corpus {
     mod dns;
     mod envelope;
     mod filter;
+    mod flag;
     mod gossip;
     mod hcl;
     mod http_framing;

@@ -16,6 +16,7 @@ mod dns;
 mod durability;
 mod files;
 mod first_steps;
+mod flags;
 mod frameworks;
 mod healing;
 mod http_edge;

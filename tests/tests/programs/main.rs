@@ -1,10 +1,11 @@
-//! Runs unmodified programs of Consul's users against a client agent of a secure cluster.
+//! Runs unmodified programs against a client agent of a secure cluster.
 //!
 //! `tests/run-programs` installs the programs and runs these tests. `docs/works-with.md` describes them.
 
 #![allow(clippy::unwrap_used)]
 
 mod nomad;
+mod openfeature;
 mod opentofu;
 mod sandbox;
 mod site;

@@ -18,6 +18,9 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
     let version =
         format!("kv/app/limits.json?version={}", agent.get("/v1/kv/app/limits.json").index());
     agent.put("/v1/kv/app/limits.json", r#"{ "a": [1, "new"] }"#);
+    for (name, value) in [("dark", "true"), ("broken", "{"), ("<b>", "<i>"), ("shop/size", "7")] {
+        agent.put(&format!("/v1/kv/flags/{name}"), value);
+    }
     let pages = [
         ("services", "refused"),
         ("services/web", "refused"),
@@ -29,6 +32,9 @@ fn pages() -> (Agent, Vec<(String, &'static str)>) {
         (&version, "Restore this value"),
         ("kv/app/limits.json/edit", "Valid JSON"),
         ("kv/?find=new&values", "app/limits.json"),
+        ("flags/", "\"<i>\""),
+        ("flags/?context={}", "true STATIC"),
+        ("flags/shop/?context=7", "Not a context"),
         ("locks", "reporter"),
         ("cluster", "only server"),
         ("cluster?ask=autopilot", "Remove failed servers"),

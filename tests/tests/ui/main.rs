@@ -7,6 +7,7 @@ mod access;
 mod accessibility;
 mod actions;
 mod browser;
+mod flags;
 
 use serde_json::{Value, json};
 use tribune_tests::agent::Agent;

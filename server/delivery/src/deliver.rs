@@ -46,6 +46,7 @@ pub(crate) struct Delivery {
     progress: Progress,
     /// The last rendering of each output.
     rendered: Vec<Rendered>,
+    has_new_sources: bool,
     /// The variables that the program has to have.
     variables: Environment,
     copy_file: Option<CopyFile>,
@@ -87,6 +88,7 @@ impl Delivery {
             feed: Feed::new(api.clone(), settings.feed.clone()),
             progress: Progress::new(settings.outputs.iter().map(|it| (it.wait, it.command))),
             rendered: settings.outputs.iter().map(|_| Rendered::default()).collect(),
+            has_new_sources: false,
             variables: Environment::new(),
             started: Instant::now(),
             outages: BTreeSet::new(),
@@ -139,8 +141,10 @@ impl Delivery {
         self.log_outages(&live);
         let data = self.with_copy(&live);
         (0..self.rendered.len()).try_for_each(|n| self.render(n, &data))?;
-        self.feed.want(&mut self.rendered.iter().flat_map(|it| it.used.keys()));
-        if self.sources().all(|it| live.answer(it).is_some()) {
+        if std::mem::take(&mut self.has_new_sources) {
+            self.feed.want(&mut self.rendered.iter().flat_map(|it| it.used.keys()));
+        }
+        if self.copy.is_some() && self.sources().all(|it| live.answer(it).is_some()) {
             self.copy = None;
         }
         self.progress.take_overdue(Instant::now()).iter().for_each(|it| Level::Warn.log(it));
@@ -213,6 +217,7 @@ impl Delivery {
             }
         };
         let (name, before) = (&output.name, last.content.take());
+        self.has_new_sources |= !used.keys().eq(last.used.keys());
         last.used = used;
         let error = match result {
             Ok(content) => {

@@ -143,7 +143,6 @@ impl Follower {
                 self.failures += 1;
                 retry_at = Some(Instant::now() + self.options.backoff.pause(self.failures));
             }
-            self.adjust_streams();
             tokio::select! {
                 () = self.shared.has_news.notified() => {}
                 () = sleep_until(retry_at.unwrap_or(review_at)), if retry_at.is_some() => {
@@ -178,9 +177,12 @@ impl Follower {
                 }
             }
         }
-        let wanted = &self.shared.plan.borrow().wanted;
-        self.part.answers.retain(|it, _| wanted.contains(it));
-        self.part.refusals.retain(|it, _| wanted.contains(it));
+        if std::mem::take(&mut self.shared.plan.borrow_mut().is_new) {
+            self.adjust_streams();
+            let wanted = &self.shared.plan.borrow().wanted;
+            self.part.answers.retain(|it, _| wanted.contains(it));
+            self.part.refusals.retain(|it, _| wanted.contains(it));
+        }
         self.has_met_leader && self.part.outage.is_none() && self.part.refusals.is_empty()
     }
 
@@ -188,7 +190,7 @@ impl Follower {
         if !keys.is_empty() {
             let (index, answers) = self.reader.keys(keys).await?;
             // A key that was not read with these is from another state.
-            self.part.answers.retain(|it, _| it.path().is_none() || answers.contains_key(it));
+            self.part.answers.retain(|it, _| it.path().is_none() || keys.binary_search(it).is_ok());
             for (what, answer) in answers {
                 if self.store(what, answer) {
                     self.part.index = index;

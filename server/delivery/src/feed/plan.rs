@@ -23,20 +23,22 @@ pub(super) struct Plan {
     outdated: BTreeSet<What>,
     /// Whether the token may not follow a prefix that several sources share.
     is_narrow: bool,
+    /// Whether the sources or their streams have changed since this was last cleared.
+    pub(super) is_new: bool,
 }
 
 impl Plan {
     pub(super) fn want(&mut self, wanted: BTreeSet<What>) {
         self.outdated.retain(|it| wanted.contains(it));
         self.outdated.extend(wanted.difference(&self.wanted).cloned());
-        self.wanted = wanted;
+        (self.wanted, self.is_new) = (wanted, true);
     }
 
     pub(super) fn outdate(&mut self, is_outdated: impl Fn(&What) -> bool) {
         self.outdated.extend(self.wanted.iter().filter(|it| is_outdated(it)).cloned());
     }
 
-    /// Returns the keys and prefixes to read, and the other sources. With one key, all are read again, so that they
+    /// Returns the sorted keys and prefixes to read, and the other sources. With one key, all are read again, so that they
     /// are from one state.
     pub(super) fn take_outdated(&mut self) -> (Vec<What>, Vec<What>) {
         let is_key = |it: &&What| it.path().is_some();
@@ -103,6 +105,7 @@ impl Plan {
 
     pub(super) fn on_refusal(&mut self, stream: &Stream) {
         self.is_narrow |= matches!(stream, Stream::Prefix(_));
+        self.is_new = true;
     }
 
     pub(super) fn on_event(&mut self, stream: &Stream, data: &[u8]) {

@@ -7,13 +7,14 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use hyper::Method;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tribune_agent::client::connection::Connection;
 use tribune_agent::client::{ApiClient, Reply, RequestError, describe, kv};
 
 use super::plan::{self, OPERATIONS_MAX};
 use crate::source::What;
+use crate::template::rows::Row;
 use crate::template::value::from_bytes;
 
 pub(crate) struct Reader {
@@ -35,20 +36,7 @@ pub enum Failure {
 }
 
 /// The answer for each key and prefix, or why it is refused.
-pub(crate) type Keys = BTreeMap<What, Result<String, String>>;
-
-/// A key in the answer of a request.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Row {
-    key: String,
-    value: Option<String>,
-    create_index: u64,
-    modify_index: u64,
-    lock_index: u64,
-    flags: u64,
-    session: Option<String>,
-}
+pub(crate) type Keys = Vec<(What, Result<String, String>)>;
 
 /// The keys that one or more requests have returned. One that does not exist has the index 0.
 #[derive(Debug, Default, PartialEq)]

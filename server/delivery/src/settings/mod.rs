@@ -230,6 +230,8 @@ fn add_file(path: &Path, all: &mut Map<String, Value>) -> Result<(), String> {
 }
 
 pub(crate) fn add_text(text: &str, all: &mut Map<String, Value>) -> Result<(), String> {
+    // With only carriage returns between its lines, the first comment would swallow the file.
+    let text = if text.contains('\n') { text } else { &text.replace('\r', "\n") };
     let Value::Object(members) = hcl::parse(text, hcl::Format::Hcl).map_err(|it| it.to_string())?
     else {
         return Err("expected settings".to_owned());

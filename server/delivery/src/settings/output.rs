@@ -65,6 +65,9 @@ impl Templates<'_> {
         let path = block.text("destination")?.unwrap_or_default();
         let origin = origin.unwrap_or_else(|| format!("the contents of {path:?}"));
         let template = Template::parse(&text, options).map_err(|it| format!("{origin}: {it}"))?;
+        if text.is_empty() {
+            self.notes.push(format!("the template {origin} is empty"));
+        }
         if path.is_empty() && !self.is_dry {
             return Err(format!("{origin}: the template has no destination"));
         }

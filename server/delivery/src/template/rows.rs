@@ -1,22 +1,40 @@
 //! The answers of the API as consul-template's structs, with their fields and their order.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use gotmpl::Value;
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribune_base::json::base64_decode;
 
-use super::value::{NIL_MAP, from_bytes, list, record, string};
+use super::value::{NIL_MAP, Shape, from_bytes, list, record, string};
 use crate::source::What;
+
+/// A key in the answer of a request.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Row {
+    pub(crate) key: String,
+    value: Option<String>,
+    create_index: u64,
+    pub(crate) modify_index: u64,
+    lock_index: u64,
+    flags: u64,
+    session: Option<String>,
+}
 
 pub(crate) fn decode(what: &What, answer: &str) -> Result<Value, String> {
     if let What::File { .. } = what {
         return Ok(string(answer));
     }
-    let json: Json = serde_json::from_str(answer).map_err(|it| format!("not JSON: {it}"))?;
+    let invalid = |it| format!("unexpected answer: {it}");
+    if let Some(prefix) = what.path() {
+        let rows: Vec<Row> = serde_json::from_str(answer).map_err(invalid)?;
+        return Ok(list(rows.iter().map(|it| pair(prefix, it))));
+    }
+    let json: Json = serde_json::from_str(answer).map_err(invalid)?;
     let rows = json.as_array().map_or(&[][..], Vec::as_slice).iter();
     Ok(match what {
-        What::Key(prefix) | What::Prefix(prefix) => list(rows.map(|it| pair(prefix, it))),
         What::Health { near, .. } if near.is_empty() => sorted(rows.map(instance), ["Node", "ID"]),
         What::Health { .. } => list(rows.map(instance)),
         What::Nodes { near } if near.is_empty() => sorted(rows.map(node), ["Node", "Address"]),
@@ -34,7 +52,10 @@ pub(crate) fn decode(what: &What, answer: &str) -> Result<Value, String> {
                 ("Services", sorted(services.map(|it| service(it.1)), ["Service", "ID"])),
             ])
         }
-        What::Datacenters { .. } | What::File { .. } => sorted_texts(&json),
+        What::Datacenters { .. } => sorted_texts(&json),
+        What::Key(_) | What::Prefix(_) | What::File { .. } => {
+            unreachable!("these are decoded above")
+        }
     })
 }
 
@@ -50,19 +71,20 @@ pub(crate) fn text<'a>(row: &'a Value, field: &str) -> &'a str {
     get(row, field).as_str().unwrap_or_default()
 }
 
-fn pair(prefix: &str, row: &Json) -> Value {
-    let path = row["Key"].as_str().unwrap_or_default();
-    let bytes = base64_decode(row["Value"].as_str().unwrap_or_default()).unwrap_or_default();
-    let unsigned = |name| (name, Value::Uint(row[name].as_u64().unwrap_or_default()));
-    record([
-        ("Path", string(path)),
-        ("Key", string(path.strip_prefix(prefix).unwrap_or(path).trim_start_matches('/'))),
-        ("Value", string(from_bytes(&bytes))),
-        unsigned("CreateIndex"),
-        unsigned("ModifyIndex"),
-        unsigned("LockIndex"),
-        unsigned("Flags"),
-        ("Session", word(&row["Session"])),
+fn pair(prefix: &str, row: &Row) -> Value {
+    static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
+        Shape::new("Path Key Value CreateIndex ModifyIndex LockIndex Flags Session")
+    });
+    let bytes = base64_decode(row.value.as_deref().unwrap_or_default()).unwrap_or_default();
+    SHAPE.fill(&[
+        string(row.key.as_str()),
+        string(row.key.strip_prefix(prefix).unwrap_or(&row.key).trim_start_matches('/')),
+        string(from_bytes(&bytes)),
+        Value::Uint(row.create_index),
+        Value::Uint(row.modify_index),
+        Value::Uint(row.lock_index),
+        Value::Uint(row.flags),
+        string(row.session.as_deref().unwrap_or_default()),
     ])
 }
 

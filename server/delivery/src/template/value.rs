@@ -21,6 +21,28 @@ pub(super) fn record(fields: impl IntoIterator<Item = (&'static str, Value)>) ->
     Value::Map(map.into())
 }
 
+/// Builds many structs with the same fields faster than [`record`], because they share the names.
+#[derive(Debug)]
+pub(super) struct Shape(Map);
+
+impl Shape {
+    pub(super) fn new(names: &'static str) -> Self {
+        let positions = names.split(' ').zip(0..).map(|(name, n)| (name.into(), Value::Int(n)));
+        Self(positions.chain([(ORDER.into(), string(names))]).collect())
+    }
+
+    /// The values are in the order of the names.
+    pub(super) fn fill(&self, values: &[Value]) -> Value {
+        let mut map = self.0.clone();
+        for field in map.values_mut() {
+            if let Value::Int(position) = field {
+                *field = values[*position as usize].clone();
+            }
+        }
+        Value::Map(map.into())
+    }
+}
+
 pub(super) fn is_record(map: &Map) -> bool {
     map.contains_key(ORDER)
 }
@@ -49,6 +71,9 @@ pub(super) fn list(items: impl IntoIterator<Item = Value>) -> Value {
 
 /// Returns a text for any bytes. Each byte that is not UTF-8 becomes one of the last 128 characters of Unicode.
 pub(crate) fn from_bytes(bytes: &[u8]) -> String {
+    if bytes.is_ascii() {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
     let carry = |byte: &u8| char::from_u32(CARRIER + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

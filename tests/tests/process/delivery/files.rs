@@ -167,7 +167,7 @@ fn mistakes_are_refused_at_the_start_with_their_place() {
     }
     place.write(
         "settings",
-        "vault { address = \"a\" }\ntemplate { contents = \"a\", destination = \"b\" }",
+        "# Old line ends.\rvault { address = \"a\" }\rtemplate { contents = \"a\", destination = \"b\" }",
     );
     let (code, log) = place.run("template -once -dry -dedup -config=settings", &[]);
     assert!(

@@ -150,6 +150,7 @@ fn a_value_means_the_same_however_it_was_saved() {
 fn a_broken_flag_says_what_is_wrong() {
     let valid = with_rule(&Value::Null);
     for (stored, want) in [
+        (format!("// a comment\n{valid}"), "not JSON: expected value at line 1"),
         (valid.replace("\"off\",", "\"off\""), "not JSON: expected `,` or `}` at line 1"),
         (valid.replace("\"state\":\"ENABLED\",", ""), "state must be"),
         (valid.replace("targeting", "targetting"), "no field \"targetting\""),

@@ -5,14 +5,14 @@ use serde_json::{Map, Value};
 use super::failure::{Code, Failure};
 use crate::limits::Limit;
 
-/// The value of a key as JSON. Other text is a string, unless it begins like an object: a flag with a missing comma
+/// The value of a key as JSON. Other text is a string, unless it resembles a flag: one with a missing comma or a comment
 /// must not reach programs as a string.
 pub(crate) fn document(value: &[u8]) -> Result<Value, Failure> {
     FLAG_LEN.check("The flag", value.len()).map_err(Code::Parse.because())?;
     let text = clean(value).ok_or_else(|| Failure::new(Code::Parse, "The flag is not UTF-8"))?;
     let document = match serde_json::from_str(text) {
         Ok(document) => document,
-        Err(error) if text.starts_with('{') => {
+        Err(error) if text.starts_with('{') || text.contains("\"variants\"") => {
             return Err(Failure::new(Code::Parse, format!("The flag is not JSON: {error}")));
         }
         Err(_) => text.replace("\r\n", "\n").into(),

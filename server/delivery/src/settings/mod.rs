@@ -208,8 +208,10 @@ fn report(top: &mut Block, mode: Mode) -> Taken<Address> {
     if mode == Mode::Once {
         return Err(top.error("report", "a report needs a process that stays, so not -once"));
     }
+    // Containers on the host's network have equal names and process ids.
+    let random = tribune_io::entropy::draw().map_err(|it| it.to_string())? as u32;
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    Ok(Some(Address { name, id: id.unwrap_or_else(|| format!("{host}-{}", std::process::id())) }))
+    Ok(Some(Address { name, id: id.unwrap_or_else(|| format!("{host}-{random:08x}")) }))
 }
 
 /// Adds a file, or those below a folder in the order of their names. Hidden files and the copies of editors are left out.

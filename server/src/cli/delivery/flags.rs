@@ -24,7 +24,7 @@ const FLAGS: &[(u8, &str, &str, &str, &str)] = &[
     (BOTH, "timeout", "timeout", "duration", "Fail if the first delivery takes longer, and name what is missing"),
     (BOTH, "cache-dir", "cache_dir", "path", "Keep the last good copy here, for a start while the cluster is down"),
     (BOTH, "report", "report", "name", "Report to `tribune delivery status` as an instance of this application"),
-    (BOTH, "report-id", "report_id", "id", "The name of this instance. The default is its host and its process id"),
+    (BOTH, "report-id", "report_id", "id", "The name of this instance. The default is its host with a random suffix"),
     (BOTH, "exec", "exec.command", "command", "The program to run"),
     (FILES, "exec-reload-signal", "exec.reload_signal", "signal", "Send this after a change, instead of restarting the program"),
     (BOTH, "exec-kill-signal", "exec.kill_signal", "signal", "The signal that stops the program. The default is SIGINT"),

@@ -37,6 +37,9 @@ const DOCKER: &str =
 /// An earlier release takes minutes to build, so CI may lack it too.
 const OLD_BINARY: &str = "old_binary";
 
+/// Consul is no part of this project, so CI may lack it too.
+const CONSUL: &str = "consul";
+
 fn main() {
     let is_ci = env::var_os("CI").is_some();
     for (need, line) in NEEDS {
@@ -44,8 +47,9 @@ fn main() {
         declare(need, is_ci || run().is_ok_and(|it| it.status.success()));
     }
     declare(OLD_BINARY, env::var_os("TRIBUNE_OLD_BINARY").is_some());
+    declare(CONSUL, env::var_os("TRIBUNE_CONSUL_BINARY").is_some());
 
-    for name in ["CI", "PATH", "TRIBUNE_OLD_BINARY", "USER"] {
+    for name in ["CI", "PATH", "TRIBUNE_CONSUL_BINARY", "TRIBUNE_OLD_BINARY", "USER"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
     println!("cargo::rerun-if-changed=build.rs");

@@ -1,5 +1,7 @@
 //! `tribune import` and `tribune config migrate`. The files in `import/` were recorded from the real systems.
 
+mod bridge;
+mod fleet;
 mod newer;
 mod servers;
 
@@ -44,7 +46,12 @@ fn import(target: &Agent, flags: &str, code: i32) -> String {
 }
 
 fn get(agent: &Agent, path: &str) -> Value {
-    agent.get(&format!("/v1/{path}?token=root")).text().parse().unwrap()
+    let separator = if path.contains('?') { '&' } else { '?' };
+    let response = agent.get(&format!("/v1/{path}{separator}token=root"));
+    // Consul sends long answers in chunks, each after a line with its length.
+    let chunks = response.text().split("\r\n");
+    let first = usize::from(response.header("transfer-encoding").is_some());
+    chunks.skip(first).step_by(2).collect::<String>().parse().unwrap()
 }
 
 fn value(agent: &Agent, key: &str) -> String {

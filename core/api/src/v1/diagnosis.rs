@@ -8,6 +8,7 @@
 //! An agent finds the problems of its own machine itself (`own.rs`). Problems between agents follow from the
 //! reports of all servers (`cluster.rs`). No step needs a leader. `docs/troubleshooting.md` lists all kinds.
 
+mod bridge;
 mod cluster;
 mod journal;
 mod lasting;
@@ -25,6 +26,7 @@ use tribune_base::time::{Duration, WallTime};
 use crate::wire::http::Response;
 use crate::wire::json::{Json, object};
 
+pub use bridge::{BRIDGE_SESSION, COPY_MARK};
 pub use cluster::{Contact, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;

@@ -8,35 +8,59 @@ use serde_json::Value;
 
 use super::http;
 use super::object::{self, Kind, Objects, Part, handle, text};
+use super::scope::{Listing, Scope};
 use crate::cli::client::{Client, Reply};
 
 type Rows = Vec<(Kind, Value)>;
+type Query = &'static [(&'static str, &'static str)];
 
 /// Reads a part. Of the keys, it reads those with `prefix`.
 pub(super) fn read(client: &Client, part: Part, prefix: &str) -> Result<Objects, String> {
     let rows = match part {
         Part::Acl => acl(client),
-        Part::Kv => keys(client, prefix),
+        Part::Kv => keys(client, &Scope::below(prefix)),
         Part::Catalog => catalog(client),
         Part::Queries => list(client, Kind::Query, "query"),
         Part::Config => config_entries(client),
         Part::Intentions => list(client, Kind::Intention, "connect/intentions"),
+        Part::Services => Ok(Vec::new()),
     };
     rows.map(object::from_rows).map_err(|it| format!("{part}: {it}"))
 }
 
-/// The indexes of a part, if they are cheaper to read than the part.
-pub(super) fn version(client: &Client, part: Part, prefix: &str) -> Result<Option<String>, String> {
-    let indexes = |paths: &[&str], query| {
-        let index = |path: &&str| Ok(get(client, path, query)?.index.map(|it| format!("{it} ")));
-        paths.iter().map(index).collect()
-    };
+/// Reads some keys.
+pub(super) fn read_keys(client: &Client, scopes: &[Scope]) -> Result<Objects, String> {
+    let rows: Result<Vec<_>, _> = scopes.iter().map(|it| keys(client, it)).collect();
+    rows.map(|it| object::from_rows(it.concat())).map_err(|it| format!("{}: {it}", Part::Kv))
+}
+
+/// The paths and the parameters of the lists whose indexes change with a part, if these are cheaper to read than
+/// the part.
+pub(super) fn indexed_lists(part: Part, prefix: &str) -> (Vec<String>, Query) {
+    let all = |paths: &[&str]| paths.iter().map(|it| (*it).to_owned()).collect();
     match part {
-        Part::Acl => indexes(&ACL_LISTS.map(|it| it.1), &[]),
-        Part::Kv => indexes(&[&format!("kv/{prefix}")], &[("keys", ""), ("separator", "/")]),
-        Part::Catalog => indexes(&["catalog/nodes", "catalog/services", "health/state/any"], &[]),
-        Part::Queries | Part::Config | Part::Intentions => Ok(None),
+        Part::Acl => (all(&ACL_LISTS.map(|it| it.1)), &[]),
+        Part::Kv => (vec![format!("kv/{prefix}")], NAMES),
+        Part::Catalog => (all(&["catalog/nodes", "catalog/services", "health/state/any"]), &[]),
+        Part::Queries | Part::Config | Part::Intentions | Part::Services => (Vec::new(), &[]),
     }
+}
+
+/// The indexes of these lists.
+pub(super) fn version(client: &Client, part: Part, prefix: &str) -> Result<Option<String>, String> {
+    let (paths, query) = indexed_lists(part, prefix);
+    let index = |path: &String| Ok(get(client, path, query)?.index.map(|it| format!("{it} ")));
+    if paths.is_empty() { Ok(None) } else { paths.iter().map(index).collect() }
+}
+
+/// Whether keys with `prefix` have changed after the index `since`.
+pub(super) fn listing(client: &Client, prefix: &str, since: u64) -> Result<Listing, String> {
+    let reply = get(client, &format!("kv/{prefix}"), NAMES)?;
+    Ok(match (reply.status, reply.index) {
+        (404, Some(_)) => Listing::Empty,
+        (200, Some(index)) if index <= since => Listing::Unchanged,
+        _ => Listing::Changed(reply.json().map_err(|it| it.to_string())?),
+    })
 }
 
 /// Whether the source has access control, and the token lacks the management policy.
@@ -50,8 +74,9 @@ pub(super) fn has_weak_token(client: &Client) -> Result<bool, String> {
     Ok(!policies.any(|it| it["ID"] == "00000000-0000-0000-0000-000000000001"))
 }
 
-fn keys(client: &Client, prefix: &str) -> Result<Rows, String> {
-    let reply = get(client, &format!("kv/{prefix}"), &[("recurse", "")])?;
+fn keys(client: &Client, scope: &Scope) -> Result<Rows, String> {
+    let query: Query = if scope.is_exact { &[] } else { &[("recurse", "")] };
+    let reply = get(client, &format!("kv/{}", scope.prefix), query)?;
     // Without an index, the status is from another program, such as a proxy.
     if reply.status == 404 && reply.index.is_some() {
         Ok(Vec::new())
@@ -138,6 +163,9 @@ fn rows(kind: Kind, reply: Reply) -> Result<Rows, String> {
 pub(super) fn fails_with(reply: &Reply, words: &str) -> bool {
     reply.status != 200 && String::from_utf8_lossy(&reply.body).contains(words)
 }
+
+/// Lists the names of keys up to the next slash.
+const NAMES: Query = &[("keys", ""), ("separator", "/")];
 
 /// Tokens are first, so that a policy that is created meanwhile cannot look like a deleted one.
 const ACL_LISTS: [(Kind, &str); 5] = [

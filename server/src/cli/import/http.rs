@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::Method;
 
 use crate::cli::client::{Client, Reply};
+use crate::client::ApiClient;
 
 /// Sends a request, and repeats it for a minute while it exceeds a rate limit.
 pub(super) fn send(
@@ -31,5 +32,31 @@ pub(super) fn send(
     Err(format!("{path}: too many requests"))
 }
 
+/// Sends a request once.
+pub(super) async fn ask(
+    api: &ApiClient,
+    method: &Method,
+    path: &str,
+    query: &[(&str, &str)],
+    body: Bytes,
+) -> Result<Reply, String> {
+    let reply = tokio::time::timeout(WAIT * 3 / 2, api.request(method, path, query, body)).await;
+    reply.map_err(|_| format!("{path}: timed out"))?.map_err(|it| it.to_string())
+}
+
+/// Sends a blocking query.
+pub(super) async fn wait(
+    api: &ApiClient,
+    path: &str,
+    query: &[(&str, &str)],
+    index: u64,
+) -> Result<Reply, String> {
+    let (index, wait) = (index.to_string(), format!("{}s", WAIT.as_secs()));
+    let query = [query, &[("index", &index), ("wait", &wait)]].concat();
+    ask(api, &Method::GET, path, &query, Bytes::new()).await
+}
+
+/// How long a blocking query waits.
+pub(super) const WAIT: Duration = Duration::from_secs(30);
 /// Long enough to list all keys of a large cluster.
 const TIMEOUT: Duration = Duration::from_secs(300);

@@ -2,41 +2,44 @@
 //!
 //! A *pass* reads one part of the data from the `source` and from the target, in the common form of `object`.
 //! `plan` compares both with the `journal` of earlier writes, and `write` sends the differences. Resuming and
-//! following are more passes.
+//! following are more passes. The `bridge` mirrors services, and works without passes.
 
+mod bridge;
 mod canonical;
 mod consul;
 mod etcd;
+mod follow;
 pub(super) mod fuzz;
 mod http;
 mod journal;
 mod object;
 mod plan;
 mod report;
+mod scope;
 mod snapshot;
 mod source;
 mod write;
 mod zookeeper;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::Duration;
-use std::{io, process, thread};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum as _};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tribune_base::duration;
 
+use self::follow::Event;
 use self::journal::Journal;
-use self::object::Part;
+use self::object::{Id, Objects, Part};
 use self::plan::{Permissions, Plan};
 use self::report::Report;
+use self::scope::Scope;
 use self::source::Source;
 use super::client::Client;
 use super::target::Target;
 use super::terminal::{Failure, Terminal};
-use crate::signal::StopSignals;
 
 /// Copy data from Consul, a Consul snapshot, etcd or ZooKeeper
 #[derive(Args, Debug)]
@@ -59,12 +62,24 @@ pub(crate) struct Import {
     /// Delete the copies of objects that the source no longer has.
     #[arg(long)]
     prune: bool,
+    /// Remove the copies of -services from Tribune, and with -write-to-consul from Consul, and end.
+    #[arg(long)]
+    remove_copies: bool,
+    /// With -follow and -consul: also mirror Consul's nodes, services and health. -only=services does nothing else.
+    #[arg(long)]
+    services: bool,
     /// The directory for the record of what was copied.
     #[arg(long, default_value = ".", value_name = "path")]
     state_dir: PathBuf,
+    /// Show the side of each node, the lag of -services and the locks on Consul, and end.
+    #[arg(long)]
+    status: bool,
     /// List each change, and each object that is not copied.
     #[arg(long)]
     verbose: bool,
+    /// With -services: also mirror Tribune's nodes, services and health into Consul.
+    #[arg(long)]
+    write_to_consul: bool,
     #[command(flatten)]
     source: source::SourceFlags,
     #[command(flatten)]
@@ -87,14 +102,28 @@ impl Import {
         if self.follow && (self.dry_run || self.source.snapshot.is_some()) {
             return Err(Failure::new("-follow cannot be combined with -dry-run or -snapshot"));
         }
-        let source = Source::open(&self.source)?;
         let target = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+        if self.status || self.remove_copies {
+            return self.show_or_finish(&target, terminal);
+        }
+        let source = Source::open(&self.source)?;
+        let (sender, events) = mpsc::channel();
+        let _bridge = self.start_bridge(&source, &target, &sender)?;
+        if self.only == [Part::Services] {
+            follow::report_stop(sender).map_err(signal_error)?;
+            while let Ok(Event::Note(text)) = events.recv() {
+                terminal.note(text);
+            }
+            terminal.note("The bridge has stopped. Its copies stay, until -remove-copies.");
+            return Ok(());
+        }
         let (endpoint, datacenter) =
             (target.api.endpoint.host(), self.target.datacenter.as_deref());
         let route =
             format!("{}\n{endpoint}\n{}", self.source.identity(), datacenter.unwrap_or_default());
         let journal = Journal::open(&self.state_dir, &route, self.dry_run)?;
         let mut parts = Part::value_variants().to_vec();
+        parts.retain(|it| *it != Part::Services);
         parts.retain(|it| source.has(*it) && (self.only.is_empty() || self.only.contains(it)));
         if source.may_hide().map_err(source_error)? {
             terminal.note("Warning: -source-token is no management token. Consul before 1.11 hides data from it silently.");
@@ -102,54 +131,159 @@ impl Import {
         let (report, versions) = Default::default();
         let mut importer =
             Importer { flags: self, source, target, parts, journal, report, versions };
-        importer.copy(terminal)?;
+        importer.copy(&mut importer.parts.iter().copied().collect(), terminal)?;
         if self.follow {
-            importer.follow(terminal)?;
+            importer.follow(&sender, &events, terminal)?;
         }
         importer.report.print(self.verbose, terminal);
         importer.report.conclude(self.dry_run, terminal)
     }
+
+    fn start_bridge(
+        &self,
+        source: &Source<'_>,
+        target: &Client,
+        events: &Sender<Event>,
+    ) -> Result<Option<bridge::Running>, String> {
+        let is_wanted = self.services || self.only.contains(&Part::Services);
+        match source.consul().filter(|_| self.follow) {
+            _ if !is_wanted && self.write_to_consul => {
+                Err("-write-to-consul needs -services".into())
+            }
+            _ if !is_wanted => Ok(None),
+            None => Err("Mirroring services needs -follow and -consul".into()),
+            Some(Client { api, .. }) => {
+                bridge::Running::start(api, &target.api, self.write_to_consul, events.clone())
+                    .map(Some)
+                    .map_err(|it| format!("Error starting the bridge: {it}"))
+            }
+        }
+    }
+
+    fn show_or_finish(&self, target: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        if self.follow || self.dry_run || self.status && self.remove_copies {
+            return Err(Failure::new(
+                "-status and -remove-copies cannot be combined with each other, -follow or -dry-run",
+            ));
+        }
+        let (source, Client { api, runtime, .. }) = (self.source.consul()?, target);
+        match source.as_ref().map(|it| &it.api) {
+            None if self.status || self.write_to_consul => {
+                Err(Failure::new("Must specify -consul"))
+            }
+            Some(consul) if self.status => {
+                runtime.block_on(bridge::status::print(consul, api, terminal))
+            }
+            consul => {
+                if consul.is_some() && !self.write_to_consul {
+                    terminal.note("The copies in Consul stay without -write-to-consul.");
+                }
+                let consul = consul.filter(|_| self.write_to_consul);
+                runtime.block_on(bridge::finish::remove_copies(consul, api, terminal))
+            }
+        }
+    }
 }
 
 impl Importer<'_> {
-    fn follow(&mut self, terminal: &mut Terminal<'_>) -> Result<(), String> {
-        let stop = stop_request().map_err(|it| format!("Error listening for signals: {it}"))?;
+    fn follow(
+        &mut self,
+        sender: &Sender<Event>,
+        events: &Receiver<Event>,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), String> {
+        follow::report_stop(sender.clone()).map_err(signal_error)?;
+        let (prefix, pause) = (&self.flags.source.source_prefix, self.flags.interval);
+        let followed = self.source.consul().map_or(Ok(Vec::new()), |it| {
+            follow::report_changes(&it.api, &self.parts, prefix, pause, sender)
+        });
+        let followed = followed.map_err(|it| format!("Error following the source: {it}"))?;
         self.report.print(self.flags.verbose, terminal);
         terminal.note("Following the source. To switch, stop its writers and press Ctrl-C.");
-        while stop.recv_timeout(self.flags.interval) == Err(RecvTimeoutError::Timeout) {
-            if let Err(error) = self.copy(terminal) {
+        let mut last = Instant::now();
+        'following: loop {
+            let first = events.recv_timeout(pause.saturating_sub(last.elapsed())).ok();
+            let mut due = BTreeSet::new();
+            for event in first.into_iter().chain(events.try_iter()) {
+                match event {
+                    Event::Changed(part) => _ = due.insert(part),
+                    Event::Note(text) => terminal.note(text),
+                    Event::Stop => break 'following,
+                }
+            }
+            let is_time = pause <= last.elapsed();
+            let is_polled = |it: &&Part| !followed.contains(it) || !self.versions.contains_key(it);
+            due.extend(self.parts.iter().filter(|it| is_time && is_polled(it)));
+            if let Err(error) = self.copy(&mut due, terminal) {
+                due.iter().for_each(|it| _ = self.versions.remove(it));
                 terminal.note(format!("{error}. Trying again."));
+            }
+            if is_time {
+                last = Instant::now();
             }
         }
         terminal.note("Comparing for the last time. Press Ctrl-C again to abort.");
         self.versions.clear();
-        self.copy(terminal)
+        self.copy(&mut self.parts.iter().copied().collect(), terminal)
     }
 
-    /// Makes a pass over each part that may have changed.
-    fn copy(&mut self, terminal: &mut Terminal<'_>) -> Result<(), String> {
-        for part in self.parts.clone() {
-            let version = self.source.version(part).map_err(source_error)?;
-            if version.is_some() && version.as_ref() == self.versions.get(&part) {
-                continue;
+    /// Makes a pass over each of these parts that may have changed. After an error, the unfinished ones are left.
+    fn copy(
+        &mut self,
+        due: &mut BTreeSet<Part>,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), String> {
+        while let Some(&part) = due.first() {
+            let (old, new) = (self.versions.remove(&part), self.source.version(part));
+            let new = new.map_err(source_error)?;
+            let versions = old.as_deref().zip(new.as_deref());
+            if versions.is_some_and(|it| it.0 == it.1) || self.pass(part, versions, terminal)? {
+                self.versions.extend(new.map(|it| (part, it)));
             }
-            if self.pass(part, terminal)? {
-                self.versions.extend(version.map(|it| (part, it)));
-            }
+            due.remove(&part);
         }
         Ok(())
     }
 
+    /// Reads a part from the source and from the target. Of keys, only those are read that may have changed between
+    /// the `versions`, and their scopes are returned too.
+    fn read(
+        &mut self,
+        part: Part,
+        versions: Option<(&str, &str)>,
+    ) -> Result<([Objects; 2], Option<Vec<Scope>>), String> {
+        let target_error = |it| format!("Error reading the target: {it}");
+        // Keys that were hidden can appear without a new index.
+        let is_narrow = part == Part::Kv && self.report.partial.get(&part) == Some(&false);
+        if let Some((old, new)) = versions.filter(|_| is_narrow)
+            && let Some((source, scopes)) =
+                self.source.read_changes(old, new).map_err(source_error)?
+        {
+            let target = consul::read_keys(&self.target, &scopes).map_err(target_error)?;
+            return Ok(([source, target], Some(scopes)));
+        }
+        let source = self.source.read(part).map_err(source_error)?;
+        let target = consul::read(&self.target, part, &self.flags.source.target_prefix());
+        Ok(([source, target.map_err(target_error)?], None))
+    }
+
     /// Returns whether the target has accepted all changes.
-    fn pass(&mut self, part: Part, terminal: &mut Terminal<'_>) -> Result<bool, String> {
+    fn pass(
+        &mut self,
+        part: Part,
+        versions: Option<(&str, &str)>,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<bool, String> {
         let Import { dry_run, follow, overwrite, prune, verbose, .. } = *self.flags;
         let style = ProgressStyle::with_template("{msg:24} {wide_bar} {human_pos}/{human_len}");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let bar = bar.with_finish(ProgressFinish::AndClear);
         bar.set_message(format!("Comparing {part}"));
-        let source = self.source.read(part).map_err(source_error)?;
-        let target = consul::read(&self.target, part, &self.flags.source.target_prefix())
-            .map_err(|it| format!("Error reading the target: {it}"))?;
+        let ([source, target], scopes) = self.read(part, versions)?;
+        let covers = |id: &Id| {
+            let is_in = |all: &Vec<Scope>| all.iter().any(|it| it.contains(&id.name));
+            id.kind.part() == part && scopes.as_ref().is_none_or(is_in)
+        };
         if part == Part::Acl && target.is_empty() && !source.is_empty() {
             return Err(
                 "The source has access control, but the target does not. Enable it there, \
@@ -160,22 +294,22 @@ impl Importer<'_> {
         let is_partial = self.source.has_hidden();
         self.report.partial.insert(part, is_partial);
         // An object that is hidden looks like one that was deleted.
-        let permissions = Permissions { overwrite, prune: (prune || follow) && !is_partial };
+        let prune = (prune || follow) && !is_partial;
+        let permissions = Permissions { overwrite, prune, has_others: scopes.is_some() };
         let mut plan = Plan::new(&source, &target, &self.journal, permissions);
         let planned = plan.changes.len();
         if !dry_run {
             bar.set_message(format!("Copying {part}"));
             bar.set_length(planned as u64);
-            self.journal.forget(|id| {
-                id.kind.part() == part && !source.contains_key(id) && !target.contains_key(id)
-            })?;
+            self.journal
+                .forget(|id| covers(id) && !source.contains_key(id) && !target.contains_key(id))?;
             write::apply(&self.target, &mut plan, &mut self.journal, &bar)?;
         }
         drop(bar);
         if verbose {
             plan.changes.iter().for_each(|it| terminal.item(it.to_string()));
         }
-        if let Some(news) = self.report.add(part, &source, &plan).filter(|_| !dry_run) {
+        if let Some(news) = self.report.add(part, &source, &plan, covers).filter(|_| !dry_run) {
             terminal.note(news);
         }
         Ok(plan.changes.len() == planned)
@@ -186,16 +320,6 @@ fn source_error(error: String) -> String {
     format!("Error reading the source: {error}")
 }
 
-/// Reports the first signal to stop. The second one ends the process, also in the middle of a pass.
-fn stop_request() -> io::Result<Receiver<()>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut signals = runtime.block_on(async { StopSignals::new() })?;
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        runtime.block_on(signals.next());
-        _ = sender.send(());
-        runtime.block_on(signals.next());
-        process::exit(1);
-    });
-    Ok(receiver)
+fn signal_error(error: std::io::Error) -> String {
+    format!("Error listening for signals: {error}")
 }

@@ -7,6 +7,7 @@ use chrono::DateTime;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tribune_api::v1::diagnosis::COPY_MARK;
 use tribune_base::hash::{fnv1a, fnv1a_from};
 
 use super::canonical;
@@ -20,6 +21,8 @@ pub(super) enum Part {
     Queries,
     Config,
     Intentions,
+    // The bridge follows this part. It has no objects.
+    Services,
 }
 
 /// Objects refer only to earlier kinds.
@@ -193,6 +196,9 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
         let is_held = !text(&body, "Session").is_empty();
         // A wildcard includes the default namespace.
         let is_foreign = kind.scopes(&body).any(|it| it.1 != "*");
+        let is_mirrored = kind.part() == Part::Catalog
+            && (body["Meta"].get(COPY_MARK).is_some()
+                || text(&body, "Notes").starts_with(COPY_NOTE));
         let mut object = if kind == Kind::Key {
             Object::key(text(&body, "Value"), body["Flags"].as_u64().unwrap_or(0))
         } else {
@@ -202,6 +208,11 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
             object.omission = Some(Omission::failed(
                 "it belongs to a namespace, a partition, a peer or a sameness group, which Tribune lacks",
             ));
+        }
+        if is_mirrored {
+            // In the target, it counts as missing, so that a permanent copy replaces it.
+            object.fingerprint = None;
+            object.omission = Some(Omission::Skipped("the bridge has made it"));
         }
         objects.insert(id, Object { index, is_held, ..object });
     }
@@ -242,9 +253,9 @@ pub(super) fn handle(row: &Value) -> &str {
     ["AccessorID", "ID", "Name"].iter().find_map(|it| row[it].as_str()).unwrap_or_default()
 }
 
-/// The node of `check`, if the check shows that the node has an agent.
+/// The node of `check`, if the check shows that the node or its original has an agent.
 pub(super) fn agent_of(check: &Value) -> Option<Id> {
-    (check["CheckID"] == "serfHealth").then(|| Kind::Node.id(check))
+    ["serfHealth", AGENT_HEALTH].contains(&text(check, "CheckID")).then(|| Kind::Node.id(check))
 }
 
 fn convert(id: &Id, mut body: Value) -> Object {
@@ -342,6 +353,10 @@ const LINKS: [(&str, Kind); 2] = [("Policies", Kind::Policy), ("Roles", Kind::Ro
 const SCOPES: &str = "Namespace Partition SourceNS SourcePartition SourcePeer SourceSamenessGroup \
     DestinationNS DestinationPartition";
 pub(super) const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
+/// The id of `serfHealth` in the bridge's copy of a node.
+pub(super) const AGENT_HEALTH: &str = "serfHealth-copy";
+/// The beginning of the notes in the bridge's copy of a check.
+pub(super) const COPY_NOTE: &str = "[tribune-copy]";
 /// The beginning of reserved ids.
 const BUILT_IN: &str = "00000000-0000-0000-0000-0000000000";
 const HIDDEN: &str = "<hidden>";

@@ -11,6 +11,8 @@ use super::object::{Fingerprint, Id, Kind, Object, Objects, Omission, Part};
 pub(super) struct Permissions {
     pub(super) overwrite: bool,
     pub(super) prune: bool,
+    /// The source has objects outside of this plan, so it does not look empty.
+    pub(super) has_others: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -109,7 +111,7 @@ impl<'a> Plan<'a> {
                     Some(Omission::Skipped("the source no longer has it. -prune deletes the copy"))
                 } else if is_below_hidden(id, source) {
                     Some(Omission::failed("the source hides the tree that it was in"))
-                } else if source.is_empty() && can_be_hidden && !may.overwrite {
+                } else if source.is_empty() && can_be_hidden && !may.overwrite && !may.has_others {
                     Some(Omission::failed(
                         "the source looks empty. If it really is, -overwrite deletes the copy",
                     ))
@@ -223,8 +225,12 @@ mod tests {
             .map(|it| from_rows(it.iter().copied().cloned().collect()));
         let mut journal = Journal::default();
         journal.record(copies.iter().map(|(id, it)| (id, vec![it.fingerprint])).collect()).unwrap();
-        let plan =
-            Plan::new(&source, &target, &journal, Permissions { overwrite: true, prune: true });
+        let plan = Plan::new(
+            &source,
+            &target,
+            &journal,
+            Permissions { overwrite: true, prune: true, has_others: false },
+        );
         plan.changes.iter().map(|it| format!("{} {}", it.verb(), it.id.name)).collect()
     }
 
@@ -270,7 +276,7 @@ mod tests {
                 &source,
                 &target,
                 &journal,
-                Permissions { overwrite: false, prune: true },
+                Permissions { overwrite: false, prune: true, has_others: false },
             );
             assert_eq!(plan.changes.first().map(|it| it.verb()), want, "{case:?}");
         }

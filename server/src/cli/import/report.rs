@@ -20,8 +20,15 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Adds a pass. Returns a line about it, unless nothing is new.
-    pub(super) fn add(&mut self, part: Part, source: &Objects, plan: &Plan<'_>) -> Option<String> {
+    /// Adds a pass that has compared the objects for which `covers` holds. Returns a line about it, unless nothing
+    /// is new.
+    pub(super) fn add(
+        &mut self,
+        part: Part,
+        source: &Objects,
+        plan: &Plan<'_>,
+        covers: impl Fn(&Id) -> bool,
+    ) -> Option<String> {
         self.found.iter_mut().filter(|it| it.0.part() == part).for_each(|it| *it.1 = 0);
         source.keys().for_each(|it| *self.found.entry(it.kind).or_default() += 1);
         for change in &plan.changes {
@@ -31,7 +38,7 @@ impl Report {
         let failed: Vec<_> = plan.omitted.iter().filter(|it| it.1.is_failure()).collect();
         let has_news =
             !plan.changes.is_empty() || failed.iter().any(|it| !self.omitted.contains_key(it.0));
-        self.omitted.retain(|id, _| id.kind.part() != part);
+        self.omitted.retain(|id, _| !covers(id));
         self.omitted.extend(plan.omitted.iter().map(|(id, it)| ((*id).clone(), it.clone())));
         has_news.then(|| format!("{part}: {} changed, {} failed", plan.changes.len(), failed.len()))
     }

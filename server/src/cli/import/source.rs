@@ -1,12 +1,13 @@
 //! The systems that data comes from, and the names that their keys get.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::{fs, io};
 
 use clap::Args;
 use serde_json::json;
 
 use super::object::{Id, Kind, Object, Objects, Omission, Part};
+use super::scope::{self, Scope};
 use super::{consul, etcd, snapshot, zookeeper};
 use crate::cli::client::Client;
 use crate::cli::target::Target;
@@ -29,7 +30,7 @@ pub(super) struct SourceFlags {
     zookeeper: Option<String>,
     /// Copy only the keys with this prefix.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
-    source_prefix: String,
+    pub(super) source_prefix: String,
     /// Add this prefix to every key.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "string")]
     prefix: String,
@@ -61,6 +62,8 @@ pub(super) struct Source<'a> {
     system: System,
     /// `user:password` for etcd or ZooKeeper.
     credentials: Option<String>,
+    /// The names of Consul's keys at the last pass.
+    known: BTreeSet<String>,
 }
 
 enum System {
@@ -147,7 +150,12 @@ impl<'a> Source<'a> {
             }
             System::Consul(_) | System::Snapshot(_) => None,
         };
-        Ok(Self { flags, system, credentials })
+        Ok(Self { flags, system, credentials, known: BTreeSet::new() })
+    }
+
+    /// The client of the source, if that is a running Consul.
+    pub(super) const fn consul(&self) -> Option<&Client> {
+        if let System::Consul(client) = &self.system { Some(client) } else { None }
     }
 
     pub(super) fn has(&self, part: Part) -> bool {
@@ -199,11 +207,46 @@ impl<'a> Source<'a> {
                 zookeeper::read(client, credentials, root, prefix).map_err(|it| it.to_string())
             })?),
         };
+        if part == Part::Kv && self.consul().is_some() {
+            self.known = objects.keys().map(|it| it.name.clone()).collect();
+        }
         Ok(if part == Part::Kv { flags.rename(objects) } else { objects })
+    }
+
+    /// Reads the keys that may have changed between two versions. They and their scopes have the names that they
+    /// get in the target. `None`: all keys have to be read.
+    pub(super) fn read_changes(
+        &mut self,
+        old: &str,
+        new: &str,
+    ) -> Result<Option<(Objects, Vec<Scope>)>, String> {
+        let index = |it: &str| it.trim().parse::<u64>().ok();
+        let (System::Consul(client), Some(since)) = (&self.system, index(old)) else {
+            return Ok(None);
+        };
+        // A smaller index is from a restored cluster.
+        if index(new) <= Some(since) {
+            return Ok(None);
+        }
+        let mut list = |prefix: &str| consul::listing(client, prefix, since);
+        let mut scopes = scope::changed(&self.flags.source_prefix, &self.known, &mut list)?;
+        let objects = consul::read_keys(client, &scopes)?;
+        for scope in &mut scopes {
+            let old = self.known.range(scope.prefix.clone()..).take_while(|it| scope.contains(it));
+            old.cloned().collect::<Vec<_>>().iter().for_each(|it| _ = self.known.remove(it));
+            scope.prefix = self.flags.target_name(&scope.prefix);
+        }
+        self.known.extend(objects.keys().map(|it| it.name.clone()));
+        Ok((!self.known.is_empty()).then(|| (self.flags.rename(objects), scopes)))
     }
 }
 
 impl SourceFlags {
+    /// A client for `-consul`, if it is given.
+    pub(super) fn consul(&self) -> Result<Option<Client>, String> {
+        self.consul.as_deref().map(|it| self.client(it)).transpose()
+    }
+
     /// Distinguishes this source and its choice of keys from others.
     pub(super) fn identity(&self) -> String {
         json!([

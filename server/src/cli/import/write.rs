@@ -123,6 +123,7 @@ fn send(client: &Client, batch: &[Change<'_>]) -> Result<Reply, String> {
         Part::Acl => in_collection(Method::PUT, &format!("acl/{}", id.kind.name())),
         Part::Queries => in_collection(Method::POST, "query"),
         Part::Intentions => in_collection(Method::POST, "connect/intentions"),
+        Part::Services => unreachable!("no kind of object belongs to this part"),
     }
 }
 

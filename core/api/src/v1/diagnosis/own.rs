@@ -6,7 +6,7 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::quota;
 
 use super::Severity::{Critical, Warning};
-use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report};
+use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report, bridge};
 use crate::v1::agent::{Counter, Distribution, Measures, ProcessStats, ServerStats, Stats, Timer};
 
 impl Journal {
@@ -27,6 +27,7 @@ impl Journal {
             if server.leads {
                 findings.extend(lagging(server, process.time));
                 findings.extend(self.backup(node));
+                findings.extend(bridge::abandoned_copies(&server.state));
             }
         }
         findings.extend(self.refused(now, node));

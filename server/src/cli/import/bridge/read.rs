@@ -1,0 +1,193 @@
+//! Reads the catalog of a side, and follows its changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::catalog::{Catalog, Check, Head, Node, Service, Side, or_empty};
+use super::machine::Observation;
+use crate::cli::client::Reply;
+use crate::cli::import::http;
+use crate::cli::import::object::{items, text};
+use crate::client::ApiClient;
+
+/// An observation, or the reason why the side cannot be read.
+pub(super) type Seen = (Side, Result<Observation, String>);
+
+/// The services and checks of a node at one moment. It lacks the index of the node.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Summary {
+    node: String,
+    #[serde(deserialize_with = "or_empty")]
+    services: Vec<Service>,
+    #[serde(deserialize_with = "or_empty")]
+    checks: Vec<Check>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed {
+    node: Head,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Member {
+    name: String,
+}
+
+impl Summary {
+    fn with(self, head: Head) -> Node {
+        let services = self.services.into_iter().map(|it| (it.id.clone(), it)).collect();
+        let checks = self.checks.into_iter().map(|it| (it.id.clone(), it)).collect();
+        Node { head, services, checks }
+    }
+}
+
+/// Reads a whole catalog as soon as its index is greater than `index`, and updates that.
+pub(super) async fn catalog(
+    api: &ApiClient,
+    side: Side,
+    index: &mut u64,
+) -> Result<Catalog, String> {
+    let reply = get(api, "internal/ui/nodes", *index).await?;
+    *index = reply.index.unwrap_or(0);
+    let summaries: Vec<Summary> = decode(reply)?;
+    let heads: Vec<Head> = read(api, "catalog/nodes").await?;
+    // Each side has servers, so this is an answer for a token without any right.
+    if heads.is_empty() {
+        return Err("it shows no node. Check the token".to_owned());
+    }
+    let mut heads: BTreeMap<_, _> =
+        heads.into_iter().map(|it| (it.name.to_lowercase(), it)).collect();
+    let nodes = summaries.into_iter().filter_map(|it| {
+        let (name, head) = heads.remove_entry(&it.node.to_lowercase())?;
+        Some((name, it.with(head)))
+    });
+    let members: Vec<Member> =
+        if side == Side::Consul { read(api, "agent/members").await? } else { Vec::new() };
+    let pool = members.iter().map(|it| it.name.to_lowercase()).collect();
+    Ok(Catalog { nodes: nodes.collect(), pool })
+}
+
+/// Reports each change of a side. `written` has the names of nodes that the bridge has written there.
+pub(super) async fn follow(
+    api: ApiClient,
+    side: Side,
+    mut written: UnboundedReceiver<String>,
+    out: UnboundedSender<Seen>,
+) -> Infallible {
+    let report = |it| _ = out.send((side, Ok(it)));
+    let mut index = 0;
+    loop {
+        let round = async {
+            while written.try_recv().is_ok() {}
+            let old = index;
+            report(Observation::All(catalog(&api, side, &mut index).await?));
+            if side == Side::Tribune {
+                return changes(&api, std::mem::take(&mut index), &mut written, &report).await;
+            }
+            // A proxy that drops the index, or a restored cluster.
+            if index < old.max(1) {
+                index = 0;
+                sleep(RETRY).await;
+            }
+            Ok(())
+        };
+        if let Err(error) = round.await {
+            _ = out.send((side, Err(error)));
+            index = 0;
+            sleep(RETRY).await;
+        }
+    }
+}
+
+/// Reports the nodes of Tribune that change after `index`, until it is time to read the whole catalog. That also
+/// shows what no stream has: new rights of the token, and the checks of nodes without services.
+async fn changes(
+    api: &ApiClient,
+    index: u64,
+    written: &mut UnboundedReceiver<String>,
+    report: &impl Fn(Observation),
+) -> Result<(), String> {
+    let (mut of_nodes, mut of_health, end) = (index, index, Instant::now() + http::WAIT);
+    loop {
+        let names = tokio::select! {
+            it = changed(api, "changes/nodes", &mut of_nodes) => it?,
+            it = changed(api, "changes/health", &mut of_health) => it?,
+            Some(name) = written.recv() => Some(BTreeSet::from([name])),
+            () = sleep_until(end) => None,
+        };
+        let Some(mut names) = names else { return Ok(()) };
+        names.extend(std::iter::from_fn(|| written.try_recv().ok()));
+        if NODES_MAX < names.len() {
+            return Ok(());
+        }
+        for name in names {
+            let node = node(api, &name).await?;
+            report(Observation::Node(name, node.map(Box::new)));
+        }
+    }
+}
+
+/// The names of the nodes with the next changes. `None`: Tribune has forgotten some.
+async fn changed(
+    api: &ApiClient,
+    path: &str,
+    index: &mut u64,
+) -> Result<Option<BTreeSet<String>>, String> {
+    let reply = get(api, path, *index).await?;
+    if reply.status == 410 {
+        return Ok(None);
+    }
+    let next = reply.index.unwrap_or(*index);
+    let changes: Value = decode(reply)?;
+    let name = |change: &Value| {
+        let row = &change[if change["New"].is_null() { "Old" } else { "New" }];
+        row["Node"].as_str().unwrap_or_else(|| text(&row["Node"], "Node")).to_lowercase()
+    };
+    *index = next;
+    Ok(Some(items(&changes).iter().map(name).collect()))
+}
+
+async fn node(api: &ApiClient, name: &str) -> Result<Option<Node>, String> {
+    let reply = get(api, &format!("internal/ui/node/{name}"), 0).await?;
+    let summary: Option<Summary> = if reply.status == 404 { None } else { decode(reply)? };
+    let listed: Option<Listed> = read(api, &format!("catalog/node/{name}")).await?;
+    // This endpoint also finds a node by the beginning of its id.
+    let head = listed.map(|it| it.node).filter(|it| it.name.to_lowercase() == name);
+    Ok(summary.zip(head).map(|(summary, head)| summary.with(head)))
+}
+
+pub(super) async fn read<T: DeserializeOwned + Default>(
+    api: &ApiClient,
+    path: &str,
+) -> Result<T, String> {
+    decode(get(api, path, 0).await?)
+}
+
+async fn get(api: &ApiClient, path: &str, index: u64) -> Result<Reply, String> {
+    let path = format!("/v1/{path}");
+    if index == 0 {
+        http::ask(api, &Method::GET, &path, &[], Bytes::new()).await
+    } else {
+        http::wait(api, &path, &[], index).await
+    }
+}
+
+fn decode<T: DeserializeOwned + Default>(reply: Reply) -> Result<T, String> {
+    reply.json().map(Option::unwrap_or_default).map_err(|it| it.to_string())
+}
+
+const RETRY: Duration = Duration::from_millis(500);
+/// If more nodes have changed, the whole catalog is read.
+const NODES_MAX: usize = 32;

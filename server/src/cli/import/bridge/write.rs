@@ -1,0 +1,68 @@
+//! Sends transactions.
+
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::catalog::Check;
+use super::work::{Operation, Row, Work};
+use crate::cli::import::http;
+use crate::cli::import::object::{items, text};
+use crate::client::ApiClient;
+
+/// Fails unless `source` says that the missing originals do not exist. A list may omit a row without a sign, if the
+/// token may not see it. A transaction that gets the row tells both cases apart.
+pub(super) async fn confirm(source: &ApiClient, work: &Work) -> Result<(), String> {
+    let node = &work.origin;
+    let get = |row: &Row| match row {
+        Row::Node => json!({ "Node": { "Verb": "get", "Node": { "Node": node } } }),
+        Row::Service(id) => {
+            json!({ "Service": { "Verb": "get", "Node": node, "Service": { "ID": id } } })
+        }
+        Row::Check(id) => {
+            json!({ "Check": { "Verb": "get", "Check": { "Node": node, "CheckID": id } } })
+        }
+    };
+    let count = work.missing().count();
+    if count == 0 {
+        return Ok(());
+    }
+    let errors = transact(source, work.missing().map(get).collect()).await?;
+    if errors.iter().filter(|it| it.ends_with("doesn't exist")).count() == count {
+        return Ok(());
+    }
+    Err("the other side hides rows of it from the token, so their copies stay".to_owned())
+}
+
+/// Sends the operations of `work`. It is no error if a row has changed meanwhile.
+pub(super) async fn apply(target: &ApiClient, work: &Work) -> Result<(), String> {
+    let node = &work.node;
+    let on_check = |verb, check: &Check| {
+        let mut row = json!(check);
+        row["Node"] = json!(node);
+        json!({ "Check": { "Verb": verb, "Check": row } })
+    };
+    let on_service = |verb, it| json!({ "Service": { "Verb": verb, "Node": node, "Service": it } });
+    let on_node = |verb, it| json!({ "Node": { "Verb": verb, "Node": it } });
+    let operations = work.operations().map(|it| match it {
+        Operation::PutNode(it) => on_node("cas", it),
+        Operation::PutService(it) => on_service("cas", it),
+        Operation::PutCheck(it) => on_check("cas", it),
+        Operation::DeleteNode(it) => on_node("delete-cas", it),
+        Operation::DeleteService(it) => on_service("delete-cas", it),
+        Operation::DeleteCheck(it) => on_check("delete-cas", it),
+    });
+    let errors = transact(target, operations.collect()).await?;
+    errors.into_iter().next().filter(|it| !it.ends_with("index is stale")).map_or(Ok(()), Err)
+}
+
+/// Returns the errors of the operations.
+async fn transact(api: &ApiClient, operations: Value) -> Result<Vec<String>, String> {
+    let reply = http::ask(api, &Method::PUT, "/v1/txn", &[], operations.to_string().into()).await?;
+    if reply.status == 403 {
+        return Ok(vec![String::from_utf8_lossy(&reply.body).trim().to_owned()]);
+    } else if reply.status != 409 {
+        return reply.ok().map(|_| Vec::new()).map_err(|it| it.to_string());
+    }
+    let body: Value = serde_json::from_slice(&reply.body).map_err(|it| it.to_string())?;
+    Ok(items(&body["Errors"]).iter().map(|it| text(it, "What").to_owned()).collect())
+}

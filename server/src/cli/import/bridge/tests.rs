@@ -196,10 +196,6 @@ impl World {
             }
         }
     }
-
-    fn indexes(&self) -> [u64; 2] {
-        self.clusters.each_ref().map(|it| it.index)
-    }
 }
 
 #[test]
@@ -218,13 +214,17 @@ fn copies_converge_and_no_fault_touches_a_foreign_row_or_removes_a_copy() {
         world.settle(|_| {});
         world.assert_mirrored();
 
-        let before = world.indexes();
+        // A filtered answer can make a name look free, so a copy may be added. None may be lost.
+        let copies = |world: &World| Side::BOTH.map(|it| world.healthy(it, true, |_| true));
+        let before = copies(&world);
         world.clusters[Side::Consul as usize].reconcile();
         for _ in 0..30 {
             world.fault();
             world.step(false);
+            for (old, new) in before.iter().zip(copies(&world)) {
+                assert!(old.iter().all(|it| new.contains(it)), "{old:?} has become {new:?}");
+            }
         }
-        assert_eq!(world.indexes(), before, "faults alone have changed a catalog");
     }
 }
 

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::catalog::Check;
 use super::work::{Operation, Row, Work};
+use crate::cli::client::Reply;
 use crate::cli::import::http;
 use crate::cli::import::object::{items, text};
 use crate::client::ApiClient;
@@ -26,8 +27,14 @@ pub(super) async fn confirm(source: &ApiClient, work: &Work) -> Result<(), Strin
     if count == 0 {
         return Ok(());
     }
-    let errors = transact(source, work.missing().map(get).collect()).await?;
-    if errors.iter().filter(|it| it.ends_with("doesn't exist")).count() == count {
+    let reply = transact(source, work.missing().map(get).collect()).await?;
+    // Consul answers that a hidden row exists. Tribune answers that it does not, with a header for known tokens.
+    if reply.denies_by_default && source.headers.iter().all(|it| it.0 != "X-Consul-Token") {
+        return Err("without a token for the other side, no copy is deleted".to_owned());
+    }
+    let is_complete = !reply.is_filtered;
+    let absent = errors(reply)?.iter().filter(|it| it.ends_with("doesn't exist")).count();
+    if is_complete && absent == count {
         return Ok(());
     }
     Err("the other side hides rows of it from the token, so their copies stay".to_owned())
@@ -51,16 +58,17 @@ pub(super) async fn apply(target: &ApiClient, work: &Work) -> Result<(), String>
         Operation::DeleteService(it) => on_service("delete-cas", it),
         Operation::DeleteCheck(it) => on_check("delete-cas", it),
     });
-    let errors = transact(target, operations.collect()).await?;
+    let errors = errors(transact(target, operations.collect()).await?)?;
     errors.into_iter().next().filter(|it| !it.ends_with("index is stale")).map_or(Ok(()), Err)
 }
 
-/// Returns the errors of the operations.
-async fn transact(api: &ApiClient, operations: Value) -> Result<Vec<String>, String> {
-    let reply = http::ask(api, &Method::PUT, "/v1/txn", &[], operations.to_string().into()).await?;
-    if reply.status == 403 {
-        return Ok(vec![String::from_utf8_lossy(&reply.body).trim().to_owned()]);
-    } else if reply.status != 409 {
+async fn transact(api: &ApiClient, operations: Value) -> Result<Reply, String> {
+    http::ask(api, &Method::PUT, "/v1/txn", &[], operations.to_string().into()).await
+}
+
+/// The errors of the operations.
+fn errors(reply: Reply) -> Result<Vec<String>, String> {
+    if reply.status != 409 {
         return reply.ok().map(|_| Vec::new()).map_err(|it| it.to_string());
     }
     let body: Value = serde_json::from_slice(&reply.body).map_err(|it| it.to_string())?;

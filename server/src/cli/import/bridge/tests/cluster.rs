@@ -10,7 +10,7 @@ use super::super::work::{Operation, Row, Work};
 pub(super) struct Cluster {
     side: Side,
     pub(super) catalog: Catalog,
-    pub(super) index: u64,
+    index: u64,
     /// The indexes of the bridge's transactions. They tell its rows from others, without a look at marks.
     made: BTreeSet<u64>,
     /// The members of the pool that have left.

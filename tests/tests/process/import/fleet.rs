@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tribune_tests::agent::{Agent, WAIT_MAX, binary, eventually};
 use tribune_tests::dns::{answer_count, question};
 
@@ -15,6 +15,7 @@ use super::{SHOP, get, import};
 
 const SHARED: &str = r#"-hcl=primary_datacenter = "dc1"
     disable_update_check = true
+    disable_coordinates = true
     performance { raft_multiplier = 1 }
     acl { enabled = true, default_policy = "deny", tokens { master = "root", agent = "root", default = "root" } }"#;
 
@@ -119,6 +120,10 @@ fn ten_machines_move_and_two_move_back_without_an_empty_answer() {
         servers.each_ref().map(|it| it.dns).map(|it| thread::spawn(move || resolve(it, &IS_OVER)));
     let start = Instant::now();
     for (n, side) in (0..10).map(|n| (n, TRIBUNE)).chain([(0, CONSUL), (1, CONSUL)]) {
+        if (n, side) == (1, CONSUL) {
+            // This agent finds a copy under its name.
+            eventually("the own name", || healthy(&servers[CONSUL], "s1").contains("m1*"));
+        }
         if n % 3 == 1 {
             machines[n].kill();
         } else {
@@ -127,7 +132,9 @@ fn ten_machines_move_and_two_move_back_without_an_empty_answer() {
         }
         machines[n] = machine(&servers, side, n);
         await_machine(&servers, side, n);
-        if n == 4 {
+        if n == 3 {
+            assert_eq!(servers[CONSUL].put("/v1/agent/force-leave/m1?prune", "").status, 200);
+        } else if n == 4 {
             second.says("Waiting");
             first.stop("KILL");
             second.says("The bridge follows Consul");
@@ -188,14 +195,12 @@ fn the_health_of_a_thousand_services_crosses_and_an_idle_bridge_writes_nothing()
         println!("to {to}: median {:?}, p99 {:?}, maximum {:?}", times[99], times[197], times[199]);
     }
 
-    let catalog = |it: &Agent| it.get("/v1/internal/ui/nodes?token=root").index();
-    let log =
-        |it: &Agent| -> Value { get(it, "agent/self")["Stats"]["raft"]["last_log_index"].clone() };
-    let (before, logs) = (servers.each_ref().map(catalog), servers.each_ref().map(log));
+    let last_entry = |it: &Agent| -> u64 {
+        get(it, "agent/self")["Stats"]["raft"]["last_log_index"].as_str().unwrap().parse().unwrap()
+    };
+    let before = servers.each_ref().map(last_entry);
     thread::sleep(Duration::from_secs(40));
-    println!(
-        "the logs before and after 40 idle seconds: {logs:?}, {:?}",
-        servers.each_ref().map(log)
-    );
-    assert_eq!(servers.each_ref().map(catalog), before);
+    let [in_consul, in_tribune] = [CONSUL, TRIBUNE].map(|it| last_entry(&servers[it]) - before[it]);
+    // Consul's leader writes an empty entry once a minute.
+    assert!(in_consul <= 1 && in_tribune == 0, "{in_consul} and {in_tribune} new log entries");
 }

@@ -37,6 +37,7 @@ impl Follower {
 }
 
 impl Drop for Follower {
+    #[allow(clippy::print_stdout)] // The output of a failed test is shown.
     fn drop(&mut self) {
         if self.child.try_wait().unwrap().is_none() {
             self.stop("TERM");

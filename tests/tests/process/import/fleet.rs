@@ -1,5 +1,7 @@
 //! A fleet moves from a real Consul, with access control on both sides. The test prints its measurements.
 
+#![allow(clippy::print_stdout)]
+
 use std::net::{SocketAddr, UdpSocket};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -199,6 +199,7 @@ impl World {
 }
 
 #[test]
+#[allow(clippy::print_stdout)]
 fn copies_converge_and_no_fault_touches_a_foreign_row_or_removes_a_copy() {
     for seed in 0..seeds(5_000) {
         // The output of a failed test ends with its seed.

@@ -42,6 +42,25 @@ impl Edge {
         (live, reloads): (&LiveSettings, Reloads),
         stop: watch::Receiver<bool>,
     ) -> Result<Self, Failed> {
+        // DNS is first, because programs wait for HTTP, and a packet that arrives too early is lost.
+        let recursion = Some(Arc::new(Recursion::default()));
+        let catalog = Arc::new(Catalog::new(agent.clone(), live.dns.clone(), recursion));
+        let mut rng = Rng::stream(seed, "edge");
+        let sockets = thread::available_parallelism().map_or(1, usize::from);
+        let mut dns = Vec::new();
+        for addr in &config.dns_listen {
+            let addr = &with_ipv6(*addr, config.dns_listen.iter().copied());
+            let failed = |it: io::Error| cannot_listen("DNS", addr, "ports.dns", &it);
+            let source = Arc::clone(&catalog);
+            let tcp =
+                DnsServer::start_tcp(&TokioNet, *addr, source, &live.connections, rng.draw()).await;
+            dns.push(tcp.map_err(failed)?);
+            for _ in 0..sockets {
+                let source = Arc::clone(&catalog);
+                answer_packets(*addr, source, rng.draw()).await.map_err(failed)?;
+            }
+            info!(address = %addr, "Started DNS server");
+        }
         let mut headers: Vec<_> = config.http.response_headers.clone().into_iter().collect();
         if context.translate_wan_addrs {
             headers.push(("X-Consul-Translate-Addresses".to_owned(), "true".to_owned()));
@@ -73,24 +92,6 @@ impl Edge {
             .await?;
         }
         listen_https(config, live, &api, &stop, &mut http).await?;
-        let recursion = Some(Arc::new(Recursion::default()));
-        let catalog = Arc::new(Catalog::new(agent.clone(), live.dns.clone(), recursion));
-        let mut rng = Rng::stream(seed, "edge");
-        let sockets = thread::available_parallelism().map_or(1, usize::from);
-        let mut dns = Vec::new();
-        for addr in &config.dns_listen {
-            let addr = &with_ipv6(*addr, config.dns_listen.iter().copied());
-            let failed = |it: io::Error| cannot_listen("DNS", addr, "ports.dns", &it);
-            let source = Arc::clone(&catalog);
-            let tcp =
-                DnsServer::start_tcp(&TokioNet, *addr, source, &live.connections, rng.draw()).await;
-            dns.push(tcp.map_err(failed)?);
-            for _ in 0..sockets {
-                let source = Arc::clone(&catalog);
-                answer_packets(*addr, source, rng.draw()).await.map_err(failed)?;
-            }
-            info!(address = %addr, "Started DNS server");
-        }
         if let Some(addr) = config.http_listen.iter().find_map(tcp).filter(|_| config.ui.enabled) {
             let is_any = addr.ip().is_unspecified();
             let host = if is_any { format!("localhost:{}", addr.port()) } else { addr.to_string() };

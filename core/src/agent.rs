@@ -1,6 +1,7 @@
 //! One agent: its components, and the events that pass between them.
 
 mod access;
+mod forward;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,13 +28,15 @@ use crate::membership::user_event::UserEvents;
 use crate::membership::{Membership, PoolEvent, ServerTags};
 use crate::news::News;
 use crate::output::Output;
-use crate::pending::{Pending, PendingOperatorCall, PendingRead, RequestId, ServerRequest};
+use crate::pending::{PendingOperatorCall, PendingRead, RequestId, ServerRequest};
 use crate::pool_kind::PoolKind;
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
+use crate::shared_query::SharedQueries;
 use crate::stats;
+use crate::subscription::follower::Follower;
 use crate::tokens::Tokens;
 use crate::view::{View, ViewVersion};
 
@@ -49,6 +52,9 @@ pub struct Agent {
     events: UserEvents,
     tokens: Tokens,
     news: News,
+    /// The local views of a client agent.
+    follower: Follower,
+    shared_queries: SharedQueries,
     /// The services and checks of this agent.
     local: LocalSync,
     /// `None` until the agent leaves or stops.
@@ -92,6 +98,8 @@ impl Agent {
             events: UserEvents::default(),
             tokens: Tokens::default(),
             news: News::new(&cx, &store, &raft),
+            follower: Follower::default(),
+            shared_queries: SharedQueries::default(),
             local: LocalSync::new(cx.config(), registered, seed, now),
             leave: None,
             has_queued_by_wait: false,
@@ -193,6 +201,9 @@ impl Agent {
         events.handle_timeout(cx);
         if let Some(server) = server {
             server.handle_timeout(cx, membership, leave.is_some());
+        } else {
+            self.follower.handle_timeout(cx);
+            self.shared_queries.handle_timeout(cx);
         }
         self.advance_leave();
     }
@@ -200,10 +211,13 @@ impl Agent {
     /// When [`handle_timeout`](Self::handle_timeout) has to be called.
     pub fn poll_timeout(&self) -> Instant {
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
-        let server = self.server.as_ref().map_or(Instant::NEVER, |it| it.poll_timeout());
+        let role = match &self.server {
+            Some(server) => server.poll_timeout(),
+            None => self.follower.poll_timeout().min(self.shared_queries.poll_timeout()),
+        };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
         let pools = pools.min(self.claims.poll_timeout());
-        self.cx.poll_timeout().min(self.local.poll_timeout()).min(pools).min(leave).min(server)
+        self.cx.poll_timeout().min(self.local.poll_timeout()).min(pools).min(leave).min(role)
     }
 
     /// The next output. `None`: the caller can wait for the next input.
@@ -255,11 +269,15 @@ impl Agent {
         }
         if let Some(server) = &mut self.server {
             any |= server.advance_locks(&mut self.cx);
-            server.send_proposals(&mut self.cx);
+            server.send_queued(&mut self.cx);
         }
         while let Some(result) = self.cx.poll_call_result() {
             any = true;
             self.on_call_result(result);
+        }
+        if self.server.is_none() {
+            self.follower.advance(&mut self.cx, &self.membership);
+            any |= self.cx.has_call_result();
         }
         any
     }
@@ -322,9 +340,9 @@ impl Agent {
             Call::Reload(reload) => return local.reload(cx, id, *reload),
             Call::Join { pool, addrs } => return membership.join(cx, pool, id, addrs),
             Call::Events(list) => return events.list(cx, id, list),
-            Call::Forward { forward, wait } => {
-                return cx.forward(id, forward, wait, |it| membership.address_of(it));
-            }
+            Call::Forward { forward, wait } => return self.forward(id, forward, wait),
+            Call::LookUp(_) if server.is_some() => Err(Error::NotReady),
+            Call::LookUp(lookup) => return self.follower.look_up(cx, id, *lookup),
             Call::Keyring(call) if let Some(server) = server => {
                 return membership.query_keyring(cx, server.store().view(), id, call);
             }
@@ -344,7 +362,8 @@ impl Agent {
                 return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);
             }
             Call::Stats => {
-                Ok(stats::with_members(cx, membership, server.as_deref(), local.services(), news))
+                let (server, views) = (server.as_deref(), self.follower.stats(cx.now()));
+                Ok(stats::with_members(cx, membership, server, local.services(), (news, views)))
             }
             Call::Report(address) => return cx.request_report(id, address, rpc::Request::Report),
             Call::ReportFor(address, token) => {
@@ -370,7 +389,8 @@ impl Agent {
     /// The client has closed its connection.
     fn cancel(&mut self, id: RequestId) {
         self.cx.pending.take(id);
-        self.cx.cancel_call(id);
+        self.shared_queries.cancel(&mut self.cx, id);
+        self.follower.cancel(id);
         self.events.cancel(id);
         self.membership.cancel(id);
         if let Some(server) = &mut self.server {
@@ -423,7 +443,11 @@ impl Agent {
                     .map_err(|it| cx.client_error(&target, it));
                 self.tokens.on_response(cx, question, response);
             }
-            (Origin::Sync(id), _) => local.on_sync_result(cx, id, result),
+            (Origin::Sync(id), _) => {
+                self.follower.on_answer(None);
+                local.on_sync_result(cx, id, result);
+            }
+            (Origin::Poll(it), _) => self.follower.on_result(cx, membership, it, result),
             (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
             (Origin::Removal, _) => {
                 let response = result.and_then(rpc::Reply::into_response);
@@ -436,28 +460,6 @@ impl Agent {
                 server.on_call_result(cx, membership, local, CallResult { origin, target, result });
             }
             (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),
-        }
-    }
-
-    /// Another agent has answered a client's request, or the call has failed.
-    fn on_forwarded(
-        &mut self,
-        id: RequestId,
-        target: &Target,
-        result: Result<rpc::Reply, RpcError>,
-    ) {
-        let Self { cx, server, .. } = self;
-        // The client may have cancelled its request.
-        let Some(pending) = cx.pending.take(id) else { return };
-        match (result.and_then(rpc::Reply::into_response), pending, server) {
-            (Ok(response), ..) => cx.reply(id, response),
-            // The next leader may answer.
-            (Err(error), Pending::ForwardedOperatorCall(call), Some(server))
-                if !error.maybe_executed() && !error.is_final() =>
-            {
-                server.hold(cx, id, ServerRequest::OperatorCall(call));
-            }
-            (Err(error), ..) => cx.fail(id, cx.client_error(target, error)),
         }
     }
 
@@ -515,7 +517,10 @@ impl Agent {
         local.set_member_count(cx.now(), membership.lan().live_count());
         match server {
             Some(server) => server.on_member(cx, membership, event),
-            None => on_member_of_client(cx, local, event),
+            None => {
+                let is_server = on_member_of_client(cx, local, event);
+                self.follower.on_member(cx, membership, &event.member.name, is_server);
+            }
         }
     }
 
@@ -554,7 +559,8 @@ impl Agent {
         let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
         let coordinates = self.cx.directory.coordinates_version();
         let security = self.cx.security_version();
-        ViewVersion { coordinates, security, is_leaving: self.leave.is_some(), ..version }
+        let (local_views, is_leaving) = (self.follower.version(), self.leave.is_some());
+        ViewVersion { coordinates, security, local_views, is_leaving, ..version }
     }
 
     /// A snapshot of the agent, from which other threads answer requests.
@@ -562,7 +568,10 @@ impl Agent {
         let config = self.cx.config();
         let view = match &self.server {
             Some(server) => server.view(&self.cx),
-            None => View::new(Arc::clone(&config.context)),
+            None => View {
+                local_views: self.follower.shown(&self.cx),
+                ..View::new(Arc::clone(&config.context))
+            },
         };
         View {
             is_leaving: self.leave.is_some(),
@@ -671,8 +680,8 @@ impl Agent {
     }
 }
 
-/// A member of the datacenter of a client agent has changed. Only servers matter.
-fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) {
+/// A member of the datacenter of a client agent has changed. Returns whether it is a server that is alive.
+fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) -> bool {
     let MemberEvent { member, change, .. } = event;
     let id = ServerId::from(member.id);
     let is_alive = matches!(change, Change::Join | Change::Update);
@@ -680,7 +689,7 @@ fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) 
         if cx.directory.remove(id) {
             cx.on_server_failed(id);
         }
-        return;
+        return false;
     };
     let datacenter = cx.config().datacenter.clone();
     let has_moved = cx.directory.address(id).is_some_and(|it| **it != *tags.address);
@@ -692,6 +701,7 @@ fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) 
         local.compare_with_server(cx.now());
     }
     cx.on_server_joined();
+    true
 }
 
 /// The facts about this agent that the API shows.

@@ -16,6 +16,7 @@ use tribune_base::time::Duration;
 
 use crate::pool_kind::PoolKind;
 use crate::rpc::{Forward, Request};
+use crate::subscription::Lookup;
 
 /// A request that only the agent can execute. It replies with a [`Reply`](crate::Reply) or an error.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub enum Call {
         /// A hash of the answer that the client has, if the state can change without a change of it.
         seen: Option<u64>,
     },
+    /// Wait for a local view of this client agent. The reply is a restart.
+    LookUp(Box<Lookup>),
     /// Read or change the services and checks of this agent.
     Agent(AgentCall, Caller),
     /// Find out what this token, or the anonymous one, permits now. The reply is a restart.
@@ -127,6 +130,7 @@ impl Call {
             Self::Operator { call, .. } => call.changes(),
             Self::Forward { forward, .. } => forward.request.changes(),
             Self::Read { .. }
+            | Self::LookUp(_)
             | Self::Lock(_)
             | Self::Agent(..)
             | Self::Confirm(_)

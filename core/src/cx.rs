@@ -278,6 +278,12 @@ impl Cx {
         self.call(Call::Forward(forward), target, Origin::Client(id), deadline);
     }
 
+    /// Calls any server in the name of a client's request, which may block there for `wait`.
+    pub(crate) fn call_server(&mut self, id: RequestId, forward: Forward, wait: Duration) {
+        let deadline = self.now + self.config.wait_max(&forward.request, wait) + SERVER_TRAVEL_MAX;
+        self.call(Call::Forward(forward), Target::AnyServer, Origin::Client(id), deadline);
+    }
+
     /// Asks the server at `address` for its report, for a client.
     pub(crate) fn request_report(&mut self, id: RequestId, address: SocketAddr, request: Request) {
         let forward = Forward { request, recipient: Recipient::AnyServer };
@@ -303,9 +309,11 @@ impl Cx {
             {
                 Error::NoServers
             }
-            Target::Datacenter(_) | Target::Leader | Target::AnyServer | Target::Address(_) => {
-                error.into()
-            }
+            Target::Datacenter(_)
+            | Target::Leader
+            | Target::AnyServer
+            | Target::Server(_)
+            | Target::Address(_) => error.into(),
         }
     }
 
@@ -346,6 +354,11 @@ impl Cx {
     /// The client no longer needs the result of its call.
     pub(crate) fn cancel_call(&mut self, client: RequestId) {
         self.with_calls(|calls, _, _| calls.cancel(client));
+    }
+
+    /// Whether a call has ended.
+    pub(crate) fn has_call_result(&self) -> bool {
+        self.calls.has_result()
     }
 
     /// The next call that has ended.

@@ -34,8 +34,8 @@
 //!
 //! A follower sends writes to the leader, all queued ones in one message, and answers reads
 //! itself: it asks the leader for the commit index, once for all waiting reads, and answers when it has
-//! applied that entry. A client agent has no replicated state. It forwards a request to one server, and
-//! to another one if that fails. A request for another datacenter goes to the nearest server there. The
+//! applied that entry. A client agent answers DNS and stale reads from its [local views](subscription). It
+//! forwards other requests to one server, and to another one if that fails. A request for another datacenter goes to the nearest server there. The
 //! receiver answers a forwarded request by the same steps.
 //!
 //! # Where to start reading
@@ -67,7 +67,9 @@ pub mod request;
 pub mod rpc;
 pub mod security;
 mod server;
+mod shared_query;
 mod stats;
+pub mod subscription;
 mod tokens;
 mod tolerated;
 pub mod view;

@@ -284,6 +284,7 @@ impl LocalSync {
             | Reply::Node(_)
             | Reply::Exchange { .. }
             | Reply::Identity(_)
+            | Reply::Delivery(_)
             | Reply::ClusterKeys(_)
             | Reply::Keyring(_) => Err(RpcError::Unsupported),
         });

@@ -61,6 +61,13 @@ pub enum Restart {
     Provisional(Box<Caller>),
     /// The request has waited, and its permissions may have changed meanwhile.
     Outdated,
+    /// A server has confirmed the views of this client agent, or none will soon.
+    Subscribed {
+        /// Whether the agent had no view for the request.
+        is_new: bool,
+    },
+    /// The local view of a blocking query has changed or is gone, or the wait time has passed.
+    Woken,
 }
 
 impl From<Restart> for Reply {

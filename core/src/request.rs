@@ -10,6 +10,7 @@
 
 mod access;
 pub mod dns;
+mod local_read;
 
 use tribune_acl::Caller;
 use tribune_api::acl::AgentToken;
@@ -82,7 +83,14 @@ impl<A: Answers> Arrival<'_, A> {
         let settings = &self.view.context.acl;
         if !settings.is_on() {
             let caller = Caller { address: request.remote, ..Caller::UNRESTRICTED };
-            return self.route(request, self.plan(request, &caller), caller, new_id);
+            let mut plan = self.plan(request, &caller);
+            if !self.view.is_server
+                && let Plan::Read(read) = &mut plan
+                && let Some(step) = self.read_locally(request, read, attempt)
+            {
+                return step;
+            }
+            return self.route(request, plan, caller, new_id);
         }
         if request.token.is_none()
             && self.from.is_none()

@@ -6,6 +6,7 @@
 //! | [`Propose`](Call::Propose) | servers of this cluster | no | control | the outcome of each command |
 //! | [`Sync`](Call::Sync) | the agent of the node | no | control | the outcome |
 //! | [`ReadNode`](Call::ReadNode) | the agent of the node | yes | bulk | the rows |
+//! | [`Poll`](Call::Poll) | agents of this datacenter | yes | bulk | the updates of its views |
 //! | [`Exchange`](Call::Exchange) | members of the pool | yes | bulk, WAN | what the pool answers |
 //! | [`ClusterKey`](Call::ClusterKey) | servers of this cluster | yes | control | the keys |
 //! | [`Identify`](Call::Identify) | agents of this datacenter | yes | control | the identity of the server |
@@ -40,6 +41,7 @@ use tribune_state::{Outcome, Registration};
 
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
+use crate::subscription::{Delivery, Poll};
 use crate::view::View;
 pub use peer::{Group, Peer, Role, Route};
 
@@ -122,6 +124,9 @@ pub enum Call {
     /// Return the catalog's rows of a node, by name. The token is that of the node's agent.
     #[n(4)]
     ReadNode(#[n(0)] String, #[n(1)] Option<Secret>),
+    /// Return the updates of the caller's local views.
+    #[n(26)]
+    Poll(#[n(0)] Box<Poll>),
     /// Return the cluster keys.
     #[n(20)]
     ClusterKey,
@@ -281,6 +286,9 @@ pub enum Reply {
     /// Of [`Call::ReadNode`]: the node, its services and its checks. No name, if there is no such node.
     #[n(3)]
     Node(#[n(0)] Box<Registration>),
+    /// Of [`Call::Poll`].
+    #[n(26)]
+    Delivery(#[n(0)] Box<Delivery>),
     /// Of [`Call::ClusterKey`].
     #[n(20)]
     ClusterKeys(#[n(0)] Vec<ClusterKey>),
@@ -409,6 +417,7 @@ impl Call {
             | Self::Exchange { pool: PoolKind::Wan, .. } => Channel::Wan,
             Self::Forward(_)
             | Self::ReadNode(..)
+            | Self::Poll(_)
             | Self::Exchange { pool: PoolKind::Lan, .. }
             | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
             Self::Propose(_) | Self::Sync { .. } | Self::ClusterKey | Self::Identify => {
@@ -424,6 +433,7 @@ impl Call {
             // After a failure, the caller synchronises its newest state instead.
             Self::Propose(_) | Self::Sync { .. } => false,
             Self::ReadNode(..)
+            | Self::Poll(_)
             | Self::Exchange { .. }
             | Self::ClusterKey
             | Self::Identify

@@ -14,6 +14,7 @@ mod intentions;
 mod leadership;
 mod lock;
 mod operator;
+mod publisher;
 mod read;
 mod replica;
 mod write;
@@ -48,6 +49,7 @@ use consensus::{Consensus, LeaderClock};
 use discovery::Discovery;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
+use publisher::Publisher;
 use read::Reads;
 use replica::Replica;
 use write::Writes;
@@ -58,6 +60,7 @@ pub(crate) struct Server {
     consensus: Consensus,
     replica: Replica,
     reads: Reads,
+    publisher: Publisher,
     writes: Writes,
     locks: LockWaits,
     discovery: Discovery,
@@ -80,6 +83,7 @@ impl Server {
             consensus: Consensus::new(cx, log, recover, seed),
             replica: Replica::new(store, applied),
             reads: Reads::default(),
+            publisher: Publisher::default(),
             writes: Writes::default(),
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
@@ -100,7 +104,10 @@ impl Server {
             Input::Unchanged { ids, index } => reads.on_unchanged(cx, replica, ids, index),
             Input::Rendered(ids) => ids.into_iter().for_each(|it| _ = cx.pending.take(it)),
             Input::CallCancelled(id) => writes.cancel(id),
-            Input::ConnectionClosed { connection } => writes.on_connection_closed(connection),
+            Input::ConnectionClosed { connection } => {
+                writes.on_connection_closed(connection);
+                self.publisher.remove(connection);
+            }
             Input::Persisted(seq) => consensus.update(cx, |raft, now| raft.persisted(now, seq)),
             Input::Probed(id, result) => consensus.on_probed(cx, id, result),
             Input::SnapshotRead { to, last, offset, piece } => {
@@ -192,6 +199,7 @@ impl Server {
         let leadership = self.leadership.as_ref().map_or(Instant::NEVER, Leadership::poll_timeout);
         let discovery = self.discovery.poll_timeout();
         let clients = self.reads.poll_timeout().min(self.locks.poll_timeout());
+        let clients = clients.min(self.publisher.poll_timeout());
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
 
@@ -255,9 +263,15 @@ impl Server {
 
     /// The settings of access control have changed.
     pub(crate) fn on_acl_settings(&mut self, cx: &mut Cx, membership: &mut Membership) {
+        self.recheck_permissions(cx);
+        self.lead(cx, membership, |it, leader| it.acl_mut().configure(leader));
+    }
+
+    /// Examines all that waits with the permissions of a token.
+    fn recheck_permissions(&mut self, cx: &mut Cx) {
         self.reads.restart_outdated(cx, &self.replica);
         self.locks.recheck();
-        self.lead(cx, membership, |it, leader| it.acl_mut().configure(leader));
+        self.publisher.recheck();
     }
 
     /// The wall clock was set, so tokens expire at other moments.
@@ -303,6 +317,7 @@ impl Server {
                     self.read_node(&name, &visibility).map(|it| rpc::Reply::Node(Box::new(it)));
                 cx.push(Output::Respond { to: id, result });
             }
+            Call::Poll(poll) => self.publisher.on_poll(cx, id, *poll),
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
             Call::ClusterKey => {
                 let keys = cx.security().cluster_keys.0.to_vec();
@@ -355,6 +370,7 @@ impl Server {
             | Origin::Token(_)
             | Origin::Sync(_)
             | Origin::ReadCatalog(_)
+            | Origin::Poll(_)
             | Origin::Exchange(..)
             | Origin::Keyring(..)
             | Origin::ClusterKeys(_)
@@ -401,9 +417,10 @@ impl Server {
         Ok(registration)
     }
 
-    /// Sends the queued proposals to the leader.
-    pub(crate) fn send_proposals(&mut self, cx: &mut Cx) {
+    /// Sends the queued proposals to the leader, and the updates of their views to client agents.
+    pub(crate) fn send_queued(&mut self, cx: &mut Cx) {
         self.writes.send(cx);
+        self.publisher.advance(cx, &self.consensus, &self.replica);
     }
 
     /// Announces in the member tags what has changed about this server.
@@ -560,6 +577,7 @@ impl Server {
                     let applied = self.replica.apply(entry.id, &commands, results);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
+                        self.publisher.on_change(self.replica.view(), topic);
                         self.locks.on_change(cx, &mut self.consensus, topic);
                     }
                     if let Some(proposer) = proposer {
@@ -575,14 +593,14 @@ impl Server {
             }
         }
         if revised != self.replica.view().acl_status().revised {
-            self.reads.restart_outdated(cx, &self.replica);
-            self.locks.recheck();
+            self.recheck_permissions(cx);
             if !had_acl {
                 local.retry_sync(cx.now());
             }
         }
         if restored_at != self.replica.view().restored_at() {
             self.reads.recheck_parked(cx, &self.replica);
+            self.publisher.on_replaced();
         }
         if has_configuration {
             self.consensus.update_directory(cx);
@@ -681,9 +699,9 @@ impl Server {
     fn on_installed(&mut self, cx: &mut Cx, local: &mut LocalSync, last: LogId, store: Store) {
         self.replica = Replica::new(store, last.index);
         self.consensus.on_snapshot_installed(cx, last);
-        self.reads.restart_outdated(cx, &self.replica);
+        self.recheck_permissions(cx);
         self.reads.recheck_parked(cx, &self.replica);
-        self.locks.recheck();
+        self.publisher.on_replaced();
         self.reads.on_applied(cx, &mut self.consensus, &self.replica);
         self.writes.on_applied(cx, &self.replica, local);
     }
@@ -754,3 +772,6 @@ const fn is_transfer(message: &raft::Message) -> bool {
         raft::Message::TimeoutNow { .. } | raft::Message::RequestVote { transfer: Some(_), .. }
     )
 }
+
+/// The output of the check for an agent that has failed.
+pub(crate) const AGENT_FAILED: &str = "Agent not live or unreachable";

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tribune_api::agent::{Certificate, MemberStatus, MemberSummary, ServerMember, Stats};
+use tribune_api::agent::{
+    Certificate, MemberStatus, MemberSummary, ServerMember, Stats, ViewStats,
+};
 use tribune_base::time::WallTime;
 use tribune_gossip::{Member, Status};
 use tribune_local::LocalServices;
@@ -52,10 +54,11 @@ pub(crate) fn with_members(
     membership: &Membership,
     server: Option<&Server>,
     local: &LocalServices,
-    news: &News,
+    (news, views): (&News, ViewStats),
 ) -> Reply {
     let state = server.map(|it| news.access(it));
     let mut stats = Stats {
+        views,
         lan_members: summarize(membership),
         failed_datacenters: failed_datacenters(membership),
         ..collect(cx, membership, server, local)

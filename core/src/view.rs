@@ -14,6 +14,7 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Snapshot;
 
 use crate::security::TlsStatus;
+use crate::subscription::LocalViews;
 
 /// The state of an agent at one moment, and how fresh it is.
 ///
@@ -34,6 +35,8 @@ pub struct View {
     /// The tokens and certificates at the end of the log with which this server has started, until it has applied
     /// that log. Its last entries may not be committed.
     pub logged: Option<Snapshot>,
+    /// The local views of a client agent, unless it does without them.
+    pub local_views: Option<Arc<LocalViews>>,
     /// How fresh the state is.
     pub freshness: Freshness,
     /// TLS between agents.
@@ -76,6 +79,8 @@ pub struct ViewVersion {
     pub security: u64,
     /// Changes with the coordinates.
     pub coordinates: u64,
+    /// Changes with the local views.
+    pub local_views: u64,
     pub is_leaving: bool,
 }
 
@@ -101,7 +106,7 @@ impl Freshness {
 
     /// For how long the state may have missed commits. A leader may be replaced as soon as its lease ends,
     /// long before it steps down.
-    fn age(&self, now: Instant) -> Option<Duration> {
+    pub(crate) fn age(&self, now: Instant) -> Option<Duration> {
         self.lease_until.or(self.current_as_of).map(|at| now.since(at))
     }
 
@@ -141,6 +146,7 @@ impl View {
             started: WallTime::default(),
             snapshot,
             logged: None,
+            local_views: None,
             freshness: Freshness::default(),
             tls: TlsStatus::default(),
             exclusion: None,

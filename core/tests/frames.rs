@@ -24,9 +24,11 @@ use tribune_core::rpc::{
     Call, CallId, Committed, Forward, Frame, Proposal, Recipient, Reply, Request, RpcError,
     ServerIdentity, SyncCaller, SyncTokens,
 };
+use tribune_core::subscription::{Changed, Delivery, Grant, Poll, Updates, ViewId, Wanted};
 use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
-use tribune_state::{Refusal, Registration};
+use tribune_state::excerpt::{Subject, Update};
+use tribune_state::{Command, Refusal, Registration, Service, Store, kv};
 
 /// Add fields and variants with new numbers only. `UPDATE_GOLDEN=1` writes the file again.
 #[test]
@@ -113,6 +115,8 @@ fn frames() -> Vec<(&'static str, Frame)> {
     let response = |result| Frame::Response { id: CallId(7), result };
     frames.extend(results().map(|(name, result)| (name, response(result))));
     frames.push(("report", response(Ok(report()))));
+    frames.push(("poll", request(poll())));
+    frames.extend(deliveries().map(|(name, it)| (name, response(Ok(Reply::Delivery(it.into()))))));
     frames.extend(messages().map(|(name, message)| (name, Frame::Message(message))));
     let raft = |message| Frame::Message(ServerMessage::Raft(ClusterId(8), message));
     frames.extend(consensus().map(|(name, message)| (name, raft(message))));
@@ -130,6 +134,47 @@ fn report() -> Reply {
         findings: vec![Finding { severity: Severity::Warning, kind, subject, problem, advice }],
     });
     Reply::Response(Box::new(Response { body, ..Response::empty(200) }))
+}
+
+fn subjects() -> [Subject; 4] {
+    let (name, key) = (|| "web".into(), || Bytes::from_static(b"a"));
+    [Subject::Service(name()), Subject::Node(name()), Subject::Key(key()), Subject::Prefix(key())]
+}
+
+fn poll() -> Call {
+    let token = Some(Secret("secret".into()));
+    let wanted = |subject| Wanted { id: ViewId(1), known: Index(2), subject, token: token.clone() };
+    Call::Poll(Box::new(Poll {
+        sequence: 3,
+        is_first: true,
+        hold: Duration::from_secs(20),
+        cluster: Some(ClusterId(8)),
+        floor: Index(4),
+        views: subjects().map(wanted).into(),
+        dropped: vec![ViewId(5)],
+    }))
+}
+
+fn deliveries() -> impl Iterator<Item = (&'static str, Delivery)> {
+    let mut store = Store::default();
+    let services = vec![Service { id: "web".into(), name: "web".into(), ..Default::default() }];
+    let registration = Registration { node: "web".into(), services, ..Default::default() };
+    let key = kv::Command::Set { key: "a".into(), value: "b".into(), flags: 0 };
+    store.apply(Index(1), &vec![Command::from(registration), key.into()].into());
+    let grant = Grant { accessor: Some(Uuid(6)), expires: Some(WallTime(7)) };
+    let update = |it| Update::whole(store.view(), &it, usize::MAX).unwrap();
+    let updates = Updates {
+        cluster: Some(ClusterId(8)),
+        index: Index(1),
+        is_complete: true,
+        held: Duration::from_secs(1),
+        lag: Duration::from_millis(2),
+        has_leader: true,
+        changed: subjects().map(|it| Changed { id: ViewId(1), update: update(it), grant }).into(),
+        refused: vec![ViewId(2)],
+    };
+    let others = [("unknown subscriber", Delivery::Unknown), ("diverged", Delivery::Diverged)];
+    [("updates", Delivery::Updates(updates))].into_iter().chain(others)
 }
 
 fn calls() -> impl Iterator<Item = (&'static str, Call)> {

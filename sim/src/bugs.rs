@@ -128,7 +128,7 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     if let scenarios @ [_, ..] = scenarios(bug) {
         return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
     }
-    if bug.id().starts_with('A') {
+    if bug.id().starts_with('A') || matches!(bug, Bug::V04 | Bug::V05 | Bug::V08) {
         let (_, violation) =
             with_planted(bug, || world::access::run(seed, false).failures.pop_first())?;
         return Some(Found { place: ACCESS, by: violation.id, seed: Some(seed) });

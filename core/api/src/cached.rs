@@ -1,13 +1,60 @@
-//! `?cached`: when an agent may answer its client with an earlier answer of the servers.
+//! `?cached` and `?stale`: when an agent may answer its client from a view, or with an earlier answer of the servers.
 
 use std::net::IpAddr;
 
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
-use crate::plan::Context;
+use crate::plan::{self, Caller, Consistency, Context, Plan, Read};
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request};
+use crate::wire::parameter::{decode, pairs, signed_duration};
+
+/// How a request may use the views of a client agent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ViewTerms {
+    /// Whether the request has `?cached`, so that its response has the header `X-Cache`.
+    pub is_cached: bool,
+    /// How far behind the leader the view may be.
+    pub max_stale: Option<Duration>,
+}
+
+impl ViewTerms {
+    /// The terms of a request with this plan. `None`: only a server may answer it.
+    pub fn of(request: &Request<'_>, read: &Read, context: &Context) -> Option<Self> {
+        let value = |name| pairs(request.query).find(|it| it.0 == name).map(|it| it.1);
+        let is_cached = context.use_cache && value("cached").is_some();
+        // Servers ignore this parameter for keys, as the original does.
+        let asked = || signed_duration(&decode(value("max_stale")?))?;
+        (read.consistency == Consistency::Stale || is_cached && value("leader").is_none())
+            .then(|| Self { is_cached, max_stale: read.max_stale.or_else(asked) })
+    }
+
+    /// The parameters of a request with `?cached`, with the limits of its header `Cache-Control` among them. `None`:
+    /// no view can answer the request.
+    ///
+    /// # Errors
+    ///
+    /// The header is invalid.
+    pub fn parameters(
+        request: &Request<'_>,
+        cache_control: &str,
+        context: &Context,
+    ) -> Result<Option<String>, Error> {
+        let Plan::Read(read) = plan::plan(request, &Caller::UNRESTRICTED, context) else {
+            return Ok(None);
+        };
+        let is_cached = Self::of(request, &read, context).is_some_and(|it| it.is_cached);
+        if !is_cached || read.query.subject().is_none() {
+            return Ok(None);
+        }
+        let (fresh, fallback) = limits(cache_control)?;
+        Ok(Some(match fresh.max(fallback).as_secs() {
+            0 => format!("{}&leader", request.query),
+            seconds => format!("{}&max_stale={}s", request.query, seconds.min(u32::MAX.into())),
+        }))
+    }
+}
 
 /// Requests share an answer only if their keys are equal.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -19,7 +66,7 @@ pub struct Key {
     client: Option<IpAddr>,
 }
 
-/// How a request may use the cache. The age of an answer counts from the request to the servers.
+/// How a request that no view can answer may use the cache. The age of an answer counts from the request to the servers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Policy {
     /// Identifies the answer.

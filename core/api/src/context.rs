@@ -42,6 +42,8 @@ pub struct Context {
     pub coordinates: bool,
     /// Whether `?cached` has an effect.
     pub use_cache: bool,
+    /// The memory for the views of a client agent, in bytes. With zero, it has none.
+    pub views_max: usize,
     /// The DNS domain, without dots at its ends.
     pub domain: String,
     /// The URL of a service's dashboard, with the placeholders `{{Service.Name}}` and `{{Datacenter}}`.
@@ -62,6 +64,9 @@ pub struct Context {
 }
 
 impl Context {
+    /// The default of [`views_max`](Self::views_max).
+    pub const VIEWS_MAX: usize = 64 << 20;
+
     /// The default settings.
     pub fn new(datacenter: impl Into<String>, node: impl Into<String>) -> Self {
         Self {
@@ -80,6 +85,7 @@ impl Context {
             acquire_ignores_wait: false,
             coordinates: true,
             use_cache: true,
+            views_max: Self::VIEWS_MAX,
             domain: "consul".to_owned(),
             dashboard_url: None,
             mass_failure: None,

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use bytes::Bytes;
 use tribune_acl::{Caller, Needs, Resource, Visibility};
 use tribune_base::id::Index;
+use tribune_state::excerpt::Subject;
 use tribune_state::mesh::{self, Route};
 use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
 
@@ -227,6 +228,13 @@ impl Query {
     /// What a blocking query waits for.
     pub fn topic(&self) -> Topic {
         self.module().topic()
+    }
+
+    /// The subject whose excerpt is enough to answer the query, if there is one.
+    pub fn subject(&self) -> Option<Subject> {
+        let is_about_rows = matches!(self, Self::Kv(_) | Self::Flags(_))
+            || matches!(self, Self::Health(_) | Self::Catalog(_)) && self.depends_only_on_topic();
+        Subject::of(is_about_rows.then(|| self.topic())?)
     }
 
     /// The version of the answer in `snapshot`. Never zero.

@@ -90,7 +90,7 @@ macro_rules! catalogue {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots and security;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
         /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
-        /// `A`: access control; `E`: the engine of containers.
+        /// `A`: access control; `E`: the engine of containers; `V`: the views of client agents.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -348,6 +348,15 @@ catalogue! {
     E05 "the services of containers are not restored after a restart" Planted;
     E06 "an inspection that finds a container running clears the mark of its stop signal" Planted;
     E07 "a late event of an earlier run marks a restarted container as stopping" Planted;
+
+    V01 "the update of a view lacks the instances that were removed" Planted;
+    V02 "the update of a view is made from a log of changes that does not reach back far enough" Planted;
+    V03 "a server that is behind an agent's views updates them" Planted;
+    V04 "a view outlives the permission of its token" Planted;
+    V05 "the view of a prefix needs the permission for its prefix only" Planted;
+    V06 "a new state does not update the views" Planted;
+    V07 "a blocking query joins a call that was sent before it" Planted;
+    V08 "a view answers without a recent confirmation" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

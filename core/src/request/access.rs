@@ -31,17 +31,20 @@ use crate::rpc::{self, Group, Peer, Recipient};
 /// What the attempts of one request have found out. The shell keeps it until the response.
 #[derive(Clone, Debug, Default)]
 pub struct Attempt {
-    /// Whether the state includes all changes from before the request.
-    is_confirmed: bool,
+    /// Whether the state includes all changes from before the request. At a client agent: whether it has asked a
+    /// server to confirm its views.
+    pub(super) is_confirmed: bool,
+    /// Whether this client agent had no view for the request.
+    pub(super) is_miss: bool,
     /// The caller, as a server has described it to this client agent.
     resolved: Option<Box<Caller>>,
     /// Whether that server has had no leader since its start.
     is_provisional: bool,
     /// Whether the request has waited for a change already.
-    has_waited: bool,
+    pub(super) has_waited: bool,
     /// How often the leader has refused the write.
     refusals: u8,
-    accessor: Option<Uuid>,
+    pub(super) accessor: Option<Uuid>,
     /// For a bootstrap, the shell sets this to the index in the reset file.
     pub bootstrap_reset: Index,
     /// Why the request is permitted only in the permissive mode. The shell reports this as
@@ -62,6 +65,8 @@ impl Attempt {
                 (self.resolved, self.is_provisional) = (Some(caller), true);
             }
             Restart::Outdated => self.has_waited = true,
+            Restart::Subscribed { is_new } => (self.is_confirmed, self.is_miss) = (true, is_new),
+            Restart::Woken => (self.has_waited, self.is_confirmed) = (true, false),
         }
     }
 
@@ -118,6 +123,11 @@ impl<A: Answers> Arrival<'_, A> {
             Authority::Agent if !view.is_server && !is_known => return confirm(),
             Authority::Agent if self.distrusts_state() && !is_confirmed => return confirm(),
             Authority::None | Authority::Server | Authority::Recipient if !view.is_server => {
+                if let Plan::Read(read) = &mut plan
+                    && let Some(step) = self.read_locally(request, read, attempt)
+                {
+                    return step;
+                }
                 return self.route(request, plan, caller, new_id);
             }
             Authority::None => {}

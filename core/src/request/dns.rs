@@ -5,19 +5,26 @@
 //!       ^                    └─> [ unavailable ] ──> [ confirmation ] ─┐
 //!       └──────────────────────────── [ confirmed ] <──────────────────┘
 //! ```
+//!
+//! A client agent has no caller. It answers [from its local views](Attempt::answer_locally), or forwards.
 
 use tribune_acl::Caller;
 use tribune_api::acl::Credential;
-use tribune_api::dns::{self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode};
+use tribune_api::dns::{
+    self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode, Source,
+};
 use tribune_api::operator;
 use tribune_api::plan::{Consistency, Read};
 use tribune_base::bug;
+use tribune_base::rng::Rng;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
+use tribune_state::Snapshot;
 use tribune_state::acl::ANONYMOUS_SECRET;
 
 use crate::call::Call;
 use crate::rpc::{Forward, Recipient, Request};
+use crate::subscription::{Found, Lookup, Terms};
 use crate::view::View;
 
 /// What an agent knows about a question besides its packet.
@@ -42,7 +49,7 @@ impl Attempt {
         Self { token: Some(token.0.into()), is_remote, is_confirmed: false }
     }
 
-    /// The attempt after a successful [`confirmation`].
+    /// The attempt after a successful [confirmation](Self::confirmation_for).
     #[must_use]
     pub fn confirmed(&self, view: &View) -> Self {
         Self { token: self.token(view).cloned(), is_confirmed: true, ..*self }
@@ -72,19 +79,61 @@ impl Attempt {
         let is_fresh = self.is_confirmed
             || view.satisfies(now, Consistency::Default, None)
             || allow_stale && view.satisfies(now, Consistency::Stale, max_stale());
-        if !is_fresh && !bug!(D07) {
+        if !view.is_server || !is_fresh && !bug!(D07) {
             return None;
         }
         view.caller(self.token(view).map(|it| it.digest), now)
+    }
+
+    /// The answer of a client agent. It is a failure if it says that the question goes on
+    /// [elsewhere](Answer::elsewhere), unless a view has a part of it.
+    pub fn answer_locally(
+        &self,
+        (view, now): (&View, Instant),
+        question: &Question<'_>,
+        config: &Config,
+        rng: &mut Rng,
+    ) -> Answer {
+        let go_on = |it| Answer { elsewhere: Some(it), ..dns::unavailable(question, config) };
+        let mut answer = |state: &Snapshot| {
+            let (rows, now_unix) = ((state.all(), &*view.coordinates), view.wall(now).0 / 1_000);
+            dns::answer_from_excerpt(question, rows, config, now_unix, rng)
+        };
+        let views = view.local_views.as_deref().filter(|_| config.allow_stale);
+        let (views, subject) = match (dns::source(question, config), views) {
+            (Source::Name, _) => return answer(&view.snapshot),
+            (Source::Excerpt(subject), Some(views)) => (views, subject),
+            (Source::Excerpt(_) | Source::State, _) => return go_on(Elsewhere::Server),
+        };
+        let key = (self.token(view).map(|it| it.digest), subject);
+        let terms =
+            Terms { has_asked: self.is_confirmed, max_stale: config.max_stale, shows_age: false };
+        match views.find((view, now), &key, terms) {
+            // The name may exist by now.
+            Found::View(it) if it.rows.is_empty() && views.is_cut_off() => go_on(Elsewhere::Server),
+            Found::View(it) => answer(it.rows.state()),
+            Found::Later => go_on(Elsewhere::View(key.1)),
+            Found::Server => go_on(Elsewhere::Server),
+        }
+    }
+
+    /// The call after which the question starts again, [confirmed](Self::confirmed). `None`: `elsewhere` is not
+    /// this agent.
+    pub fn confirmation_for(&self, elsewhere: &Elsewhere, view: &View) -> Option<Call> {
+        let Elsewhere::View(subject) = elsewhere else {
+            return (*elsewhere == Elsewhere::Leader).then(confirmation);
+        };
+        let (subject, token) = (subject.clone(), self.token_to_send(view));
+        Some(Call::LookUp(Box::new(Lookup { subject, token, read: None })))
     }
 
     /// Whether the question goes on to where a better answer may be. It is confirmed at most once, and crosses the
     /// border of a datacenter at most once.
     pub const fn follows(&self, elsewhere: &Elsewhere) -> bool {
         match elsewhere {
-            Elsewhere::Leader => !self.is_confirmed,
+            Elsewhere::Leader | Elsewhere::View(_) => !self.is_confirmed,
             Elsewhere::Datacenter(_) => !self.is_remote,
-            Elsewhere::Recursor | Elsewhere::Query(_) => true,
+            Elsewhere::Recursor | Elsewhere::Server | Elsewhere::Query(_) => true,
         }
     }
 

@@ -65,6 +65,8 @@ pub(crate) enum Target {
     AnyServer,
     /// Any server of another datacenter. The call fails once all of them have failed.
     Datacenter(Arc<str>),
+    /// One server of this datacenter.
+    Server(ServerId),
     /// The agent at an address.
     Address(SocketAddr),
 }
@@ -88,6 +90,8 @@ pub(crate) enum Origin {
     Sync(SyncId),
     /// The agent's own services and checks: a comparison with the catalog.
     ReadCatalog(SyncId),
+    /// The local views, with the number of their poll.
+    Poll(u64),
     /// A gossip pool.
     Exchange(PoolKind, ExchangeId),
     /// A keyring query that its server has to confirm, by its number in this agent.
@@ -279,6 +283,10 @@ impl Calls {
         self.deadlines.first().map_or(Instant::NEVER, |(at, _)| *at)
     }
 
+    pub(crate) fn has_result(&self) -> bool {
+        !self.results.is_empty()
+    }
+
     /// The next call that has ended.
     pub(crate) fn poll_result(&mut self) -> Option<CallResult> {
         self.results.pop_front()
@@ -386,6 +394,7 @@ fn pick(
         Target::Address(addr) => {
             return tried.is_empty().then(|| (ServerId(0), addr.to_string().into()));
         }
+        Target::Server(id) => (*id, servers.address(*id).filter(|_| tried.is_empty())?),
         Target::AnyServer => servers.pick(now, tried)?,
         Target::Datacenter(name) => servers.pick_in(now, name, tried)?,
     };
@@ -426,6 +435,7 @@ impl Origin {
             | Self::Proposals { .. }
             | Self::Sync(_)
             | Self::ReadCatalog(_)
+            | Self::Poll(_)
             | Self::Exchange(..)
             | Self::Keyring(..)
             | Self::Claim(_)

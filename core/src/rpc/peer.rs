@@ -84,6 +84,7 @@ impl Call {
             Self::Exchange { pool: PoolKind::Wan, .. } => ("Exchange, WAN", AllServers, AllServers),
             Self::Keyring { pool: PoolKind::Lan, .. } => ("Keyring, LAN", Agents, Servers),
             Self::Keyring { pool: PoolKind::Wan, .. } => ("Keyring, WAN", AllServers, AllServers),
+            Self::Poll(_) => ("Poll", Agents, Servers),
             Self::Identify => ("Identify", Agents, Servers),
             Self::ClusterKey => ("ClusterKey", Servers, Servers),
         };

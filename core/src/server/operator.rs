@@ -242,6 +242,7 @@ impl Server {
         let autopilot = self.leadership.as_ref().map(Leadership::autopilot);
         ServerStats {
             bootstrap: cx.config().bootstrap_expect == 1,
+            subscribers: self.publisher.counts(),
             known_datacenters: 1 + cx.directory.other_datacenters().len(),
             leads: self.consensus.leads(),
             leader_addr: leader.unwrap_or_default().to_owned(),

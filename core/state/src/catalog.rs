@@ -9,6 +9,7 @@ mod checks;
 mod copies;
 mod definition;
 mod derived;
+mod excerpt;
 mod health;
 mod instance;
 mod integrity;

@@ -11,6 +11,7 @@
 mod blocks;
 mod difference;
 mod entry;
+mod excerpt;
 mod lock;
 mod queue;
 mod tombstones;

@@ -57,6 +57,7 @@ pub mod change_log;
 pub mod coordinate;
 mod difference;
 pub mod entry;
+pub mod excerpt;
 pub mod format;
 pub mod history;
 pub mod kv;

@@ -92,6 +92,37 @@ pub struct MassFailure<'a> {
     failed: &'a Failed,
 }
 
+/// A [`MassFailure`] in the update of an [excerpt](crate::excerpt).
+#[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
+pub(crate) struct Ongoing {
+    #[n(0)]
+    settings: Settings,
+    /// By node and id.
+    #[n(1)]
+    failed: Vec<[String; 2]>,
+}
+
+impl Table {
+    /// The current mass failure of the service with this name in lower case.
+    pub(crate) fn ongoing(&self, service: &Name) -> Option<Ongoing> {
+        let failed = self.failed.get(service).filter(|_| self.ongoing.contains_key(service))?;
+        let failed = failed.iter().map(|((node, id), _)| [node, id].map(ToString::to_string));
+        Some(Ongoing { settings: self.settings?, failed: failed.collect() })
+    }
+
+    /// The table of an excerpt of this service. It has no times.
+    pub(crate) fn of(service: Name, ongoing: Option<&Ongoing>) -> Self {
+        let Some(Ongoing { settings, failed }) = ongoing else { return Self::default() };
+        let time = LeaderTime::default();
+        let failed = failed.iter().map(|[node, id]| (((&**node).into(), (&**id).into()), time));
+        Self {
+            settings: Some(*settings),
+            failed: [(Arc::clone(&service), failed.collect())].into_iter().collect(),
+            ongoing: [(service, time)].into_iter().collect(),
+        }
+    }
+}
+
 impl table::Table for Table {
     type Command = Command;
     type Record = Record;

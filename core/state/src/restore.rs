@@ -137,6 +137,12 @@ struct Upload {
 }
 
 impl Table {
+    /// The table of an [excerpt](crate::excerpt) with this [`Snapshot::restored_at`].
+    pub(crate) fn restored_at(index: Index) -> Self {
+        let jumps = (index != Index(0)).then_some((index, index)).into_iter().collect();
+        Self { committed: Some(Uuid(0)), jumps, ..Self::default() }
+    }
+
     /// The [size](Snapshot::size) of the rows that have been uploaded so far.
     pub(crate) fn upload_size(&self) -> usize {
         self.upload.as_ref().map_or(0, |it| it.loader.size())

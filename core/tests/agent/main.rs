@@ -16,5 +16,6 @@ mod replication;
 mod server;
 mod session;
 mod upgrade;
+mod views;
 mod wan;
 mod world;

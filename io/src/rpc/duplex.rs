@@ -42,9 +42,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
 
     /// Waits until bytes are written or read. No bytes are lost if the future is dropped.
     pub(super) async fn progress(&mut self) -> io::Result<Progress> {
-        // Free the buffer after a long message.
-        if self.outgoing.is_empty() && KEPT_LEN_MAX < self.outgoing_peak {
-            (self.outgoing, self.outgoing_peak) = (BytesMut::new(), 0);
+        // Free the buffer after a long message. A server has one for each agent, and most of them need it only once.
+        let is_oversized = SHORT_LEN_MAX < self.outgoing_peak
+            && (1..self.outgoing_peak / 64).contains(&self.outgoing.len());
+        if is_oversized || self.outgoing.is_empty() && KEPT_LEN_MAX < self.outgoing_peak {
+            (self.outgoing, self.outgoing_peak) = (self.outgoing[..].into(), 0);
         }
         self.outgoing_peak = self.outgoing_peak.max(self.outgoing.len());
         let Self { stream, incoming, outgoing, .. } = self;
@@ -83,3 +85,6 @@ pub(super) const READ_LEN: usize = 64 << 10;
 
 /// The maximum length of a buffer that is reused for the next messages.
 const KEPT_LEN_MAX: usize = 512 << 10;
+
+/// The maximum length of a buffer that is also kept while the messages are much shorter.
+const SHORT_LEN_MAX: usize = 16 << 10;

@@ -23,6 +23,7 @@ mod kv;
 mod last_contact;
 mod lease;
 mod liveness;
+pub(crate) mod local_views;
 mod lock;
 mod matching;
 mod membership;
@@ -48,6 +49,7 @@ use tribune_api::operator::OperatorReply;
 use tribune_api::plan::Query;
 use tribune_base::id::{Index, ServerId, Term, Uuid};
 use tribune_base::time::Instant;
+use tribune_core::subscription::LocalViews;
 use tribune_core::{Agent, Reply, RequestId, View, ViewVersion};
 use tribune_raft::{Message, Persist};
 use tribune_state::Snapshot;
@@ -154,6 +156,7 @@ pub(crate) struct Oracle {
     pub(crate) detection: detection::Detection,
     pub(crate) entropy: entropy::Entropy,
     views: views::Views,
+    pub(crate) local_views: local_views::SeenViews,
     pub(crate) locks: lock::Locks,
     expiry: expiry::Expiry,
     history: history::History,
@@ -185,6 +188,7 @@ impl Oracle {
             detection: detection::Detection::default(),
             entropy: entropy::Entropy::default(),
             views: views::Views::new(names),
+            local_views: local_views::SeenViews::new(drift_exceeded),
             locks: lock::Locks::default(),
             expiry: expiry::Expiry::new(knobs),
             history: history::History::new(knobs.history.clone()),
@@ -222,6 +226,7 @@ impl Oracle {
         self.election.forget_after(term, &survivors);
         self.matching.forget_after(term);
         self.expiry.forget_after(term);
+        self.local_views.forget(None);
         self.wipes = wipe::Wipes::default();
         self.membership.on_recovery(survivors);
     }
@@ -341,6 +346,14 @@ impl Oracle {
     /// Checks the ports that a DNS lookup of `service` returned from the state after `applied`.
     pub(crate) fn on_resolved(&mut self, applied: Index, service: &str, ports: &[u16]) {
         passing::on_resolved(&mut self.report, &self.truth, applied, service, ports);
+    }
+
+    /// Checks the local views of a client agent after a step that has changed them.
+    pub(crate) fn on_local_views(&mut self, host: usize, views: &LocalViews) {
+        let checked = self.local_views.check(host, views, |it| Some(&self.truth.find(it)?.state));
+        if let Err((id, text)) = checked {
+            self.report.require(false, id, || format!("host {}: {text}", host + 1));
+        }
     }
 
     /// Checks the headers of a response that the client's own server rendered from `view`.

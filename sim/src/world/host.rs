@@ -34,7 +34,7 @@ use tribune_api::agent::AgentCall;
 use tribune_api::http::OwnedRequest;
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::{Agent, Input, Output, RequestId, View, ViewVersion, recovery};
+use tribune_core::{Agent, Attempt, Input, Output, RequestId, View, ViewVersion, recovery};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
 
@@ -90,7 +90,9 @@ struct Shell {
     senders: BTreeMap<RequestId, Sender>,
     /// With access control: the requests that may start again.
     attempts: BTreeMap<RequestId, InProgress>,
-    /// The DNS questions that wait for the confirmation of the leader.
+    /// Without access control: the reads that wait for a local view.
+    lookups: BTreeMap<RequestId, (OwnedRequest, Attempt)>,
+    /// The DNS questions that wait for a confirmation.
     questions: BTreeMap<RequestId, dns::Unconfirmed>,
     next_request: u64,
     /// The number of tasks so far, from which their durations are drawn.
@@ -272,6 +274,7 @@ impl World {
             }
         }
         self.close_connections(n);
+        self.oracle.local_views.forget(Some(n));
         if self.hosts[n].is_server {
             self.oracle.on_crash(n);
             self.oracle.on_durable(n, &self.disks[n]);
@@ -404,8 +407,15 @@ impl World {
         outputs.extend(std::iter::from_fn(|| agent.poll_output()));
         // Publish the view before any reply, so that a client sees its own write in its next read.
         let version = agent.version();
+        let has_new_views = host.shell.version.local_views != version.local_views;
         if host.shell.version != version {
             (host.shell.version, host.shell.view) = (version, None);
+        }
+        if has_new_views && let Some(views) = &self.hosts[n].view().local_views {
+            match &mut self.access {
+                Some(access) => access.on_local_views(n, views, &mut self.oracle.local_views),
+                None => self.oracle.on_local_views(n, views),
+            }
         }
         if let Some(before) = &before {
             self.write_log(n, before, &outputs);

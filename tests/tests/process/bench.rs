@@ -43,6 +43,25 @@ fn an_interrupted_run_removes_its_keys() {
     assert_eq!(keys(&agent), [""; 0]);
 }
 
+#[test]
+fn a_fleet_gets_each_change_and_removes_its_nodes() {
+    let agent = Agent::durable();
+    let flags = ["-agents=40", "-services=10", "-views=3", "-duration=300ms", "-confirm", "fleet"];
+    let (code, rows, log) = run(&agent, &flags);
+    assert_eq!(code, 0, "{log}");
+    let counts: Vec<_> =
+        rows.iter().map(|it| format!("{} {}", it["workload"], it["successes"])).collect();
+    let want = r#""register" 40, "subscribe" 40, "commit" 30, "deliver" 30, "reconnect" 40"#;
+    assert_eq!(counts.join(", "), want);
+    assert!(!agent.get("/v1/catalog/nodes").text().contains("tribune-bench"));
+}
+
+#[test]
+fn a_fleet_beyond_the_limit_on_connections_names_the_limit() {
+    let (code, _, log) = run(&Agent::durable(), &["-agents=120", "-timeout=3s", "fleet"]);
+    assert!(code != 0 && log.contains("rpc_max_conns_per_client"), "{log}");
+}
+
 /// Returns the exit code, the results and the standard error.
 fn run(agent: &Agent, arguments: &[&str]) -> (i32, Vec<Value>, String) {
     let output = bench(agent, arguments).output().unwrap();

@@ -42,5 +42,6 @@ mod secure;
 mod tls;
 mod unguarded;
 mod upgrade;
+mod views;
 mod wan;
 mod watch;

@@ -53,6 +53,9 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     if parsed.datacenter.is_some_and(|it| it != zone.config.datacenter) {
         return None;
     }
+    if matches!(parsed.lookup, Lookup::Service { .. } | Lookup::Node(_)) {
+        zone.has_followed.set(true);
+    }
     let wan_addresses = zone.config.wan_addresses;
     let (targets, ttl) = match parsed.lookup {
         Lookup::Service { name, tag } => {

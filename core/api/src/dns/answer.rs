@@ -1,8 +1,11 @@
 //! The answers of the zone.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 
 use tribune_base::rng::Rng;
+use tribune_state::catalog::SERVERS_SERVICE;
+use tribune_state::excerpt::Subject;
 use tribune_state::mesh::Route;
 use tribune_state::{Node, OwnedInstance, Reader};
 
@@ -30,6 +33,69 @@ pub fn answer(
     now_unix: u64,
     rng: &mut Rng,
 ) -> Answer {
+    answer_in(question, (snapshot, coordinates), config, now_unix, rng, &Cell::new(false))
+}
+
+/// Answers like [`answer`], from the excerpt of the question's [`source`]. If an alias leads to other rows, the rest
+/// of the answer is [at a server](Elsewhere::Server).
+pub fn answer_from_excerpt(
+    question: &Question<'_>,
+    (excerpt, coordinates): (Reader<'_>, &Coordinates),
+    config: &Config,
+    now_unix: u64,
+    rng: &mut Rng,
+) -> Answer {
+    let has_followed = Cell::new(false);
+    let mut answer =
+        answer_in(question, (excerpt, coordinates), config, now_unix, rng, &has_followed);
+    if has_followed.get() {
+        answer.elsewhere = Some(Elsewhere::Server);
+    }
+    answer
+}
+
+/// What the answer to a question is made from.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Source {
+    /// Only the name.
+    Name,
+    /// The rows of one subject.
+    Excerpt(Subject),
+    /// Any rows, or another datacenter.
+    State,
+}
+
+/// Finds out what the answer to `question` is made from.
+pub fn source(question: &Question<'_>, config: &Config) -> Source {
+    let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
+    let parsed = match name::parse(&name, config) {
+        Ok(parsed) => parsed,
+        Err(NameError::OutsideDomain) => return Source::Name,
+        Err(NameError::Unknown { .. }) => return Source::State,
+    };
+    match parsed.lookup {
+        Lookup::Reverse(_) | Lookup::Mesh(..) | Lookup::PreparedQuery(_) => Source::State,
+        _ if matches!(question.kind, RecordKind::Soa | RecordKind::Ns) => {
+            Source::Excerpt(Subject::Service(SERVERS_SERVICE.into()))
+        }
+        Lookup::Address(_) => Source::Name,
+        _ if parsed.datacenter.is_some_and(|it| it != config.datacenter) => Source::State,
+        Lookup::Apex | Lookup::Inner => Source::Name,
+        Lookup::Service { name, .. } | Lookup::Location { name, .. } => {
+            Source::Excerpt(Subject::Service(name.into()))
+        }
+        Lookup::Node(name) => Source::Excerpt(Subject::Node(name.into())),
+    }
+}
+
+fn answer_in(
+    question: &Question<'_>,
+    (snapshot, coordinates): (Reader<'_>, &Coordinates),
+    config: &Config,
+    now_unix: u64,
+    rng: &mut Rng,
+    has_followed: &Cell<bool>,
+) -> Answer {
     let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
     let parsed = name::parse(&name, config);
     let domain = match parsed {
@@ -37,7 +103,7 @@ pub fn answer(
         Err(NameError::Unknown { domain }) | Ok(Parsed { domain, .. }) => domain,
     };
     let datacenter = &config.datacenter;
-    let zone = Zone { config, snapshot, coordinates, datacenter, domain, now_unix };
+    let zone = Zone { config, snapshot, coordinates, datacenter, domain, now_unix, has_followed };
     let mut answer = Answer { authoritative: true, ..Answer::default() };
     let exists = match (parsed, question.kind) {
         (Ok(Parsed { lookup: Lookup::Reverse(address), .. }), _) => {

@@ -2,6 +2,8 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use tribune_state::excerpt::Subject;
+
 use crate::v1::query::{Execution, QuerySource, Rows};
 
 /// A question of a client.
@@ -83,6 +85,10 @@ pub enum Elsewhere {
     Recursor,
     /// Here, once the leader has confirmed that the state of this server is current.
     Leader,
+    /// Here, once a server has confirmed this client agent's view of the subject.
+    View(Subject),
+    /// At a server, because this client agent has no view for the question.
+    Server,
     /// In the datacenter that the name contains.
     Datacenter(String),
     /// In the other datacenters of a prepared query without instances here. Ask the same question

@@ -1,5 +1,6 @@
 //! The data from which the records of an answer are made.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 
 use tribune_state::Reader;
@@ -22,6 +23,8 @@ pub(super) struct Zone<'a> {
     pub domain: &'a str,
     /// The serial number of the zone: seconds since 1970.
     pub now_unix: u64,
+    /// Whether an alias has led to the rows of another service or node.
+    pub has_followed: &'a Cell<bool>,
 }
 
 impl Zone<'_> {

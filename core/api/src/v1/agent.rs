@@ -33,7 +33,9 @@ pub use measure::{Counter, DiskSpace, Distribution, Measures, ProcessStats, Reso
 pub use metrics::{INTERVAL_SECS, MetricsCall, Telemetry, metric_descriptions, statsd_lines};
 pub use perform::perform;
 pub use service::ServiceRead;
-pub use stats::{Certificate, MemberSummary, PoolStats, ServerMember, ServerStats, Stats};
+pub use stats::{
+    Certificate, MemberSummary, PoolStats, ServerMember, ServerStats, Stats, ViewStats,
+};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/agent/self", |ask| {

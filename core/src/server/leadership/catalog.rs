@@ -29,6 +29,7 @@ use tribune_state::{
 use super::LeaderContext;
 use crate::config::{Config, SEGMENT_META};
 use crate::membership::ServerTags;
+use crate::server::AGENT_FAILED;
 
 /// What the leader remembers for its comparisons.
 #[derive(Debug, Default)]
@@ -366,7 +367,7 @@ fn serf_health(node: &str, alive: bool) -> Check {
     let (status, output) = if alive {
         (Status::Passing, "Agent alive and reachable")
     } else {
-        (Status::Critical, "Agent not live or unreachable")
+        (Status::Critical, AGENT_FAILED)
     };
     Check {
         node: node.to_owned(),

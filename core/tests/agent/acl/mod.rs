@@ -6,6 +6,7 @@ mod datacenters;
 mod matrix;
 mod pages;
 mod tokens;
+mod views;
 
 use serde_json::{Value, json};
 use tribune_acl::Access;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The task that receives a question also answers it, from the newest view of its [`Source`] and without the
-//! thread of the agent. If the answer needs another datacenter or a recursor, a separate task waits for it.
+//! thread of the agent. If the answer needs another agent or a recursor, a separate task waits for it.
 //!
 //! # Where to start reading
 //!
@@ -36,7 +36,7 @@ use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
-use tribune_core::request::dns::{Attempt, confirmation};
+use tribune_core::request::dns::Attempt;
 use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Call, View};
 
@@ -181,25 +181,7 @@ impl Source for Catalog {
     }
 }
 
-/// Returns whether `source` belongs to a client agent. Client agents have no catalog, so they forward
-/// questions to servers.
-fn is_forwarding(source: &impl Source) -> bool {
-    source.agent().is_some_and(|it| !it.view().is_server)
-}
-
-/// Returns the response of a client agent, which comes from a server, a recursor or both.
-async fn forward<S: Source>(source: &Arc<S>, question: &ReceivedQuestion) -> Bytes {
-    let Some(agent) = source.agent() else { return Bytes::new() };
-    let response = if recursor::needs_recursor(&**source, question) {
-        question.refuse(Rcode::Refused)
-    } else {
-        let answered = ask(agent, question, &**source, Recipient::AnyServer).await;
-        answered.unwrap_or_else(|_| recursor::failure(&**source, question))
-    };
-    recursor::complete(source, question, response).await
-}
-
-/// Returns the response to a question that needs the leader, other datacenters or recursors. Returns
+/// Returns the response to a question that needs the leader, a server, other datacenters or recursors. Returns
 /// `fallback` if there are none to ask.
 async fn ask_elsewhere<S: Source>(
     source: &Arc<S>,
@@ -207,9 +189,7 @@ async fn ask_elsewhere<S: Source>(
     elsewhere: Elsewhere,
     fallback: Bytes,
 ) -> Bytes {
-    if elsewhere == Elsewhere::Leader
-        && let Some(source) = confirmed(&**source).await
-    {
+    if let Some(source) = confirmed(&**source, &elsewhere).await {
         return match respond(&source, question, None) {
             (response, Some(next)) => ask_outside(&source, question, next, response).await,
             (response, None) => response,
@@ -218,10 +198,11 @@ async fn ask_elsewhere<S: Source>(
     ask_outside(source, question, elsewhere, fallback).await
 }
 
-/// Waits until this server has all that the leader has committed, and returns a source that accepts its state.
-async fn confirmed(source: &impl Source) -> Option<Arc<Catalog>> {
+/// Waits for the confirmation of this agent's data, if `elsewhere` is one, and returns a source that accepts the data.
+async fn confirmed(source: &impl Source, elsewhere: &Elsewhere) -> Option<Arc<Catalog>> {
     let agent = source.agent()?;
-    agent.submit(confirmation()).await.ok()?;
+    let call = source.attempt().confirmation_for(elsewhere, &agent.view())?;
+    agent.submit(call).await.ok()?;
     let config = Config::clone(&source.config());
     let catalog = Catalog::new(agent.clone(), Settings::new(config), source.recursion().cloned());
     Some(Arc::new(Catalog { attempt: source.attempt().confirmed(&agent.view()), ..catalog }))
@@ -241,7 +222,7 @@ fn respond<S: Source>(
     (response.into(), responder.elsewhere().filter(|it| source.attempt().follows(it)))
 }
 
-/// The part of [`ask_elsewhere`] that leaves this datacenter.
+/// The part of [`ask_elsewhere`] that leaves this agent.
 async fn ask_outside<S: Source>(
     source: &Arc<S>,
     question: &ReceivedQuestion,
@@ -249,7 +230,10 @@ async fn ask_outside<S: Source>(
     fallback: Bytes,
 ) -> Bytes {
     let response = match (elsewhere, source.agent()) {
-        (Elsewhere::Recursor | Elsewhere::Leader, _) | (_, None) => fallback,
+        (Elsewhere::Recursor | Elsewhere::Leader | Elsewhere::View(_), _) | (_, None) => fallback,
+        (Elsewhere::Server, Some(agent)) => {
+            ask(agent, question, &**source, Recipient::AnyServer).await.unwrap_or(fallback)
+        }
         (Elsewhere::Datacenter(datacenter), Some(agent)) => {
             let recipient = Recipient::Datacenter(datacenter);
             match ask(agent, question, &**source, recipient).await {
@@ -400,17 +384,10 @@ impl Server {
 /// Answers the packets that arrive at `socket`, without end. Run it on its own thread with its own runtime.
 /// Otherwise a packet may have to wait until another thread wakes up.
 pub async fn serve_udp<U: Udp, S: Source>(socket: U, source: Arc<S>, seed: u64) {
-    serve_socket(socket, source, seed).await;
+    udp::serve(socket, Responder::new(source, seed)).await;
 }
 
 /// Like [`serve_udp`]. Each response comes from the address that its question was sent to.
 pub async fn serve_wildcard<S: Source>(socket: Wildcard, source: Arc<S>, seed: u64) {
-    serve_socket(socket, source, seed).await;
-}
-
-async fn serve_socket<S: Source>(socket: impl udp::Socket, source: Arc<S>, seed: u64) {
-    if is_forwarding(&*source) {
-        return udp::serve_forwarding(socket, source).await;
-    }
     udp::serve(socket, Responder::new(source, seed)).await;
 }

@@ -56,14 +56,6 @@ struct InProgress<'a> {
     origin: Origin,
 }
 
-/// Returns whether `question` is about another zone, and there is a recursor to ask.
-pub(super) fn needs_recursor(source: &impl Source, question: &ReceivedQuestion) -> bool {
-    let config = source.config();
-    let has_recursors = source.recursion().is_some() && !config.recursors.addrs.is_empty();
-    has_recursors
-        && Message::from_vec(&question.packet).is_ok_and(|it| is_for_recursors(&it, false, &config))
-}
-
 /// Returns the final response to `question`. `response` is the one from the catalog. A response of a recursor
 /// may replace it or add records to it.
 pub(super) async fn complete<S: Source>(

@@ -13,10 +13,7 @@ use tokio::time::timeout;
 use tracing::debug;
 use tribune_base::rng::Rng;
 
-use super::{
-    ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at, forward,
-    is_forwarding,
-};
+use super::{ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at};
 use crate::limit::Connections;
 use crate::net::{Listener, Peer, Stream};
 
@@ -111,11 +108,6 @@ fn answer<S: Source>(
     in_progress: &mut JoinSet<Bytes>,
 ) {
     let source = Arc::clone(responder.source());
-    if is_forwarding(&*source) {
-        let question = ReceivedQuestion::new(packet, Transport::Tcp, from);
-        in_progress.spawn(async move { forward(&source, &question).await });
-        return;
-    }
     let start = responses.len();
     responses.extend_from_slice(&[0; 2]);
     if !responder.respond(packet, Transport::Tcp, &caller_at(from), None, responses) {

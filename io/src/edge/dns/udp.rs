@@ -13,7 +13,7 @@ use tribune_api::agent::Timer;
 use tribune_api::dns::Elsewhere;
 
 use super::{
-    FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at, forward,
+    FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at,
 };
 use crate::handle::AgentHandle;
 pub(super) use socket::Socket;
@@ -90,31 +90,6 @@ fn spawn_answer<U: Socket, S: Source>(
             send_all(&*socket, &[(response.into(), question.from)], asked).await;
         }
     });
-}
-
-/// Answers the packets that arrive at the `socket` of a client agent, without end. Forwards each to a server.
-pub(super) async fn serve_forwarding<U: Socket, S: Source>(socket: U, source: Arc<S>) {
-    let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
-    let mut packet = vec![0; PACKET_LEN_MAX];
-    loop {
-        let (len, route) = receive(&*socket, &mut packet).await;
-        while tasks.try_join_next().is_some() {}
-        if FORWARDS_MAX <= tasks.len() {
-            continue;
-        }
-        let question = ReceivedQuestion::new(&packet[..len], Transport::Udp, route.client);
-        let (socket, source) = (Arc::clone(&socket), Arc::clone(&source));
-        tasks.spawn(async move {
-            let start = source.agent().map(AgentHandle::now);
-            let response = forward(&source, &question).await;
-            if let (Some(agent), Some(start)) = (source.agent(), start) {
-                agent.meter().time(Timer::DnsQuery, agent.now().since(start));
-            }
-            if !response.is_empty() {
-                send_all(&*socket, &[(response.into(), route.client)], route.asked()).await;
-            }
-        });
-    }
 }
 
 /// Waits for a packet, and returns its length and its route.

@@ -126,7 +126,13 @@ impl<S: Source> Responder<S> {
         let question = Question { name: &self.name, kind, answers_max, query_source, found };
         let Some(DnsView { view, caller, now_unix }) = self.source.view(config.allow_stale) else {
             let view = self.source.agent().map(|it| Arc::clone(&it.view()));
-            return unavailable(&question, config, view.as_deref());
+            return match view.as_deref().zip(self.source.agent()).filter(|it| !it.0.is_server) {
+                Some((view, agent)) => {
+                    let (attempt, rng) = (self.source.attempt(), &mut self.rng);
+                    attempt.answer_locally((view, agent.now()), &question, config, rng)
+                }
+                None => unavailable(&question, config, view.as_deref()),
+            };
         };
         let hidden = Cell::new(None);
         let mut answer_for = |caller: &Caller| {

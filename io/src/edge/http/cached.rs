@@ -1,4 +1,5 @@
-//! The answers for requests with `?cached`. [`Policy`] decides which of them a client may get.
+//! The answers for requests with `?cached` that no local view can answer. [`Policy`] decides which of them a client
+//! may get.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hyper::header::{CACHE_CONTROL, HeaderMap};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use tribune_api::cached::{Key, Policy};
+use tribune_api::cached::{Key, Policy, ViewTerms};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_base::time::Duration;
@@ -42,6 +43,21 @@ pub(super) async fn answer(
 ) -> Result<Answer, Error> {
     let cache_control =
         headers.get(CACHE_CONTROL).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let context = {
+        let view = api.agent.view();
+        view.local_views.is_some().then(|| Arc::clone(&view.context))
+    };
+    if let Some(context) = context
+        && let Some(query) = &ViewTerms::parameters(request, cache_control, &context)?
+    {
+        let answer = super::answer(&Request { query, ..request.clone() }, api).await?;
+        let is_local = answer.response.headers.iter().any(|it| it.0 == "X-Cache");
+        return Ok(if is_local {
+            answer
+        } else {
+            Answer { response: miss(answer.response), ..answer }
+        });
+    }
     let (policy, owned) = {
         let view = api.agent.view();
         (

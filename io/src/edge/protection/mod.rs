@@ -80,6 +80,7 @@ impl Protection {
     ) -> Result<Option<Admitted>, Error> {
         let waits = matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
             || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
+            || matches!(call, Call::LookUp(it) if it.read.is_some())
             || matches!(call, Call::Lock(_) | Call::Events(_));
         let Some(network) = remote.filter(|_| waits).and_then(rate::network) else {
             return Ok(None);

@@ -198,6 +198,7 @@ pub(super) fn context(config: &Config) -> Context {
         domain: config.dns.domain.clone(),
         dashboard_url: config.ui.dashboard_url.clone(),
         use_cache: config.catalog.use_cache,
+        views_max: config.limits.views_max_size.unwrap_or(Context::VIEWS_MAX),
         mass_failure: config.catalog.mass_failure,
         config_entries: config.catalog.config_entries.clone(),
         health_history_max: config.limits.health_history,

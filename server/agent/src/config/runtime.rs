@@ -449,6 +449,8 @@ pub struct Limits {
     pub txn_max_req_len: usize,
     /// The quota on the size of the state, in bytes. `None`: it follows from the memory.
     pub state_max_size: Option<usize>,
+    /// The memory for the views of a client agent, in bytes. `None`: the default.
+    pub views_max_size: Option<usize>,
     /// The limits on the work of one request.
     pub work: tribune_api::limits::Limits,
 }

@@ -300,6 +300,10 @@ impl Checker<'_> {
                 .unwrap_or(u32::MAX),
             txn_max_req_len: self.limit("limits.txn_max_req_len", 512 * 1024),
             work,
+            views_max_size: self
+                .settings
+                .int("limits.views_max_size")
+                .map(|it| usize::try_from(it).unwrap_or(0)),
             state_max_size: self
                 .settings
                 .int("limits.state_max_size")

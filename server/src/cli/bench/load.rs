@@ -46,7 +46,13 @@ async fn prepare(run: &Arc<Run>, workload: Workload) -> Result<Vec<Sender>, Benc
             run.create_service().await?;
             return Ok(Resolver::connect(run, count).await?.into_iter().map(Sender::Dns).collect());
         }
-        Workload::Watch => unreachable!("watches are measured in rounds"),
+        Workload::Watch
+        | Workload::Fleet
+        | Workload::Register
+        | Workload::Subscribe
+        | Workload::Commit
+        | Workload::Deliver
+        | Workload::Reconnect => unreachable!("{workload:?} has a module of its own"),
     };
     Ok(run.connect(count).await?.into_iter().map(sender).collect())
 }

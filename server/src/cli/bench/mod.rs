@@ -1,8 +1,9 @@
-//! `tribune bench`: a load generator that uses only what Consul's API has too.
+//! `tribune bench`: a load generator. But for `fleet`, it uses only what Consul's API has too.
 //!
 //! `run` owns the test data, `load` and `watch` send the requests, and `report` counts and formats the results.
 
 mod dns;
+mod fleet;
 mod load;
 mod report;
 mod run;
@@ -28,7 +29,7 @@ use run::Run;
 /// Measure the rates and latencies of an agent under load
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Bench {
-    /// Any of write, read, list, health, dns and watch. The default is all.
+    /// Any of write, read, list, health, dns, watch and fleet. The default is all but fleet.
     #[arg(value_name = "workload")]
     workloads: Vec<String>,
     /// How long each workload runs.
@@ -37,7 +38,7 @@ pub(crate) struct Bench {
     /// The number of connections or DNS sockets. Each has one request at a time.
     #[arg(long, value_name = "int", default_value = "32")]
     connections: NonZeroU16,
-    /// Requests per second, for all connections together. The default is as many as possible.
+    /// Requests per second, for all connections together. The default is as many as possible, and for fleet, 100 changes.
     #[arg(long, value_name = "int")]
     rate: Option<NonZeroU32>,
     /// The number of keys to write and read.
@@ -46,12 +47,24 @@ pub(crate) struct Bench {
     /// The bytes of each value, at least 8.
     #[arg(long, value_name = "int", default_value = "128")]
     value_size: usize,
-    /// The number of instances of the service, for health and dns.
+    /// The number of instances of the service, for health and dns. For fleet, those of each agent.
     #[arg(long, value_name = "int", default_value = "10")]
     instances: NonZeroU16,
     /// The number of blocking queries, for watch.
     #[arg(long, value_name = "int", default_value = "100")]
     watchers: NonZeroU16,
+    /// The number of agents, for fleet.
+    #[arg(long, value_name = "int", default_value = "1000")]
+    agents: NonZeroU16,
+    /// The number of services, for fleet. The default is that of the agents.
+    #[arg(long, value_name = "int")]
+    services: Option<NonZeroU16>,
+    /// The number of services that each agent subscribes to, for fleet.
+    #[arg(long, value_name = "int", default_value = "20")]
+    views: NonZeroU16,
+    /// For fleet: each agent has its views confirmed each second, as one with steady lookups over HTTP does.
+    #[arg(long)]
+    confirm: bool,
     /// Read in the consistent mode.
     #[arg(long)]
     consistent: bool,
@@ -83,6 +96,18 @@ enum Workload {
     Health,
     Dns,
     Watch,
+    Fleet,
+    // The steps of `Fleet`.
+    #[value(skip)]
+    Register,
+    #[value(skip)]
+    Subscribe,
+    #[value(skip)]
+    Commit,
+    #[value(skip)]
+    Deliver,
+    #[value(skip)]
+    Reconnect,
 }
 
 impl Bench {
@@ -107,7 +132,7 @@ impl Bench {
                 shared.interrupt();
             });
             terminal.note(format!("The key prefix, node and service of this run: {}", run.name));
-            let rows = measure(&run, &workloads, terminal).await;
+            let (rows, is_complete) = measure(&run, &workloads, terminal).await;
             terminal.line(if self.format == "json" {
                 report::json(&rows)
             } else {
@@ -116,8 +141,7 @@ impl Bench {
             run.clean_up()
                 .await
                 .map_err(|error| format!("Error removing the data of {}: {error}", run.name))?;
-            let is_complete = rows.len() == workloads.len() && !run.is_interrupted();
-            if is_complete && rows.iter().all(|it| it.errors == 0) {
+            if is_complete && !run.is_interrupted() && rows.iter().all(|it| it.errors == 0) {
                 Ok(())
             } else {
                 Err(Failure::silent(2))
@@ -144,7 +168,7 @@ impl Bench {
         }
         let all = Workload::value_variants();
         if self.workloads.is_empty() {
-            return Ok(all.to_vec());
+            return Ok(all.iter().copied().filter(|it| *it != Workload::Fleet).collect());
         }
         let names = all.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
         let unknown =
@@ -162,25 +186,33 @@ impl Workload {
     }
 }
 
-/// Runs one workload after the other. One that cannot start has no row.
-async fn measure(run: &Arc<Run>, workloads: &[Workload], terminal: &mut Terminal<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
+/// Runs one workload after the other. One that cannot start has no row. Also returns whether all have ended.
+async fn measure(
+    run: &Arc<Run>,
+    workloads: &[Workload],
+    terminal: &mut Terminal<'_>,
+) -> (Vec<Row>, bool) {
+    let (mut rows, mut is_complete) = (Vec::new(), true);
     for &workload in workloads.iter().take_while(|_| !run.is_interrupted()) {
         terminal.note(format!("Measuring {}", workload.name()));
-        let measured = if workload == Workload::Watch {
-            watch::measure(run).await
+        let count = rows.len();
+        let measured = if workload == Workload::Fleet {
+            fleet::measure(run, &mut rows).await
+        } else if workload == Workload::Watch {
+            watch::measure(run).await.map(|it| rows.push(it))
         } else {
-            load::measure(run, workload).await
+            load::measure(run, workload).await.map(|it| rows.push(it))
         };
-        match measured {
-            Ok(row) => {
-                if let Some(error) = &row.first_error {
-                    terminal.note(format!("  The first of {} errors: {error}", row.errors));
-                }
-                rows.push(row);
+        for row in &rows[count..] {
+            if let Some(error) = &row.first_error {
+                terminal.note(format!("  The first of {} errors: {error}", row.errors));
             }
-            Err(error) => terminal.note(format!("  Cannot start: {error}")),
+        }
+        if let Err(error) = measured {
+            let step = if count == rows.len() { "start" } else { "finish" };
+            terminal.note(format!("  Cannot {step}: {error}"));
+            is_complete = false;
         }
     }
-    rows
+    (rows, is_complete)
 }

@@ -37,6 +37,8 @@ pub(super) enum BenchError {
     Connection(u16, Box<Self>),
     #[error("DNS: {0}. Check -dns-addr, -domain and the agent's token for DNS")]
     Dns(String),
+    #[error(transparent)]
+    Fleet(#[from] super::fleet::FleetError),
     #[error("no answer in time")]
     Timeout,
     #[error("the answer lacks the data of this run")]

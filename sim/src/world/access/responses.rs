@@ -7,14 +7,16 @@ use tribune_acl::Access;
 use tribune_api::acl::Mode;
 use tribune_api::http::Response;
 use tribune_base::id::Index;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, Instant};
 use tribune_core::View;
+use tribune_core::subscription::{LEASE, LocalViews};
 use tribune_state::acl::ANONYMOUS;
 
 use super::request::{Action, Change, Request, Token, Verdict};
 use super::rules::Case;
 use super::secrets::has_secret;
 use super::{DELAY_MAX, Run};
+use crate::oracle::local_views::SeenViews;
 use crate::world::host::Host;
 use crate::world::host::config::DATACENTERS;
 
@@ -49,6 +51,47 @@ impl Run {
         let index = view.snapshot.index();
         self.checks.require(oldest <= index, ("DN-1", kind), || {
             format!("{request} is answered at {index}, before {oldest}")
+        });
+    }
+
+    /// Checks the local views of a client agent after a step that has changed them.
+    pub(in crate::world) fn on_local_views(
+        &mut self,
+        n: usize,
+        views: &LocalViews,
+        seen: &mut SeenViews,
+    ) {
+        let log = &self.logs[self.setup.datacenter(n)];
+        let broken = seen.check(n, views, |it| Some(log.state(it))).err();
+        let check = (broken.as_ref().map_or("VW-1", |it| it.0), "local views");
+        self.checks.require(broken.is_none(), check, || format!("host {}: {broken:?}", n + 1));
+    }
+
+    /// A client agent answers from its local views, when its clock shows `now`. The state that a server has confirmed
+    /// last must explain the answer, and must be as recent as the agent says.
+    pub(in crate::world) fn on_local_answer(
+        &mut self,
+        client: IpAddr,
+        views: &LocalViews,
+        now: Instant,
+    ) {
+        let (time, is_calm, age) = (self.now(), self.is_calm(), views.age(now));
+        let request = &mut self.requests[Request::serial_of(client)];
+        (request.oldest, request.sources) = (views.through(), vec![views.through()]);
+        // A follower takes a heartbeat for new when it arrives, and clocks differ in their rates.
+        let most = age + age / 8 + (self.setup.held_max + TRAVEL_MAX) * 2;
+        let oldest = self.logs[request.datacenter].index_before(time, most);
+        self.checks.require(oldest <= views.through(), ("VW-3", "ages of local answers"), || {
+            format!(
+                "{request} is answered at {}, before {oldest}, with the age {age:?}",
+                views.through()
+            )
+        });
+        let is_dns = matches!(request.action, Action::Dns(_));
+        let max = [request.max_stale.filter(|_| is_dns), is_calm.then_some(DELAY_MAX + LEASE)];
+        let is_recent = max.into_iter().flatten().all(|it| age <= it);
+        self.checks.require(is_recent, ("VW-3", "limits on these ages"), || {
+            format!("{request} is answered from views that are {age:?} old")
         });
     }
 

@@ -71,6 +71,8 @@ fn without_tokens(call: &Call) -> Bytes {
     let mut call = call.clone();
     if let Call::Sync { tokens, .. } = &mut call {
         *tokens = rpc::SyncTokens::default();
+    } else if let Call::Poll(poll) = &mut call {
+        poll.views.iter_mut().for_each(|it| it.token = None);
     } else if let Call::Forward(forward) = &mut call {
         match &mut forward.request {
             rpc::Request::Http(it) if it.path != RULES => (it.token, it.body) = Default::default(),

@@ -47,9 +47,16 @@ impl World {
         self.attempt(n, sender, InProgress { request, from, attempt, index });
     }
 
+    /// Another thread makes the next attempt of a request, so the state may change before it.
+    pub(super) fn retry_later(&mut self, n: usize, id: RequestId) {
+        let delay = self.choice(Subject::Retry, n, id.0).up_to(self.plan.knobs.render_max);
+        self.schedule(n, self.now + delay, HostEvent::Retry(id));
+    }
+
     /// Starts a request again, unless it was cancelled.
     pub(super) fn retry(&mut self, n: usize, id: RequestId) {
         self.retry_dns(n, id);
+        self.retry_lookup(n, id);
         let shell = &mut self.hosts[n].shell;
         if let (Some(sender), Some(it)) = (shell.senders.remove(&id), shell.attempts.remove(&id)) {
             self.attempt(n, sender, it);
@@ -98,9 +105,7 @@ impl World {
             Ok(Reply::Restart(reason)) => {
                 it.attempt.restart(reason);
                 self.hosts[n].shell.attempts.insert(id, it);
-                // Another thread makes the next attempt, so the state may change before it.
-                let delay = self.choice(Subject::Retry, n, id.0).up_to(self.plan.knobs.render_max);
-                return self.schedule(n, self.now + delay, HostEvent::Retry(id));
+                return self.retry_later(n, id);
             }
             Ok(reply) => Ok(Answer::from(reply).into()),
             Err(error) if error.status() == 403 => Ok(error.into()),
@@ -120,6 +125,12 @@ impl World {
         response: Response,
     ) {
         self.access().on_view(it.client(), view, true);
+        if let (Some(views), Some(client), Some(_)) =
+            (&view.local_views, it.client(), response.meta)
+        {
+            let now = self.hosts[n].shell.now;
+            self.access().on_local_answer(client, views, now);
+        }
         self.finish(n, sender, it, Ok(response));
     }
 

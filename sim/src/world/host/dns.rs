@@ -10,12 +10,13 @@ use tribune_api::http::Response;
 use tribune_api::query::QuerySource;
 use tribune_base::rng::Rng;
 use tribune_core::RequestId;
-use tribune_core::request::dns::{Attempt, confirmation, unavailable};
+use tribune_core::request::dns::{Attempt, unavailable};
 use tribune_core::rpc::Recipient;
+use tribune_state::excerpt::Subject;
 
-use super::{HostEvent, Sender, Subject, World};
+use super::{Sender, World};
 
-/// A question that waits for the confirmation of the leader.
+/// A question that waits for a confirmation: of the leader, or of a local view.
 pub(super) type Unconfirmed = (ForwardedQuestion, Attempt);
 
 /// A question for the instances with this name, under the default settings.
@@ -38,11 +39,7 @@ impl World {
             Some(_) => Attempt::forwarded(&asked, &Recipient::AnyServer),
             None => Attempt::FIRST,
         };
-        if self.hosts[n].is_server {
-            return self.attempt_dns(n, sender, asked, attempt);
-        }
-        let call = attempt.forward(asked, Recipient::AnyServer, &self.hosts[n].view());
-        self.submit(n, sender, call);
+        self.attempt_dns(n, sender, asked, attempt);
     }
 
     pub(super) fn attempt_dns(
@@ -58,19 +55,32 @@ impl World {
         let question = Question { name, kind, answers_max: usize::MAX, query_source, found: None };
         let own = dns::Config::new(&view.context.datacenter);
         let zone = dns::Config { udp_answer_limit: 0, ..attempt.config(&asked, &own) };
+        let rng = &mut Rng::new(self.now.0 ^ n as u64);
         let answer = match attempt.caller(&view, now, zone.allow_stale, || zone.max_stale) {
             Some(caller) => {
-                let (visibility, mut rng) = (caller.visibility(), Rng::new(self.now.0 ^ n as u64));
-                let rows = view.snapshot.reader(&visibility);
-                dns::answer(&question, rows, &view.coordinates, &zone, 0, &mut rng)
+                let visibility = caller.visibility();
+                dns::answer(
+                    &question,
+                    view.snapshot.reader(&visibility),
+                    &view.coordinates,
+                    &zone,
+                    0,
+                    rng,
+                )
             }
+            None if !view.is_server => attempt.answer_locally((&view, now), &question, &zone, rng),
             None => unavailable(&question, &zone, Some(&view)),
         };
         match answer.elsewhere.filter(|it| attempt.follows(it)) {
-            Some(Elsewhere::Leader) => {
+            Some(it @ (Elsewhere::Leader | Elsewhere::View(_))) => {
+                let call = attempt.confirmation_for(&it, &view).expect("both are at this agent");
                 let host = &mut self.hosts[n];
                 host.shell.questions.insert(RequestId(host.shell.next_request), (asked, attempt));
-                return host.submit(sender, confirmation());
+                return host.submit(sender, call);
+            }
+            Some(Elsewhere::Server) => {
+                let call = attempt.forward(asked, Recipient::AnyServer, &view);
+                return self.submit(n, sender, call);
             }
             Some(Elsewhere::Datacenter(it)) => {
                 let call = attempt.forward(asked, Recipient::Datacenter(it), &view);
@@ -89,9 +99,17 @@ impl World {
         };
         let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
         let service = name.split('.').next().unwrap_or_default();
-        match &mut self.access {
-            Some(access) => access.on_dns_answer(asked.client, &view),
-            None => self.oracle.on_resolved(view.snapshot.index(), service, &ports),
+        match (&mut self.access, &view.local_views) {
+            (Some(access), None) => access.on_dns_answer(asked.client, &view),
+            (Some(access), Some(views)) => access.on_local_answer(asked.client, views, now),
+            (None, None) => self.oracle.on_resolved(view.snapshot.index(), service, &ports),
+            (None, Some(views)) => {
+                let subject = Subject::Service(service.into());
+                let mut views = views.iter().map(|it| it.1).filter(|it| !it.is_amended);
+                if let Some(view) = views.find(|it| *it.rows.subject() == subject) {
+                    self.oracle.on_resolved(view.rows.state().index(), service, &ports);
+                }
+            }
         }
         self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
     }
@@ -100,8 +118,7 @@ impl World {
     pub(super) fn confirm_dns(&mut self, n: usize, id: RequestId) -> bool {
         let is_question = self.hosts[n].shell.questions.contains_key(&id);
         if is_question {
-            let delay = self.choice(Subject::Retry, n, id.0).up_to(self.plan.knobs.render_max);
-            self.schedule(n, self.now + delay, HostEvent::Retry(id));
+            self.retry_later(n, id);
         }
         is_question
     }

@@ -117,11 +117,33 @@ impl World {
         request: &Request<'_>,
         from: Option<&Recipient>,
     ) {
+        self.attempt_http(n, sender, request, (from, Attempt::default()));
+    }
+
+    /// Starts a read again that has waited for a local view, unless it was cancelled.
+    pub(super) fn retry_lookup(&mut self, n: usize, id: RequestId) {
+        let shell = &mut self.hosts[n].shell;
+        if let Some((request, attempt)) = shell.lookups.remove(&id)
+            && let Some(sender) = shell.senders.remove(&id)
+        {
+            self.attempt_http(n, sender, &request.as_request(), (None, attempt));
+        }
+    }
+
+    fn attempt_http(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        request: &Request<'_>,
+        (from, mut attempt): (Option<&Recipient>, Attempt),
+    ) {
         let view = self.hosts[n].view();
         let (shell, new_id) = (&self.hosts[n].shell, self.hosts[n].new_id(n));
         let now = shell.now;
         let arrival = Arrival { from, view: &view, now, answers: &shell.answers };
-        match arrival.step(request, &mut Attempt::default(), &mut || new_id) {
+        match arrival.step(request, &mut attempt, &mut || new_id) {
+            // VW-1 checks the local views, and the oracles of clients check their answers.
+            Step::Done(answer) if !view.is_server => self.respond(n, sender, Ok(answer.into())),
             Step::Done(answer) => {
                 let response = Response::from(answer);
                 if response.meta.is_some()
@@ -132,7 +154,14 @@ impl World {
                 }
                 self.respond_from_view(n, sender, (&view, now), response);
             }
-            Step::Submit(call) => self.submit(n, sender, call),
+            Step::Submit(call) => {
+                let shell = &mut self.hosts[n].shell;
+                if matches!(call, Call::LookUp(_)) {
+                    let request = request.to_owned("");
+                    shell.lookups.insert(RequestId(shell.next_request), (request, attempt));
+                }
+                self.submit(n, sender, call);
+            }
             step @ (Step::Join { .. } | Step::Download(_) | Step::Login(_)) => {
                 unreachable!("no request causes {step:?}")
             }
@@ -181,6 +210,12 @@ impl World {
     pub(super) fn on_reply(&mut self, n: usize, id: RequestId, result: Result<Reply, Error>) {
         if let Some(it) = self.hosts[n].shell.attempts.remove(&id) {
             return self.on_attempt_reply(n, id, it, result);
+        }
+        if let (Ok(Reply::Restart(reason)), Some((_, attempt))) =
+            (&result, self.hosts[n].shell.lookups.get_mut(&id))
+        {
+            attempt.restart(reason.clone());
+            return self.retry_later(n, id);
         }
         if result.is_ok() && self.confirm_dns(n, id) {
             return;

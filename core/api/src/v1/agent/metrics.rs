@@ -398,6 +398,23 @@ const METRICS: &[Metric] = &[
         Gauges(|it| vec![(vec![("version", it.agent.version.clone())], 1.0)]),
     ),
     Metric(
+        "views.age",
+        "Seconds for which the views of a client agent may have missed changes. 0 while it follows a server with a leader.",
+        Gauge(|it| Some(it.views()?.outage.unwrap_or_default().as_secs_f64())),
+    ),
+    Metric("views.bytes", "Size of their rows.", Gauge(|it| Some(it.views()?.size as f64))),
+    Metric("views.count", "Their number.", Gauge(|it| Some(it.views()?.count as f64))),
+    Metric(
+        "views.subscribed",
+        "Views that this server keeps current.",
+        Gauge(|it| Some(it.server()?.subscribers.1 as f64)),
+    ),
+    Metric(
+        "views.subscribers",
+        "Client agents that have these views.",
+        Gauge(|it| Some(it.server()?.subscribers.0 as f64)),
+    ),
+    Metric(
         "watch.fanout",
         "Waiting queries that were evaluated. Equal ones share one evaluation.",
         Count(Counter::FanOut),
@@ -406,6 +423,10 @@ const METRICS: &[Metric] = &[
 ];
 
 impl Numbers<'_> {
+    fn views(&self) -> Option<super::ViewStats> {
+        self.server().is_none().then_some(self.agent.views)
+    }
+
     fn server(&self) -> Option<&ServerStats> {
         self.agent.server.as_ref()
     }

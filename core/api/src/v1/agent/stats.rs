@@ -42,12 +42,27 @@ pub struct Stats {
     pub wan: Option<PoolStats>,
     /// The servers that a client agent knows.
     pub known_servers: usize,
+    /// The local views of a client agent. Empty in [`NodeFacts`](super::NodeFacts).
+    pub views: ViewStats,
     /// The numbers of a server.
     pub server: Option<ServerStats>,
     /// The members of the LAN pool. Empty in [`NodeFacts`](super::NodeFacts), which lists them.
     pub lan_members: MemberSummary,
     /// The other datacenters whose servers have all failed.
     pub failed_datacenters: Vec<String>,
+}
+
+/// The local views of a client agent.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ViewStats {
+    /// Their number.
+    pub count: usize,
+    /// The size of their rows, in bytes.
+    pub size: usize,
+    /// For how long they may have missed commits, if no server with a leader keeps them current.
+    pub outage: Option<Duration>,
+    /// Whether the agent reaches no server.
+    pub is_cut_off: bool,
 }
 
 /// What a diagnosis needs to know about the members of a pool. Those that have left do not count.
@@ -123,6 +138,8 @@ pub struct PoolStats {
 pub struct ServerStats {
     pub bootstrap: bool,
     pub known_datacenters: usize,
+    /// The client agents that subscribe here, and the number of their views.
+    pub subscribers: (usize, usize),
     /// Whether it leads and has applied all entries of earlier terms.
     pub leads: bool,
     pub leader_addr: String,

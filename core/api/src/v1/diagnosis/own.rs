@@ -36,6 +36,7 @@ impl Journal {
         findings.extend(certificates(stats, process));
         findings.extend(open_files(node, process));
         findings.extend(engine(stats));
+        findings.extend(views(stats));
         let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
         Report {
             node: node.to_owned(),
@@ -126,6 +127,18 @@ fn engine(Stats { node, engine_error, .. }: &Stats) -> Option<Finding> {
     );
     let advice = "Start the engine, or correct containers.endpoint.";
     Some(Warning.finding("engine_unreachable", node, problem, advice))
+}
+
+fn views(Stats { node, views, .. }: &Stats) -> Option<Finding> {
+    let cause = if views.is_cut_off { "it reaches no server" } else { "its server has no leader" };
+    let problem = format!(
+        "{node} answers DNS and stale reads from {} views that are {} s old, because {cause}.",
+        views.count,
+        views.outage?.as_secs()
+    );
+    let advice =
+        "Start the servers, or repair the network. Until then, other names do not resolve.";
+    Some(Warning.finding("views_outdated", node, problem, advice))
 }
 
 fn exclusion(node: &str, reason: Exclusion) -> Finding {

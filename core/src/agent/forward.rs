@@ -1,0 +1,83 @@
+//! The requests of clients that other agents answer.
+
+use tribune_api::http::Response;
+use tribune_base::time::{Duration, Instant};
+
+use super::Agent;
+use crate::pending::{Pending, RequestId, ServerRequest};
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::{Call, Forward, Reply, Request, RpcError};
+
+impl Agent {
+    /// Forwards a request that may block for `wait`.
+    pub(super) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
+        let Self { cx, membership, server, shared_queries, follower, .. } = self;
+        // The client of a question that no view answers learns at once that the servers are gone.
+        if follower.is_cut_off()
+            && matches!(forward.request, Request::Dns(_))
+            && cx.directory.knows_own_server()
+        {
+            cx.pending.wait(id, Pending::Forwarded, Instant::NEVER);
+            let deadline = cx.now() + CUT_OFF_MAX;
+            return cx.call(
+                Call::Forward(forward),
+                Target::AnyServer,
+                Origin::Client(id),
+                deadline,
+            );
+        }
+        let unshared = match server {
+            Some(_) => Some(forward),
+            None => shared_queries.forward(cx, id, forward, wait),
+        };
+        if let Some(forward) = unshared {
+            cx.forward(id, forward, wait, |it| membership.address_of(it));
+        }
+    }
+
+    /// Another agent has answered the call in the name of a client's request, or the call has failed.
+    pub(super) fn on_forwarded(
+        &mut self,
+        id: RequestId,
+        target: &Target,
+        result: Result<Reply, RpcError>,
+    ) {
+        let result = result.and_then(Reply::into_response);
+        self.follower.on_answer(result.as_ref().ok().and_then(|it| it.meta).map(|it| it.index));
+        let Some(mut batch) = self.shared_queries.on_result(&mut self.cx, id) else {
+            return self.pass_on(id, target, result);
+        };
+        // The later pieces of a long list belong to one client.
+        let is_shared = !result.as_ref().is_ok_and(|it| it.next.is_some());
+        let first = batch.members.pop_first();
+        for id in batch.members {
+            if is_shared {
+                self.pass_on(id, target, result.clone());
+            } else {
+                self.cx.call_server(id, batch.forward.clone(), batch.wait);
+            }
+        }
+        if let Some(id) = first {
+            self.pass_on(id, target, result);
+        }
+    }
+
+    fn pass_on(&mut self, id: RequestId, target: &Target, result: Result<Response, RpcError>) {
+        let Self { cx, server, .. } = self;
+        // The client may have cancelled its request.
+        let Some(pending) = cx.pending.take(id) else { return };
+        match (result, pending, server) {
+            (Ok(response), ..) => cx.reply(id, response),
+            // The next leader may answer.
+            (Err(error), Pending::ForwardedOperatorCall(call), Some(server))
+                if !error.maybe_executed() && !error.is_final() =>
+            {
+                server.hold(cx, id, ServerRequest::OperatorCall(call));
+            }
+            (Err(error), ..) => cx.fail(id, cx.client_error(target, error)),
+        }
+    }
+}
+
+/// How long an agent that is cut off tries to forward a DNS question.
+const CUT_OFF_MAX: Duration = Duration::from_millis(400);

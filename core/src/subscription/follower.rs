@@ -1,0 +1,310 @@
+//! The client agent's side of subscriptions: the lookups that wait for a view, or for a change of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use tribune_api::acl::DownPolicy;
+use tribune_api::agent::ViewStats;
+use tribune_api::plan::Read;
+use tribune_base::id::Index;
+use tribune_base::secret::Secret;
+use tribune_base::time::{Duration, Instant};
+use tribune_gossip::Status;
+
+use super::link::Link;
+use super::shown::Contact;
+use super::table::Table;
+use super::{Delivery, LEASE, LocalViews, Lookup, Updates, ViewId};
+use crate::cx::Cx;
+use crate::membership::Membership;
+use crate::pending::{Pending, RequestId};
+use crate::reply::Restart;
+use crate::rpc::{Reply, RpcError};
+
+/// The views of a client agent, and the lookups that wait for them.
+#[derive(Debug, Default)]
+pub(crate) struct Follower {
+    table: Table,
+    link: Link,
+    /// The lookups that wait for a confirmation.
+    asking: BTreeMap<RequestId, Asking>,
+    /// When the first of them stops waiting, and the agent counts as cut off.
+    patience_ends: Option<Instant>,
+    /// The blocking queries, each with its view and its deadline.
+    parked: BTreeMap<RequestId, (ViewId, Instant, Read)>,
+    /// Invariant: these two have the same requests as `parked`.
+    by_view: BTreeSet<(ViewId, RequestId)>,
+    deadlines: BTreeSet<(Instant, RequestId)>,
+    /// When to look for views that are no longer used.
+    next_sweep: Instant,
+    /// While the servers do not offer views: when to ask them again.
+    off_until: Option<Instant>,
+    /// The contact as it was last published, and the number of such changes.
+    published: (Contact, u64),
+}
+
+#[derive(Debug)]
+struct Asking {
+    view: ViewId,
+    arrived: Instant,
+    /// The least number of a poll that confirms the view for this lookup.
+    barrier: u64,
+    is_new: bool,
+}
+
+impl Follower {
+    /// Restarts a lookup when its view is confirmed or has changed, or when no server answers.
+    pub(crate) fn look_up(&mut self, cx: &mut Cx, id: RequestId, lookup: Lookup) {
+        let (Lookup { subject, token, read }, now) = (lookup, cx.now());
+        let key = (token.as_ref().map(Secret::digest), subject);
+        let view = self.off_until.is_none().then(|| self.table.touch(now, key, token)).flatten();
+        let Contact { is_cut_off, lease_until, .. } = self.link.contact;
+        let is_new = view.is_none_or(|it| self.table.is_loading(it));
+        match (view, read) {
+            (Some(view), Some(read)) if self.waits(view, &read) => {
+                let deadline = now + read.wait + cx.rng.up_to(read.wait / 16);
+                self.by_view.insert((view, id));
+                self.deadlines.insert((deadline, id));
+                self.parked.insert(id, (view, deadline, read));
+            }
+            // The view has changed since the first step of the request.
+            (_, Some(_)) => return cx.reply(id, Restart::Woken),
+            (Some(view), None)
+                if !is_cut_off && (is_new || lease_until.is_none_or(|it| it <= now)) =>
+            {
+                self.patience_ends.get_or_insert_with(|| now + patience(cx));
+                let barrier = self.link.barrier();
+                self.asking.insert(id, Asking { view, arrived: now, barrier, is_new });
+            }
+            (_, None) => return cx.reply(id, Restart::Subscribed { is_new }),
+        }
+        cx.pending.wait(id, Pending::Forwarded, Instant::NEVER);
+    }
+
+    fn waits(&self, view: ViewId, read: &Read) -> bool {
+        self.table.get(view).is_some_and(|it| read.waits(it.rows.state()))
+    }
+
+    /// Sends the next poll, if one is due. Call this after the inputs of a step.
+    pub(crate) fn advance(&mut self, cx: &mut Cx, membership: &Membership) {
+        if self.table.len() == 0 {
+            self.link.rest();
+            self.release(cx, |_, _| true);
+        } else {
+            self.link.members = membership.lan().live_count();
+            self.link.poll(cx, &mut self.table, !self.asking.is_empty());
+        }
+        self.table.take_removed().into_iter().for_each(|it| self.wake(cx, it));
+        let (contact, before) = (self.link.contact, self.published.0);
+        if contact == before {
+            return;
+        }
+        self.published = (contact, self.published.1 + 1);
+        if contact.has_leader != before.has_leader {
+            self.amend(cx, membership, None);
+        }
+        if contact.is_cut_off && !before.is_cut_off {
+            self.release(cx, |_, _| true);
+            if cx.acl().is_on() && cx.acl().down_policy == DownPolicy::Deny {
+                self.wake_all(cx);
+            }
+        }
+    }
+
+    /// The poll with the number `sequence` has ended.
+    pub(crate) fn on_result(
+        &mut self,
+        cx: &mut Cx,
+        membership: &Membership,
+        sequence: u64,
+        result: Result<Reply, RpcError>,
+    ) {
+        let Some(open) = self.link.close(sequence) else { return };
+        let result = result.and_then(|it| {
+            if let Reply::Delivery(it) = it { Ok(*it) } else { Err(RpcError::Unsupported) }
+        });
+        match result {
+            Ok(Delivery::Updates(updates)) => {
+                self.link.on_updates(cx, open, &updates);
+                self.apply(cx, membership, &updates);
+                let Contact { confirmed_at, .. } = self.link.contact;
+                self.release(cx, |table, it| {
+                    let is_recent = it.barrier <= sequence && it.arrived < confirmed_at + LEASE;
+                    updates.is_complete && is_recent && !table.is_loading(it.view)
+                });
+            }
+            Ok(Delivery::Unknown) => self.link.begin_again(),
+            Ok(Delivery::Diverged) => {
+                self.link.forget_history();
+                self.table.forget_history();
+            }
+            // The server has an earlier release, or refuses this agent.
+            Err(error) if error.is_final() => {
+                self.off_until = Some(cx.now() + OFF);
+                self.table.clear();
+                self.release(cx, |_, _| true);
+                self.wake_all(cx);
+            }
+            Err(_) => self.link.on_failure(cx, open),
+        }
+    }
+
+    fn apply(&mut self, cx: &mut Cx, membership: &Membership, updates: &Updates) {
+        let (now, size_max) = (cx.now(), cx.config().context.views_max);
+        let is_gone = |node: &str| is_gone(membership, node);
+        self.table.confirm();
+        updates.refused.iter().for_each(|it| self.table.refuse(now, *it));
+        for changed in &updates.changed {
+            self.table.update(now, changed, size_max, (!updates.has_leader).then_some(&is_gone));
+            self.wake(cx, changed.id);
+        }
+    }
+
+    /// Gossip reports a change of the member `node`. `is_server`: it is a server, and alive.
+    pub(crate) fn on_member(
+        &mut self,
+        cx: &mut Cx,
+        membership: &Membership,
+        node: &str,
+        is_server: bool,
+    ) {
+        if is_server {
+            self.link.on_server_joined(cx);
+        }
+        if !self.link.contact.has_leader {
+            self.amend(cx, membership, Some(node));
+        }
+    }
+
+    /// Applies the failures that gossip reports, or removes them if a leader records them.
+    fn amend(&mut self, cx: &mut Cx, membership: &Membership, node: Option<&str>) {
+        let is_gone = |node: &str| is_gone(membership, node);
+        for id in self.table.amend(node, (!self.link.contact.has_leader).then_some(&is_gone)) {
+            self.wake(cx, id);
+        }
+    }
+
+    /// A server has answered a client. With an `index`, the answer shows no later change. The next lookup of that
+    /// client must see at least as much.
+    pub(crate) fn on_answer(&mut self, index: Option<Index>) {
+        if index.is_none_or(|it| self.link.contact.through < it) {
+            self.link.end_lease();
+        }
+    }
+
+    /// Restarts the lookups that need no further confirmation.
+    fn release(&mut self, cx: &mut Cx, is_done: impl Fn(&Table, &Asking) -> bool) {
+        for (id, it) in self.asking.extract_if(.., |_, it| is_done(&self.table, it)) {
+            cx.pending.take(id);
+            cx.reply(id, Restart::Subscribed { is_new: it.is_new });
+        }
+        self.patience_ends = self.asking.values().map(|it| it.arrived + patience(cx)).min();
+    }
+
+    /// Restarts the blocking queries of a view that has changed or is gone.
+    fn wake(&mut self, cx: &mut Cx, view: ViewId) {
+        let ids = self.by_view.range(requests_of(view));
+        let due = ids.map(|it| it.1).filter(|it| !self.waits(view, &self.parked[it].2));
+        due.collect::<Vec<_>>().into_iter().for_each(|it| self.unpark(cx, it));
+    }
+
+    fn wake_all(&mut self, cx: &mut Cx) {
+        while let Some((_, id)) = self.deadlines.first().copied() {
+            self.unpark(cx, id);
+        }
+    }
+
+    fn unpark(&mut self, cx: &mut Cx, id: RequestId) {
+        self.cancel(id);
+        cx.pending.take(id);
+        cx.reply(id, Restart::Woken);
+    }
+
+    /// Forgets a client that has closed its connection.
+    pub(crate) fn cancel(&mut self, id: RequestId) {
+        if let Some((view, deadline, _)) = self.parked.remove(&id) {
+            self.by_view.remove(&(view, id));
+            self.deadlines.remove(&(deadline, id));
+        }
+        self.asking.remove(&id);
+    }
+
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx) {
+        let now = cx.now();
+        while let Some((_, id)) = self.deadlines.first().copied().filter(|it| it.0 <= now) {
+            self.unpark(cx, id);
+        }
+        if self.patience_ends.take_if(|it| *it <= now).is_some() && !self.asking.is_empty() {
+            self.link.cut_off();
+        }
+        self.off_until.take_if(|it| *it <= now);
+        if self.next_sweep <= now && self.table.may_expire() {
+            self.next_sweep = now + SWEEP;
+            let is_watched = |view| self.by_view.range(requests_of(view)).next().is_some();
+            self.table.expire(now, self.link.contact.is_cut_off, is_watched);
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        let times = [
+            self.deadlines.first().map(|it| it.0),
+            self.patience_ends,
+            self.off_until,
+            self.table.may_expire().then_some(self.next_sweep),
+            (self.table.len() != 0).then(|| self.link.poll_timeout()),
+        ];
+        times.into_iter().flatten().min().unwrap_or(Instant::NEVER)
+    }
+
+    /// Whether no server answers the polls.
+    pub(crate) const fn is_cut_off(&self) -> bool {
+        self.link.contact.is_cut_off
+    }
+
+    /// Changes with [`shown`](Self::shown).
+    pub(crate) const fn version(&self) -> u64 {
+        (self.table.version() + self.published.1) << 1 | self.off_until.is_some() as u64
+    }
+
+    /// The views for other threads. `None`: the agent has none, and gets none.
+    pub(crate) fn shown(&self, cx: &Cx) -> Option<Arc<LocalViews>> {
+        let is_on = self.off_until.is_none() && cx.config().context.views_max != 0;
+        let views = || LocalViews { views: self.table.shown().clone(), contact: self.published.0 };
+        is_on.then(|| Arc::new(views()))
+    }
+
+    pub(crate) fn stats(&self, now: Instant) -> ViewStats {
+        let contact = self.link.contact;
+        let count = self.table.shown().values().filter(|it| it.is_loaded()).count();
+        ViewStats {
+            count,
+            size: self.table.size(),
+            outage: (!contact.has_leader && count != 0).then(|| contact.age(now)),
+            is_cut_off: contact.is_cut_off,
+        }
+    }
+}
+
+const fn requests_of(view: ViewId) -> RangeInclusive<(ViewId, RequestId)> {
+    (view, RequestId(0))..=(view, RequestId(u64::MAX))
+}
+
+fn is_gone(membership: &Membership, node: &str) -> bool {
+    membership
+        .lan()
+        .member(node)
+        .is_some_and(|it| matches!(it.status, Status::Failed | Status::Left))
+}
+
+/// How long a lookup waits for a confirmation. With access control, that is long enough to notice a silent server
+/// and to ask another one.
+fn patience(cx: &Cx) -> Duration {
+    Duration::from_millis(if cx.acl().is_on() { 3_000 } else { 500 })
+}
+
+/// How often the agent looks for views that are no longer used.
+const SWEEP: Duration = Duration::from_secs(2);
+
+/// How long an agent has no views after a server has refused a poll.
+const OFF: Duration = Duration::from_secs(60);

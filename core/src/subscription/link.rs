@@ -1,0 +1,175 @@
+//! The polls of a client agent: which server gets them and when, and what their replies prove.
+
+use std::collections::BTreeSet;
+
+use tribune_base::id::{ClusterId, Index, ServerId};
+use tribune_base::time::{Duration, Instant};
+
+use super::shown::Contact;
+use super::table::Table;
+use super::{HOLD, LEASE, Poll, Updates};
+use crate::cx::Cx;
+use crate::rpc::Call;
+use crate::rpc::calls::{Origin, Target};
+
+/// The connection of an agent's views with the servers.
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    pub(super) contact: Contact,
+    /// The number of members in the pool. The more there are, the longer they take to return.
+    pub(super) members: usize,
+    /// The server that knows the views.
+    server: Option<ServerId>,
+    /// The number of the last poll.
+    sequence: u64,
+    /// The last poll, until its reply.
+    open: Option<Open>,
+    /// Only a poll with at least this number gives a lease.
+    barrier: u64,
+    /// Whether the last delivery was not complete.
+    has_more: bool,
+    /// The servers that have failed since the last delivery.
+    tried: BTreeSet<ServerId>,
+    /// The earliest time of the next poll. A lookup advances it, unless the agent is cut off.
+    next_poll: Instant,
+    /// The earliest time to leave a server that has no leader.
+    next_move: Instant,
+    cluster: Option<ClusterId>,
+    floor: Index,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Open {
+    server: ServerId,
+    sequence: u64,
+    sent: Instant,
+    is_held: bool,
+}
+
+impl Link {
+    /// Sends the next poll, if it is due. `is_urgent`: a lookup waits for it.
+    pub(super) fn poll(&mut self, cx: &mut Cx, table: &mut Table, is_urgent: bool) {
+        let now = cx.now();
+        let is_due = match self.open {
+            Some(open) => is_urgent && open.is_held,
+            None => self.next_poll <= now || is_urgent && !self.contact.is_cut_off,
+        };
+        if !is_due {
+            return;
+        }
+        let Some((server, _)) = cx.directory.pick(now, &self.tried) else {
+            self.cut_off();
+            (self.open, self.server) = (None, None);
+            self.tried.clear();
+            self.next_poll = now + RETRY + cx.rng.up_to(RETRY + self.spread());
+            return;
+        };
+        self.sequence += 1;
+        let (sequence, is_first) = (self.sequence, self.server.replace(server) != Some(server));
+        let is_held = !(is_first || is_urgent || self.has_more);
+        let hold = if is_held { HOLD - cx.rng.up_to(HOLD / 4) } else { Duration::ZERO };
+        let (views, dropped) = table.report(is_first, self.contact.through);
+        let (cluster, floor) = (self.cluster, self.floor);
+        let poll = Poll { sequence, is_first, hold, cluster, floor, views, dropped };
+        self.open = Some(Open { server, sequence, sent: now, is_held });
+        let (target, origin) = (Target::Server(server), Origin::Poll(sequence));
+        cx.call(Call::Poll(Box::new(poll)), target, origin, now + hold + REPLY_MAX);
+    }
+
+    pub(super) const fn poll_timeout(&self) -> Instant {
+        if self.open.is_some() { Instant::NEVER } else { self.next_poll }
+    }
+
+    /// Takes the poll with this number. `None`: a later one has replaced it.
+    pub(super) fn close(&mut self, sequence: u64) -> Option<Open> {
+        self.open.take_if(|it| it.sequence == sequence)
+    }
+
+    /// A server has answered a poll.
+    pub(super) fn on_updates(&mut self, cx: &mut Cx, open: Open, updates: &Updates) {
+        let &Updates { cluster, index, is_complete, held, lag, has_leader, .. } = updates;
+        let now = cx.now();
+        (self.cluster, self.floor, self.has_more) = (cluster, index, !is_complete);
+        self.tried.clear();
+        self.next_poll = now;
+        if is_complete {
+            let confirmed_at = now.min(open.sent + held);
+            let lease_until = (self.barrier <= open.sequence).then_some(confirmed_at + LEASE);
+            let (through, is_cut_off) = (index, false);
+            self.contact =
+                Contact { through, confirmed_at, lag, lease_until, has_leader, is_cut_off };
+        }
+        // The server may be cut off from the others.
+        if LAG_MAX < lag && self.next_move <= now {
+            self.next_move = now + MOVE_PAUSE;
+            cx.directory.mark_unreachable(now, open.server);
+        }
+    }
+
+    /// A server has failed. Its other agents notice that at the same moment.
+    pub(super) fn on_failure(&mut self, cx: &mut Cx, open: Open) {
+        let spread = if self.tried.is_empty() { self.spread() / 4 } else { Duration::ZERO };
+        self.tried.insert(open.server);
+        self.server = None;
+        self.contact.lease_until = None;
+        self.next_poll = cx.now() + cx.rng.up_to(spread);
+    }
+
+    /// Gossip reports a server, which may end an outage.
+    pub(super) fn on_server_joined(&mut self, cx: &mut Cx) {
+        if self.contact.is_cut_off {
+            self.next_poll = self.next_poll.min(cx.now() + cx.rng.up_to(self.spread()));
+        }
+    }
+
+    /// Makes the next poll a first one.
+    pub(super) const fn begin_again(&mut self) {
+        self.server = None;
+    }
+
+    /// The same, and forgets where the views come from.
+    pub(super) const fn forget_history(&mut self) {
+        (self.server, self.cluster, self.floor) = (None, None, Index(0));
+        (self.contact.through, self.contact.lease_until) = (Index(0), None);
+    }
+
+    /// Stops polling, because there are no views. The server forgets this agent by itself.
+    pub(super) fn rest(&mut self) {
+        let &mut Self { members, sequence, cluster, floor, .. } = self;
+        *self = Self { members, sequence, cluster, floor, ..Self::default() };
+    }
+
+    pub(super) const fn cut_off(&mut self) {
+        (self.contact.is_cut_off, self.contact.has_leader) = (true, false);
+    }
+
+    /// A client may know a newer state than the views have.
+    pub(super) const fn end_lease(&mut self) {
+        (self.barrier, self.contact.lease_until) = (self.sequence + 1, None);
+    }
+
+    /// The least number of a poll that confirms the views for a lookup that arrives now.
+    pub(super) const fn barrier(&self) -> u64 {
+        self.barrier
+    }
+
+    /// The time over which the agents of the pool spread their return.
+    fn spread(&self) -> Duration {
+        SPREAD_PER_MEMBER * u32::try_from(self.members).unwrap_or(u32::MAX)
+    }
+}
+
+/// How long a server may take for a poll, besides waiting for a change. The connection notices a silent one sooner.
+const REPLY_MAX: Duration = Duration::from_secs(5);
+
+/// The least pause after all servers have failed.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// 10,000 agents return within ten seconds.
+const SPREAD_PER_MEMBER: Duration = Duration::from_millis(1);
+
+/// A server that has been without a leader for longer has probably not just seen an election.
+const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// If no server has a leader, an agent tries another one so often.
+const MOVE_PAUSE: Duration = Duration::from_secs(10);

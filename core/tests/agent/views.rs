@@ -1,0 +1,239 @@
+//! The local views of client agents, and the blocking queries that they share.
+
+use tribune_api::http::Method::{Get, Put};
+use tribune_api::http::Response;
+use tribune_base::time::Duration;
+
+use crate::world::{Ticket, World, secs};
+
+const WEB: &str = "/v1/health/service/web?stale&passing";
+
+/// Servers, and the client agents `c1` and `c2`, which both have an instance of `web`.
+fn datacenter(servers: u128) -> World {
+    let mut world = World::of(servers);
+    world.run(secs(3));
+    for number in [1, 2] {
+        let client = world.add_client(number);
+        world.join(&client, "n1");
+        world.run(secs(5));
+        world.register(&client, "web");
+    }
+    world.run(secs(5));
+    world
+}
+
+impl World {
+    fn look_up(&mut self, target: &str) -> Response {
+        let sent = self.ask("c1", Get, target, "");
+        self.run(Duration::from_millis(20));
+        self.reply(sent)
+    }
+
+    /// Starts a blocking query for the next change after `last`.
+    fn wait_after(&mut self, target: &str, last: &Response) -> Ticket {
+        self.ask("c1", Get, &format!("{target}&index={}", last.meta.unwrap().index), "")
+    }
+
+    fn view_count(&self) -> usize {
+        self.agent("c1").view().local_views.unwrap().iter().count()
+    }
+}
+
+fn instances(response: &Response) -> usize {
+    assert_eq!(response.status, 200, "{response:?}");
+    serde_json::from_slice::<Vec<serde_json::Value>>(&response.body).unwrap().len()
+}
+
+#[test]
+fn a_view_answers_as_a_server_does_and_without_a_call() {
+    let mut world = datacenter(1);
+    world.put("n1", "/v1/kv/a/1", "one");
+    for target in [
+        WEB,
+        "/v1/health/checks/web?stale",
+        "/v1/catalog/service/WEB?stale&filter=Node==c2",
+        "/v1/health/service/none?stale",
+        "/v1/kv/a/1?stale",
+        "/v1/kv/a/2?stale",
+        "/v1/kv/a/?stale&keys",
+    ] {
+        world.look_up(target);
+        let [local, at_server] = ["c1", "n1"].map(|it| world.ask(it, Get, target, ""));
+        let [local, at_server] = [local, at_server].map(|it| world.reply(it));
+        let parts = |it: Response| (it.status, it.meta.unwrap().index, it.body);
+        assert_eq!(parts(local), parts(at_server), "{target}");
+    }
+}
+
+#[test]
+fn a_change_wakes_all_blocking_queries_of_a_view_with_one_delivery() {
+    let mut world = datacenter(3);
+    let first = world.look_up(WEB);
+    let waiting: Vec<_> = (0..200).map(|_| world.wait_after(WEB, &first)).collect();
+    world.run(secs(45));
+    assert_eq!(["n1", "n2", "n3"].map(|it| world.agent(it).waiting()), [0; 3]);
+    world.put("c2", "/v1/agent/maintenance?enable=true", "");
+    assert!(waiting.into_iter().all(|it| instances(&world.reply(it)) == 1));
+}
+
+#[test]
+fn a_client_sees_its_own_write_and_what_another_answer_has_shown() {
+    let mut world = datacenter(1);
+    let key = "/v1/kv/a?stale&raw";
+    world.look_up(key);
+    let written = world.ask("c1", Put, "/v1/kv/a", "1");
+    while !world.is_answered(&written) {
+        world.run(Duration::from_micros(100));
+    }
+    let read = world.ask("c1", Get, key, "");
+    assert!(!world.is_answered(&read), "a server confirms the view first");
+    world.run(Duration::from_millis(10));
+    assert_eq!(world.reply(read).body, "1");
+
+    world.put("n1", "/v1/kv/b", "2");
+    world.look_up("/v1/kv/b");
+    let read = world.ask("c1", Get, key, "");
+    assert!(!world.is_answered(&read), "the answer for b is newer than the view");
+}
+
+#[test]
+fn views_outlive_the_servers_without_the_machines_that_fail_meanwhile() {
+    let mut world = datacenter(3);
+    let before = world.look_up(WEB);
+    let waiting = world.wait_after(WEB, &before);
+    ["n1", "n2", "n3"].into_iter().for_each(|it| world.stop(it));
+    for _ in 0..30 {
+        world.run(secs(1));
+        assert_eq!(instances(&world.look_up(WEB)), 2);
+    }
+    world.stop("c2");
+    world.run(secs(60));
+    let during = world.reply(waiting);
+    assert_eq!(instances(&during), 1);
+    assert!(before.meta.unwrap().index < during.meta.unwrap().index);
+    world.run(secs(7_200));
+    let meta = world.look_up(WEB).meta.unwrap();
+    assert!(!meta.known_leader && secs(7_290) < meta.last_contact, "{meta:?}");
+    assert_eq!(world.look_up("/v1/health/service/db?stale").status, 500);
+
+    for name in ["n1", "n2", "n3", "c2"] {
+        world.start(name);
+        world.join(name, "c1");
+    }
+    world.run(secs(10));
+    world.register("c2", "web");
+    world.run(secs(10));
+    let after = world.look_up(WEB);
+    assert_eq!((instances(&after), after.meta.unwrap().known_leader), (2, true));
+    assert!(during.meta.unwrap().index < after.meta.unwrap().index);
+}
+
+#[test]
+fn the_last_server_of_a_lost_quorum_does_not_keep_a_failed_machine_in_the_views() {
+    let mut world = datacenter(3);
+    world.look_up(WEB);
+    ["n1", "n2"].into_iter().for_each(|it| world.stop(it));
+    world.run(secs(20));
+    world.stop("c2");
+    world.run(secs(60));
+    assert_eq!(instances(&world.look_up(WEB)), 1);
+}
+
+#[test]
+fn a_view_that_is_older_than_max_stale_does_not_answer() {
+    let mut world = datacenter(1);
+    world.look_up(WEB);
+    world.stop("n1");
+    world.run(secs(60));
+    let statuses = ["30s", "2m"].map(|it| world.look_up(&format!("{WEB}&max_stale={it}")).status);
+    assert_eq!(statuses, [500, 200]);
+}
+
+#[test]
+fn views_follow_servers_that_have_lost_their_state() {
+    let mut world = datacenter(1);
+    (0..50).for_each(|it| _ = world.put("n1", "/v1/kv/old", &it.to_string()));
+    assert_eq!(world.look_up("/v1/kv/?stale&keys").body, r#"["old"]"#);
+    world.stop("n1");
+    world.wipe("n1");
+    world.start("n1");
+    world.run(secs(10));
+    world.put("n1", "/v1/kv/new", "");
+    assert_eq!(world.look_up("/v1/kv/?stale&keys").body, r#"["new"]"#);
+}
+
+#[test]
+fn views_are_bounded_and_dropped_when_unused() {
+    let mut world = datacenter(1);
+    let first = world.look_up(WEB);
+    let reads: Vec<_> =
+        (0..3_000).map(|it| world.ask("c1", Get, &format!("/v1/kv/{it}?stale"), "")).collect();
+    world.run(secs(1));
+    assert!(reads.into_iter().all(|it| world.reply(it).status == 404));
+    assert_eq!(instances(&world.look_up("/v1/health/service/db?stale")), 0);
+    assert_eq!(world.view_count(), 2_048 + 2);
+    for _ in 0..7 {
+        world.wait_after(WEB, &first);
+        world.run(secs(540));
+    }
+    assert_eq!(world.view_count(), 1);
+}
+
+/// Spring relies on this to go on to its next prefix.
+#[test]
+fn a_write_beside_an_unused_prefix_ends_its_stale_blocking_query() {
+    let (mut world, target) = (datacenter(1), "/v1/kv/config/shop/?stale&recurse");
+    world.put("n1", "/v1/kv/config/other/a", "1");
+    let first = world.look_up(target);
+    let waiting = world.wait_after(target, &first);
+    world.run(secs(1));
+    assert!(!world.is_answered(&waiting));
+    world.put("n1", "/v1/kv/config/other/a", "2");
+    assert_eq!(world.reply(waiting).status, 404);
+}
+
+#[test]
+fn equal_default_blocking_queries_share_their_calls() {
+    let (mut world, key) = (datacenter(1), "/v1/kv/a?raw");
+    world.put("n1", key, "1");
+    let first = world.look_up(key);
+    let mut waiting: Vec<_> = (0..200).map(|_| world.wait_after(key, &first)).collect();
+    world.run(secs(2));
+    assert_eq!(world.agent("n1").waiting(), 2);
+    waiting.drain(..2).for_each(|it| world.cancel(&it));
+    world.run(secs(1));
+    assert_eq!(world.agent("n1").waiting(), 1);
+    world.put("n1", key, "2");
+    assert!(waiting.into_iter().all(|it| world.reply(it).body == "2"));
+    assert_eq!(world.agent("c1").waiting(), 0);
+}
+
+/// The answer of a query that begins after a write, while the answer to an earlier write is on its way.
+fn answer_after_two_writes() -> Response {
+    let (mut world, key) = (datacenter(1), "/v1/kv/a?raw");
+    world.put("n1", key, "1");
+    let first = world.look_up(key);
+    world.wait_after(key, &first);
+    world.run(secs(1));
+    for value in ["2", "3"] {
+        let written = world.ask("n1", Put, key, value);
+        world.run(Duration::from_micros(100));
+        assert_eq!(world.reply(written).status, 200);
+    }
+    let late = world.wait_after(key, &first);
+    world.run(Duration::from_millis(10));
+    world.reply(late)
+}
+
+#[test]
+fn a_shared_blocking_query_includes_each_write_from_before_it() {
+    assert_eq!(answer_after_two_writes().body, "3");
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_joins_an_earlier_call_is_detected() {
+    tribune_base::bug::with(tribune_base::bug::Bug::V07, || {
+        assert_eq!(answer_after_two_writes().body, "2");
+    });
+}

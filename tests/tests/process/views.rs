@@ -1,0 +1,154 @@
+//! The local views of client agents: lookups without a call, and without servers.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use serde_json::Value;
+use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::dns::{answer_count, question, rcode};
+use tribune_tests::secure::{self, Founder};
+
+const SERVFAIL: u8 = 2;
+const NXDOMAIN: u8 = 3;
+
+/// Starts a client agent that notices failures soon.
+fn client(name: &str, server: &Agent, binary: &Path) -> Agent {
+    let mut client = secure::prepare(name, &[&format!("-retry-join={}", server.lan)]);
+    binary.clone_into(&mut client.binary);
+    client.spawn();
+    client.wait_until_ready();
+    client
+}
+
+fn register(agent: &Agent, last: u8, token: &str) {
+    let body = format!(r#"{{"Name":"web","Address":"10.0.0.{last}"}}"#);
+    assert_eq!(agent.put(&format!("/v1/agent/service/register?token={token}"), body).status, 200);
+}
+
+/// The response code, and the number of addresses.
+fn resolve(agent: &Agent, name: &str) -> (u8, u16) {
+    let answer = agent.dns(&question(&format!("{name}.consul")));
+    (rcode(&answer), answer_count(&answer))
+}
+
+fn gauge(agent: &Agent, name: &str, token: &str) -> f64 {
+    let metrics: Value =
+        agent.get(&format!("/v1/agent/metrics?token={token}")).text().parse().unwrap();
+    let mut gauges = metrics["Gauges"].as_array().unwrap().iter();
+    gauges.find(|it| it["Name"].as_str().unwrap().ends_with(name)).unwrap()["Value"]
+        .as_f64()
+        .unwrap()
+}
+
+/// Kills the only server, and then the second of two client agents. `token` may do everything.
+/// `TRIBUNE_OUTAGE_SECONDS` makes the outage longer.
+fn outlive(server: &mut Agent, [first, mut second]: [Agent; 2], token: &str) {
+    register(&first, 1, token);
+    register(&second, 2, token);
+    let [health, key] = ["health/service/web?passing&cached", "kv/colour?stale&raw"]
+        .map(|it| format!("/v1/{it}&token={token}"));
+    first.put(&format!("/v1/kv/colour?token={token}"), "blue");
+    eventually("both instances resolve", || resolve(&first, "web.service") == (0, 2));
+    assert_eq!(resolve(&first, "c2.node"), (0, 1));
+    assert_eq!(resolve(&first, "db.service"), (NXDOMAIN, 0));
+    assert_eq!(first.get(&key).text(), "blue");
+    assert_eq!(first.get(&health).status, 200);
+    assert_eq!(first.get(&health).header("x-cache"), Some("HIT"));
+    assert_eq!(gauge(server, "views.subscribers", token), 1.0);
+    assert_eq!(gauge(&first, "views.age", token), 0.0);
+
+    server.kill();
+    eventually("the agent notices", || {
+        first.get(&health).header("x-consul-knownleader") == Some("false")
+    });
+    second.kill();
+    let seconds = env::var("TRIBUNE_OUTAGE_SECONDS").map_or(0, |it| it.parse().unwrap());
+    let end = Instant::now() + Duration::from_secs(seconds);
+    let look_up = || {
+        let ((code, count), listed) = (resolve(&first, "web.service"), first.get(&health));
+        assert!(code == 0 && count != 0 && listed.status == 200, "{code} {count} {listed:?}");
+        assert_eq!(first.get(&key).text(), "blue");
+        count == 1 && !listed.text().contains("10.0.0.2")
+    };
+    eventually("the dead machine leaves the answers", look_up);
+    while Instant::now() < end {
+        assert!(look_up());
+        thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(resolve(&first, "c1.node").0, SERVFAIL);
+    assert_eq!(resolve(&first, "db.service").0, SERVFAIL);
+    assert_eq!(resolve(&first, "c2.node"), (0, 1));
+    assert!(first.get(&key).header("age").is_some());
+    assert!(0.0 < gauge(&first, "views.age", token));
+    let diagnosis = first.cli(&["operator", "diagnose", "-token", token]).stdout;
+    assert!(String::from_utf8(diagnosis).unwrap().contains("views_outdated"));
+
+    server.spawn();
+    eventually("the agent resumes", || resolve(&first, "db.service").0 == NXDOMAIN);
+    eventually("the server writes", || {
+        server.put(&format!("/v1/kv/colour?token={token}"), "red").status == 200
+    });
+    eventually("the view follows", || first.get(&key).text() == "red");
+}
+
+#[test]
+fn known_names_resolve_without_servers() {
+    let mut server = Agent::durable();
+    let clients = ["c1", "c2"].map(|it| client(it, &server, binary()));
+    outlive(&mut server, clients, "");
+}
+
+#[test]
+fn known_names_resolve_without_the_servers_of_a_secure_cluster() {
+    let mut founder = Founder::start();
+    let clients = ["c1", "c2"].map(|it| founder.join_client(it));
+    let reader = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+    let body = format!(r#"{{"Token":"{}"}}"#, founder.new_token(reader));
+    let path = format!("/v1/agent/token/dns?token={}", founder.token);
+    assert_eq!(clients[0].put(&path, body).status, 200);
+    outlive(&mut founder.server, clients, &founder.token);
+}
+
+#[test]
+#[cfg_attr(lacks = "curl", ignore = "needs curl")]
+fn an_alias_leads_to_other_services_and_cache_control_limits_a_view() {
+    let mut server = Agent::durable();
+    let client = client("c1", &server, binary());
+    register(&client, 1, "");
+    client.put("/v1/agent/service/register", r#"{"Name":"www","Address":"web.service.consul"}"#);
+    eventually("the alias is followed", || resolve(&client, "www.service") == (0, 2));
+    let cached = |header: &str| {
+        let url = format!("http://{}/v1/health/service/db?cached", client.http);
+        let mut curl = std::process::Command::new("curl");
+        String::from_utf8(curl.args(["-si", "-H", header, &url]).output().unwrap().stdout).unwrap()
+    };
+    let is_hit = |header| cached(header).contains("X-Cache: HIT");
+    let headers =
+        ["Cache-Control:", "Cache-Control: max-age=600", "Cache-Control: must-revalidate"];
+    assert_eq!(headers.map(is_hit), [false, true, false]);
+
+    server.kill();
+    eventually("only the alias is left", || resolve(&client, "www.service") == (0, 1));
+}
+
+#[test]
+#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+fn agents_of_both_releases_look_up_at_servers_of_the_other_one() {
+    let old = env::var("TRIBUNE_OLD_BINARY").unwrap();
+    for (of_server, of_client) in [(Path::new(&old), binary()), (binary(), Path::new(&old))] {
+        let mut server = Agent::prepare(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"]);
+        of_server.clone_into(&mut server.binary);
+        server.spawn();
+        server.wait_until_ready();
+        let client = client("c1", &server, of_client);
+        for last in [1, 2] {
+            register(&client, last, "");
+            eventually("the name resolves", || resolve(&client, "web.service") == (0, 1));
+            for mode in ["stale", "cached", "consistent"] {
+                let path = format!("/v1/health/service/web?{mode}");
+                eventually(&path, || client.get(&path).text().contains(&format!("10.0.0.{last}")));
+            }
+        }
+    }
+}

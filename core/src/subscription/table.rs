@@ -287,3 +287,48 @@ const IDLE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The least time until the agent asks for a refused view again. A new token may not have reached the server yet.
 const REFUSED: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::excerpt::Update;
+    use tribune_state::{Store, kv};
+
+    use super::*;
+
+    /// Adds the view of a key with a value of 1,000 bytes.
+    fn load(table: &mut Table, minute: u64, key: &'static str, size_max: usize) -> ViewId {
+        let (now, subject) = (at(minute), Subject::Key(key.into()));
+        let id = table.touch(now, (None, subject.clone()), None).unwrap();
+        let (mut store, value) = (Store::default(), vec![0; 1_000].into());
+        store.apply(Index(1), &kv::Command::Set { key: key.into(), value, flags: 0 }.into());
+        let update = Update::whole(store.view(), &subject, usize::MAX).unwrap();
+        table.update(now, &Changed { id, update, grant: Grant::default() }, size_max, None);
+        id
+    }
+
+    fn at(minute: u64) -> Instant {
+        Instant::START + Duration::from_secs(60 * minute)
+    }
+
+    #[test]
+    fn a_view_is_dropped_after_an_hour_unless_it_is_watched_or_the_servers_are_gone() {
+        let mut table = Table::default();
+        let ids = [(0, "idle"), (0, "watched"), (30, "used")]
+            .map(|it| load(&mut table, it.0, it.1, 9_000));
+        let mut kept = |minute, is_cut_off| {
+            table.expire(at(minute), is_cut_off, |it| it == ids[1]);
+            ids.map(|it| table.get(it).is_some())
+        };
+        assert_eq!([kept(59, false), kept(61, true)], [[true; 3]; 2]);
+        assert_eq!(kept(61, false), [false, true, true]);
+    }
+
+    #[test]
+    fn a_full_table_drops_an_unused_view_or_else_refuses_the_new_one() {
+        let mut table = Table::default();
+        let ids =
+            [(0, "a"), (1, "b"), (1, "c"), (2, "d")].map(|it| load(&mut table, it.0, it.1, 3_000));
+        assert_eq!(ids.map(|it| table.get(it).is_some()), [false, true, false, true]);
+        assert!(table.size() <= 3_000);
+    }
+}

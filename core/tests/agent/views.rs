@@ -111,9 +111,8 @@ fn views_outlive_the_servers_without_the_machines_that_fail_meanwhile() {
     let during = world.reply(waiting);
     assert_eq!(instances(&during), 1);
     assert!(before.meta.unwrap().index < during.meta.unwrap().index);
-    world.run(secs(7_200));
     let meta = world.look_up(WEB).meta.unwrap();
-    assert!(!meta.known_leader && secs(7_290) < meta.last_contact, "{meta:?}");
+    assert!(!meta.known_leader && secs(90) < meta.last_contact, "{meta:?}");
     assert_eq!(world.look_up("/v1/health/service/db?stale").status, 500);
 
     for name in ["n1", "n2", "n3", "c2"] {
@@ -163,20 +162,15 @@ fn views_follow_servers_that_have_lost_their_state() {
 }
 
 #[test]
-fn views_are_bounded_and_dropped_when_unused() {
+fn a_scan_of_many_keys_does_not_displace_the_views_of_services() {
     let mut world = datacenter(1);
-    let first = world.look_up(WEB);
+    world.look_up(WEB);
     let reads: Vec<_> =
         (0..3_000).map(|it| world.ask("c1", Get, &format!("/v1/kv/{it}?stale"), "")).collect();
     world.run(secs(1));
     assert!(reads.into_iter().all(|it| world.reply(it).status == 404));
     assert_eq!(instances(&world.look_up("/v1/health/service/db?stale")), 0);
     assert_eq!(world.view_count(), 2_048 + 2);
-    for _ in 0..7 {
-        world.wait_after(WEB, &first);
-        world.run(secs(540));
-    }
-    assert_eq!(world.view_count(), 1);
 }
 
 /// Spring relies on this to go on to its next prefix.

@@ -42,7 +42,12 @@ impl Table {
         self.groups.insert(name, group);
         let entry = self.entry_mut(&key).expect("the node was copied");
         entry.services.insert(id, Arc::new(service));
-        checks.into_iter().for_each(|it| _ = entry.checks.insert(it.id.as_str().into(), it.into()));
+        // A check may have belonged to another instance.
+        let replaced = checks
+            .into_iter()
+            .filter_map(|it| entry.checks.insert(it.id.as_str().into(), it.into()));
+        let replaced: usize = replaced.map(|it| size::of_check(&it)).sum();
+        self.size -= replaced;
     }
 
     /// Removes an instance with its checks, and its node unless that has another one.

@@ -20,6 +20,7 @@ use crate::edge::protection::Protection;
 use crate::entropy::Ids;
 use crate::observe::meter::Meter;
 use crate::observe::observer::Observer;
+use crate::release::release;
 
 /// A handle to an agent. It gives access to the agent's view, and sends the agent those requests that
 /// the view cannot answer. Cheap to clone.
@@ -99,9 +100,12 @@ impl AgentHandle {
             let index = it.snapshot.index_of(&trust::Topic.into());
             (index, it.freshness.leads, it.freshness.current_as_of.is_some())
         };
-        if version(&view) != version(&self.shared.view.swap(Arc::new(view))) {
+        let (new_version, key_count) = (version(&view), view.snapshot.key_count());
+        let old = self.shared.view.swap(Arc::new(view));
+        if new_version != version(&old) {
             self.shared.trust_changed.notify_one();
         }
+        release(old, key_count);
     }
 
     /// Waits until the table [`trust`] or the role of this server has changed since the last call. Only one task

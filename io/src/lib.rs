@@ -37,6 +37,7 @@ pub mod limit;
 pub mod memory;
 pub mod net;
 pub mod observe;
+mod release;
 pub mod rpc;
 pub mod tail;
 mod throttle;

@@ -47,6 +47,11 @@ impl<R, const LEN_MAX: usize> ChangeLog<R, LEN_MAX> {
         Self { newest: None, len: 0, full: Arc::default(), start }
     }
 
+    /// Whether a log has room for `count` changes that keep `len` bytes from being released.
+    pub(crate) const fn can_hold(count: usize, len: usize) -> bool {
+        count * size_of::<Change<R>>() + len <= LEN_MAX
+    }
+
     /// Adds a change. `len` is the memory in bytes that it keeps from being released.
     pub(crate) fn push(&mut self, at: Index, old: Option<R>, new: Option<R>, len: usize) {
         let earlier = self.newest.take();

@@ -14,6 +14,7 @@ mod entry;
 mod lock;
 mod queue;
 mod tombstones;
+mod tree;
 
 use std::cmp;
 use std::ops::Bound;
@@ -29,8 +30,8 @@ use tribune_base::tree::{Key, Tree};
 
 use self::blocks::Blocks;
 pub(crate) use self::difference::{apply_difference, differences, restore_keys};
+use self::entry::Parts;
 pub use self::entry::{Entry, Expiry, Lock};
-use self::entry::{Keyed, Parts, Row, SearchKey};
 pub use self::lock::Availability;
 use self::lock::Due;
 pub(crate) use self::lock::end_locks;
@@ -38,6 +39,7 @@ use self::queue::Queues;
 pub(crate) use self::queue::grant_freed_locks;
 pub use self::queue::{LockRequest, Progress, Ticket, Waiter};
 use self::tombstones::Tombstones;
+pub use self::tree::DeletedTree;
 use crate::change_log::{BeforeAfter, Change as RowChange, ChangeLog};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
@@ -216,9 +218,7 @@ pub(crate) enum Record {
 /// All keys, and the tombstones of deleted ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
-    /// A set of rows instead of a map from keys to rows, so that keys are not stored twice. Inner nodes of
-    /// the tree may keep a replaced row in memory, at most one for each leaf.
-    rows: Tree<Row, ()>,
+    rows: Blocks,
     /// When a key was deleted. Invariants: newer than the prefix tombstones that cover it, and no
     /// such key exists.
     tombstones: Tombstones,
@@ -233,9 +233,6 @@ pub(crate) struct Table {
     queues: Queues,
 
     // Indexes over the rows and the lock delays.
-    blocks: Blocks,
-    /// The [size](crate::size) of the rows.
-    size: usize,
     locks: Tree<(SessionId, Key), ()>,
     due: Tree<(LeaderTime, Due), ()>,
 
@@ -244,7 +241,10 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn size(&self) -> usize {
-        self.size + self.tombstones.size + self.prefix_tombstones.size + self.queues.waiters.size()
+        self.rows.size()
+            + self.tombstones.size
+            + self.prefix_tombstones.size
+            + self.queues.waiters.size()
     }
 }
 
@@ -453,8 +453,7 @@ impl<'a> Reader<'a> {
 
 impl Table {
     fn get(&self, key: &[u8]) -> Option<&Entry> {
-        let search_key: &dyn Keyed = &SearchKey::new(key);
-        self.rows.get_key_value(search_key).map(|(row, ())| &row.entry)
+        self.rows.get(key)
     }
 
     fn list<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
@@ -467,8 +466,7 @@ impl Table {
         prefix: &'a [u8],
         from: &[u8],
     ) -> impl Iterator<Item = &'a Entry> + use<'a> {
-        let rows = self.rows.iter_from::<[u8]>(from).map(|(row, ())| &row.entry);
-        rows.take_while(move |it| it.key().starts_with(prefix))
+        self.rows.list_from(prefix, from)
     }
 
     /// The index of one key: its last change or deletion, or else the newest change to any key.
@@ -496,7 +494,7 @@ impl Table {
 
     /// The newest change or deletion of a key under `prefix`.
     fn newest_under(&self, prefix: &[u8]) -> Option<Index> {
-        let known = self.tombstones.newest_under(prefix, self.newest_write(prefix));
+        let known = self.tombstones.newest_under(prefix, self.rows.newest_write(prefix));
         self.prefix_tombstones.newest_under(prefix, known).or_else(|| self.prefix_tombstone(prefix))
     }
 
@@ -560,17 +558,16 @@ impl Table {
 
     /// Returns whether the key is new.
     fn insert_row(&mut self, entry: Entry) -> bool {
-        let (block, modify) = (self.blocks.of(entry.key()), entry.modify());
-        let is_new = self.rows.insert(Row::new(entry), ()).is_none();
-        if self.blocks.put(block, modify, is_new) {
-            self.split_block(block);
-        }
-        is_new
+        self.rows.insert(entry)
     }
 
     fn remove_row(&mut self, entry: &Entry, effects: &mut Effects) {
-        self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
-        self.blocks.remove(entry.key());
+        self.rows.remove(entry);
+        self.unindex(entry, effects);
+    }
+
+    /// Ends the lock and the TTL of a row that is deleted.
+    fn unindex(&mut self, entry: &Entry, effects: &mut Effects) {
         self.reindex(Some(entry.parts()), None);
         if entry.lock().is_some() && !bug!(L12) {
             self.queues.on_freed(entry.key(), effects);
@@ -586,27 +583,6 @@ impl Table {
         effects.change_key(Some(entry), None);
         self.newest = effects.at;
     }
-
-    fn delete_tree(&mut self, prefix: &[u8], effects: &mut Effects) {
-        let entries: Vec<_> = self.list(prefix).cloned().collect();
-        if entries.is_empty() {
-            return;
-        }
-        for entry in entries {
-            self.remove_row(&entry, effects);
-            if !bug!(K08) {
-                effects.change_key(Some(entry), None);
-            }
-        }
-        for tombstones in [&mut self.tombstones, &mut self.prefix_tombstones] {
-            let inside: Vec<Key> = tombstones.prefix(prefix).map(|(key, _)| key.clone()).collect();
-            for key in inside {
-                tombstones.remove(&key);
-            }
-        }
-        self.prefix_tombstones.insert(prefix, effects.at);
-        self.newest = effects.at;
-    }
 }
 
 impl Table {
@@ -616,6 +592,8 @@ impl Table {
             if let ChangedTopic::Key { old, new } = changed {
                 let len = old.as_ref().map_or(0, Entry::len);
                 self.changes.push(at, old.clone(), new.clone(), len);
+            } else if let ChangedTopic::Tree(tree) = changed {
+                tree.record(at, &mut self.changes);
             }
         }
     }

@@ -228,22 +228,33 @@ pub(crate) fn record(tx: &mut Tx<'_>, author: Option<&Author>) {
     if history.scopes.is_empty() {
         return;
     }
-    for changed in changes {
-        if let ChangedTopic::Key { old, new } = changed
-            && let Some(key) = new.as_ref().or(old.as_ref()).map(Entry::key)
+    let (scopes, stamp, clock) = (Arc::clone(&history.scopes), tx.stamp, tx.state.clock);
+    let mut add = |old: Option<&Entry>, new: Option<&Entry>| {
+        if let Some(key) = new.or(old).map(Entry::key)
             && history.scope(key).is_some()
         {
-            history.newest = history.newest.max(tx.stamp);
+            history.newest = history.newest.max(stamp);
             let version = Version {
                 key: Bytes::copy_from_slice(key),
                 index,
                 time: Some(history.newest),
                 author: author.cloned(),
-                entry: new.clone(),
-                clock: tx.state.clock,
+                entry: new.cloned(),
+                clock,
             };
-            history.add(old.as_ref(), version);
+            history.add(old, version);
             has_changed = true;
+        }
+    };
+    for changed in changes {
+        match changed {
+            ChangedTopic::Key { old, new } => add(old.as_ref(), new.as_ref()),
+            ChangedTopic::Tree(tree) => {
+                let mut outermost: Vec<_> = scopes.iter().map(|it| &it.rule.prefix).collect();
+                outermost.dedup_by(|inner, outer| inner.starts_with(outer));
+                outermost.iter().flat_map(|it| tree.rows(it)).for_each(|it| add(Some(it), None));
+            }
+            ChangedTopic::Topic(_) => {}
         }
     }
     if has_changed {

@@ -134,6 +134,11 @@ impl Effects {
         self.touched.push(ChangedTopic::Key { old, new });
     }
 
+    /// Like [`change_key`](Self::change_key), for all keys of a deleted prefix.
+    pub(crate) fn delete_tree(&mut self, tree: kv::DeletedTree) {
+        self.touched.push(ChangedTopic::Tree(tree.into()));
+    }
+
     /// Replaces the new row in the last change of a key, after a later command has added a part that wakes no
     /// query, such as a TTL. That change is [taken](Self::take_key_changes) again.
     pub(crate) fn amend_key(&mut self, row: &kv::Entry) {

@@ -10,6 +10,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use tribune_base::bug;
 use tribune_base::time::Instant;
+use tribune_base::tree::prefix_end;
 
 use crate::kv;
 use crate::table::Topic;
@@ -25,6 +26,8 @@ pub enum ChangedTopic {
     /// deleted. Wakes the queries for the key and for its prefixes.
     #[allow(missing_docs)]
     Key { old: Option<kv::Entry>, new: Option<kv::Entry> },
+    /// The keys under a deleted prefix. Wakes the same queries as a [`Key`](Self::Key) for each of them.
+    Tree(Box<kv::DeletedTree>),
     /// A topic of another table than that of keys. Wakes the queries that wait for it.
     Topic(Topic),
 }
@@ -78,6 +81,7 @@ impl Watches {
                     self.touch_key(entry.key(), &mut woken);
                 }
             }
+            ChangedTopic::Tree(tree) => self.touch_tree(tree, &mut woken),
         }
         for id in &woken {
             let (deadline, _) =
@@ -136,8 +140,23 @@ impl Watches {
         self.parked.is_empty()
     }
 
+    /// Visits the queries under the prefix instead of the keys, which may be millions.
+    fn touch_tree(&mut self, tree: &kv::DeletedTree, woken: &mut Vec<WatchId>) {
+        let end = prefix_end(tree.prefix()).map(Bytes::from);
+        let start = Bound::Included(Bytes::copy_from_slice(tree.prefix()));
+        let under = (start, end.map_or(Bound::Unbounded, Bound::Excluded));
+        let keys = self.by_key.extract_if(under.clone(), |key, _| tree.contains(key));
+        let prefixes = self.by_prefix.extract_if(under, |it, _| tree.rows(it).next().is_some());
+        woken.extend(keys.chain(prefixes).flat_map(|(_, ids)| ids));
+        self.touch_prefixes(tree.prefix(), woken);
+    }
+
     fn touch_key(&mut self, key: &[u8], woken: &mut Vec<WatchId>) {
         woken.extend(self.by_key.remove(key).into_iter().flatten());
+        self.touch_prefixes(key, woken);
+    }
+
+    fn touch_prefixes(&mut self, key: &[u8], woken: &mut Vec<WatchId>) {
         // From the longest prefix of the key with a parked query to the shortest.
         let mut len = Some(key.len());
         while let Some(end) = len {

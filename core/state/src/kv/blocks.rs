@@ -1,96 +1,229 @@
-//! The newest change in each block of neighbouring keys. With it, the index of a prefix needs no scan of all its
-//! keys.
+//! The rows of all keys, in blocks of neighbouring keys. Each block has a summary, so neither the index of a prefix
+//! nor its deletion needs a scan of all its keys.
 //!
-//! Servers may have different blocks. The index of a prefix does not depend on them.
+//! Servers may have different blocks. No answer and no snapshot depends on them.
 
+use std::ops::{AddAssign, Range, SubAssign};
 use std::sync::Arc;
 
 use tribune_base::id::Index;
-use tribune_base::tree::Key;
+use tribune_base::tree::{Key, Tree};
 
-use super::{Entry, Table};
+use super::entry::{Entry, Keyed, Row, SearchKey};
+use crate::size;
 
-/// The lists are separate, because every write copies the summaries.
+/// A set of rows. The lists are separate, because every write copies the second one.
 #[derive(Clone, Debug)]
 pub(super) struct Blocks {
     /// Where each block begins, in order. The first one begins at the empty key.
     starts: Arc<Vec<Key>>,
-    summaries: Arc<Vec<Summary>>,
+    /// Invariant: only the first block may be empty.
+    blocks: Arc<Vec<Arc<Block>>>,
+    totals: Totals,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Summary {
-    /// The number of keys. Invariant: only the first block may have none.
-    len: usize,
+#[derive(Clone, Debug, Default)]
+struct Block {
+    /// A set of rows instead of a map from keys to rows, so that keys are not stored twice. Inner nodes of
+    /// the tree may keep a replaced row in memory, at most one for each leaf.
+    rows: Tree<Row, ()>,
+    totals: Totals,
     /// The newest change of a key, which may have been deleted since.
     newest: Index,
 }
 
+/// Sums over rows.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Totals {
+    pub(super) count: usize,
+    /// The number of rows with a lock or a TTL.
+    indexed: usize,
+    /// The memory of the entries, in bytes.
+    pub(super) len: usize,
+    /// Their [size].
+    pub(super) size: usize,
+}
+
 impl Default for Blocks {
     fn default() -> Self {
-        Self { starts: vec![Key::default()].into(), summaries: vec![Summary::default()].into() }
+        let (starts, blocks) = (vec![Key::default()].into(), vec![Arc::default()].into());
+        Self { starts, blocks, totals: Totals::default() }
     }
 }
 
+/// Look-ups.
 impl Blocks {
-    /// Counts a row that was written. Returns whether its block is now too long.
-    pub(super) fn put(&mut self, block: usize, modify: Index, is_new: bool) -> bool {
-        let summary = &mut Arc::make_mut(&mut self.summaries)[block];
-        summary.len += usize::from(is_new);
-        summary.newest = summary.newest.max(modify);
-        LEN_MAX < summary.len
+    pub(super) const fn len(&self) -> usize {
+        self.totals.count
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) {
-        let block = self.of(key);
-        let summary = &mut Arc::make_mut(&mut self.summaries)[block];
-        summary.len -= 1;
-        if summary.len == 0 && block != 0 {
-            Arc::make_mut(&mut self.starts).remove(block);
-            Arc::make_mut(&mut self.summaries).remove(block);
-        }
+    pub(super) const fn size(&self) -> usize {
+        self.totals.size
     }
 
-    /// The block to which a key belongs.
-    pub(super) fn of(&self, key: &[u8]) -> usize {
-        // The keys of a snapshot come in order, so they all belong to the last block.
-        let (last, is_before) = (self.starts.len() - 1, |start: &Key| **start <= *key);
-        if is_before(&self.starts[last]) {
-            last
-        } else {
-            self.starts[1..].partition_point(is_before)
-        }
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
+        self.blocks[self.position(key)].get(key)
     }
-}
 
-impl Table {
-    /// Divides a block into two halves.
-    pub(super) fn split_block(&mut self, block: usize) {
-        let rows = self.list_from(b"", &self.blocks.starts[block]);
-        let rows: Vec<_> = rows.take(self.blocks.summaries[block].len).collect();
-        let (first, second) = rows.split_at(rows.len() / 2);
-        let start = second[0].key().into();
-        let halves = [first, second].map(|rows| Summary {
-            len: rows.len(),
-            newest: rows.iter().map(|it| it.modify()).max().unwrap_or_default(),
-        });
-        Arc::make_mut(&mut self.blocks.starts).insert(block + 1, start);
-        Arc::make_mut(&mut self.blocks.summaries).splice(block..=block, halves);
+    /// The entries under `prefix` whose keys are not before `from`.
+    pub(super) fn list_from<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        from: &[u8],
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        let first = self.position(from);
+        let rows = self.blocks[first].rows.iter_from::<[u8]>(from).map(|(row, ())| &row.entry);
+        let later = self.blocks[first + 1..].iter().flat_map(|it| it.entries());
+        rows.chain(later).take_while(move |it| it.key().starts_with(prefix))
+    }
+
+    /// The entries under `prefix` that have a lock or a TTL, in order.
+    pub(super) fn indexed(&self, prefix: &[u8]) -> impl Iterator<Item = &Entry> {
+        let blocks = &self.blocks[self.position(prefix)..self.starting_with(prefix).end];
+        let entries = blocks.iter().filter(|it| it.totals.indexed != 0).flat_map(|it| it.entries());
+        entries.filter(move |it| it.is_indexed() && it.key().starts_with(prefix))
     }
 
     /// The newest write under a prefix that is not empty, or `None` if it has no keys. The key of that write may
     /// have been deleted since.
     pub(super) fn newest_write(&self, prefix: &[u8]) -> Option<Index> {
-        let Blocks { starts, summaries } = &self.blocks;
-        let first = starts.partition_point(|it| **it < *prefix);
-        let count = starts[first..].partition_point(|it| it.starts_with(prefix));
-        if count == 0 {
-            return self.list(prefix).map(Entry::modify).max();
+        let Range { start: first, end } = self.starting_with(prefix);
+        let under = self.list_from(prefix, prefix);
+        if first == end {
+            return under.map(Entry::modify).max();
         }
-        let last = first + count - 1;
-        let before = self.list(prefix).take_while(|it| *it.key() < *starts[first]);
-        let ends = before.chain(self.list_from(prefix, &starts[last])).map(Entry::modify);
-        ends.chain(summaries[first..last].iter().map(|it| it.newest)).max()
+        let before = under.take_while(|it| *it.key() < *self.starts[first]);
+        let ends = before.chain(self.list_from(prefix, &self.starts[end - 1])).map(Entry::modify);
+        ends.chain(self.blocks[first..end - 1].iter().map(|it| it.newest)).max()
+    }
+
+    /// The block to which a key belongs.
+    fn position(&self, key: &[u8]) -> usize {
+        // The keys of a snapshot come in order, so they all belong to the last block.
+        let (last, is_before) = (self.starts.len() - 1, |start: &Key| **start <= *key);
+        if last == 0 || is_before(&self.starts[last]) {
+            last
+        } else {
+            self.starts[1..].partition_point(is_before)
+        }
+    }
+
+    /// The blocks that begin under `prefix`. All but the last one have no other keys.
+    fn starting_with(&self, prefix: &[u8]) -> Range<usize> {
+        let first = self.starts.partition_point(|it| **it < *prefix);
+        first..first + self.starts[first..].partition_point(|it| it.starts_with(prefix))
+    }
+}
+
+/// Changes.
+impl Blocks {
+    /// Returns whether the key is new.
+    pub(super) fn insert(&mut self, entry: Entry) -> bool {
+        let (position, new) = (self.position(entry.key()), Totals::of(&entry));
+        let block = Arc::make_mut(&mut Arc::make_mut(&mut self.blocks)[position]);
+        let old = block.get(entry.key()).map(Totals::of);
+        for totals in [&mut self.totals, &mut block.totals] {
+            *totals += new;
+            *totals -= old.unwrap_or_default();
+        }
+        block.newest = block.newest.max(entry.modify());
+        let split_by = (LEN_MAX < block.totals.count).then(|| entry.clone());
+        block.rows.insert(Row::new(entry), ());
+        if let Some(entry) = split_by {
+            self.split(position, &entry);
+        }
+        old.is_none()
+    }
+
+    /// Removes a row of this set.
+    pub(super) fn remove(&mut self, entry: &Entry) {
+        let position = self.position(entry.key());
+        let block = Arc::make_mut(&mut Arc::make_mut(&mut self.blocks)[position]);
+        block.remove(entry);
+        self.totals -= Totals::of(entry);
+        if block.totals.count == 0 && position != 0 {
+            self.remove_blocks(position..position + 1);
+        }
+    }
+
+    /// Removes the rows under `prefix`, and returns their sums. Only the blocks at both ends lose single rows.
+    pub(super) fn remove_under(&mut self, prefix: &[u8]) -> Totals {
+        let (mut removed, Range { start, end }) = (self.totals, self.starting_with(prefix));
+        let first = start.max(1);
+        if first + 1 < end {
+            self.remove_blocks(first..end - 1);
+        }
+        let ends: Vec<_> = self.list_from(prefix, prefix).cloned().collect();
+        ends.iter().for_each(|it| self.remove(it));
+        removed -= self.totals;
+        removed
+    }
+
+    fn remove_blocks(&mut self, positions: Range<usize>) {
+        Arc::make_mut(&mut self.starts).drain(positions.clone());
+        Arc::make_mut(&mut self.blocks).drain(positions).for_each(|it| self.totals -= it.totals);
+    }
+
+    /// Moves half of a block to a new one. If `added` is the greatest of all keys, only that one moves, because
+    /// further keys are likely to follow in order.
+    fn split(&mut self, position: usize, added: &Entry) {
+        let blocks = Arc::make_mut(&mut self.blocks);
+        let is_last = position + 1 == blocks.len();
+        let (first, mut second) = (Arc::make_mut(&mut blocks[position]), Block::default());
+        let is_appended = is_last && first.entries().next_back() == Some(added);
+        let count = if is_appended { 1 } else { first.totals.count / 2 };
+        let moved: Vec<_> = first.entries().rev().take(count).cloned().collect();
+        Arc::make_mut(&mut self.starts).insert(position + 1, moved[count - 1].key().into());
+        for entry in moved.into_iter().rev() {
+            first.remove(&entry);
+            second.totals += Totals::of(&entry);
+            second.rows.insert(Row::new(entry), ());
+        }
+        for block in [first, &mut second] {
+            block.newest = block.entries().map(Entry::modify).max().unwrap_or_default();
+        }
+        blocks.insert(position + 1, second.into());
+    }
+}
+
+impl Block {
+    fn get(&self, key: &[u8]) -> Option<&Entry> {
+        let search_key: &dyn Keyed = &SearchKey::new(key);
+        self.rows.get_key_value(search_key).map(|(row, ())| &row.entry)
+    }
+
+    fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.rows.iter().map(|(row, ())| &row.entry)
+    }
+
+    fn remove(&mut self, entry: &Entry) {
+        self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
+        self.totals -= Totals::of(entry);
+    }
+}
+
+impl Totals {
+    fn of(entry: &Entry) -> Self {
+        let size = size::of_key(entry.key(), entry.value());
+        Self { count: 1, indexed: entry.is_indexed().into(), len: entry.len(), size }
+    }
+}
+
+impl AddAssign for Totals {
+    fn add_assign(&mut self, other: Self) {
+        self.count += other.count;
+        self.indexed += other.indexed;
+        self.len += other.len;
+        self.size += other.size;
+    }
+}
+
+impl SubAssign for Totals {
+    fn sub_assign(&mut self, other: Self) {
+        self.count -= other.count;
+        self.indexed -= other.indexed;
+        self.len -= other.len;
+        self.size -= other.size;
     }
 }
 
@@ -100,20 +233,40 @@ const LEN_MAX: usize = if cfg!(test) { 2 } else { 4_096 };
 #[cfg(test)]
 proptest::proptest! {
     #[test]
-    fn the_index_of_a_prefix_does_not_depend_on_the_blocks(
+    fn no_answer_depends_on_the_blocks(
         steps in proptest::collection::vec((0..20_u8, 0..81_u8), 0..80),
     ) {
-        let mut table = Table::default();
+        use super::{Expiry, Table};
+
+        let (mut table, mut keys) = (Table::default(), std::collections::BTreeSet::new());
         for (at, (action, n)) in (1..).zip(steps) {
             let key = [n / 27, n / 9 % 3, n / 3 % 3, n % 3];
-            let effects = &mut crate::table::Effects::new(Index(at));
+            let (prefix, effects) = (&key[..usize::from(n % 4)], &mut crate::table::Effects::new(Index(at)));
             match action {
-                0 => table.delete_tree(&key[..usize::from(1 + n % 3)], effects),
+                0 => {
+                    table.delete_tree(prefix, effects);
+                    keys.retain(|it: &[u8; 4]| !it.starts_with(prefix));
+                }
                 1 => table.reap(Index(at - 1)),
-                2..8 => table.delete(&key, effects),
-                _ => table.set(&key, b"", at, effects),
+                2 | 3 => _ = table.limit(&key, Expiry { due: Default::default(), at: Default::default() }, effects),
+                4..8 => {
+                    table.delete(&key, effects);
+                    keys.remove(&key);
+                }
+                _ => {
+                    table.set(&key, &key[usize::from(action % 4)..], at, effects);
+                    keys.insert(key);
+                }
             }
-            let scanned = Table { blocks: Blocks::default(), ..table.clone() };
+            assert!(table.list(b"").map(Entry::key).eq(&keys));
+            let mut one = Block::default();
+            for entry in table.list(b"") {
+                one.rows.insert(Row::new(entry.clone()), ());
+                one.totals += Totals::of(entry);
+            }
+            assert_eq!((table.rows.totals, table.due.len()), (one.totals, one.totals.indexed));
+            let rows = Blocks { totals: one.totals, blocks: vec![one.into()].into(), ..Blocks::default() };
+            let scanned = Table { rows, ..table.clone() };
             for prefix in [&[0][..], &[1], &[2], &key[..2]] {
                 assert_eq!(table.index_under(prefix), scanned.index_under(prefix), "{prefix:?}");
             }

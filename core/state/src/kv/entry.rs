@@ -192,6 +192,11 @@ impl Entry {
         Parts { key, value, flags, create, modify, lock_index, lock, expiry }
     }
 
+    /// Whether the row has a lock or a TTL, so that the indexes over those have its key.
+    pub(super) fn is_indexed(&self) -> bool {
+        self.0[PRESENT] & (LOCK | EXPIRY) != 0
+    }
+
     /// The size in memory, in bytes.
     pub(super) fn len(&self) -> usize {
         self.0.len()

@@ -18,7 +18,6 @@ use super::{Effects, Table};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
 use crate::session::{LOCK_DELAY_MAX, Session};
-use crate::size;
 use crate::table::{Snapshot, Tx};
 
 /// A key or lock delay with a deadline.
@@ -189,8 +188,6 @@ impl Table {
 
     /// Updates the indexes over locks and deadlines after `old` was replaced by `new`.
     pub(super) fn reindex(&mut self, old: Option<Parts<'_>>, new: Option<Parts<'_>>) {
-        let size = |it: Parts<'_>| size::of_key(it.key, it.value);
-        size::replace(&mut self.size, old.map(size), new.map(size));
         let session = |it: &Parts<'_>| it.lock.map(|it| it.session);
         let due = |it: &Parts<'_>| it.expiry.map(|it| it.due);
         let (held, holds) = (old.as_ref().and_then(session), new.as_ref().and_then(session));

@@ -68,6 +68,7 @@ pub(super) fn check(
             ChangedTopic::Key { old, new } => {
                 keys.extend(old.iter().chain(new).map(kv::Entry::key));
             }
+            ChangedTopic::Tree(tree) => keys.extend(tree.rows(b"").map(kv::Entry::key)),
             ChangedTopic::Topic(Topic::Session(session::Topic::One(id))) => {
                 _ = sessions.insert(*id);
             }

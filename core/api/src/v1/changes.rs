@@ -464,4 +464,4 @@ const MORE: &str = "stream=more";
 const QUIET_MAX: &str = "10s";
 
 /// An answer ends with the log entry that brings it to this length, in bytes.
-const LEN_MIN: usize = 256 << 10;
+pub(crate) const LEN_MIN: usize = 256 << 10;

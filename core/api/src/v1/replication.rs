@@ -1,7 +1,7 @@
 //! `/v1/operator/kv/replication`: keys that the leader copies from another datacenter.
 //!
-//! The leader reads the keys of the source with ordinary requests for `/v1/kv/`. This module makes
-//! the request and parses its response. The core compares the keys and writes the differences.
+//! The leader reads the keys of the source with ordinary requests for `/v1/kv/` and `/v1/changes/kv/`. This module
+//! makes the requests and parses their responses. The core compares the keys and writes the differences.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use tribune_base::id::Index;
 use tribune_base::json::base64_decode;
 use tribune_base::time::Duration;
 
+use crate::v1::changes::LEN_MIN;
 use crate::wire::http::{Method, OwnedRequest, Response};
 use crate::wire::json::{Json, object};
 
@@ -22,6 +23,28 @@ pub struct Listing {
     pub index: Index,
     /// The value and the flags of each key.
     pub entries: BTreeMap<Bytes, (Bytes, u64)>,
+}
+
+/// The changes of the keys with a prefix in the source datacenter.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Changes {
+    /// The index after which the next changes follow.
+    pub index: Index,
+    /// The changes, oldest first.
+    pub rows: Vec<Change>,
+    /// Whether the source has ended the list because of its length.
+    pub is_full: bool,
+}
+
+/// The change of a key in the source datacenter.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Change {
+    /// When the key has changed.
+    pub index: Index,
+    /// The key.
+    pub key: Bytes,
+    /// Its new value and flags. `None`: it was deleted.
+    pub content: Option<(Bytes, u64)>,
 }
 
 /// The progress of the replication.
@@ -78,7 +101,33 @@ pub fn request(prefix: &[u8], index: Index, wait: Duration) -> OwnedRequest {
     }
 }
 
-/// Parses the response of the source.
+/// The request for the changes of the keys with `prefix` after `index`. It waits up to `wait` for one.
+pub fn changes_request(prefix: &[u8], index: Index, wait: Duration) -> OwnedRequest {
+    OwnedRequest {
+        path: format!("/v1/changes/kv/{}", percent_encode(prefix, NON_ALPHANUMERIC)),
+        query: format!("index={index}&wait={}s", wait.as_secs()),
+        ..request(prefix, index, wait)
+    }
+}
+
+/// Parses the response to [`changes_request`]. `None`: the source no longer has all of these changes.
+pub fn changes(response: &Response) -> Result<Option<Changes>, String> {
+    let index = match (response.status, response.meta) {
+        (410, _) => return Ok(None),
+        (200, Some(meta)) => meta.index,
+        _ => return Err(error_text(response)),
+    };
+    let rows: Vec<ChangedRow> =
+        serde_json::from_slice(&response.body).map_err(|it| it.to_string())?;
+    let change = |ChangedRow { index, key, new }| {
+        let content = new.map(Row::entry).transpose()?.map(|it| it.1);
+        Ok(Change { index: Index(index), key: key.into(), content })
+    };
+    let rows = rows.into_iter().map(change).collect::<Result<_, String>>()?;
+    Ok(Some(Changes { index, rows, is_full: LEN_MIN <= response.body.len() }))
+}
+
+/// Parses the response to [`request`].
 pub fn listing(response: &Response) -> Result<Listing, String> {
     let index = response.meta.map(|it| it.index).ok_or_else(|| error_text(response))?;
     match response.status {
@@ -105,6 +154,14 @@ struct Row {
     flags: u64,
     /// In base64; `null` if empty.
     value: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ChangedRow {
+    index: u64,
+    key: String,
+    new: Option<Row>,
 }
 
 impl Row {

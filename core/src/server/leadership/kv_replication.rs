@@ -1,21 +1,28 @@
 //! Replicates keys from another datacenter. The source wins.
 //!
-//! For each prefix, the leader lists all keys at the source, and then waits there for newer ones again and
-//! again. It compares each list with the keys here, and proposes the differences, some at a time. A change
-//! that a client makes here below the prefix is such a difference, and is undone.
+//! For each prefix, the leader lists all keys at the source, and then follows their changes. It proposes the
+//! differences to the keys here, some at a time. A change that a client makes here below the prefix is such a
+//! difference, and is undone.
+//!
+//! Changes do not show that the source is a new cluster, or that the token may read other keys now. Therefore the
+//! leader lists the keys again after a failed request, after a wait that has ended early without a change, and from
+//! time to time.
 //!
 //! The next leader starts with nothing but the keys. It lists all of them again and writes only what differs,
 //! so it misses no change and writes none twice.
 
+mod mirror;
+
 use bytes::Bytes;
 use tribune_api::http::{OwnedRequest, Response};
-use tribune_api::replication::{Listing, PrefixStatus, Status, listing, request};
+use tribune_api::replication::{self, PrefixStatus, Status};
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::{Command, Entry, Snapshot, kv};
 
+use self::mirror::Mirror;
 use super::LeaderContext;
 use crate::config;
 use crate::rpc::Request;
@@ -34,15 +41,15 @@ pub(super) struct KvReplication {
 struct Stream {
     prefix: Bytes,
     /// The keys at the source, by its last response.
-    source: Option<Listing>,
+    mirror: Option<Mirror>,
+    /// From then on, the next request lists all keys. `None`: it does in any case.
+    list_due: Option<Instant>,
     /// The index at the source up to which the keys here are equal.
     replicated: Index,
-    /// The index of the keys here at the last comparison without a difference. Zero: compare again.
-    compared: Index,
     /// The entry with the last changes. The next comparison follows after it was applied.
     proposed: Option<Index>,
-    /// Whether the source has a request without a response.
-    is_requesting: bool,
+    /// The request that has no response yet.
+    pending: Option<Pending>,
     /// When to send the next request.
     next: Instant,
     /// When to propose changes again that the log did not take.
@@ -60,10 +67,18 @@ struct Stream {
     last_error: String,
 }
 
+/// A request to the source.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Pending {
+    List,
+    /// The source waits at least until this time for a change.
+    Changes(Instant),
+}
+
 /// The next step of the replication of a prefix.
 #[derive(Debug, Eq, PartialEq)]
 enum Action {
-    /// Send a request to the source. [`KvReplication::on_listing`] follows.
+    /// Send a request to the source. [`Stream::on_response`] follows.
     Request(OwnedRequest),
     /// Propose an entry. [`Stream::on_proposed`] follows.
     Propose(Entry),
@@ -129,20 +144,10 @@ impl KvReplication {
         stream: usize,
         response: Result<&Response, String>,
     ) {
-        self.on_listing(leader.cx.now(), stream, response.and_then(listing), &mut leader.cx.rng);
-        self.advance(leader);
-    }
-
-    fn on_listing(
-        &mut self,
-        now: Instant,
-        stream: usize,
-        listing: Result<Listing, String>,
-        rng: &mut Rng,
-    ) {
         if let Some(stream) = self.streams.get_mut(stream) {
-            stream.on_listing(now, listing, rng);
+            stream.on_response(leader.cx.now(), response, &mut leader.cx.rng);
         }
+        self.advance(leader);
     }
 
     /// The progress, for operators.
@@ -156,11 +161,11 @@ impl Stream {
     fn new(prefix: &str, now: Instant) -> Self {
         Self {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
-            source: None,
+            mirror: None,
+            list_due: None,
             replicated: Index(0),
-            compared: Index(0),
             proposed: None,
-            is_requesting: false,
+            pending: None,
             next: now,
             retry_at: None,
             behind_since: Some(now),
@@ -175,7 +180,7 @@ impl Stream {
     }
 
     fn poll_timeout(&self) -> Instant {
-        let next = if self.is_requesting { Instant::NEVER } else { self.next };
+        let next = if self.pending.is_some() { Instant::NEVER } else { self.next };
         self.retry_at.map_or(next, |it| it.min(next))
     }
 
@@ -192,46 +197,49 @@ impl Stream {
         {
             return Some(Action::Propose(entry));
         }
-        if self.is_requesting || now < self.next {
+        if self.pending.is_some() || now < self.next {
             return None;
         }
-        self.is_requesting = true;
-        let index = self.source.as_ref().map_or(Index(0), |it| it.index);
-        Some(Action::Request(request(&self.prefix, index, WAIT)))
+        let followed = self.mirror.as_ref().filter(|_| self.list_due.is_some_and(|it| now < it));
+        self.pending = Some(followed.map_or(Pending::List, |_| Pending::Changes(now + WAIT)));
+        Some(Action::Request(match followed {
+            Some(mirror) => replication::changes_request(&self.prefix, mirror.cursor(), WAIT),
+            None => replication::request(&self.prefix, Index(0), WAIT),
+        }))
     }
 
     /// Returns the changes that make the keys here equal to those at the source, if any are necessary.
     fn compare(&mut self, now: Instant, local: &Snapshot) -> Option<Entry> {
-        let source = self.source.as_ref()?;
-        let here = local.index_of(&kv::Topic::Prefix(self.prefix.clone()).into());
-        if here == self.compared || bug!(D09) && self.compared != Index(0) {
+        let mirror = self.mirror.as_mut()?;
+        if bug!(D09) && self.replicated == mirror.source().index {
             return None;
         }
-        let commands = differences(source, &self.prefix, local);
+        let commands = mirror.differences(&self.prefix, local);
         if commands.is_empty() {
-            self.compared = here;
-            self.replicated = source.index;
-            self.behind_since = None;
+            self.replicated = mirror.source().index;
+            self.behind_since.take_if(|_| self.failures == 0);
             return None;
         }
         self.behind_since.get_or_insert(now);
         Some(commands.into_iter().map(Command::Kv).collect::<Vec<_>>().into())
     }
 
-    fn on_listing(&mut self, now: Instant, listing: Result<Listing, String>, rng: &mut Rng) {
-        self.is_requesting = false;
-        match listing {
-            Ok(listing) => {
-                let before = self.source.as_ref().map_or(Index(0), |it| it.index);
-                // The source was restored from a backup, or has a new cluster. The list is complete in any case.
-                self.resyncs += u64::from(listing.index < before);
-                self.source = Some(listing);
-                self.compared = Index(0);
+    fn on_response(&mut self, now: Instant, response: Result<&Response, String>, rng: &mut Rng) {
+        let pause = match self.pending.take() {
+            Some(Pending::List) => response.and_then(|it| self.on_listing(now, it)),
+            Some(Pending::Changes(until)) => {
+                response.and_then(|it| self.on_changes(now < until, it))
+            }
+            None => return,
+        };
+        match pause {
+            Ok(pause) => {
                 self.contact = Some(now);
                 self.failures = 0;
-                self.next = now + PAUSE;
+                self.next = now + pause;
             }
             Err(error) => {
+                self.list_due = None;
                 self.failures += 1;
                 self.errors += 1;
                 self.last_error = error;
@@ -240,6 +248,34 @@ impl Stream {
                 self.next = now + rng.jitter(pause.min(RETRY_MAX / 2));
             }
         }
+    }
+
+    /// Returns the pause before the next request.
+    fn on_listing(&mut self, now: Instant, response: &Response) -> Result<Duration, String> {
+        let listing = replication::listing(response)?;
+        // The source was restored from a backup, or has a new cluster. The list is complete in any case.
+        self.resyncs += u64::from(listing.index < self.known());
+        let count = u32::try_from(listing.entries.len()).unwrap_or(u32::MAX);
+        self.list_due = Some(now + WAIT.max(LIST_INTERVAL_PER_KEY * count));
+        self.mirror = Some(Mirror::new(listing));
+        Ok(PAUSE)
+    }
+
+    /// Returns the pause before the next request. `is_early`: the wait has not ended.
+    fn on_changes(&mut self, is_early: bool, response: &Response) -> Result<Duration, String> {
+        let changes = replication::changes(response)?.filter(|it| !is_early || !it.rows.is_empty());
+        let (Some(changes), Some(mirror)) = (changes, &mut self.mirror) else {
+            self.list_due = None;
+            return Ok(Duration::ZERO);
+        };
+        let pause = if changes.is_full { Duration::ZERO } else { PAUSE };
+        mirror.follow(changes);
+        Ok(pause)
+    }
+
+    /// The index of the last known change under the prefix at the source.
+    fn known(&self) -> Index {
+        self.mirror.as_ref().map_or(Index(0), |it| it.source().index)
     }
 
     /// The changes are in the log, in the entry `at`. `None`: the log does not take them now.
@@ -257,10 +293,10 @@ impl Stream {
         PrefixStatus {
             prefix: String::from_utf8_lossy(&self.prefix).into_owned(),
             replicated: self.replicated,
-            known: self.source.as_ref().map_or(Index(0), |it| it.index),
+            known: self.known(),
             lag: self.behind_since.map_or(Duration::ZERO, |it| now.since(it)),
             last_contact: self.contact.map(|it| now.since(it)),
-            keys: self.source.as_ref().map_or(0, |it| it.entries.len()),
+            keys: self.mirror.as_ref().map_or(0, |it| it.source().entries.len()),
             written: self.written,
             removed: self.removed,
             resyncs: self.resyncs,
@@ -268,29 +304,6 @@ impl Stream {
             last_error: self.last_error.clone(),
         }
     }
-}
-
-/// The first changes that make the keys below `prefix` here equal to those at the source.
-fn differences(source: &Listing, prefix: &[u8], local: &Snapshot) -> Vec<kv::Command> {
-    let (mut deletions, mut writes, mut len) = (Vec::new(), Vec::new(), 0);
-    // Both lists are in the order of their keys, so one pass compares them.
-    let mut local = local.all().kv_list(prefix).1.peekable();
-    let mut source = source.entries.iter().peekable();
-    while deletions.len() < BATCH_MAX {
-        if let Some((key, _)) = local.next_if(|(key, _)| source.peek().is_none_or(|it| key < it.0))
-        {
-            deletions.push(kv::Command::Delete { key: Bytes::copy_from_slice(key) });
-            continue;
-        }
-        let Some((key, (value, flags))) = source.next() else { break };
-        let here = local.next_if(|it| it.0 == key);
-        let has_room = writes.len() < BATCH_MAX && len < BATCH_LEN_MAX;
-        if has_room && here.is_none_or(|(_, it)| it.value() != value || it.flags() != *flags) {
-            len += key.len() + value.len();
-            writes.push(kv::Command::Set { key: key.clone(), value: value.clone(), flags: *flags });
-        }
-    }
-    deletions.into_iter().chain(writes).take(BATCH_MAX).collect()
 }
 
 /// The number of keys that an entry writes, and of those that it removes.
@@ -303,7 +316,7 @@ fn count(Entry { commands, .. }: &Entry) -> (u64, u64) {
 /// How long the source may wait for a change before it responds without one.
 const WAIT: Duration = Duration::from_secs(60);
 
-/// The pause after a response. Changes that follow each other quickly are then listed together.
+/// The pause after a response. Changes that follow each other quickly then come together.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause after a failed request. It doubles with each failure.
@@ -312,11 +325,8 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The longest pause after a failed request.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// The maximum number of keys that one entry changes.
-const BATCH_MAX: usize = 128;
-
-/// An entry that has reached this length gets no further key.
-const BATCH_LEN_MAX: usize = 256 << 10;
+/// The time between two lists grows with their length, so that they take a tiny share of the leader's time.
+const LIST_INTERVAL_PER_KEY: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,13 @@
+use std::sync::Arc;
+
+use tribune_api::plan::Context;
 use tribune_state::Store;
 
+use super::mirror::BATCH_MAX;
 use super::*;
+use crate::{Arrival, Attempt, Call, Step, Uncached, View, render};
 
-/// A prefix of a source that answers at once, and the keys here.
+/// A prefix of a source, and the keys here.
 struct Setup {
     replication: KvReplication,
     source: Store,
@@ -11,6 +16,10 @@ struct Setup {
     rng: Rng,
     /// How many entries the log has got.
     entries: usize,
+    /// The request that the source has, and until when it waits for a change.
+    request: Option<(OwnedRequest, Instant)>,
+    /// How many lists the source has sent.
+    lists: usize,
 }
 
 fn write(store: &mut Store, key: &str, value: &str) {
@@ -42,6 +51,8 @@ impl Setup {
             now,
             rng: Rng::new(1),
             entries: 0,
+            request: None,
+            lists: 0,
         };
         this.elect();
         this
@@ -55,28 +66,44 @@ impl Setup {
             token: None,
         };
         self.replication = KvReplication::new(Some(&config), self.now);
+        self.request = None;
     }
 
-    fn listing(&self) -> Listing {
-        let (index, rows) = self.source.view().all().kv_list(b"a/");
-        let entry = |(key, it): (&[u8], &kv::Entry)| {
-            let value = Bytes::copy_from_slice(it.value());
-            (Bytes::copy_from_slice(key), (value, it.flags()))
-        };
-        Listing { index, entries: rows.map(entry).collect() }
+    /// The response of the source. `None`: it waits.
+    fn response(&self, request: &OwnedRequest, until: Instant) -> Option<Response> {
+        let mut view = View::new(Arc::new(Context::new("dc1", "n1")));
+        (view.snapshot, view.is_server) = (self.source.snapshot(), true);
+        let arrival = Arrival { from: None, view: &view, now: self.now, answers: &Uncached };
+        let step = arrival.step(&request.as_request(), &mut Attempt::default(), &mut || panic!());
+        let Step::Submit(Call::Read { read, .. }) = step else { panic!("{step:?}") };
+        let question = (&read.query, &read.visibility, false);
+        let evaluation = crate::Answers::evaluate(&Uncached, &view, question);
+        let answer = render::answer(&view, self.now, evaluation, question, read.consistency);
+        (until <= self.now || !read.waits(&view.snapshot)).then(|| answer.into())
+    }
+
+    /// Passes on the response of the source, if it has one.
+    fn respond(&mut self, reachable: bool) {
+        let Some((request, until)) = &self.request else { return };
+        let response = self.response(request, *until);
+        if response.is_some() || !reachable {
+            let response = response.as_ref().filter(|_| reachable).ok_or("unreachable".to_owned());
+            self.lists += usize::from(response.is_ok() && request.query == "recurse");
+            self.replication.streams[0].on_response(self.now, response, &mut self.rng);
+            self.request = None;
+        }
     }
 
     /// Executes all actions. `reachable`: the source answers.
     fn settle(&mut self, reachable: bool) {
-        let applied = self.here.index();
+        self.respond(reachable);
         while let Some((n, action)) =
-            self.replication.poll(self.now, applied.max(self.here.index()), self.here.view())
+            self.replication.poll(self.now, self.here.index(), self.here.view())
         {
             match action {
-                Action::Request(_) => {
-                    let listing =
-                        if reachable { Ok(self.listing()) } else { Err("unreachable".to_owned()) };
-                    self.replication.on_listing(self.now, n, listing, &mut self.rng);
+                Action::Request(request) => {
+                    self.request = Some((request, self.now + WAIT));
+                    self.respond(reachable);
                 }
                 Action::Propose(command) => {
                     self.entries += 1;
@@ -194,9 +221,10 @@ fn retries_become_rarer_while_the_source_is_unreachable() {
 fn a_rejected_proposal_is_repeated() {
     let mut setup = Setup::new();
     write(&mut setup.source, "a/1", "x");
-    let listing = Ok(setup.listing());
-    setup.replication.poll(setup.now, Index(0), setup.here.view());
-    setup.replication.on_listing(setup.now, 0, listing, &mut setup.rng);
+    let first = setup.replication.poll(setup.now, Index(0), setup.here.view());
+    let Some((0, Action::Request(request))) = first else { panic!("{first:?}") };
+    setup.request = Some((request, setup.now));
+    setup.respond(true);
     let next = setup.replication.poll(setup.now, Index(0), setup.here.view());
     assert!(matches!(next, Some((0, Action::Propose(_)))));
     setup.replication.streams[0].on_proposed(setup.now, None, (1, 0));
@@ -205,4 +233,47 @@ fn a_rejected_proposal_is_repeated() {
     setup.pass(1, false);
     assert_eq!((setup.entries, setup.status().written), (1, 1));
     assert_eq!(keys(&setup.here), ["a/1=x"]);
+}
+
+#[test]
+fn changes_on_both_sides_need_no_further_list() {
+    let mut setup = Setup::new();
+    write(&mut setup.source, "a/0", "x");
+    for n in 1..10 {
+        write(&mut setup.source, &format!("a/{n}"), "x");
+        write(&mut setup.source, &format!("a/{n}"), "y");
+        remove(&mut setup.source, &format!("a/{}", n - 1));
+        write(&mut setup.here, "a/mine", "x");
+        setup.pass(1, true);
+        assert_eq!(keys(&setup.here), [format!("a/{n}=y")]);
+        assert_eq!(setup.status().replicated, setup.source.index());
+    }
+    assert_eq!(setup.lists, 1);
+    setup.pass(65, true);
+    assert_eq!((setup.lists, setup.status().resyncs), (2, 0), "a short list is read once a minute");
+}
+
+#[test]
+fn a_gap_in_the_change_log_of_either_side_loses_no_change() {
+    let overflow = |store: &mut Store| {
+        let changed = store.index();
+        while store.view().kv_changes().covers(changed) {
+            write(store, "b", &store.index().to_string().repeat(500_000));
+        }
+        remove(store, "b");
+    };
+    let mut setup = Setup::new();
+    write(&mut setup.source, "a/1", "x");
+    setup.pass(1, true);
+    overflow(&mut setup.source);
+    write(&mut setup.here, "a/1", "mine");
+    overflow(&mut setup.here);
+    setup.pass(1, true);
+    assert_eq!((keys(&setup.here), setup.lists), (vec!["a/1=x".to_owned()], 1));
+
+    write(&mut setup.source, "a/2", "x");
+    overflow(&mut setup.source);
+    setup.pass(1, true);
+    assert_eq!(keys(&setup.here), ["a/1=x", "a/2=x"]);
+    assert_eq!((setup.lists, setup.status().errors), (2, 0));
 }

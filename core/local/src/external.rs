@@ -2,13 +2,15 @@
 //!
 //! Their definitions and results are in the catalog, so the next leader continues without a handover. Each
 //! write is conditional: a late result never restores or overwrites what a client has changed.
+//!
+//! A new leader reads the definitions of all nodes. From then on, it reads only the nodes in the catalog's change log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_base::id::Index;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
-use tribune_state::catalog::{Row, RowName, SERF_HEALTH, Topic};
+use tribune_state::catalog::{Row, RowName, SERF_HEALTH};
 use tribune_state::{Check, Command, Definition, Node, Snapshot, Status, txn};
 
 use crate::check::{OUTPUT_PREFIX_MAX, truncate};
@@ -21,19 +23,24 @@ use crate::output::{CheckOutcome, RunId};
 pub struct ExternalChecks {
     config: Config,
     rng: Rng,
-    checks: BTreeMap<RowName, Scheduled>,
+    checks: BTreeMap<CheckName, Scheduled>,
     /// Invariant: each of `checks` is either here or in `runs`, once.
-    timers: BTreeSet<(Instant, RowName)>,
-    runs: BTreeMap<RunId, RowName>,
+    timers: BTreeSet<(Instant, CheckName)>,
+    runs: BTreeMap<RunId, CheckName>,
     issued: u32,
     term: u64,
-    /// The index of the catalog from which `checks` was read.
-    scanned: Index,
+    /// The index of the state from which `checks` was read. `None`: it was not read yet.
+    scanned: Option<Index>,
     scan_due: Instant,
 }
 
+/// The name of a node in lower case, and the id of one of its checks.
+type CheckName = (String, String);
+
 #[derive(Debug)]
 struct Scheduled {
+    /// The time in `timers`, unless the check is running.
+    due: Instant,
     definition: Definition,
     spec: CheckSpec,
     interval: Duration,
@@ -61,7 +68,7 @@ impl ExternalChecks {
             runs: BTreeMap::new(),
             issued: 0,
             term,
-            scanned: Index(0),
+            scanned: None,
             scan_due: now,
         }
     }
@@ -97,8 +104,10 @@ impl ExternalChecks {
     ) -> Option<Command> {
         let name = self.runs.remove(&run)?;
         let check = self.checks.get_mut(&name).expect("each run belongs to a check");
-        self.timers.insert((now + check.interval, name.clone()));
-        let Some(Row::Check(row)) = state.all().catalog_row(&name) else { return None };
+        check.due = now + check.interval;
+        let row = state.all().node_check(&name.0, &name.1);
+        self.timers.insert((check.due, name));
+        let row = row?;
         if row.definition.as_deref() != Some(&check.definition) {
             return None;
         }
@@ -121,7 +130,7 @@ impl ExternalChecks {
             return None;
         }
         check.output_due = now + self.config.check_update_interval;
-        let new = Check { status, output, ..Check::clone(&row) };
+        let new = Check { status, output, ..row.clone() };
         Some(txn::Command::Put { row: Row::Check(new.into()), cas: Some(row.modify) }.into())
     }
 
@@ -131,28 +140,55 @@ impl ExternalChecks {
         next.map_or(self.scan_due, |it| it.0.min(self.scan_due))
     }
 
-    /// Takes over the definitions in the catalog, if it has changed.
+    /// Takes over the definitions of the nodes that have changed.
     fn scan(&mut self, now: Instant, state: &Snapshot) {
         self.scan_due = now + SCAN_INTERVAL;
-        let index = state.index_of(&Topic::All.into());
-        if std::mem::replace(&mut self.scanned, index) == index {
-            return;
+        for node in self.changed_nodes(state) {
+            self.scan_node(now, &node, state);
         }
-        let mut wanted = definitions(state);
-        self.checks.retain(|name, it| wanted.get(name) == Some(&&it.definition));
-        self.timers.retain(|(_, name)| self.checks.contains_key(name));
-        self.runs.retain(|_, name| self.checks.contains_key(name));
-        wanted.retain(|name, _| !self.checks.contains_key(name));
-        for (name, definition) in wanted {
+        self.scanned = Some(state.index());
+    }
+
+    /// The nodes whose definitions may differ from the schedule, in lower case.
+    fn changed_nodes(&self, state: &Snapshot) -> BTreeSet<String> {
+        let log = state.catalog_changes();
+        if let Some(scanned) =
+            self.scanned.filter(|it| log.covers(*it) && state.restored_at() <= *it)
+        {
+            return log.back_to(scanned).map(|it| it.node_name().to_ascii_lowercase()).collect();
+        }
+        let marked = state.all().nodes().1.filter(|it| is_marked(it));
+        let scheduled = self.checks.keys().map(|(node, _)| node.clone());
+        marked.map(|it| it.name.to_ascii_lowercase()).chain(scheduled).collect()
+    }
+
+    fn scan_node(&mut self, now: Instant, node: &str, state: &Snapshot) {
+        let mut wanted = definitions(node, state);
+        let of_node = (node.to_owned(), String::new())..(format!("{node}\0"), String::new());
+        let outdated = self.checks.extract_if(of_node, |(_, id), it| {
+            let is_current = wanted.get(&**id) == Some(&&it.definition);
+            if is_current {
+                wanted.remove(&**id);
+            }
+            !is_current
+        });
+        for (name, check) in outdated {
+            if !self.timers.remove(&(check.due, name.clone())) {
+                self.runs.retain(|_, it| *it != name);
+            }
+        }
+        for (id, definition) in wanted {
             let kind = over_network(definition.clone()).kind(self.config.output_max);
             let Ok(CheckKind::Probe { spec, interval, timeout }) = kind else { continue };
             let (interval, timeout) =
                 (interval.max(self.config.check_interval_min), timeout.min(TIMEOUT_MAX));
-            self.timers.insert((now + self.rng.up_to(interval), name.clone()));
+            let (due, name) = (now + self.rng.up_to(interval), (node.to_owned(), id.to_owned()));
+            self.timers.insert((due, name.clone()));
             let definition = definition.clone();
             self.checks.insert(
                 name,
                 Scheduled {
+                    due,
                     definition,
                     spec,
                     interval,
@@ -165,16 +201,18 @@ impl ExternalChecks {
     }
 }
 
-/// The definitions on the nodes that are marked as external and have no agent.
-fn definitions(state: &Snapshot) -> BTreeMap<RowName, &Definition> {
-    let is_marked = |it: &&Node| {
-        it.meta.as_ref().and_then(|it| it.get("external-node")).is_some_and(|it| it == "true")
-    };
-    let nodes =
-        state.all().nodes().1.filter(is_marked).map(|it| state.all().node_checks(&it.name).1);
-    let checks = nodes.filter(|checks| checks.iter().all(|it| it.id != SERF_HEALTH)).flatten();
-    let name = |it: &Check| RowName::Check { node: it.node.clone(), id: it.id.clone() };
-    checks.filter_map(|it| Some((name(it), it.definition.as_deref()?))).collect()
+fn is_marked(node: &Node) -> bool {
+    node.meta.as_ref().and_then(|it| it.get("external-node")).is_some_and(|it| it == "true")
+}
+
+/// The definitions of a node by the ids of their checks, if it is marked as external and has no agent.
+fn definitions<'a>(node: &str, state: &'a Snapshot) -> BTreeMap<&'a str, &'a Definition> {
+    let rows = state.all();
+    if !rows.node(node).1.is_some_and(is_marked) || rows.node_check(node, SERF_HEALTH).is_some() {
+        return BTreeMap::new();
+    }
+    let checks = rows.node_checks(node).1.into_iter();
+    checks.filter_map(|it| Some((&*it.id, it.definition.as_deref()?))).collect()
 }
 
 /// The fields of a definition that describe a request over the network. The others are left out, because a

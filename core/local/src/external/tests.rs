@@ -110,3 +110,47 @@ fn the_number_of_runs_in_progress_is_limited() {
     });
     assert_eq!([leader.runs().len(), leader.runs().len()], [RUNS_MAX, 0]);
 }
+
+fn external(node: &str, target: &str) -> Command {
+    let definition = Some(Definition { tcp: target.into(), ..Definition::default() }.into());
+    Command::from(Registration {
+        node: node.into(),
+        node_meta: Some([("external-node".into(), "true".into())].into()),
+        checks: vec![Check { id: "up".into(), definition, ..Check::default() }],
+        ..Registration::default()
+    })
+}
+
+#[test]
+fn only_the_nodes_that_have_changed_are_read_again() {
+    let mut leader = Leader::new(|_| {});
+    let targets = |leader: &Leader| -> Vec<String> {
+        leader.checks.checks.values().map(|it| it.definition.tcp.clone()).collect()
+    };
+    for target in ["cache:1", "cache:2"] {
+        leader.apply(external("Cache", target));
+        assert_eq!(leader.checks.changed_nodes(leader.store.view()), ["cache".to_owned()].into());
+        leader.runs();
+        leader.runs();
+        assert_eq!(targets(&leader), [target, "db:1"]);
+        assert_eq!((leader.checks.runs.len(), leader.checks.timers.len()), (2, 0));
+    }
+    leader.apply(Deregistration { node: "CACHE".into(), ..Default::default() }.into());
+    leader.runs();
+    assert_eq!((targets(&leader), leader.checks.runs.len()), (vec!["db:1".to_owned()], 1));
+}
+
+#[test]
+fn all_nodes_are_read_again_if_the_change_log_has_overflowed() {
+    let mut leader = Leader::new(|_| {});
+    leader.apply(Deregistration { node: "db".into(), ..Default::default() }.into());
+    leader.apply(external("cache", "cache:1"));
+    let changed = leader.store.index();
+    while leader.store.view().catalog_changes().covers(changed) {
+        let address = leader.store.index().to_string();
+        leader.apply(Registration { node: "busy".into(), address, ..Default::default() }.into());
+    }
+    leader.runs();
+    assert!(leader.checks.checks.keys().map(|it| &it.0).eq(["cache"]));
+    assert_eq!(leader.checks.timers.len() + leader.checks.runs.len(), 1);
+}

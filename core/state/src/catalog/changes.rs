@@ -72,6 +72,14 @@ impl Snapshot {
     }
 }
 
+impl Change<NodeState> {
+    /// The name of the node that has changed.
+    pub fn node_name(&self) -> &str {
+        let state = self.new.as_ref().or(self.old.as_ref());
+        &state.expect("a change has a state before it or after it").0.node.name
+    }
+}
+
 /// A change, as the caller of a reader may see it.
 impl Change<NodeState> {
     /// The row of the node, if it has changed.

@@ -35,6 +35,9 @@ impl<S> EscapingReader<S> {
 fn escaped(framing: &mut Framing, bytes: &[u8]) -> Option<Vec<u8>> {
     let (mut out, mut copied) = (Vec::new(), 0);
     framing.advance(bytes, |line| {
+        if !bytes[line.clone()].iter().fold(false, |any, it| any | needs_escape(*it)) {
+            return;
+        }
         for at in line.filter(|at| needs_escape(bytes[*at])) {
             out.extend(&bytes[copied..at]);
             out.extend(percent_encode_byte(bytes[at]).bytes());
@@ -46,7 +49,16 @@ fn escaped(framing: &mut Framing, bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns whether `byte` is invalid in a request target (RFC 3986, section 2), but some clients send it.
 const fn needs_escape(byte: u8) -> bool {
-    matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..)
+    // A table needs no branch.
+    const TABLE: &[bool; 256] = &{
+        let (mut table, mut byte) = ([false; 256], 0);
+        while byte < table.len() {
+            table[byte] = matches!(byte as u8, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..);
+            byte += 1;
+        }
+        table
+    };
+    TABLE[byte as usize]
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for EscapingReader<S> {

@@ -393,7 +393,7 @@ impl table::Table for Table {
 impl Snapshot {
     /// The number of keys.
     pub fn key_count(&self) -> usize {
-        self.kv.rows.len()
+        self.kv.rows.count()
     }
 
     /// The number of tombstones.

@@ -53,7 +53,7 @@ impl Default for Blocks {
 
 /// Look-ups.
 impl Blocks {
-    pub(super) const fn len(&self) -> usize {
+    pub(super) const fn count(&self) -> usize {
         self.totals.count
     }
 

@@ -87,7 +87,8 @@ impl Setup {
         let Some((request, until)) = &self.request else { return };
         let response = self.response(request, *until);
         if response.is_some() || !reachable {
-            let response = response.as_ref().filter(|_| reachable).ok_or("unreachable".to_owned());
+            let response =
+                response.as_ref().filter(|_| reachable).ok_or_else(|| "unreachable".to_owned());
             self.lists += usize::from(response.is_ok() && request.query == "recurse");
             self.replication.streams[0].on_response(self.now, response, &mut self.rng);
             self.request = None;

@@ -33,10 +33,11 @@ impl AgentHandle {
                     self.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
                     break answer;
                 }
+                // Without the box, this future would double the one that each read from the view has to move.
                 step @ (Step::Submit(_)
                 | Step::Download(_)
                 | Step::Login(_)
-                | Step::Join { .. }) => execute(step).await,
+                | Step::Join { .. }) => Box::pin(execute(step)).await,
             };
             match result {
                 Ok(Reply::Restart(reason)) => attempt.restart(reason),

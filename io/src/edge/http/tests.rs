@@ -151,3 +151,13 @@ async fn other_tasks_run_while_a_long_list_is_sent() {
     assert!(start.contains("X-Consul-Index: 40"), "{start}");
     assert!(3 << 20 < answer.len(), "the list is incomplete");
 }
+
+#[test]
+fn the_future_that_each_request_moves_is_small() {
+    fn len<'a, F>(
+        _: fn(hyper::Request<Incoming>, SocketAddr, &'a Arc<Api>, ResponseGuard) -> F,
+    ) -> usize {
+        size_of::<F>()
+    }
+    assert!(len(handle) < 3 << 10, "{} bytes", len(handle));
+}

@@ -72,6 +72,7 @@ pub mod dns;
 pub mod endpoint;
 mod evaluate;
 pub mod filter;
+pub mod held;
 pub mod limits;
 pub mod page;
 pub mod plan;

@@ -54,6 +54,32 @@ impl Pieces {
         let (unsent, next) = list.link(first, Some(rest));
         Self { list: list.into(), unsent, next }
     }
+
+    /// The pieces of the same list that follow a [`cursor`](Self::cursor). They share no bytes with these.
+    #[must_use]
+    pub fn after(&self, after: Bytes) -> Self {
+        let next = Some(Piece { after, rendered: OnceLock::new() }.into());
+        Self { list: Arc::clone(&self.list), unsent: Bytes::new(), next }
+    }
+
+    /// The cursor of the last row of the current piece, if more rows follow.
+    pub fn cursor(&self) -> Option<&[u8]> {
+        self.next.as_ref().map(|it| &*it.after)
+    }
+
+    /// The rest of the current piece, or else the whole next one.
+    pub fn next_rendered(&mut self) -> Option<Bytes> {
+        self.next_up_to(usize::MAX)
+    }
+
+    fn next_up_to(&mut self, len_max: usize) -> Option<Bytes> {
+        if self.unsent.is_empty() {
+            let piece = self.next.take()?;
+            (self.unsent, self.next) =
+                piece.rendered.get_or_init(|| self.list.render(&piece.after)).clone();
+        }
+        Some(self.unsent.split_to(self.unsent.len().min(len_max)))
+    }
 }
 
 impl List {
@@ -81,12 +107,7 @@ impl Iterator for Pieces {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        if self.unsent.is_empty() {
-            let piece = self.next.take()?;
-            (self.unsent, self.next) =
-                piece.rendered.get_or_init(|| self.list.render(&piece.after)).clone();
-        }
-        Some(self.unsent.split_to(self.unsent.len().min(SEND_LEN_MAX)))
+        self.next_up_to(SEND_LEN_MAX)
     }
 }
 

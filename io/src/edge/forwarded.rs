@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
 use tribune_api::error::Error;
+use tribune_api::held::{AUDITED_PATH, Fetch, is_offered};
 use tribune_api::http::{self, Response};
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
@@ -23,6 +24,7 @@ use tribune_core::{Answer, Attempt, Call, Step};
 
 use crate::edge::dns::{self, Settings};
 use crate::edge::execute::execute;
+use crate::edge::held;
 use crate::edge::protection::{Origin, guard};
 use crate::handle::AgentHandle;
 use crate::observe::observer;
@@ -148,13 +150,30 @@ async fn answer_http(
         Recipient::Datacenter(_) => Origin::OtherDatacenter,
         Recipient::Leader | Recipient::Agent(_) => Origin::Counted,
     };
+    let fetch = Fetch::of(request);
+    let is_fetch = fetch.is_some();
+    // The limits and the audit log have had the request for the whole list.
+    if let Some(fetch) = fetch
+        && let Some(response) = Box::pin(held::answer(agent, fetch)).await
+    {
+        return Ok(response.into());
+    }
     let answer = pin!(agent.answer(request, Some(recipient), |step| async move {
+        if is_fetch && !matches!(step, Step::Submit(Call::Forward { .. })) {
+            return Err(Error::not_found("The server no longer holds this list"));
+        }
         if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
             agent.protection().admission.admit_forwarded(request)?;
         }
         execute(agent, step, Some(wait)).await
     }));
-    guard(agent, request, origin, answer).await
+    let relayed = is_fetch.then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
+    match guard(agent, relayed.as_ref().unwrap_or(request), origin, answer).await? {
+        Answer { response, pieces: Some(pieces) } if is_offered(request) => {
+            held::begin(agent, response, pieces).map(Answer::from)
+        }
+        answer => Ok(answer),
+    }
 }
 
 async fn answer_report(
@@ -183,8 +202,8 @@ async fn answer_query(
     }
 }
 
-/// Renders the whole body of an answer, and yields to other tasks after each piece. Stops once the body is
-/// too long to be forwarded.
+/// Renders the whole body for an agent that does not fetch pieces, and yields to other tasks after each piece. Stops
+/// once the body is too long to be forwarded.
 async fn render_all(answer: Answer) -> Response {
     let Answer { mut response, pieces: Some(pieces) } = answer else { return answer.response };
     let mut body = BytesMut::new();

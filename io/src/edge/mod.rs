@@ -4,6 +4,7 @@ pub mod cache;
 pub mod dns;
 mod execute;
 pub(crate) mod forwarded;
+mod held;
 pub mod http;
 pub mod login;
 pub mod protection;
@@ -15,5 +16,6 @@ pub(crate) struct Memory {
     pub(crate) answers: cache::AnswerCache,
     pub(crate) responses: http::cached::ResponseCache,
     pub(crate) downloads: crate::backup::download::Downloads,
+    lists: held::HeldLists,
     pub(crate) logins: login::Verifier,
 }

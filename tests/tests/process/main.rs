@@ -26,6 +26,7 @@ mod images;
 mod import;
 mod keyring;
 mod limits;
+mod lists;
 mod lock;
 mod login;
 mod mesh;

@@ -6,6 +6,7 @@ pub(crate) mod cached;
 mod convert;
 mod escaping;
 mod framing;
+mod held;
 mod limit;
 mod pieces;
 mod receive;
@@ -286,7 +287,11 @@ async fn respond(
             } else if request.query.contains("cached") {
                 Box::pin(cached::answer(&request, &head.headers, api)).await
             } else {
-                answer(&request, api).await
+                let execute = |mut step| {
+                    held::offer(&mut step);
+                    admit(step, &request, api)
+                };
+                api.agent.answer(&request, None, execute).await
             };
             api.agent.meter().request(method, request.path, api.agent.now().since(start));
             answer
@@ -312,6 +317,9 @@ async fn respond(
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.
 fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPieces {
     let (request, api) = (request.to_owned(&api.agent.view().context.node), Arc::clone(api));
+    if tribune_api::held::continues(&next) {
+        return held::later_pieces(next, request, api.agent.clone());
+    }
     LaterPieces::new(next, move |parameters| {
         let (request, api) = (request.for_next(parameters), Arc::clone(&api));
         Box::pin(async move { answer(&request.as_request(), &api).await.map(Response::from) })

@@ -43,5 +43,6 @@ mod secure;
 mod tls;
 mod unguarded;
 mod upgrade;
+mod views;
 mod wan;
 mod watch;

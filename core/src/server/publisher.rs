@@ -20,7 +20,7 @@ use super::replica::Replica;
 use crate::cx::Cx;
 use crate::output::Output;
 use crate::rpc::{CallId, IncomingId, Reply, RpcError};
-use crate::subscription::{Delivery, HOLD, Poll, Updates};
+use crate::subscription::{Delivery, HOLD, Poll, Updates, VIEWS_MAX};
 
 /// The agents that subscribe at this server.
 #[derive(Debug, Default)]
@@ -199,9 +199,12 @@ impl Publisher {
         let (id, mut pause) = (IncomingId { connection, call: *call }, PAUSE_PER_POLL);
         let (result, at) = match standing(now, consensus, replica, poll) {
             Standing::Current(lag) => {
-                pause += times(PAUSE_PER_VIEW, poll.views.len());
+                pause += times(PAUSE_PER_VIEW, poll.views.len().min(VIEWS_MAX));
                 let news = take_news(cx, replica, &mut self.feeds, views, poll);
-                pause += times(PAUSE_PER_KIB, (news.len + 4 * self.feeds.take_encoded()) >> 10);
+                pause += times(
+                    PAUSE_PER_KIB,
+                    (news.len + 4 * std::mem::take(&mut self.feeds.work)) >> 10,
+                );
                 let (News { changed, refused, has_more, .. }, until) =
                     (news, *arrived + poll.hold.min(HOLD));
                 let is_due = until <= now || !changed.is_empty() || !refused.is_empty();

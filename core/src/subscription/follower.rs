@@ -154,7 +154,7 @@ impl Follower {
         let (now, size_max) = (cx.now(), cx.config().context.views_max);
         let is_gone = |node: &str| is_gone(membership, node);
         self.table.confirm();
-        updates.refused.iter().for_each(|it| self.table.refuse(now, *it));
+        updates.refused.iter().for_each(|it| self.table.refuse(*it, now + REFUSED));
         for changed in &updates.changed {
             self.table.update(now, changed, size_max, (!updates.has_leader).then_some(&is_gone));
             self.wake(cx, changed.id);
@@ -302,6 +302,9 @@ fn is_gone(membership: &Membership, node: &str) -> bool {
 fn patience(cx: &Cx) -> Duration {
     Duration::from_millis(if cx.acl().is_on() { 3_000 } else { 500 })
 }
+
+/// The least time until the agent asks for a refused view again. A new token may not have reached the server yet.
+const REFUSED: Duration = Duration::from_secs(1);
 
 /// How often the agent looks for views that are no longer used.
 const SWEEP: Duration = Duration::from_secs(2);

@@ -107,11 +107,11 @@ impl Table {
         Some(key)
     }
 
-    /// Drops a view, and leaves its lookups to the servers for a while.
-    pub(super) fn refuse(&mut self, now: Instant, id: ViewId) {
+    /// Drops a view, and leaves its lookups to the servers until the given time.
+    pub(super) fn refuse(&mut self, id: ViewId, until: Instant) {
         if let Some(key) = self.remove(id).filter(|_| self.refused.len() < VIEWS_MAX) {
             self.shown.insert(key.clone(), Shown::Refused);
-            self.refused.insert(key, now + REFUSED);
+            self.refused.insert(key, until);
         }
     }
 
@@ -172,7 +172,7 @@ impl Table {
         if is_applied && self.size <= size_max {
             self.show(id, gone, true);
         } else {
-            self.refuse(now, id);
+            self.refuse(id, now + TOO_LARGE);
         }
     }
 
@@ -285,8 +285,8 @@ const RENEW: Duration = Duration::from_secs(60);
 /// How long a view is kept without a lookup.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
 
-/// The least time until the agent asks for a refused view again. A new token may not have reached the server yet.
-const REFUSED: Duration = Duration::from_secs(1);
+/// How long the agent does without a view that has not fit.
+const TOO_LARGE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

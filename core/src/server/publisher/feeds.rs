@@ -25,8 +25,8 @@ pub(super) struct Feeds {
     last_id: u64,
     /// The length of the updates that were kept since the last sweep, in bytes.
     kept_len: usize,
-    /// The length of the rows that were encoded since the last call of [`take_encoded`](Self::take_encoded).
-    encoded_len: usize,
+    /// The work for updates since its owner has reset it, as the number of bytes that take as long to encode.
+    pub(super) work: usize,
 }
 
 #[derive(Debug)]
@@ -144,7 +144,10 @@ impl Feeds {
             Index(0) => Update::whole(state, &feed.subject, UPDATE_LEN_MAX),
             _ => Update::since(state, &feed.subject, after, UPDATE_LEN_MAX),
         };
-        self.encoded_len += update.as_ref().map_or(UPDATE_LEN_MAX, Update::rows_len);
+        let is_whole = update.as_ref().is_none_or(|it| it.is_whole);
+        let entries = if is_whole { 0 } else { state.index().0 - after.0 };
+        self.work += update.as_ref().map_or(UPDATE_LEN_MAX, Update::rows_len);
+        self.work += entries as usize * WORK_PER_ENTRY;
         let Some(update) = update else {
             feed.too_large_until = now + TOO_LARGE;
             return Lack::TooMuch;
@@ -155,11 +158,6 @@ impl Feeds {
             self.sweep(now);
         }
         Lack::Update(update)
-    }
-
-    /// The length of the rows that were encoded since the last call, in bytes.
-    pub(super) const fn take_encoded(&mut self) -> usize {
-        std::mem::replace(&mut self.encoded_len, 0)
     }
 
     /// Frees the updates, and the feeds without readers.
@@ -195,3 +193,6 @@ const KEPT_LEN_MAX: usize = 64 << 20;
 
 /// How long a subject that has exceeded [`UPDATE_LEN_MAX`] is not encoded again.
 const TOO_LARGE: Duration = Duration::from_secs(60);
+
+/// The work to look for the changes of a subject in one log entry.
+const WORK_PER_ENTRY: usize = 64;

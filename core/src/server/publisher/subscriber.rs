@@ -132,7 +132,7 @@ impl Views {
                 news.refused.push(id);
                 continue;
             };
-            news.has_more = DELIVERY_LEN <= news.len;
+            news.has_more = DELIVERY_LEN <= news.len.max(feeds.work);
             if news.has_more {
                 continue;
             }
@@ -180,5 +180,5 @@ fn permits(cx: &Cx, caller: Option<&Caller>, subject: &Subject) -> bool {
     checked.is_ok()
 }
 
-/// A delivery ends with the update that brings it to this length, in bytes.
+/// A delivery ends with the update that brings its length or its work to this number of bytes.
 const DELIVERY_LEN: usize = 1 << 20;

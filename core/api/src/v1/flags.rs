@@ -3,7 +3,7 @@
 //! `/ofrep/…` serves the keys directly in that folder, and `/v1/flags/SET/ofrep/…` those in `flags/SET/`.
 //! `flag.rs` reads the value of a key, and `rule.rs` evaluates its targeting.
 //!
-//! Only the server that answers parses the context, so a client agent forwards a request as fast as a read of a key.
+//! Only the agent that answers parses the context.
 
 pub(crate) mod edit;
 pub(crate) mod failure;

@@ -163,13 +163,13 @@ const REASONS: &[(&str, &str)] = &[
     ),
     (
         "dns_config.use_cache dns_config.cache_max_age",
-        "servers answer all DNS questions from memory",
+        "agents answer DNS questions from memory, and their views follow each change",
     ),
     (
         "disable_update_check disable_anonymous_signature reporting cloud",
         "Tribune contacts no vendor",
     ),
-    ("cache", "cached answers are not refreshed in the background"),
+    ("cache", "servers send changes to the views of agents, so nothing is fetched again"),
     ("http_config.read_timeout", "a body may take any time while it makes progress"),
     (
         "http_config.write_timeout",

@@ -16,7 +16,11 @@ pub(crate) fn release(old: Arc<View>, key_count: usize) {
     _ = thread::Builder::new().name("release".into()).spawn(move || {
         // The last owner frees the rows, so let the requests that use the view end first.
         thread::sleep(READERS_WAIT);
+        let blocks = old.snapshot.key_blocks();
         drop(old);
+        for _block in blocks.into_iter().filter(|it| Arc::strong_count(it) == 1) {
+            thread::sleep(STEP);
+        }
     });
 }
 
@@ -24,3 +28,7 @@ pub(crate) fn release(old: Arc<View>, key_count: usize) {
 const KEYS_MIN: usize = 10_000;
 
 const READERS_WAIT: Duration = Duration::from_millis(200);
+
+/// The pause between two blocks of keys. The allocator returns freed memory to the system about once a second, on any
+/// thread. For a million keys at once, that takes 60 ms.
+const STEP: Duration = Duration::from_millis(40);

@@ -97,6 +97,11 @@ impl Blocks {
         ends.chain(self.blocks[first..end - 1].iter().map(|it| it.newest)).max()
     }
 
+    /// A reference to each block.
+    pub(super) fn shares(&self) -> Vec<Arc<dyn Send + Sync>> {
+        self.blocks.iter().map(|it| Arc::clone(it) as _).collect()
+    }
+
     /// The block to which a key belongs.
     fn position(&self, key: &[u8]) -> usize {
         // The keys of a snapshot come in order, so they all belong to the last block.

@@ -1,10 +1,11 @@
 //! The deletion of all keys under a prefix.
 //!
 //! It removes whole [blocks](super::blocks). Only keys with a lock, a TTL, a history or a blocking query cost work
-//! of their own. An earlier [`Snapshot`](crate::Snapshot) keeps the rows, and the thread that drops the last one
+//! of their own. An earlier [`Snapshot`] keeps the rows, and the thread that drops the last one
 //! frees them.
 
 use std::fmt;
+use std::sync::Arc;
 
 use tribune_base::bug;
 use tribune_base::id::Index;
@@ -12,7 +13,7 @@ use tribune_base::tree::Key;
 
 use super::blocks::{Blocks, Totals};
 use super::{Changes, Entry, Table};
-use crate::table::Effects;
+use crate::table::{Effects, Snapshot};
 
 /// The keys that the deletion of a prefix has removed. There is at least one.
 #[derive(Clone)]
@@ -48,6 +49,13 @@ impl DeletedTree {
         } else {
             *changes = Changes::new(at);
         }
+    }
+}
+
+impl Snapshot {
+    /// References that keep the keys in memory, a few thousand each. With them, the keys can be freed in steps.
+    pub fn key_blocks(&self) -> Vec<Arc<dyn Send + Sync>> {
+        self.kv.rows.shares()
     }
 }
 
@@ -120,6 +128,17 @@ mod tests {
             });
             prop_assert_eq!(tree, each);
         }
+    }
+
+    #[test]
+    fn the_blocks_of_an_earlier_state_are_the_last_owners_of_deleted_keys() {
+        let mut store = Store::default();
+        for key in ["a/1", "a/2", "a/3", "a/4", "b/1", "b/2"] {
+            store.next(Command::Set { key: key.into(), value: Bytes::new(), flags: 0 });
+        }
+        let blocks = store.view().key_blocks();
+        store.next(Command::DeleteTree { prefix: "a/".into() });
+        assert_eq!(blocks.iter().map(std::sync::Arc::strong_count).collect::<Vec<_>>(), [1, 1, 2]);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //!
 //! Add it to the catalogue in `core/base/src/bug.rs`, and use `bug!` in the code. A test in `tests/swarm.rs` then
 //! searches for it, and fails unless a seed breaks an invariant. It searches in level A, or in the runs of access
-//! control if the id begins with `A`, or in those of containers with `E`, or in the `scenarios` that this file lists for it.
+//! control if it is about access, or in those of containers with `E`, or in the `scenarios` that this file lists for it.
 //!
 //! If no simulation can show the bug, write a test with `planted` in its name and the bug, such as `Bug::L21`, in
 //! its body. [`own_tests()`] finds that test, and the search leaves the bug to it.
@@ -128,7 +128,7 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     if let scenarios @ [_, ..] = scenarios(bug) {
         return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
     }
-    if bug.id().starts_with('A') || matches!(bug, Bug::V04 | Bug::V05 | Bug::V08) {
+    if bug.id().starts_with('A') || matches!(bug, Bug::V04 | Bug::V05) {
         let (_, violation) =
             with_planted(bug, || world::access::run(seed, false).failures.pop_first())?;
         return Some(Found { place: ACCESS, by: violation.id, seed: Some(seed) });

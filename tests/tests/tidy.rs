@@ -146,7 +146,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "server",
-        &["agent", "api", "base", "delivery", "io", "local", "state"],
+        &["agent", "api", "base", "core", "delivery", "io", "local", "state"],
         &[
             "bytes",
             "chrono",

@@ -218,12 +218,16 @@ fn changed_instances<'a>(state: &'a Snapshot, service: &'a str, after: Index) ->
         .flat_map(|it| it.into_iter().flatten())
         .map(|it| (fold(&it.node.name), it.service.id.as_str().into()))
         .collect();
-    let row = move |position: Position| match state.catalog.instance_of(service, &position) {
-        Some(instance) => Some(Row::Instance(instance)),
-        None if bug!(V01) => None,
-        None => Some(Row::NoInstance(position.0.to_string(), position.1.to_string())),
-    };
-    Some(Box::new(positions.into_iter().filter_map(row)))
+    Some(Box::new(positions.into_iter().filter_map(move |it| instance_row(state, service, &it))))
+}
+
+fn instance_row<'a>(
+    state: &'a Snapshot,
+    service: &str,
+    at: &Position,
+) -> Option<Row<HealthInstance<'a>>> {
+    let absent = || (!bug!(V01)).then(|| Row::NoInstance(at.0.to_string(), at.1.to_string()));
+    state.catalog.instance_of(service, at).map(Row::Instance).or_else(absent)
 }
 
 /// `None`: the log of changes does not reach back to `after`, or is too long to be read.

@@ -96,6 +96,25 @@ fn a_client_sees_its_own_write_and_what_another_answer_has_shown() {
     assert!(!world.is_answered(&read), "the answer for b is newer than the view");
 }
 
+/// The age that a lookup shows after ten seconds without one.
+fn age_after_a_pause() -> Duration {
+    let mut world = datacenter(1);
+    world.look_up(WEB);
+    world.run(secs(10));
+    world.look_up(WEB).meta.unwrap().last_contact
+}
+
+#[test]
+fn a_server_confirms_an_idle_view_before_it_answers() {
+    assert!(age_after_a_pause() < Duration::from_millis(10));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_skips_the_confirmation_is_detected() {
+    tribune_base::bug::with(tribune_base::bug::Bug::V08, || assert!(secs(1) < age_after_a_pause()));
+}
+
 #[test]
 fn views_outlive_the_servers_without_the_machines_that_fail_meanwhile() {
     let mut world = datacenter(3);

@@ -17,6 +17,8 @@ use tribune_state::excerpt::Subject;
 pub(crate) struct SeenViews {
     /// By host, token and subject.
     seen: BTreeMap<(usize, Option<Digest>, Subject), Seen>,
+    /// The greatest index that a server has confirmed to each host.
+    through: BTreeMap<usize, Index>,
     /// Whether a server may hold a lease although another one leads, and so may declare that indexes are lost.
     drift_exceeded: bool,
 }
@@ -33,12 +35,13 @@ pub(crate) type Broken = (&'static str, String);
 
 impl SeenViews {
     pub(crate) const fn new(drift_exceeded: bool) -> Self {
-        Self { seen: BTreeMap::new(), drift_exceeded }
+        Self { seen: BTreeMap::new(), through: BTreeMap::new(), drift_exceeded }
     }
 
     /// Forgets the views of an agent that has crashed. `None`: of all agents, because committed entries were lost.
     pub(crate) fn forget(&mut self, host: Option<usize>) {
         self.seen.retain(|key, _| host.is_some_and(|it| it != key.0));
+        self.through.retain(|other, _| host.is_some_and(|it| it != *other));
     }
 
     /// Checks the views of a host. `state` returns the committed state with an index.
@@ -48,6 +51,14 @@ impl SeenViews {
         views: &LocalViews,
         state: impl Fn(Index) -> Option<&'a Snapshot>,
     ) -> Result<(), Broken> {
+        let through = views.through();
+        if through != Index(0)
+            && let Some(before) = self.through.insert(host, through)
+            && through < before
+            && !self.drift_exceeded
+        {
+            return Err(("VW-2", format!("a server confirms {through} after {before}")));
+        }
         // A view that was dropped begins anew.
         let exists = |token, subject: &Subject| {
             views.iter().any(|it| it.0 == token && it.1.rows.subject() == subject)
@@ -69,7 +80,6 @@ impl SeenViews {
             if now != before {
                 compare(view, committed)?;
             }
-            let through = views.through();
             if let Some(later) = state(through).filter(|_| now.at < through)
                 && content(later, subject) != content(committed, subject)
             {

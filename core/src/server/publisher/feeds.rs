@@ -93,7 +93,7 @@ impl Feeds {
     /// A snapshot of the leader or a backup has replaced the state.
     pub(super) fn on_replaced(&mut self) {
         self.watches = Watches::default();
-        self.woken = self.feeds.iter().map(|(id, _)| (*id, Index(0))).collect();
+        self.woken = self.feeds.keys().map(|id| (*id, Index(0))).collect();
     }
 
     pub(super) const fn has_changes(&self) -> bool {

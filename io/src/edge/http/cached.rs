@@ -50,7 +50,7 @@ pub(super) async fn answer(
     if let Some(context) = context
         && let Some(query) = &ViewTerms::parameters(request, cache_control, &context)?
     {
-        let answer = super::answer(&Request { query, ..request.clone() }, api).await?;
+        let answer = super::answer_in_pieces(&Request { query, ..request.clone() }, api).await?;
         let is_local = answer.response.headers.iter().any(|it| it.0 == "X-Cache");
         return Ok(if is_local {
             answer
@@ -65,7 +65,7 @@ pub(super) async fn answer(
             request.to_owned(&view.context.node),
         )
     };
-    let Some(policy) = policy else { return super::answer(request, api).await };
+    let Some(policy) = policy else { return super::answer_in_pieces(request, api).await };
     let own_api = Arc::clone(api);
     let ask = async move {
         super::answer(&owned.as_request(), &own_api).await.map_or_else(Response::from, whole)
@@ -74,7 +74,7 @@ pub(super) async fn answer(
     if response.status != TOO_LONG {
         return Ok(response.into());
     }
-    let answer = super::answer(request, api).await?;
+    let answer = super::answer_in_pieces(request, api).await?;
     Ok(Answer { response: miss(answer.response), ..answer })
 }
 

@@ -17,7 +17,7 @@ mod tests;
 mod ui;
 
 use std::convert::Infallible;
-use std::future::{Future as _, poll_fn};
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::pin;
@@ -287,11 +287,7 @@ async fn respond(
             } else if request.query.contains("cached") {
                 Box::pin(cached::answer(&request, &head.headers, api)).await
             } else {
-                let execute = |mut step| {
-                    held::offer(&mut step);
-                    admit(step, &request, api)
-                };
-                api.agent.answer(&request, None, execute).await
+                answer_in_pieces(&request, api).await
             };
             api.agent.meter().request(method, request.path, api.agent.now().since(start));
             answer
@@ -329,6 +325,17 @@ fn later_pieces(next: String, request: &Request<'_>, api: &Arc<Api>) -> LaterPie
 /// Answers a request from the view if possible, and otherwise submits a call to the agent.
 async fn answer(request: &Request<'_>, api: &Api) -> Result<Answer, Error> {
     api.agent.answer(request, None, |step| admit(step, request, api)).await
+}
+
+/// Like [`answer`], but a server may send only the first piece of a long list.
+fn answer_in_pieces<'a>(
+    request: &'a Request<'a>,
+    api: &'a Api,
+) -> impl Future<Output = Result<Answer, Error>> {
+    api.agent.answer(request, None, move |mut step| {
+        held::offer(&mut step);
+        admit(step, request, api)
+    })
 }
 
 /// Applies what only clients of this process have to a step: limits, and access to its configuration and log.

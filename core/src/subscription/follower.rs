@@ -58,8 +58,12 @@ impl Follower {
     pub(crate) fn look_up(&mut self, cx: &mut Cx, id: RequestId, lookup: Lookup) {
         let (Lookup { subject, token, read }, now) = (lookup, cx.now());
         let key = (token.as_ref().map(Secret::digest), subject);
-        let view = self.off_until.is_none().then(|| self.table.touch(now, key, token)).flatten();
         let Contact { is_cut_off, lease_until, .. } = self.link.contact;
+        let view = self
+            .off_until
+            .is_none()
+            .then(|| self.table.touch(now, key, token, is_cut_off))
+            .flatten();
         let is_new = view.is_none_or(|it| self.table.is_loading(it));
         match (view, read) {
             (Some(view), Some(read)) if self.waits(view, &read) => {

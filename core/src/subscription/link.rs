@@ -67,7 +67,8 @@ impl Link {
         self.sequence += 1;
         let (sequence, is_first) = (self.sequence, self.server.replace(server) != Some(server));
         let is_held = !(is_first || is_urgent || self.has_more);
-        let hold = if is_held { HOLD - cx.rng.up_to(HOLD / 4) } else { Duration::ZERO };
+        let longest = if self.contact.has_leader { HOLD } else { LEADERLESS_HOLD };
+        let hold = if is_held { longest - cx.rng.up_to(longest / 4) } else { Duration::ZERO };
         let (views, dropped) = table.report(is_first, self.contact.through);
         let (cluster, floor) = (self.cluster, self.floor);
         let poll = Poll { sequence, is_first, hold, cluster, floor, views, dropped };
@@ -161,6 +162,9 @@ impl Link {
 
 /// How long a server may take for a poll, besides waiting for a change. The connection notices a silent one sooner.
 const REPLY_MAX: Duration = Duration::from_secs(5);
+
+/// A poll at a server without a leader returns sooner, so that the agent learns of the next one.
+const LEADERLESS_HOLD: Duration = Duration::from_secs(2);
 
 /// The least pause after all servers have failed.
 const RETRY: Duration = Duration::from_millis(250);

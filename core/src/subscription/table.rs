@@ -56,12 +56,14 @@ struct Entry {
 pub(super) type Gone<'a> = Option<&'a dyn Fn(&str) -> bool>;
 
 impl Table {
-    /// Records the use of a view, and adds it if it is new. `None`: the servers answer this lookup.
+    /// Records the use of a view, and adds it if it is new. `None`: the servers answer this lookup. An agent that is
+    /// cut off drops no view for a new one.
     pub(super) fn touch(
         &mut self,
         now: Instant,
         key: ViewKey,
         token: Option<Secret>,
+        is_cut_off: bool,
     ) -> Option<ViewId> {
         let by_use = usize::from(is_of_keys(&key));
         if let Some(&id) = self.ids.get(&key) {
@@ -77,7 +79,7 @@ impl Table {
         }
         // A scan of many keys must not displace the services.
         let is_full = VIEWS_MAX / 2 <= self.by_use[by_use].len();
-        if self.refused.contains_key(&key) || is_full && !self.evict(now, by_use) {
+        if self.refused.contains_key(&key) || is_full && (is_cut_off || !self.evict(now, by_use)) {
             return None;
         }
         self.last_id += 1;
@@ -298,7 +300,7 @@ mod tests {
     /// Adds the view of a key with a value of 1,000 bytes.
     fn load(table: &mut Table, minute: u64, key: &'static str, size_max: usize) -> ViewId {
         let (now, subject) = (at(minute), Subject::Key(key.into()));
-        let id = table.touch(now, (None, subject.clone()), None).unwrap();
+        let id = table.touch(now, (None, subject.clone()), None, false).unwrap();
         let (mut store, value) = (Store::default(), vec![0; 1_000].into());
         store.apply(Index(1), &kv::Command::Set { key: key.into(), value, flags: 0 }.into());
         let update = Update::whole(store.view(), &subject, usize::MAX).unwrap();
@@ -321,6 +323,17 @@ mod tests {
         };
         assert_eq!([kept(59, false), kept(61, true)], [[true; 3]; 2]);
         assert_eq!(kept(61, false), [false, true, true]);
+    }
+
+    #[test]
+    fn unknown_names_displace_no_view_while_the_servers_are_gone() {
+        let mut table = Table::default();
+        let known = load(&mut table, 0, "known", 9_000);
+        for is_cut_off in [true, false] {
+            let keys = (0..VIEWS_MAX).map(|it| (None, Subject::Key(it.to_string().into())));
+            keys.for_each(|it| _ = table.touch(at(10), it, None, is_cut_off));
+            assert_eq!(table.get(known).is_some(), is_cut_off);
+        }
     }
 
     #[test]

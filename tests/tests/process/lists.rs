@@ -69,7 +69,7 @@ fn a_list_from_another_datacenter_passes_access_control_and_a_rate_limit() {
     let acl = r#"acl { enabled = true, default_policy = "deny", tokens { initial_management = "root", replication = "root" } }
                  primary_datacenter = "dc2""#;
     let audit = r#"audit { enabled = true, sink "file" { path = "audit.json" } }"#;
-    let limit = r#"limits { per_token { mode = "enforcing", read_rate = 2 } }"#;
+    let limit = r#"limits { per_token { mode = "enforcing", read_rate = 0.2 } }"#;
     let server = ["-server", "-bootstrap", "-bind=127.0.0.1", "-hcl", acl];
     let mut source = Agent::prepare_as("m1", &[&server[..], &["-datacenter=dc2"]].concat());
     source.spawn();
@@ -86,7 +86,7 @@ fn a_list_from_another_datacenter_passes_access_control_and_a_rate_limit() {
     eventually("the agents are joined", || {
         client.try_call("GET", "/v1/catalog/nodes?dc=dc2", b"").is_ok_and(|it| it.status == 200)
     });
-    fill(&source, 16, "token=root");
+    fill(&source, 6, "token=root");
     let path = "/v1/kv/big/?recurse&pretty&dc=dc2&token=root";
     assert!(Reader::new(&client, path).finish() == Reader::new(&source, path).finish());
     let log = || std::fs::read_to_string(&log).unwrap();

@@ -213,10 +213,11 @@ fn labels_are_escaped_for_prometheus() {
 #[test]
 fn statsd_gets_labels_in_names_or_as_tags() {
     let agent = Stats { node: "n:1".into(), version: "7".into(), ..Stats::default() };
-    let last = |tags| statsd_lines(&agent, &ProcessStats::default(), tags).pop().unwrap();
-    assert_eq!(last(None), "consul.n_1.version.7:1|g\n");
+    let lines = |tags| statsd_lines(&agent, &ProcessStats::default(), tags).into_iter();
+    let version = |tags| lines(tags).find(|it| it.contains("version")).unwrap();
+    assert_eq!(version(None), "consul.n_1.version.7:1|g\n");
     let tags = ["a:b".to_owned()];
-    assert_eq!(last(Some(&tags)), "consul.version:1|g|#version:7,a:b\n");
+    assert_eq!(version(Some(&tags)), "consul.version:1|g|#version:7,a:b\n");
 }
 
 #[test]

@@ -57,6 +57,10 @@ fn outlive(server: &mut Agent, [first, mut second]: [Agent; 2], token: &str) {
     assert_eq!(first.get(&health).header("x-cache"), Some("HIT"));
     assert_eq!(gauge(server, "views.subscribers", token), 1.0);
     assert_eq!(gauge(&first, "views.age", token), 0.0);
+    // Gossip cannot report the failure of a member whose arrival it has not yet told.
+    eventually("the agents know each other", || {
+        first.get(&format!("/v1/agent/members?token={token}")).text().contains(r#""c2""#)
+    });
 
     server.kill();
     eventually("the agent notices", || {

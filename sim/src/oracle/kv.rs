@@ -193,16 +193,19 @@ impl Kv {
         });
     }
 
-    /// Checks a response that a client received.
+    /// Checks a response that a client received. `raised`: the index of the agent's views with failures from gossip.
     pub(crate) fn on_answer(
         &mut self,
         report: &mut Report,
         truth: &Truth,
         request: &ClientRequest,
         response: &Response,
+        raised: Index,
     ) -> Observation {
         let end = truth.last().index;
         if !request.action.is_about_keys() {
+            let is_stale = matches!(request.action, Action::Lookup(_, Mode::Stale, _));
+            let end = if is_stale { end.max(raised) } else { end };
             return Self::on_other(report, request, response, end);
         }
         match (response.status, request.action.mode()) {

@@ -19,6 +19,8 @@ pub(crate) struct SeenViews {
     seen: BTreeMap<(usize, Option<Digest>, Subject), Seen>,
     /// The greatest index that a server has confirmed to each host.
     through: BTreeMap<usize, Index>,
+    /// The greatest index to which a failure has raised a view of each host. Responses outlive a crash, so it does too.
+    raised: BTreeMap<usize, Index>,
     /// Whether a server may hold a lease although another one leads, and so may declare that indexes are lost.
     drift_exceeded: bool,
 }
@@ -35,7 +37,17 @@ pub(crate) type Broken = (&'static str, String);
 
 impl SeenViews {
     pub(crate) const fn new(drift_exceeded: bool) -> Self {
-        Self { seen: BTreeMap::new(), through: BTreeMap::new(), drift_exceeded }
+        Self {
+            seen: BTreeMap::new(),
+            through: BTreeMap::new(),
+            raised: BTreeMap::new(),
+            drift_exceeded,
+        }
+    }
+
+    /// The greatest index that a host has shown for failures that no leader has recorded. The log may end before it.
+    pub(crate) fn raised(&self, host: usize) -> Index {
+        self.raised.get(&host).copied().unwrap_or_default()
     }
 
     /// Forgets the views of an agent that has crashed. `None`: of all agents, because committed entries were lost.
@@ -68,6 +80,9 @@ impl SeenViews {
             let (rows, subject) = (view.rows.state(), view.rows.subject());
             let now = Seen { at: rows.index(), version: subject.version(rows) };
             let before = self.seen.insert((host, token, subject.clone()), now).unwrap_or_default();
+            if view.is_amended {
+                self.raised.insert(host, self.raised(host).max(now.version));
+            }
             let Some(committed) = state(now.at) else {
                 return Err((
                     "VW-1",

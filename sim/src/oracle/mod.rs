@@ -387,7 +387,8 @@ impl Oracle {
         if matches!(request.action, Action::Local(Local::Health(_))) {
             aggregate::check_answer(&mut self.report, response);
         }
-        self.kv.on_answer(&mut self.report, &self.truth, request, response)
+        let raised = self.local_views.raised(request.server);
+        self.kv.on_answer(&mut self.report, &self.truth, request, response, raised)
     }
 
     /// Checks the time limits of a leader when its server's timer fires.

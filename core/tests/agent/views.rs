@@ -228,9 +228,9 @@ fn answer_after_two_writes() -> Response {
     let first = world.look_up(key);
     world.wait_after(key, &first);
     world.run(secs(1));
+    // A single server commits at once, and no message arrives before the time goes on.
     for value in ["2", "3"] {
         let written = world.ask("n1", Put, key, value);
-        world.run(Duration::from_micros(100));
         assert_eq!(world.reply(written).status, 200);
     }
     let late = world.wait_after(key, &first);

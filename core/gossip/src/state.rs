@@ -310,12 +310,15 @@ impl Pool {
         while let Some((deadline, slot)) = self.suspicion_deadlines.first().copied()
             && deadline <= self.now
         {
-            self.clear_suspicion(slot);
             let Member { name, incarnation, .. } = &self.members.get(slot).member;
-            let (name, incarnation) = (name.clone(), *incarnation);
+            let (name, incarnation, me) = (name.clone(), *incarnation, self.name.clone());
             self.counters.declared_failed += 1;
-            let me = self.name.clone();
-            self.on_dead(&name, incarnation, &me, None);
+            // If the suspicion is its own, this member may have been isolated until now, and the suspected one has had
+            // no time to refute. So only members that have heard of a suspicion spread the failure.
+            let is_own = self.suspicions[&slot].began_with(fnv1a(me.as_bytes()));
+            let message = if is_own { Message::Suspect } else { Message::Dead };
+            self.mark_dead(slot, StateVersion::new(incarnation, State::Dead));
+            self.spread_suspect_or_dead(message, &name, incarnation, &me, None);
         }
     }
 

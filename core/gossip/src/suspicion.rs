@@ -56,6 +56,11 @@ impl Suspicion {
         self.deadline
     }
 
+    /// Whether this member was the first to suspect it.
+    pub(crate) fn began_with(&self, member: u64) -> bool {
+        self.suspected_by[0] == member
+    }
+
     fn confirmations(&self) -> usize {
         self.suspected_by.len() - 1
     }

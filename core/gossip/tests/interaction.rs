@@ -24,6 +24,25 @@ fn transcripts() {
     tribune_golden::check_scripts(folder, World::run);
 }
 
+#[test]
+fn a_member_that_returns_from_isolation_makes_no_other_one_fail() {
+    for millis in (20_000..45_000).step_by(500) {
+        let mut world = World::default();
+        for name in ["a", "b", "c", "d", "e"] {
+            world.run(&format!("start {name}"));
+        }
+        for name in ["b", "c", "d", "e"] {
+            world.run(&format!("join {name} a"));
+        }
+        for command in ["pass 3s", "isolate e", &format!("pass {millis}ms"), "heal"] {
+            world.run(command);
+        }
+        let events = world.run("pass 10s");
+        let is_wrong = |it: &str| it.contains("Failed") && !it.contains(" e");
+        assert!(!events.lines().any(is_wrong), "after {millis} ms:\n{events}");
+    }
+}
+
 /// The members, and the packets and streams between them.
 #[derive(Default)]
 struct World {

@@ -36,10 +36,24 @@ type Key = (String, String, Option<Digest>);
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) members: BTreeSet<RequestId>,
-    pub(crate) forward: Forward,
-    pub(crate) wait: Duration,
+    forward: Forward,
+    wait: Duration,
     key: Key,
     since: Instant,
+}
+
+impl Batch {
+    /// Sends the query in the name of `id`, for the rest of its time.
+    pub(crate) fn send(&self, cx: &mut Cx, id: RequestId) {
+        let (mut forward, waited) = (self.forward.clone(), cx.now().since(self.since));
+        let rest = self.wait.saturating_sub(waited).max(Duration::from_millis(1));
+        if let Request::Http(request) = &mut forward.request
+            && !waited.is_zero()
+        {
+            *request = request.for_next(&format!("wait={}ms", rest.as_millis()));
+        }
+        cx.call_server(id, forward, rest);
+    }
 }
 
 impl SharedQueries {
@@ -81,20 +95,11 @@ impl SharedQueries {
     }
 
     fn send(&mut self, cx: &mut Cx, first: RequestId) {
-        let Some(Batch { forward, wait, key, since, .. }) = self.batches.get(&first) else {
-            return;
-        };
-        self.gathering.remove(key);
-        self.deadlines.remove(&(deadline(*since, *wait), first));
-        self.sent.insert((key.clone(), first));
-        let (mut forward, waited) = (forward.clone(), cx.now().since(*since));
-        let rest = wait.saturating_sub(waited).max(Duration::from_millis(1));
-        if let Request::Http(request) = &mut forward.request
-            && !waited.is_zero()
-        {
-            *request = request.for_next(&format!("wait={}ms", rest.as_millis()));
-        }
-        cx.call_server(first, forward, rest);
+        let Some(batch) = self.batches.get(&first) else { return };
+        self.gathering.remove(&batch.key);
+        self.deadlines.remove(&(deadline(batch.since, batch.wait), first));
+        self.sent.insert((batch.key.clone(), first));
+        batch.send(cx, first);
     }
 
     /// The call in the name of `first` has ended. Returns its batch, if it has one.

@@ -50,11 +50,11 @@ impl Agent {
         // The later pieces of a long list belong to one client.
         let is_shared = !result.as_ref().is_ok_and(|it| it.next.is_some());
         let first = batch.members.pop_first();
-        for id in batch.members {
+        for &id in &batch.members {
             if is_shared {
                 self.pass_on(id, target, result.clone());
             } else {
-                self.cx.call_server(id, batch.forward.clone(), batch.wait);
+                batch.send(&mut self.cx, id);
             }
         }
         if let Some(id) = first {

@@ -221,6 +221,17 @@ fn equal_default_blocking_queries_share_their_calls() {
     assert_eq!(world.agent("c1").waiting(), 0);
 }
 
+#[test]
+fn queries_that_cannot_share_an_answer_in_pieces_still_end_in_their_time() {
+    let mut world = datacenter(1);
+    world.put("n1", "/v1/kv/a", "1");
+    let first = world.look_up("/v1/kv/a");
+    let waiting = [(); 3].map(|()| world.wait_after("/v1/kv/a?stream&wait=8s", &first));
+    world.run(secs(10));
+    assert!(waiting.iter().all(|it| world.is_answered(it)));
+    assert!(waiting.into_iter().all(|it| world.reply(it).next.is_some()));
+}
+
 /// The answer of a query that begins after a write, while the answer to an earlier write is on its way.
 fn answer_after_two_writes() -> Response {
     let (mut world, key) = (datacenter(1), "/v1/kv/a?raw");

@@ -15,8 +15,8 @@ use tribune_state::excerpt::Subject;
 /// What each view had at the last check.
 #[derive(Debug)]
 pub(crate) struct SeenViews {
-    /// By host, token and subject.
-    seen: BTreeMap<(usize, Option<Digest>, Subject), Seen>,
+    /// By host, and then by token and subject.
+    seen: BTreeMap<usize, BTreeMap<(Option<Digest>, Subject), Seen>>,
     /// The greatest index that a server has confirmed to each host.
     through: BTreeMap<usize, Index>,
     /// The greatest index to which a failure has raised a view of each host. Responses outlive a crash, so it does too.
@@ -30,6 +30,8 @@ struct Seen {
     /// The index of the state, and that of the answers.
     at: Index,
     version: Index,
+    /// The index that a server has confirmed.
+    through: Index,
 }
 
 /// The id of an invariant, and how it is violated.
@@ -52,7 +54,7 @@ impl SeenViews {
 
     /// Forgets the views of an agent that has crashed. `None`: of all agents, because committed entries were lost.
     pub(crate) fn forget(&mut self, host: Option<usize>) {
-        self.seen.retain(|key, _| host.is_some_and(|it| it != key.0));
+        self.seen.retain(|other, _| host.is_some_and(|it| it != *other));
         self.through.retain(|other, _| host.is_some_and(|it| it != *other));
     }
 
@@ -72,14 +74,13 @@ impl SeenViews {
             return Err(("VW-2", format!("a server confirms {through} after {before}")));
         }
         // A view that was dropped begins anew.
-        let exists = |token, subject: &Subject| {
-            views.iter().any(|it| it.0 == token && it.1.rows.subject() == subject)
-        };
-        self.seen.retain(|key, _| key.0 != host || exists(key.1, &key.2));
+        let earlier = self.seen.remove(&host).unwrap_or_default();
         for (token, view) in views.iter() {
             let (rows, subject) = (view.rows.state(), view.rows.subject());
-            let now = Seen { at: rows.index(), version: subject.version(rows) };
-            let before = self.seen.insert((host, token, subject.clone()), now).unwrap_or_default();
+            let now = Seen { at: rows.index(), version: subject.version(rows), through };
+            let key = (token, subject.clone());
+            let before = earlier.get(&key).copied().unwrap_or_default();
+            self.seen.entry(host).or_default().insert(key, now);
             if view.is_amended {
                 self.raised.insert(host, self.raised(host).max(now.version));
             }
@@ -92,10 +93,10 @@ impl SeenViews {
             if (now.at < before.at || now.version < before.version) && !self.drift_exceeded {
                 return Err(("VW-2", format!("{subject:?} goes back from {before:?} to {now:?}")));
             }
-            if now != before {
+            if (now.at, now.version) != (before.at, before.version) {
                 compare(view, committed)?;
             }
-            if let Some(later) = state(through).filter(|_| now.at < through)
+            if let Some(later) = state(through).filter(|_| now.at < through && now != before)
                 && content(later, subject) != content(committed, subject)
             {
                 return Err((

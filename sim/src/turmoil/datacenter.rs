@@ -40,10 +40,20 @@ struct Expected {
     healthy: BTreeMap<usize, bool>,
     /// Agents to which clients do not send requests now.
     excluded: BTreeSet<String>,
+    /// A client agent that reaches no server. Its DNS omits the machines that it cannot reach.
+    cut_off: Option<usize>,
     /// The number of the leader, as clients last saw it.
     leader: Option<usize>,
     /// The number of checked responses.
     answers: u64,
+}
+
+impl Expected {
+    /// Begins a new epoch, and returns `healthy`.
+    const fn change(&mut self) -> &mut BTreeMap<usize, bool> {
+        self.epoch += 1;
+        &mut self.healthy
+    }
 }
 
 /// Runs the scenario.
@@ -124,12 +134,13 @@ fn run_fault(
         Fault::Isolate(agent) => {
             let host = &hosts[SERVERS + agent];
             let others = || hosts.iter().filter(|it| it.name != host.name);
-            exclude(expected, Some(&host.name));
+            expected.borrow_mut().cut_off = Some(agent);
             others().for_each(|it| sim.partition(host.name.as_str(), it.name.as_str()));
             wait_and_expect(sim, expected, DETECT_MAX, &[agent]);
             others().for_each(|it| sim.repair(host.name.as_str(), it.name.as_str()));
-            exclude(expected, None);
-            wait_and_expect(sim, expected, REJOIN_MAX, &[]);
+            wait(sim, expected, RETURN_MAX, &[]);
+            expected.borrow_mut().cut_off = None;
+            wait_and_expect(sim, expected, REJOIN_MAX - RETURN_MAX, &[]);
             0
         }
         Fault::FailCheck(agent) => {
@@ -160,20 +171,21 @@ fn wait_and_expect(
     wait_max: Duration,
     failed: &[usize],
 ) {
-    let change = |healthy: BTreeMap<usize, bool>| {
-        let mut expected = expected.borrow_mut();
-        expected.epoch += 1;
-        expected.healthy = healthy;
-    };
-    // A service with the same state before and after the change is never uncertain.
-    let before = expected.borrow().healthy.clone();
-    let after: BTreeMap<_, _> = (0..AGENTS).map(|it| (it, !failed.contains(&it))).collect();
-    let same = |(it, healthy): &(&usize, &bool)| before.get(it) == Some(healthy);
-    change(after.iter().filter(same).map(|(it, healthy)| (*it, *healthy)).collect());
-    let until = sim.elapsed() + wait_max;
-    step_until(sim, until);
-    change(after);
+    wait(sim, expected, wait_max, failed);
+    *expected.borrow_mut().change() = (0..AGENTS).map(|it| (it, !failed.contains(&it))).collect();
     let until = sim.elapsed() + CHECK_TIME;
+    step_until(sim, until);
+}
+
+/// Waits while clients check only the services that have the same state before and after a change.
+fn wait(
+    sim: &mut turmoil::Sim<'_>,
+    expected: &Rc<RefCell<Expected>>,
+    time: Duration,
+    failed: &[usize],
+) {
+    expected.borrow_mut().change().retain(|agent, healthy| *healthy != failed.contains(agent));
+    let until = sim.elapsed() + time;
     step_until(sim, until);
 }
 
@@ -231,7 +243,14 @@ async fn check_services(
         let by = if dns { "dns" } else { "http" };
         trace.note(at, &own, format_args!("{by} at {host}: {ports:?}"));
         if let Some(ports) = ports {
-            check_ports(&expected, epoch, &format!("{by} at {host} after {at:?}"), &ports);
+            let request = format!("{by} at {host} after {at:?}");
+            check_ports(
+                &expected,
+                epoch,
+                place.checked_sub(SERVERS).filter(|_| dns),
+                &request,
+                &ports,
+            );
         }
         if rng.chance(1, 8) {
             find_leader(&host, &expected).await;
@@ -239,13 +258,26 @@ async fn check_services(
     }
 }
 
-/// Checks a response, unless the expected services have changed since the request.
-fn check_ports(expected: &Rc<RefCell<Expected>>, epoch: u64, request: &str, ports: &[u16]) {
+/// Checks a response, unless the expected services have changed since the request. `viewer` is the client agent
+/// whose view may have answered.
+fn check_ports(
+    expected: &Rc<RefCell<Expected>>,
+    epoch: u64,
+    viewer: Option<usize>,
+    request: &str,
+    ports: &[u16],
+) {
     let mut expected = expected.borrow_mut();
     if expected.epoch != epoch {
         return;
     }
     expected.answers += 1;
+    if let Some(agent) = viewer.filter(|it| Some(*it) == expected.cut_off) {
+        // Only a server can tell the agent that the others have given it up.
+        let is_isolated = expected.healthy.get(&agent) == Some(&false);
+        let has_own = ports.contains(&(PORT + agent as u16));
+        return assert!(has_own || !is_isolated, "{request}: its own service is not in {ports:?}");
+    }
     for (agent, healthy) in &expected.healthy {
         let listed = ports.contains(&(PORT + *agent as u16));
         assert_eq!(
@@ -312,6 +344,9 @@ const UPDATE_MAX: Duration = Duration::from_secs(12);
 /// How long the gossip pool may take to detect failed and returned members.
 const DETECT_MAX: Duration = Duration::from_secs(40);
 const REJOIN_MAX: Duration = Duration::from_secs(40);
+
+/// How long an agent may take to reach a server after its isolation. The poll that is under way fails first.
+const RETURN_MAX: Duration = Duration::from_secs(6);
 
 /// How long the responses must stay correct between two changes.
 const CHECK_TIME: Duration = Duration::from_secs(5);

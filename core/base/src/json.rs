@@ -1,7 +1,7 @@
 //! JSON as the API writes and reads it: escaped strings, values in base64, and durations as texts or
 //! numbers.
 
-use base64::Engine as _;
+use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -12,8 +12,21 @@ use crate::time::Duration;
 pub fn base64_into(bytes: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    let written = STANDARD.encode_slice(bytes, &mut out[start..]);
+    let written = fastest().encode_slice(bytes, &mut out[start..]);
     assert_eq!(written, Ok(out.len() - start), "the length of the base64 text is wrong");
+}
+
+/// Vector instructions write the same text, in a fraction of the time.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+fn fastest() -> &'static impl Engine {
+    use base64::engine::{Simd, general_purpose::PAD};
+    static ENGINE: std::sync::LazyLock<Simd> = std::sync::LazyLock::new(|| Simd::standard(PAD));
+    &*ENGINE
+}
+
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+fn fastest() -> &'static impl Engine {
+    &STANDARD
 }
 
 /// Encodes `bytes` in base64.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tribune_base::bug;
 use tribune_base::id::ServerId;
 use tribune_base::time::{Duration, Instant};
+use tribune_gossip::Status;
 use tribune_raft::Change;
 
 use super::LeaderContext;
@@ -71,7 +72,11 @@ impl ServerChanges {
         // changes its address: the other one may return at any address, and the autopilot removes it otherwise.
         let at_address = |it: &ServerId| configuration.address(*it) == Some(address.as_str());
         let predecessor = configuration.members().find(|it| *it != id && at_address(it));
-        let is_gone = |it| it != consensus.raft().id() && !cx.directory.is_alive(it);
+        let is_gone = |it| {
+            it != consensus.raft().id()
+                && !cx.directory.is_alive(it)
+                && !has_moved(leader, it, server.name())
+        };
         if let Some(predecessor) = predecessor
             && (!configuration.is_member(id) && is_gone(predecessor) || bug!(M11))
         {
@@ -111,6 +116,16 @@ impl ServerChanges {
             leader.change_configuration(Change::AddVoter { id, address });
         }
     }
+}
+
+/// Whether a server is alive at another address than the member `successor`. The directory may not know that yet,
+/// because it gets the news of one exchange member by member.
+fn has_moved(leader: &LeaderContext<'_>, id: ServerId, successor: &str) -> bool {
+    let pool = leader.membership.lan();
+    let taken = pool.member(successor).map(|it| it.addr);
+    pool.members().any(|it| {
+        ServerId::from(it.id) == id && it.status == Status::Alive && Some(it.addr) != taken
+    })
 }
 
 /// Whether a member ignores this leader until it is admitted: it has no log, or only entries from before a

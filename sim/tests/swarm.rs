@@ -34,6 +34,14 @@ fn no_seed_breaks_an_invariant() {
     assert!(seeds * 10 < summary.read, "reads: {}", summary.read);
 }
 
+/// Two restores renew a TTL before the history has the key, and a new leader learns of two moved servers at once.
+#[test]
+fn no_seed_of_a_rare_case_breaks_an_invariant() {
+    for seed in [7_416, 8_453, 19_800] {
+        assert_eq!(world::run(&Plan::new(seed), false).violation.map(|it| it.id), None, "{seed}");
+    }
+}
+
 #[test]
 fn the_oracles_detect_disks_that_confirm_writes_before_they_are_durable() {
     let detected = (0..20).filter(|seed| {

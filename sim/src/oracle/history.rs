@@ -55,9 +55,12 @@ impl History {
             let mut pairs = kept.iter().zip(all.iter().rev());
             let is_suffix = kept.len() <= all.len()
                 && pairs.all(|(it, own)| {
+                    // A version from before the rule is recorded when it is replaced. A restore may have renewed its TTL.
+                    let read_at = if since < own.at { Index(0) } else { effects.at };
+                    let row = own.row.as_ref().map(|it| model.as_read(key, it, read_at));
                     it.index == own.at
                         && it.time.is_some() == (since < own.at)
-                        && is_same(own.row.as_ref(), it.entry.as_ref())
+                        && is_same(row, it.entry.as_ref())
                 });
             report.require(is_suffix, "KH-1", || {
                 format!("the history is {kept:?}, not the end of {all:?}")

@@ -36,8 +36,10 @@ pub(crate) struct Publisher {
     ahead: Vec<u64>,
     /// When the pauses for all rounds so far end.
     busy_until: Instant,
-    /// Whether permissions may have changed, and the earliest time to check all subscribers.
-    recheck: (bool, Instant),
+    /// Whether permissions may have changed.
+    needs_recheck: bool,
+    /// The earliest time to check those of all subscribers.
+    next_recheck: Instant,
     next_sweep: Instant,
 }
 
@@ -117,7 +119,7 @@ impl Publisher {
 
     /// Tokens, policies or the settings of access control have changed.
     pub(crate) fn recheck(&mut self) {
-        self.recheck.0 = !self.subscribers.is_empty();
+        self.needs_recheck = !self.subscribers.is_empty();
     }
 
     /// Answers the polls that are due, as far as the pauses allow. Call this after the inputs of a step.
@@ -161,8 +163,9 @@ impl Publisher {
             due.push(connection);
         });
         let pause = times(PAUSE_PER_READER, due.len());
-        if self.recheck.0 && self.recheck.1 <= now {
-            self.recheck = (false, now + times(PAUSE_PER_RECHECK, self.subscribers.len()));
+        if self.needs_recheck && self.next_recheck <= now {
+            self.needs_recheck = false;
+            self.next_recheck = now + times(PAUSE_PER_RECHECK, self.subscribers.len());
             for (connection, it) in &mut self.subscribers {
                 due.extend(it.views.recheck(cx, replica, &mut self.feeds).then_some(*connection));
             }
@@ -192,9 +195,7 @@ impl Publisher {
     ) -> Duration {
         let now = cx.now();
         let queued = self.subscribers.get_mut(&connection).filter(|it| it.deadline.is_none());
-        let Some(Subscriber { views, open: open @ Some(_), deadline, .. }) = queued else {
-            return Duration::ZERO;
-        };
+        let Some(Subscriber { views, open, deadline, .. }) = queued else { return Duration::ZERO };
         let Some(Open { call, arrived, poll }) = open else { return Duration::ZERO };
         let (id, mut pause) = (IncomingId { connection, call: *call }, PAUSE_PER_POLL);
         let (result, at) = match standing(now, consensus, replica, poll) {
@@ -245,7 +246,7 @@ impl Publisher {
         let times = [
             has_work.then_some(Instant::START),
             self.deadlines.first().map(|it| it.0),
-            self.recheck.0.then_some(self.recheck.1),
+            self.needs_recheck.then_some(self.next_recheck),
         ];
         times
             .into_iter()

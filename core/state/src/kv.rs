@@ -357,7 +357,7 @@ impl table::Table for Table {
             }
             Record::Entry(entry) => {
                 self.reindex(None, Some(entry.parts()));
-                self.insert_row(entry)
+                self.rows.insert(entry)
             }
             Record::LockDelay { key, until } => self.delay_lock(&key, until),
             Record::Withdrawn(id, tickets) => self.queues.withdrawn.insert(id, tickets).is_none(),
@@ -554,12 +554,7 @@ impl Table {
         } else if new.modify == effects.at {
             effects.amend_key(&entry);
         }
-        self.insert_row(entry);
-    }
-
-    /// Returns whether the key is new.
-    fn insert_row(&mut self, entry: Entry) -> bool {
-        self.rows.insert(entry)
+        self.rows.insert(entry);
     }
 
     fn remove_row(&mut self, entry: &Entry, effects: &mut Effects) {

@@ -13,7 +13,7 @@ impl Table {
         }
         if let Some(entry) = entry {
             self.reindex(None, Some(entry.parts()));
-            self.insert_row(entry.clone());
+            self.rows.insert(entry.clone());
         }
     }
 

@@ -55,12 +55,9 @@ impl History {
             let mut pairs = kept.iter().zip(all.iter().rev());
             let is_suffix = kept.len() <= all.len()
                 && pairs.all(|(it, own)| {
-                    // A version from before the rule is recorded when it is replaced. A restore may have renewed its TTL.
-                    let read_at = if since < own.at { Index(0) } else { effects.at };
-                    let row = own.row.as_ref().map(|it| model.as_read(key, it, read_at));
                     it.index == own.at
                         && it.time.is_some() == (since < own.at)
-                        && is_same(row, it.entry.as_ref())
+                        && is_same(recorded(model, key, since, own.at), it.entry.as_ref())
                 });
             report.require(is_suffix, "KH-1", || {
                 format!("the history is {kept:?}, not the end of {all:?}")
@@ -86,21 +83,33 @@ impl History {
                 format!("{key:?} has {} versions at {}, not {min} to {max}", kept.len(), effects.at)
             });
             if let Some(oldest) = kept.last() {
-                check_as_of(report, real, model, key, oldest.index);
+                check_as_of(report, real, key, oldest.index, |at| recorded(model, key, since, at));
             }
         }
     }
 }
 
 /// Checks the look-ups around the oldest version of a key. An earlier one may fail, but must not be wrong.
-fn check_as_of(report: &mut Report, real: Reader<'_>, model: &Model, key: &Bytes, oldest: Index) {
+fn check_as_of<'a>(
+    report: &mut Report,
+    real: Reader<'_>,
+    key: &Bytes,
+    oldest: Index,
+    row: impl Fn(Index) -> Option<&'a Row>,
+) {
     for at in [Index(oldest.0 - 1), oldest] {
         let found = real.kv_as_of(&Keys::one(key.clone()), Moment::Index(at));
-        let is_right = found
-            .as_ref()
-            .map_or(at < oldest, |it| is_same(model.row(key, at), it.first().copied()));
+        let is_right =
+            found.as_ref().map_or(at < oldest, |it| is_same(row(at), it.first().copied()));
         report.require(is_right, "KH-1", || format!("{key:?} as of {at} is not {found:?}"));
     }
+}
+
+/// The version of a key after index `at`, as a history has it that began at `since`. An earlier version is recorded
+/// when it is replaced, and a restore may have renewed its TTL until then.
+fn recorded<'a>(model: &'a Model, key: &[u8], since: Index, at: Index) -> Option<&'a Row> {
+    let row = model.row(key, at)?;
+    Some(if since < row.modify { row } else { model.as_read(key, row, model.state.effects.at) })
 }
 
 fn is_same(own: Option<&Row>, real: Option<&kv::Entry>) -> bool {

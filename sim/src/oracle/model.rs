@@ -154,7 +154,7 @@ impl Model {
         versions[..count].last()?.row.as_ref()
     }
 
-    /// Returns a version of a key as a read after index `at` shows it. The history shows it unchanged.
+    /// Returns a version of a key as a read after index `at` shows it. The history shows it as it was recorded.
     pub(crate) fn as_read<'a>(&'a self, key: &[u8], row: &'a Row, at: Index) -> &'a Row {
         let is_same =
             |it: &&(Index, Bytes, Row)| it.0 <= at && it.1 == key && it.2.modify == row.modify;

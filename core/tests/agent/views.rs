@@ -226,7 +226,8 @@ fn queries_that_cannot_share_an_answer_in_pieces_still_end_in_their_time() {
     let mut world = datacenter(1);
     world.put("n1", "/v1/kv/a", "1");
     let first = world.look_up("/v1/kv/a");
-    let waiting = [(); 3].map(|()| world.wait_after("/v1/kv/a?stream&wait=8s", &first));
+    world.in_pieces = true;
+    let waiting = [(); 3].map(|()| world.wait_after("/v1/kv/a?wait=8s", &first));
     world.run(secs(10));
     assert!(waiting.iter().all(|it| world.is_answered(it)));
     assert!(waiting.into_iter().all(|it| world.reply(it).next.is_some()));

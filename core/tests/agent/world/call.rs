@@ -121,7 +121,12 @@ impl World {
     }
 
     /// Passes the result of a call to the agent that made it, unless that agent has restarted.
-    fn respond(&mut self, id: IncomingId, result: Result<rpc::Reply, RpcError>) {
+    fn respond(&mut self, id: IncomingId, mut result: Result<rpc::Reply, RpcError>) {
+        if self.in_pieces
+            && let Ok(rpc::Reply::Response(response)) = &mut result
+        {
+            response.next = Some("piece=2".to_owned());
+        }
         let (name, incarnation) = self.callers[id.connection as usize].clone();
         let host = &self.hosts[&name];
         if host.incarnation == incarnation && host.agent.is_some() && !host.stopped {

@@ -55,6 +55,8 @@ pub struct World {
     pub tls: Option<TlsStatus>,
     /// Whether LAN packets are also delivered to the WAN pool.
     pub misrouting: bool,
+    /// Whether the answer to each forwarded request is only its first piece, as for a long list.
+    pub in_pieces: bool,
     /// The KV replication of each datacenter. A change takes effect when a server starts.
     pub replication: BTreeMap<u8, tribune_core::config::KvReplication>,
     /// How many requests were forwarded between datacenters.
@@ -138,6 +140,7 @@ impl World {
             losses: Losses::default(),
             tls: None,
             misrouting: false,
+            in_pieces: false,
             forwards: 0,
             tolerated: Vec::new(),
             requests: BTreeMap::new(),

@@ -75,6 +75,7 @@ fn a_set_is_sent_again_only_if_its_results_have_changed() {
     let same = again();
     assert_eq!((same.status, same.header("etag"), same.text()), (304, Some(&*tag), ""));
     server.put("/v1/kv/flags/dark", "false");
+    eventually("the view of the client agent has the change", || again().status != 304);
     let changed = again();
     assert!(changed.status == 200 && changed.header("etag").is_some_and(|it| it != tag));
 }

@@ -28,6 +28,10 @@ pub struct Agent {
     limits: Vec<String>,
     /// Reserves the ports until the agent has stopped.
     _ports: Ports,
+    /// Reserves the port for HTTPS, which is the first one. Commands use it.
+    https: Option<Ports>,
+    /// The ACL token of requests and commands that name no other one.
+    pub token: Option<String>,
     /// The address for HTTP.
     pub http: SocketAddr,
     /// The address for DNS.
@@ -38,6 +42,13 @@ pub struct Agent {
     pub lan: SocketAddr,
     /// The address in the WAN pool, which only servers join.
     pub wan: SocketAddr,
+}
+
+/// The HTTP address of an agent, and the token for requests to it.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    http: SocketAddr,
+    token: Option<String>,
 }
 
 /// The address and the network namespace in which an agent runs.
@@ -132,6 +143,8 @@ impl Agent {
             arguments: all,
             limits: Vec::new(),
             _ports: ports,
+            https: None,
+            token: None,
             http: at(http),
             dns: at(dns),
             server: at(server),
@@ -144,6 +157,13 @@ impl Agent {
     /// Adds an argument for the next start.
     pub fn add_argument(&mut self, argument: impl Into<String>) {
         self.arguments.push(argument.into());
+    }
+
+    /// Gives an agent of a secure cluster a port for HTTPS, through which commands then reach it.
+    pub fn use_https(&mut self) {
+        let ports = Ports::reserve();
+        self.add_argument(format!("-https-port={}", ports.list()[0]));
+        self.https = Some(ports);
     }
 
     /// Sets the hard limit of open files for the next start to `max`, and the soft limit to a quarter of
@@ -281,7 +301,20 @@ impl Agent {
     ///
     /// The error of the connection.
     pub fn try_call(&self, method: &str, path: &str, body: &[u8]) -> io::Result<Response> {
-        Self::call_at(self.http, method, path, body)
+        self.caller().call(method, path, body)
+    }
+
+    /// Returns what another thread needs to send requests to this agent.
+    pub fn caller(&self) -> Caller {
+        Caller { http: self.http, token: self.token.clone() }
+    }
+
+    /// Returns the value of the gauge whose name ends with `name`.
+    pub fn gauge(&self, name: &str) -> f64 {
+        let metrics = self.get("/v1/agent/metrics").json();
+        let mut gauges = metrics["Gauges"].as_array().into_iter().flatten();
+        let gauge = gauges.find(|it| it["Name"].as_str().is_some_and(|it| it.ends_with(name)));
+        gauge.and_then(|it| it["Value"].as_f64()).expect("the agent has this gauge")
     }
 
     /// Sends a request on a new connection to the agent at `http`, for threads that have no [`Agent`].
@@ -295,16 +328,7 @@ impl Agent {
         path: &str,
         body: &[u8],
     ) -> io::Result<Response> {
-        let mut stream = TcpStream::connect(http)?;
-        stream.set_read_timeout(Some(WAIT_MAX))?;
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
-            body.len()
-        );
-        stream.write_all(&[head.as_bytes(), body].concat())?;
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response)?;
-        parse(&response).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        Caller { http, token: None }.call(method, path, body)
     }
 
     /// Sends a DNS packet over UDP and returns the response.
@@ -337,12 +361,33 @@ impl Agent {
         let address = format!("http://{}", self.http);
         let mut command = Command::new(binary());
         command.args(arguments).env("CONSUL_HTTP_ADDR", address);
+        if let Some(ports) = &self.https {
+            command.env("CONSUL_HTTP_ADDR", format!("https://127.0.0.1:{}", ports.list()[0]));
+            command.env("CONSUL_CACERT", self.data().join("tls/ca.pem"));
+        }
+        command.envs(self.token.iter().map(|it| ("CONSUL_HTTP_TOKEN", it)));
         command.output().expect("the binary was just built")
+    }
+
+    /// Like [`cli`](Self::cli), for a command that must succeed. Returns what it has printed.
+    #[track_caller]
+    pub fn run(&self, arguments: &[&str]) -> String {
+        let output = self.cli(arguments);
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        String::from_utf8(output.stdout).expect("the output is UTF-8")
     }
 
     /// Returns the log of the agent since its first start.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
+    }
+
+    /// Waits until the log contains `text`. A thread of its own writes the log, so it can be later than a response.
+    #[track_caller]
+    pub fn expect_log(&self, text: &str) {
+        eventually(&format!("{text:?} is in the log:\n{}", self.log()), || {
+            self.log().contains(text)
+        });
     }
 
     /// Returns the data directory.
@@ -389,6 +434,28 @@ impl Drop for Agent {
     }
 }
 
+impl Caller {
+    /// Sends a request on a new connection.
+    ///
+    /// # Errors
+    ///
+    /// The error of the connection.
+    pub fn call(&self, method: &str, path: &str, body: &[u8]) -> io::Result<Response> {
+        let mut stream = TcpStream::connect(self.http)?;
+        stream.set_read_timeout(Some(WAIT_MAX))?;
+        let token = self.token.as_ref().map(|it| format!("X-Consul-Token: {it}\r\n"));
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{}Content-Length: {}\r\n\r\n",
+            token.unwrap_or_default(),
+            body.len()
+        );
+        stream.write_all(&[head.as_bytes(), body].concat())?;
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        parse(&response).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
 impl Place {
     /// The loopback address, in the network namespace of the test.
     pub const fn here() -> Self {
@@ -419,6 +486,15 @@ impl Response {
     /// Returns the body as text.
     pub fn text(&self) -> &str {
         str::from_utf8(&self.body).expect("the body is UTF-8")
+    }
+
+    /// Returns the body as JSON.
+    #[track_caller]
+    pub fn json(&self) -> serde_json::Value {
+        match serde_json::from_slice(&self.body) {
+            Ok(value) => value,
+            Err(error) => panic!("{error}: {} {}", self.status, self.text()),
+        }
     }
 
     /// Returns the value of `X-Consul-Index`.

@@ -100,6 +100,14 @@ impl Cluster {
         fs::remove_dir_all(data).expect("the scratch directory is writable");
     }
 
+    /// Waits until all running servers know `count` voters.
+    #[track_caller]
+    pub fn wait_for_voters(&self, count: usize) {
+        for server in (0..self.servers.len()).filter(|it| self.servers[*it].is_running()) {
+            eventually(&format!("there are {count} voters"), || self.voters(server) == count);
+        }
+    }
+
     /// Returns the number of voters that `server` knows.
     pub fn voters(&self, server: usize) -> usize {
         let peers = self.servers[server].get("/v1/status/peers");

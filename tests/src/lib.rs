@@ -8,6 +8,7 @@
 pub mod agent;
 pub mod client;
 pub mod cluster;
+pub mod datacenter;
 pub mod delivery;
 pub mod dns;
 pub mod docker;

@@ -9,17 +9,26 @@ use std::time::{Duration, Instant};
 
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::cluster::Cluster;
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::{dns, in_both_modes};
 
-#[test]
-fn a_write_at_any_server_is_read_at_any_other() {
-    let cluster = Cluster::start(3);
-    for (n, writer) in cluster.servers.iter().enumerate() {
-        assert_eq!(writer.put(&format!("/v1/kv/k{n}"), "value").text(), "true");
-        for reader in &cluster.servers {
-            // The default read is linearizable at every server.
+in_both_modes!(a_write_at_any_agent_is_read_at_any_other);
+
+fn a_write_at_any_agent_is_read_at_any_other(mode: Mode) {
+    let cluster = Datacenter::start(mode);
+    let agents = || cluster.servers.iter().chain([&cluster.client]);
+    for (n, writer) in agents().enumerate() {
+        writer.run(&["kv", "put", &format!("k{n}"), "value"]);
+        let anonymous = Agent::call_at(writer.http, "GET", "/v1/kv/k0", b"").unwrap();
+        assert_eq!(anonymous.status, if mode == Mode::Secure { 403 } else { 200 });
+        for reader in agents() {
+            // The default read is linearizable at every agent.
             assert_eq!(reader.get(&format!("/v1/kv/k{n}?raw")).text(), "value");
         }
     }
+    eventually("the client agent resolves a server", || {
+        dns::answer_count(&cluster.client.dns(&dns::question("n1.node.consul"))) == 1
+    });
     let follower = &cluster.servers[cluster.follower()];
     let stale = follower.get("/v1/kv/k0?stale");
     assert_eq!(stale.header("x-consul-knownleader"), Some("true"));

@@ -10,6 +10,7 @@ use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
@@ -331,7 +332,9 @@ impl Agent {
                 cx.context_mut().acquire_ignores_wait = ignores;
                 return cx.reply(id, ());
             }
-            Call::Agent(AgentCall::Leave, _) => return self.leave(id),
+            Call::Agent(AgentCall::Leave, caller) => {
+                return self.leave(id, caller.secret.as_deref().cloned());
+            }
             Call::Agent(call, caller) => {
                 let server = server.as_deref();
                 return local
@@ -450,9 +453,8 @@ impl Agent {
             (Origin::Poll(it), _) => self.follower.on_result(cx, membership, it, result),
             (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
             (Origin::Removal, _) => {
-                let response = result.and_then(rpc::Reply::into_response);
                 if let Some(leave) = leave {
-                    leave.on_removal(response.is_ok_and(|it| it.status == 200));
+                    leave.on_removal(cx, result.and_then(rpc::Reply::into_response));
                 }
                 self.advance_leave();
             }
@@ -533,17 +535,17 @@ impl Agent {
     }
 
     /// Leaves the datacenter, and then stops.
-    fn leave(&mut self, id: RequestId) {
+    fn leave(&mut self, id: RequestId, token: Option<Secret>) {
         let now = self.cx.now();
         let leave = self.leave.get_or_insert_with(|| Leave::new(now));
-        leave.leave_permanently(&mut self.cx, id);
+        leave.leave_permanently(&mut self.cx, id, token);
         self.advance_leave();
     }
 
     /// Stops without leaving, so the other agents expect a restart.
     fn stop(&mut self) {
         let now = self.cx.now();
-        self.leave.get_or_insert_with(|| Leave::new(now));
+        self.leave.get_or_insert_with(|| Leave::new(now)).stop();
         self.advance_leave();
     }
 
@@ -552,6 +554,7 @@ impl Agent {
             let consensus = self.server.as_mut().map(|it| it.consensus_mut());
             leave.advance(&mut self.cx, &mut self.membership, consensus);
         }
+        self.leave.take_if(|it| it.has_failed());
     }
 
     /// The version of the [view](Self::view). It changes whenever the view does.

@@ -1,32 +1,40 @@
 //! How an agent leaves its datacenter, or stops, without a disturbance for the other agents.
 //!
 //! A server first leaves consensus: a leader transfers its leadership. If the server leaves permanently, the next
-//! leader removes it from the Raft configuration. Then the members of its pools learn that it has left.
+//! leader removes it from the Raft configuration. Then the members of its pools learn that it has left. If the
+//! removal fails, so does the leave, and the server keeps running: the others may still need its vote.
 //!
 //! A server that only stops answers the requests in progress first. It refuses new ones of other agents, which
 //! then call another server. If it closed their connections instead, they could not repeat their writes.
 
+mod removal;
+
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use tribune_api::http::{Method, OwnedRequest, Response};
+use tribune_api::acl::AgentToken;
+use tribune_api::error::Error;
+use tribune_api::http::Response;
 use tribune_base::bug;
+use tribune_base::id::ServerId;
+use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 
+use self::removal::Removal;
 use crate::cx::Cx;
 use crate::membership::Membership;
 use crate::output::Output;
 use crate::pending::{Pending, RequestId};
 use crate::pool_kind::PoolKind;
-use crate::rpc::calls::{Origin, Target};
-use crate::rpc::{Call, Forward, Recipient, Request};
+use crate::rpc::RpcError;
 use crate::server::consensus::Consensus;
 
 /// The steps of an agent that leaves or stops.
 #[derive(Debug)]
 pub(crate) struct Leave {
-    /// Whether the agent leaves permanently. Otherwise the other agents expect a restart.
-    permanent: bool,
+    /// `Some`: the agent leaves permanently. Otherwise the other agents expect a restart.
+    removal: Option<Removal>,
+    /// Whether the agent stops even if it cannot leave.
+    must_stop: bool,
     /// The clients that get a response when the agent has left.
     clients: Vec<RequestId>,
     step: Step,
@@ -37,52 +45,72 @@ pub(crate) struct Leave {
 #[derive(Debug)]
 enum Step {
     /// This server transfers its leadership and, if it leaves, requests its removal.
-    Consensus { retry_at: Instant, removal: Removal },
+    Consensus { check_at: Instant },
     /// This server answers its last requests. The step ends after two checks in a row have found none.
     Drain { check_at: Instant, was_idle: bool },
     /// The members of these pools learn that this agent has left.
     Pools(BTreeSet<PoolKind>),
     /// The shell stops the agent.
     Done,
-}
-
-/// The progress of this server's removal from the Raft configuration.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Removal {
-    Missing,
-    Requested,
-    /// The leader has removed this server, which may not have received the entry.
-    Confirmed,
+    /// This server was not removed, and keeps running.
+    Failed,
 }
 
 impl Leave {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            permanent: false,
+            removal: None,
+            must_stop: false,
             clients: Vec::new(),
-            step: Step::Consensus { retry_at: now, removal: Removal::Missing },
+            step: Step::Consensus { check_at: now },
             deadline: now + CONSENSUS_MAX,
         }
     }
 
-    /// Leaves permanently. The client gets a response when that is done.
-    pub(crate) fn leave_permanently(&mut self, cx: &mut Cx, client: RequestId) {
-        self.permanent = true;
+    /// Stops the agent in any case.
+    pub(crate) const fn stop(&mut self) {
+        self.must_stop = true;
+    }
+
+    /// Leaves permanently. The client gets a response when that is done or has failed. `token` is the client's.
+    pub(crate) fn leave_permanently(
+        &mut self,
+        cx: &mut Cx,
+        client: RequestId,
+        token: Option<Secret>,
+    ) {
+        match self.step {
+            Step::Consensus { .. } => {
+                let own = cx.acl().token(&[AgentToken::Agent, AgentToken::Default]);
+                let token = token.or_else(|| own.map(|it| it.secret.clone()));
+                self.removal.get_or_insert_with(|| Removal::new(cx.now(), token));
+            }
+            Step::Pools(_) if self.is_permanent() => {}
+            Step::Drain { .. } | Step::Pools(_) | Step::Done | Step::Failed => {
+                return cx.fail(client, Error::ShuttingDown);
+            }
+        }
         self.clients.push(client);
         cx.pending.wait(client, Pending::Leave, Instant::NEVER);
     }
 
     /// Whether the agent leaves permanently.
     pub(crate) const fn is_permanent(&self) -> bool {
-        self.permanent
+        self.removal.is_some()
+    }
+
+    /// Whether the agent keeps running after all.
+    pub(crate) const fn has_failed(&self) -> bool {
+        matches!(self.step, Step::Failed)
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
         match self.step {
-            Step::Consensus { retry_at, .. } => retry_at.min(self.deadline),
-            Step::Drain { check_at, .. } => check_at.min(self.deadline),
+            Step::Consensus { check_at } | Step::Drain { check_at, .. } => {
+                check_at.min(self.deadline)
+            }
             Step::Pools(_) => self.deadline,
-            Step::Done => Instant::NEVER,
+            Step::Done | Step::Failed => Instant::NEVER,
         }
     }
 
@@ -94,23 +122,32 @@ impl Leave {
         consensus: Option<&mut Consensus>,
     ) {
         let now = cx.now();
-        if let Step::Consensus { retry_at, removal } = &mut self.step {
+        if let Step::Consensus { check_at } = &mut self.step {
+            if *check_at <= now {
+                *check_at = now + RETRY;
+            }
             if let Some(consensus) = consensus {
-                let has_left = leave_consensus(cx, consensus, self.permanent, retry_at, removal);
+                let has_left = self.leave_consensus(cx, consensus);
                 if !has_left && now < self.deadline {
                     return;
                 }
                 consensus.end_resignation();
+                if !has_left {
+                    self.give_up(cx, consensus);
+                }
+                if self.has_failed() {
+                    return;
+                }
             }
             let has_callers = cx.config().server && 1 < membership.lan().live_count();
             self.step = Step::Drain { check_at: now, was_idle: false };
-            self.deadline = if has_callers && !self.permanent { now + DRAIN_MAX } else { now };
+            self.deadline = if has_callers && !self.is_permanent() { now + DRAIN_MAX } else { now };
         }
         if let Step::Drain { check_at, was_idle } = &mut self.step {
             if now < self.deadline && !is_drained(cx, check_at, was_idle) {
                 return;
             }
-            let pools = if self.permanent { membership.leave(now) } else { Vec::new() };
+            let pools = if self.is_permanent() { membership.leave(now) } else { Vec::new() };
             self.step = Step::Pools(pools.into_iter().collect());
             self.deadline = now + POOLS_MAX;
         }
@@ -118,19 +155,50 @@ impl Leave {
             && (pools.is_empty() || self.deadline <= now)
         {
             self.step = Step::Done;
-            for client in self.clients.drain(..) {
-                if cx.pending.take(client).is_some() {
-                    cx.reply(client, Response::empty(200));
-                }
-            }
+            self.answer(cx, &Ok(Response::empty(200)));
             cx.push(Output::Stop);
         }
     }
 
-    /// The leader has removed this server from the Raft configuration, or the call has failed.
-    pub(crate) const fn on_removal(&mut self, removed: bool) {
-        if let Step::Consensus { removal, .. } = &mut self.step {
-            *removal = if removed { Removal::Confirmed } else { Removal::Missing };
+    /// Takes the next step out of consensus. Returns whether the other servers can continue without this one.
+    fn leave_consensus(&mut self, cx: &mut Cx, consensus: &mut Consensus) -> bool {
+        let has_left = match &self.removal {
+            Some(removal) => removal.is_done(cx, consensus),
+            None => has_handed_over(consensus),
+        };
+        if has_left {
+            return true;
+        }
+        if consensus.raft().is_leader() {
+            resign(cx, consensus);
+        } else if let Some(removal) = &mut self.removal {
+            removal.request(cx, consensus, self.deadline);
+        }
+        false
+    }
+
+    /// Tells the clients why this server is not removed. It stays a member, and stops only if it must.
+    fn give_up(&mut self, cx: &mut Cx, consensus: &Consensus) {
+        let Some(removal) = self.removal.take_if(|_| !bug!(M16)) else { return };
+        let text = format!("this server has not left the cluster: {}", removal.failure(consensus));
+        self.answer(cx, &Err(Error::Refused(text)));
+        if !self.must_stop {
+            self.step = Step::Failed;
+        }
+    }
+
+    fn answer(&mut self, cx: &mut Cx, result: &Result<Response, Error>) {
+        for client in self.clients.drain(..) {
+            if cx.pending.take(client).is_some() {
+                cx.finish(client, result.clone());
+            }
+        }
+    }
+
+    /// The call for the removal of this server has ended.
+    pub(crate) fn on_removal(&mut self, cx: &Cx, result: Result<Response, RpcError>) {
+        if let Some(removal) = &mut self.removal {
+            removal.on_result(cx, result);
         }
     }
 
@@ -142,42 +210,22 @@ impl Leave {
     }
 }
 
-/// Takes the next step out of consensus. Returns whether the other servers can continue without this one.
-fn leave_consensus(
-    cx: &mut Cx,
-    consensus: &mut Consensus,
-    permanent: bool,
-    retry_at: &mut Instant,
-    removal: &mut Removal,
-) -> bool {
-    let (configuration, own) = (consensus.raft().configuration(), consensus.raft().id());
-    let is_alone = configuration.voters.keys().all(|it| *it == own);
-    let has_left =
-        if permanent { is_removed(consensus, *removal) } else { has_handed_over(consensus) };
-    if is_alone || has_left {
-        return true;
+/// Hands the leadership over, but not to a server that leaves too: it would hand it back. If all other voters leave,
+/// this one has to remove them first.
+fn resign(cx: &mut Cx, consensus: &mut Consensus) {
+    let leaves = |id: ServerId| cx.directory.get(id).is_some_and(|it| it.tags().leaving);
+    let voters = consensus.raft().peers().into_iter().filter(|it| it.voter);
+    let (leaving, staying): (Vec<_>, Vec<_>) = voters.partition(|it| leaves(it.id));
+    match staying.iter().max_by_key(|it| (it.matched, it.contact)) {
+        Some(best) => consensus.resign(cx, (!leaving.is_empty()).then_some(best.id)),
+        None => consensus.end_resignation(),
     }
-    if consensus.raft().is_leader() {
-        consensus.resign(cx);
-    }
-    if cx.now() < *retry_at {
-        return false;
-    }
-    *retry_at = cx.now() + RETRY;
-    if permanent && *removal == Removal::Missing && consensus.other_leader().is_some() {
-        *removal = Removal::Requested;
-        request_removal(cx);
-    }
-    false
-}
-
-fn is_removed(consensus: &Consensus, removal: Removal) -> bool {
-    let raft = consensus.raft();
-    removal == Removal::Confirmed || !raft.configuration().is_member(raft.id()) || bug!(M14)
 }
 
 fn has_handed_over(consensus: &Consensus) -> bool {
-    !consensus.raft().is_leader() || bug!(M13)
+    let raft = consensus.raft();
+    let is_alone = raft.configuration().voters.keys().all(|it| *it == raft.id());
+    is_alone || !raft.is_leader() || bug!(M13)
 }
 
 /// Checks for requests in progress, if that is due. Returns whether this check and the previous one found none.
@@ -190,22 +238,7 @@ fn is_drained(cx: &Cx, check_at: &mut Instant, was_idle: &mut bool) -> bool {
     std::mem::replace(was_idle, is_idle) && is_idle
 }
 
-/// Asks the leader to remove this server from the Raft configuration.
-fn request_removal(cx: &mut Cx) {
-    let request = Request::Http(OwnedRequest {
-        method: Method::Delete,
-        path: "/v1/operator/raft/peer".to_owned(),
-        query: format!("id={}", cx.config().id),
-        token: None,
-        body: Bytes::new(),
-        query_source: Default::default(),
-        remote: None,
-    });
-    let call = Call::Forward(Forward { request, recipient: Recipient::Leader });
-    cx.call(call, Target::Leader, Origin::Removal, cx.now() + CONSENSUS_MAX);
-}
-
-/// How long a server may take to leave consensus. The other servers then notice that it has failed.
+/// How long a server may take to hand its leadership over and to be removed.
 const CONSENSUS_MAX: Duration = Duration::from_secs(5);
 
 /// How long a stopping server may take for the requests in progress.

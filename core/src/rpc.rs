@@ -4,6 +4,7 @@
 //! |---|---|---|---|---|
 //! | [`Forward`](Call::Forward) | agents of this datacenter, servers of others | if it changes nothing | bulk, WAN | the response |
 //! | [`Propose`](Call::Propose) | servers of this cluster | no | control | the outcome of each command |
+//! | [`Leave`](Call::Leave) | the server that leaves | yes | control | a response that says whether it is removed |
 //! | [`Sync`](Call::Sync) | the agent of the node | no | control | the outcome |
 //! | [`ReadNode`](Call::ReadNode) | the agent of the node | yes | bulk | the rows |
 //! | [`Poll`](Call::Poll) | agents of this datacenter | yes | bulk | the updates of its views |
@@ -32,7 +33,7 @@ use tribune_api::http::{OwnedRequest, Response};
 use tribune_api::keyring::KeyringOperation;
 use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
-use tribune_base::id::{Index, NodeId};
+use tribune_base::id::{ClusterId, Index, NodeId, ServerId};
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::WallTime;
 use tribune_gossip::Tags;
@@ -127,6 +128,17 @@ pub enum Call {
     /// Return the updates of the caller's local views.
     #[n(26)]
     Poll(#[n(0)] Box<Poll>),
+    /// Remove the caller from the Raft configuration. Only the leader does. The response has the status 200 once
+    /// the removal is committed, and otherwise says why it is not.
+    #[n(27)]
+    Leave {
+        /// The caller.
+        #[n(0)]
+        server: ServerId,
+        /// Its cluster, unless it has no log.
+        #[n(1)]
+        cluster: Option<ClusterId>,
+    },
     /// Return the cluster keys.
     #[n(20)]
     ClusterKey,
@@ -277,7 +289,7 @@ pub enum Recipient {
 /// The result of a call.
 #[derive(Clone, Debug, Eq, PartialEq, Encode, Decode)]
 pub enum Reply {
-    /// Of [`Call::Forward`].
+    /// Of [`Call::Forward`] and [`Call::Leave`].
     #[n(1)]
     Response(#[n(0)] Box<Response>),
     /// Of [`Call::Propose`] and [`Call::Sync`]: one result for each entry, in their order.
@@ -420,9 +432,11 @@ impl Call {
             | Self::Poll(_)
             | Self::Exchange { pool: PoolKind::Lan, .. }
             | Self::Keyring { pool: PoolKind::Lan, .. } => Channel::Bulk,
-            Self::Propose(_) | Self::Sync { .. } | Self::ClusterKey | Self::Identify => {
-                Channel::Control
-            }
+            Self::Propose(_)
+            | Self::Sync { .. }
+            | Self::Leave { .. }
+            | Self::ClusterKey
+            | Self::Identify => Channel::Control,
         }
     }
 
@@ -435,6 +449,7 @@ impl Call {
             Self::ReadNode(..)
             | Self::Poll(_)
             | Self::Exchange { .. }
+            | Self::Leave { .. }
             | Self::ClusterKey
             | Self::Identify
             | Self::Keyring { .. } => true,

@@ -317,6 +317,10 @@ impl Server {
                     self.read_node(&name, &visibility).map(|it| rpc::Reply::Node(Box::new(it)));
                 cx.push(Output::Respond { to: id, result });
             }
+            Call::Leave { server, cluster } => {
+                let result = self.on_leave(cx, peer, server, cluster);
+                cx.push(Output::Respond { to: id, result });
+            }
             Call::Poll(poll) => self.publisher.on_poll(cx, id, *poll),
             Call::Forward(_) => unreachable!("the edge answers forwarded requests"),
             Call::ClusterKey => {

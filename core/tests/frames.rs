@@ -232,6 +232,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
             }]),
         ),
         ("cluster key", Call::ClusterKey),
+        ("leave", Call::Leave { server: ServerId(2), cluster: Some(ClusterId(8)) }),
         ("identify", Call::Identify),
         ("keyring of the LAN pool", Call::Keyring { pool: PoolKind::Lan, query: 7 }),
         ("keyring of the WAN pool", Call::Keyring { pool: PoolKind::Wan, query: 7 }),

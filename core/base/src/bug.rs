@@ -206,6 +206,7 @@ catalogue! {
     M13 "a leader that stops does not hand its leadership over" Planted;
     M14 "a server that leaves does not wait for its removal from the group" Planted;
     M15 "a recovery counts as complete before the log has the new group" Planted;
+    M16 "a server that leaves asks for its removal without a token, and ignores the refusal" Planted;
 
     S01 "an older snapshot is installed over newer state" Planted;
     S02 "a log that disagrees with an installed snapshot is kept" Planted;

@@ -78,6 +78,7 @@ impl Call {
                 }
             },
             Self::Propose(_) => ("Propose", Servers, Servers),
+            Self::Leave { .. } => ("Leave", Servers, Servers),
             Self::Sync { node, .. } => ("Sync", Node(&**node), Servers),
             Self::ReadNode(node, _) => ("ReadNode", Node(&**node), Servers),
             Self::Exchange { pool: PoolKind::Lan, .. } => ("Exchange, LAN", Members, Members),

@@ -194,11 +194,11 @@ impl Consensus {
 
     /// Refuses further proposals, and transfers the leadership once the earlier ones are committed: their
     /// clients would otherwise not learn the outcome. Call it until another server leads.
-    pub(crate) fn resign(&mut self, cx: &mut Cx) {
+    pub(crate) fn resign(&mut self, cx: &mut Cx, to: Option<ServerId>) {
         self.is_resigning = true;
         if self.raft.commit() == self.raft.last().index {
             // This fails during a transfer, and while no other server can lead.
-            _ = self.update(cx, |raft, now| raft.transfer(now, None));
+            _ = self.update(cx, |raft, now| raft.transfer(now, to));
         }
     }
 

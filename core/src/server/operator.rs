@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use tribune_api::agent::ServerStats;
 use tribune_api::error::Error;
+use tribune_api::http::Response;
 use tribune_api::operator::{
     Health, OperatorCall, OperatorReply, PeerName, SerfStatus, Server as ShownServer, ServerHealth,
 };
 use tribune_api::session::unknown;
 use tribune_api::ui::{LeaderPage, LeaderView, RaftLog};
 use tribune_base::bug;
-use tribune_base::id::{LogId, ServerId, SessionId};
+use tribune_base::id::{ClusterId, LogId, ServerId, SessionId};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_raft::{Change, ReadId, Role};
+use tribune_raft::{Change, ChangeError, ReadId, Role};
 
 use super::Server;
 use super::consensus::Consensus;
@@ -25,7 +26,7 @@ use crate::pending::{Pending, PendingOperatorCall, Proposer, RequestId, ServerRe
 use crate::reply::Reply;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::directory::KnownServer;
-use crate::rpc::{Call, Forward, Recipient, Request};
+use crate::rpc::{self, Call, Forward, Group, Peer, Recipient, Request, RpcError};
 
 impl Server {
     /// Executes a call of an operator here, or forwards it to the leader.
@@ -192,17 +193,58 @@ impl Server {
         let Some(server) = servers.iter().find(|it| name.is(it.id, &it.address)) else {
             return cx.fail(id, name.unknown());
         };
-        match self.consensus.change(cx, Change::Remove(server.id)) {
+        match self.propose_removal(cx, server.id) {
             Ok(at) => {
                 self.writes.add(at, Proposer::Client(id));
                 let deadline = cx.now() + cx.config().write_max;
                 cx.pending.wait(id, Pending::ConfigurationChange, deadline);
-                if let Some(leadership) = &mut self.leadership {
-                    leadership.on_server_removed(cx.now(), server.id);
-                }
             }
             Err(error) => cx.fail(id, error.into()),
         }
+    }
+
+    fn propose_removal(&mut self, cx: &mut Cx, server: ServerId) -> Result<LogId, ChangeError> {
+        let at = self.consensus.change(cx, Change::Remove(server))?;
+        if let Some(leadership) = &mut self.leadership {
+            leadership.on_server_removed(cx.now(), server);
+        }
+        Ok(at)
+    }
+
+    /// Executes [`Call::Leave`]. It needs no token, because a server may remove itself and no other one.
+    pub(super) fn on_leave(
+        &mut self,
+        cx: &mut Cx,
+        peer: &Peer,
+        server: ServerId,
+        cluster: Option<ClusterId>,
+    ) -> Result<rpc::Reply, RpcError> {
+        let raft = self.consensus.raft();
+        let configuration = raft.configuration();
+        if !self.consensus.leads()
+            || cluster.is_some_and(|it| !configuration.clusters.contains(&it))
+        {
+            return Err(RpcError::NotLeader);
+        }
+        let is_caller = match cx.directory.own_server(server) {
+            Some(known) => peer.is_in(&Group::Node(known.name())),
+            None => peer.node.is_none() && server != raft.id(),
+        };
+        let unfinished =
+            Error::Membership("the removal is not committed yet, and may still take effect");
+        let response = match (configuration.is_member(server), raft.is_configuration_settled()) {
+            (false, true) => Response::empty(200),
+            (_, false) => unfinished.into(),
+            _ if !is_caller => {
+                Error::Membership("the leader does not know this server by the name in its certificate").into()
+            }
+            _ if !has_quorum_without(cx, &self.consensus, server) => Error::Membership(
+                "too few of the other servers answer, so they would have no quorum; start or remove the failed ones first",
+            )
+            .into(),
+            _ => self.propose_removal(cx, server).map_or_else(Error::from, |_| unfinished).into(),
+        };
+        Ok(rpc::Reply::Response(Box::new(response)))
     }
 
     fn transfer(&mut self, cx: &mut Cx, id: RequestId, to: Option<ServerId>, pretty: bool) {
@@ -267,6 +309,15 @@ impl Server {
             state_max: cx.config().context.state_max,
         }
     }
+}
+
+/// Whether most of the other voters answer this leader. Otherwise the removal of `server` would end all commits.
+fn has_quorum_without(cx: &Cx, consensus: &Consensus, server: ServerId) -> bool {
+    let silence_max = consensus.raft().config().election_timeout;
+    let mut voters = observe_servers(cx, consensus);
+    voters.retain(|it| it.voter && it.id != server);
+    let answering = voters.iter().filter(|it| it.last_contact.is_some_and(|it| it < silence_max));
+    voters.len() / 2 < answering.count()
 }
 
 /// Forwards a call to the leader.

@@ -71,6 +71,8 @@ fn a_call_is_denied_unless_the_role_and_the_node_of_its_caller_permit_it() {
         (Role::Server, Call::ClusterKey, false),
         (Role::Agent, Call::ClusterKey, true),
         (other(), Call::ClusterKey, true),
+        (Role::Agent, Call::Leave { server: ServerId(1), cluster: None }, true),
+        (other(), Call::Leave { server: ServerId(1), cluster: None }, true),
         (Role::Agent, Call::Propose(Vec::new()), true),
         (other(), Call::Propose(Vec::new()), true),
         (Role::Agent, Call::ReadNode("C1".into(), None), false),

@@ -349,16 +349,27 @@ async fn serve(
     let shutdown = shutdown.inspect_err(|_| agent.stop())?;
     // Stop the agent's own tasks and watches.
     drop((tasks, reloader));
-    let leaves = matches!(shutdown, Shutdown::Leave | Shutdown::Stopped(Ok(Stopped::OnRequest)));
+    let mut leaves =
+        matches!(shutdown, Shutdown::Leave | Shutdown::Stopped(Ok(Stopped::OnRequest)));
     let why = match shutdown {
         Shutdown::Stopped(why) => why,
         Shutdown::Leave => {
-            tokio::select! {
+            let left = tokio::select! {
                 biased;
                 () = signals.stop() => process::exit(1),
-                _ = agent.submit(Call::from(AgentCall::Leave)) => {}
+                left = agent.submit(Call::from(AgentCall::Leave)) => left,
+            };
+            // A signal ends the process in any case.
+            if let Err(error) = left {
+                error!("{error}. The agent stops, and stays a member");
+                leaves = false;
+                agent.stop();
             }
-            stopped.await
+            tokio::select! {
+                biased;
+                why = stopped => why,
+                () = signals.stop() => process::exit(1),
+            }
         }
         Shutdown::Stop => {
             // Accept no new requests. Requests in progress get a short time to finish, because a blocking

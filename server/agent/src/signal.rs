@@ -8,6 +8,8 @@
 //! | USR1 | write statistics to the standard error |
 //! | QUIT, ABRT, KILL | the system ends the process |
 //!
+//! A server that the others do not remove stops all the same, and stays a member.
+//!
 //! All other signals that a user can send are ignored.
 
 use std::io;

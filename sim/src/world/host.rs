@@ -296,9 +296,9 @@ impl World {
             }
             if leaves {
                 host.submit(Sender::Reload, AgentCall::Leave.into());
-            } else {
-                host.handle(Input::Stop);
             }
+            // As after a signal, a server stops even if it cannot leave.
+            host.handle(Input::Stop);
         });
     }
 

@@ -3,6 +3,7 @@
 mod agents;
 mod clients;
 mod datacenters;
+mod leave;
 mod matrix;
 mod pages;
 mod tokens;

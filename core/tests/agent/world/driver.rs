@@ -53,7 +53,7 @@ impl World {
         listeners.next()
     }
 
-    pub(super) fn input(&mut self, name: &str, input: Input) {
+    pub fn input(&mut self, name: &str, input: Input) {
         let now = self.now;
         let host = self.hosts.get_mut(name).unwrap();
         if let Some(backlog) = &mut host.backlog {

@@ -447,7 +447,12 @@ impl Agent {
                 self.tokens.on_response(cx, question, response);
             }
             (Origin::Sync(id), _) => {
-                self.follower.on_answer(None);
+                match &result {
+                    Ok(rpc::Reply::Committed(all)) if let [Ok(it)] = &all[..] => {
+                        self.follower.on_write(cx.now(), it.index);
+                    }
+                    Ok(_) | Err(_) => self.follower.on_answer(None),
+                }
                 local.on_sync_result(cx, id, result);
             }
             (Origin::Poll(it), _) => self.follower.on_result(cx, membership, it, result),

@@ -108,9 +108,11 @@ impl From<Reply> for Answer {
             | Reply::Servers(_)
             | Reply::ClusterKeys(_) => Response::empty(200),
             Reply::Committed { index, outcomes, answer, pretty } => {
-                answer.response(index, outcomes, pretty)
+                Response { committed: Some(index), ..answer.response(index, outcomes, pretty) }
             }
-            Reply::Lock { token, pretty } => lock_response(token, pretty),
+            Reply::Lock { token, pretty } => {
+                Response { committed: token, ..lock_response(token, pretty) }
+            }
             Reply::FailedOver { found, meta } => found.response(meta),
             Reply::EventFired { event, pretty } => event.fired(pretty),
             Reply::Operator { reply, pretty } => reply.response(pretty),

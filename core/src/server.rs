@@ -184,6 +184,7 @@ impl Server {
         is_leaving: bool,
     ) {
         self.reads.handle_timeout(cx, &self.replica);
+        self.writes.release(cx, &self.replica);
         if self.consensus.is_retry_due(cx.now()) {
             self.release(cx, membership);
         }
@@ -199,7 +200,7 @@ impl Server {
         let leadership = self.leadership.as_ref().map_or(Instant::NEVER, Leadership::poll_timeout);
         let discovery = self.discovery.poll_timeout();
         let clients = self.reads.poll_timeout().min(self.locks.poll_timeout());
-        let clients = clients.min(self.publisher.poll_timeout());
+        let clients = clients.min(self.publisher.poll_timeout()).min(self.writes.poll_timeout());
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }
 
@@ -643,6 +644,10 @@ impl Server {
                 local.settle(cx);
             }
             Proposer::Peer { call, n } => {
+                // A follower answers its client only after it has applied the entry.
+                if !bug!(V09) {
+                    self.consensus.update(cx, |raft, _| raft.announce_commit());
+                }
                 self.writes.respond(cx, call, n, Ok(Committed { index, outcomes }));
             }
             Proposer::Lock(id) => self.writes.on_lock_result(id, Ok(Committed { index, outcomes })),

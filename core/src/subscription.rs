@@ -16,7 +16,7 @@
 //! * A view belongs to one token, which may read all its rows. A server ends the view when that changes.
 //! * If its age matters, a view answers only within [`LEASE`] after a server has confirmed it. A later lookup waits
 //!   for the next poll. So does any lookup after a write or a newer answer has passed through the agent: its client
-//!   sees nothing older.
+//!   sees nothing older. Only a server that has applied the write answers that poll.
 //! * An agent that reaches no server is *cut off*. Its views then answer with their age, as far as `max_stale` and
 //!   the down policy allow. While no leader can record failures, the agent applies those that gossip reports.
 //!
@@ -73,7 +73,7 @@ pub struct Poll {
     /// The cluster that the views come from, unless there are none yet.
     #[n(4)]
     pub cluster: Option<ClusterId>,
-    /// The greatest index that a server has delivered.
+    /// The greatest index that a server has delivered, or at which it has acknowledged a write to this agent.
     #[n(5)]
     pub floor: Index,
     /// The views that are new, or were updated.

@@ -358,6 +358,7 @@ catalogue! {
     V06 "a new state does not update the views" Planted;
     V07 "a blocking query joins a call that was sent before it" Planted;
     V08 "a view answers without a recent confirmation" Planted;
+    V09 "a follower answers a write, and confirms views, before it has applied the write" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

@@ -42,8 +42,15 @@ impl Agent {
         target: &Target,
         result: Result<Reply, RpcError>,
     ) {
-        let result = result.and_then(Reply::into_response);
-        self.follower.on_answer(result.as_ref().ok().and_then(|it| it.meta).map(|it| it.index));
+        let mut result = result.and_then(Reply::into_response);
+        // The indexes of another datacenter mean nothing here.
+        if let (Ok(response), Target::Datacenter(_)) = (&mut result, target) {
+            response.committed = None;
+        }
+        match result.as_ref().map_or((None, None), |it| (it.committed, it.meta)) {
+            (Some(index), _) => self.follower.on_write(self.cx.now(), index),
+            (None, meta) => self.follower.on_answer(meta.map(|it| it.index)),
+        }
         let Some(mut batch) = self.shared_queries.on_result(&mut self.cx, id) else {
             return self.pass_on(id, target, result);
         };

@@ -9,7 +9,7 @@ use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId};
-use tribune_base::time::Instant;
+use tribune_base::time::{Duration, Instant};
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
 use tribune_state::quota::Quota;
@@ -39,6 +39,9 @@ pub(crate) struct Writes {
     in_flight: usize,
     /// Changes of this agent's services that the leader has committed and this server has not applied.
     unapplied: BTreeMap<(Index, SyncId), Vec<Outcome>>,
+    /// The results of other entries that the leader has committed, oldest first. Each waits until this server has
+    /// applied the entry, or until its time, so that its client finds the write in a stale read here.
+    held: VecDeque<(Instant, Proposer, Committed)>,
     /// The entries that other agents have sent.
     incoming: IncomingProposals,
     /// The results of [`commit_lock`](Self::commit_lock).
@@ -213,44 +216,69 @@ impl Writes {
         result: CommandResult,
     ) {
         match (proposer, result) {
-            (Proposer::Client(id), result) => {
-                // The client may have cancelled its request.
-                let Some(Pending::ForwardedWrite(write, deadline)) = cx.pending.take(id) else {
-                    return;
-                };
-                match result {
-                    // The leader has refused the whole entry.
-                    Ok(Committed { index: Index(0), ref outcomes })
-                        if let [Err(it), ..] = &outcomes[..] =>
-                    {
-                        cx.fail(id, it.clone().into());
-                    }
-                    Ok(Committed { index, outcomes }) => {
-                        let Write { answer, pretty, .. } = write;
-                        cx.reply(id, Reply::Committed { index, outcomes, answer, pretty });
-                    }
-                    Err(RpcError::NotLeader | RpcError::NoLeader | RpcError::Unsent) => {
-                        consensus.hold(cx, id, ServerRequest::Write(write, deadline));
-                    }
-                    Err(RpcError::Denied) if write.caller.token.is_some() => {
-                        cx.reply(id, Restart::Refused);
-                    }
-                    Err(error) => cx.fail(id, error.into()),
-                }
-            }
             // A client that has registered a service expects it in this server's state.
             (Proposer::Sync(id), Ok(it)) => {
                 self.unapplied.insert((it.index, id), it.outcomes);
             }
+            (_, Ok(it)) if it.index == Index(0) || bug!(V09) => self.acknowledge(cx, proposer, it),
+            (_, Ok(it)) => self.held.push_back((cx.now() + APPLY_MAX, proposer, it)),
+            (Proposer::Client(id), Err(error)) => {
+                // The client may have cancelled its request.
+                let Some(Pending::ForwardedWrite(write, deadline)) = cx.pending.take(id) else {
+                    return;
+                };
+                if matches!(error, RpcError::NotLeader | RpcError::NoLeader | RpcError::Unsent) {
+                    consensus.hold(cx, id, ServerRequest::Write(write, deadline));
+                } else if error == RpcError::Denied && write.caller.token.is_some() {
+                    cx.reply(id, Restart::Refused);
+                } else {
+                    cx.fail(id, error.into());
+                }
+            }
             (Proposer::Sync(id), Err(_)) => local.synced(cx.now(), id, Err(SyncFailed)),
-            (Proposer::Peer { call, n }, result) => self.respond(cx, call, n, result),
-            (Proposer::Lock(id), result) => self.on_lock_result(id, result),
+            (Proposer::Peer { call, n }, Err(error)) => self.respond(cx, call, n, Err(error)),
+            (Proposer::Lock(id), Err(error)) => self.on_lock_result(id, Err(error)),
             (Proposer::Duty, _) => unreachable!("a leader commits its own entries"),
         }
     }
 
-    /// This server has applied more entries. Reports changes of this agent's services that are among them.
+    /// Passes on the leader's result of an entry.
+    fn acknowledge(&mut self, cx: &mut Cx, proposer: Proposer, committed: Committed) {
+        match proposer {
+            Proposer::Client(id) => {
+                // The client may have cancelled its request.
+                let Some(Pending::ForwardedWrite(write, _)) = cx.pending.take(id) else { return };
+                let (Committed { index, outcomes }, Write { answer, pretty, .. }) =
+                    (committed, write);
+                match &outcomes[..] {
+                    // The leader has refused the whole entry.
+                    [Err(it), ..] if index == Index(0) => cx.fail(id, it.clone().into()),
+                    _ => cx.reply(id, Reply::Committed { index, outcomes, answer, pretty }),
+                }
+            }
+            Proposer::Peer { call, n } => self.respond(cx, call, n, Ok(committed)),
+            Proposer::Lock(id) => self.on_lock_result(id, Ok(committed)),
+            Proposer::Sync(_) | Proposer::Duty => unreachable!("{proposer:?} is not held"),
+        }
+    }
+
+    /// Passes on the held results that this server has applied, or that have waited long enough.
+    pub(crate) fn release(&mut self, cx: &mut Cx, replica: &Replica) {
+        let (now, applied) = (cx.now(), replica.view().index());
+        while let Some((_, proposer, committed)) =
+            self.held.pop_front_if(|(until, _, it)| it.index <= applied || *until <= now)
+        {
+            self.acknowledge(cx, proposer, committed);
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.held.front().map_or(Instant::NEVER, |it| it.0)
+    }
+
+    /// This server has applied more entries. Reports the writes of its clients and services that are among them.
     pub(crate) fn on_applied(&mut self, cx: &mut Cx, replica: &Replica, local: &mut LocalSync) {
+        self.release(cx, replica);
         while let Some(first) = self.unapplied.first_entry()
             && first.key().0 <= replica.view().index()
         {
@@ -518,6 +546,9 @@ fn check_sync(node: &str, entry: &[u8]) -> Result<(), RpcError> {
     let is_own = |it: &Command| matches!(it, Command::Catalog(it) if it.node() == node && !has_definition(it));
     if decode(entry)?.commands.iter().all(is_own) { Ok(()) } else { Err(RpcError::Denied) }
 }
+
+/// How long a follower delays the result of a committed write. One that lags further must not stop its writers.
+const APPLY_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum length of entries that were sent to the leader and have no result. More entries wait.
 const IN_FLIGHT_MAX: usize = 4 << 20;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tribune_api::acl::DownPolicy;
 use tribune_api::agent::ViewStats;
 use tribune_api::plan::Read;
+use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
@@ -194,6 +195,14 @@ impl Follower {
     pub(crate) fn on_answer(&mut self, index: Option<Index>) {
         if index.is_none_or(|it| self.link.contact.through < it) {
             self.link.end_lease();
+        }
+    }
+
+    /// The servers have committed a write of this agent or its clients at `index`. The next lookup must see it.
+    pub(crate) fn on_write(&mut self, now: Instant, index: Index) {
+        self.link.end_lease();
+        if !bug!(V09) {
+            self.link.require(now, index);
         }
     }
 

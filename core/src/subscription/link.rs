@@ -35,6 +35,7 @@ pub(super) struct Link {
     /// The earliest time to leave a server that has no leader.
     next_move: Instant,
     cluster: Option<ClusterId>,
+    /// The greatest index of a delivery or a write. A server that is behind it confirms nothing.
     floor: Index,
 }
 
@@ -90,7 +91,7 @@ impl Link {
     pub(super) fn on_updates(&mut self, cx: &mut Cx, open: Open, updates: &Updates) {
         let &Updates { cluster, index, is_complete, held, lag, has_leader, .. } = updates;
         let now = cx.now();
-        (self.cluster, self.floor, self.has_more) = (cluster, index, !is_complete);
+        (self.cluster, self.floor, self.has_more) = (cluster, self.floor.max(index), !is_complete);
         self.tried.clear();
         self.next_poll = now;
         if is_complete {
@@ -147,6 +148,14 @@ impl Link {
     /// A client may know a newer state than the views have.
     pub(super) const fn end_lease(&mut self) {
         (self.barrier, self.contact.lease_until) = (self.sequence + 1, None);
+    }
+
+    /// A server has acknowledged the write at `index`, so the agent is not cut off, whatever its last poll has shown.
+    pub(super) fn require(&mut self, now: Instant, index: Index) {
+        self.floor = self.floor.max(index);
+        if std::mem::take(&mut self.contact.is_cut_off) {
+            self.next_poll = now;
+        }
     }
 
     /// The least number of a poll that confirms the views for a lookup that arrives now.

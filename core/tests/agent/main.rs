@@ -10,6 +10,7 @@ mod events;
 mod failover;
 mod forgery;
 mod lock;
+mod own_writes;
 mod peer;
 mod query;
 mod replication;

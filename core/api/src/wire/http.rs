@@ -142,6 +142,10 @@ pub struct Response {
     /// The public id of the caller's token, for the audit log.
     #[n(7)]
     pub accessor: Option<Uuid>,
+    /// The index of the write that this response acknowledges, if it was made in this datacenter. The client does
+    /// not get it: its agent needs it to show the client its own write.
+    #[n(8)]
+    pub committed: Option<Index>,
 }
 
 /// The type of a body, which determines `Content-Type` and related headers.
@@ -332,6 +336,7 @@ impl Response {
             body: Bytes::new(),
             next: None,
             accessor: None,
+            committed: None,
         }
     }
 

@@ -8,6 +8,7 @@ use tribune_base::id::ServerId;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{Call, IncomingId, Reply, RpcError};
 use tribune_core::{PoolKind, ServerMessage};
+use tribune_raft::Message;
 
 /// A message on a connection between two agents.
 pub enum Sent {
@@ -26,6 +27,8 @@ pub struct Losses {
     pub packets: bool,
     /// Returns whether to drop a message, given its sequence number.
     pub messages: Option<fn(u64, &Sent) -> bool>,
+    /// The address of a server that gets heartbeats, but no log entries.
+    pub entries_for: Option<String>,
     sent: u64,
 }
 
@@ -41,6 +44,8 @@ impl Net<'_> {
     pub fn send(&mut self, now: Instant, from: ServerId, to: &str, message: Sent) {
         self.losses.sent += 1;
         let is_lost = self.losses.messages.is_some_and(|it| it(self.losses.sent, &message));
+        let has_entries = matches!(&message, Sent::Message(it) if matches!(it.raft(), Some(Message::AppendEntries { .. })));
+        let is_lost = is_lost || has_entries && self.losses.entries_for.as_deref() == Some(to);
         if is_lost || overflows_queue(self.messages, to, &message) {
             return;
         }

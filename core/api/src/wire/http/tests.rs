@@ -90,6 +90,7 @@ fn response() -> impl Strategy<Value = Response> {
             body,
             next,
             accessor: None,
+            committed: None,
         },
     )
 }

@@ -116,6 +116,42 @@ impl From<AgentCall> for Call {
 }
 
 impl Call {
+    /// The request has already taken `spent`, so it waits that much less for a change or a lock.
+    pub(crate) fn shorten_wait(&mut self, spent: Duration) {
+        let shorten =
+            |wait: &mut Duration| *wait = wait.saturating_sub(spent).max(Duration::from_millis(1));
+        match self {
+            Self::Read { read, .. } => shorten(&mut read.wait),
+            Self::LookUp(lookup) => lookup.read.iter_mut().for_each(|it| shorten(&mut it.wait)),
+            Self::Lock(lock) => shorten(&mut lock.request.wait),
+            Self::Events(list) => shorten(&mut list.wait),
+            Self::Agent(AgentCall::Service(read), _) => shorten(&mut read.wait),
+            Self::Forward { forward, wait } if !wait.is_zero() => {
+                shorten(wait);
+                *forward = forward.waiting_for(*wait);
+            }
+            Self::Write(_)
+            | Self::Forward { .. }
+            | Self::Operator { .. }
+            | Self::Agent(..)
+            | Self::Confirm(_)
+            | Self::ReloadAcl(_)
+            | Self::AcquireIgnoresWait(_)
+            | Self::Reload(_)
+            | Self::Join { .. }
+            | Self::NeedsRejoin { .. }
+            | Self::Members { .. }
+            | Self::Servers
+            | Self::ClusterKeys(_)
+            | Self::Stats
+            | Self::Report(_)
+            | Self::ReportFor(..)
+            | Self::ForceLeave { .. }
+            | Self::FireEvent(_)
+            | Self::Keyring(_) => {}
+        }
+    }
+
     /// Whether the call waits for a lock although its client may have meant only an attempt.
     pub(crate) fn queues_by_wait(&self) -> bool {
         matches!(self, Self::Lock(it) if it.is_by_wait)

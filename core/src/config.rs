@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tribune_api::acl::Mode;
 use tribune_api::agent::{NodeFacts, Stats};
 use tribune_api::plan::Context;
+use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::NodeId;
 use tribune_base::secret::Secret;
@@ -123,6 +124,10 @@ impl Config {
             Request::Report | Request::ReportFor(_) => REPORT_MAX,
             request if request.changes() => self.write_max,
             // The receiver adds up to a sixteenth, so that not all clients return at the same time.
+            Request::Http(it) if !wait.is_zero() && !it.as_request().changes() && !bug!(K17) => {
+                wait + wait / 16
+            }
+            // Unlike a blocking query, these also get the time to wait for a leader.
             Request::Http(_) | Request::Query(_) => wait + wait / 16 + self.hold_max,
         }
     }

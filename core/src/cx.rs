@@ -232,7 +232,17 @@ impl Cx {
     /// Calls another agent. A [`CallResult`] for `origin` follows by `deadline`.
     pub(crate) fn call(&mut self, call: Call, target: Target, origin: Origin, deadline: Instant) {
         self.with_calls(|calls, now, servers| {
-            calls.start(now, servers, call, target, origin, deadline);
+            calls.start(now, servers, call, target, origin, (Duration::ZERO, deadline));
+        });
+    }
+
+    /// Calls another agent in the name of a client's request, which may block there for `wait`.
+    fn call_for(&mut self, id: RequestId, forward: Forward, wait: Duration, target: Target) {
+        let travel_max = if target == Target::AnyServer { SERVER_TRAVEL_MAX } else { TRAVEL_MAX };
+        let deadline = self.now + self.config.wait_max(&forward.request, wait) + travel_max;
+        self.with_calls(|calls, now, servers| {
+            let (call, origin) = (Call::Forward(forward), Origin::Client(id));
+            calls.start(now, servers, call, target, origin, (wait, deadline));
         });
     }
 
@@ -258,30 +268,26 @@ impl Cx {
         wait: Duration,
         address_of: impl FnOnce(&str) -> Option<SocketAddr>,
     ) {
-        let (target, travel_max) = match &forward.recipient {
-            Recipient::Datacenter(name) => (Target::Datacenter(name.as_str().into()), TRAVEL_MAX),
-            Recipient::Leader => (Target::Leader, TRAVEL_MAX),
-            Recipient::AnyServer if self.directory.knows_own_server() => {
-                (Target::AnyServer, SERVER_TRAVEL_MAX)
-            }
+        let target = match &forward.recipient {
+            Recipient::Datacenter(name) => Target::Datacenter(name.as_str().into()),
+            Recipient::Leader => Target::Leader,
+            Recipient::AnyServer if self.directory.knows_own_server() => Target::AnyServer,
             Recipient::AnyServer => return self.fail(id, Error::NoServers),
             Recipient::Agent(name) => {
                 let Some(address) = address_of(name) else {
                     let text = format!("No agent with the name '{name}' is alive");
                     return self.fail(id, Error::not_found(text));
                 };
-                (Target::Address(address), TRAVEL_MAX)
+                Target::Address(address)
             }
         };
         self.pending.wait(id, Pending::Forwarded, Instant::NEVER);
-        let deadline = self.now + self.config.wait_max(&forward.request, wait) + travel_max;
-        self.call(Call::Forward(forward), target, Origin::Client(id), deadline);
+        self.call_for(id, forward, wait, target);
     }
 
     /// Calls any server in the name of a client's request, which may block there for `wait`.
     pub(crate) fn call_server(&mut self, id: RequestId, forward: Forward, wait: Duration) {
-        let deadline = self.now + self.config.wait_max(&forward.request, wait) + SERVER_TRAVEL_MAX;
-        self.call(Call::Forward(forward), Target::AnyServer, Origin::Client(id), deadline);
+        self.call_for(id, forward, wait, Target::AnyServer);
     }
 
     /// Asks the server at `address` for its report, for a client.

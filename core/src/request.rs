@@ -77,8 +77,27 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
+        let spent = self.now.since(*attempt.began.get_or_insert(self.now));
+        if spent < WAIT_PRECISION || bug!(K17) {
+            return self.begin(request, attempt, new_id);
+        }
+        let mut step = self.begin(request, attempt, new_id);
+        if let Step::Submit(call) = &mut step {
+            // Equal queries that have waited for the same confirmation stay equal, and can share a call.
+            call.shorten_wait(WAIT_PRECISION * spent.div_duration_f32(WAIT_PRECISION) as u32);
+        }
+        step
+    }
+
+    /// Takes the first step as if the request had just arrived.
+    fn begin(
+        &self,
+        request: &Request<'_>,
+        attempt: &mut Attempt,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
         if let Some(query) = &kv::lock_parameters(request, &self.view.context) {
-            return self.step(&Request { query, ..request.clone() }, attempt, new_id);
+            return self.begin(&Request { query, ..request.clone() }, attempt, new_id);
         }
         let settings = &self.view.context.acl;
         if !settings.is_on() {
@@ -241,6 +260,9 @@ fn in_pool(call: PoolCall) -> Step {
 const fn forward(request: rpc::Request, recipient: Recipient, wait: Duration) -> Step {
     Step::Submit(Call::Forward { forward: Forward { request, recipient }, wait })
 }
+
+/// The time that earlier attempts have taken counts against the wait of a request, in multiples of this.
+const WAIT_PRECISION: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests;

@@ -35,7 +35,7 @@ use tribune_api::query::RemoteQuery;
 use tribune_base::cbor;
 use tribune_base::id::{ClusterId, Index, NodeId, ServerId};
 use tribune_base::secret::{Digest, Secret};
-use tribune_base::time::WallTime;
+use tribune_base::time::{Duration, WallTime};
 use tribune_gossip::Tags;
 use tribune_raft::ProposeError;
 use tribune_state::{Outcome, Registration};
@@ -454,6 +454,16 @@ impl Call {
             | Self::Identify
             | Self::Keyring { .. } => true,
         }
+    }
+}
+
+impl Forward {
+    /// The same request, which waits for a change or a lock for only `rest`.
+    pub(crate) fn waiting_for(&self, rest: Duration) -> Self {
+        let Request::Http(request) = &self.request else { return self.clone() };
+        // The first parameter with a name counts, and zero would mean the default.
+        let request = request.for_next(&format!("wait={}ms", rest.as_millis().max(1)));
+        Self { request: Request::Http(request), recipient: self.recipient.clone() }
     }
 }
 

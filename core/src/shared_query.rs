@@ -45,13 +45,10 @@ pub(crate) struct Batch {
 impl Batch {
     /// Sends the query in the name of `id`, for the rest of its time.
     pub(crate) fn send(&self, cx: &mut Cx, id: RequestId) {
-        let (mut forward, waited) = (self.forward.clone(), cx.now().since(self.since));
+        let waited = cx.now().since(self.since);
         let rest = self.wait.saturating_sub(waited).max(Duration::from_millis(1));
-        if let Request::Http(request) = &mut forward.request
-            && !waited.is_zero()
-        {
-            *request = request.for_next(&format!("wait={}ms", rest.as_millis()));
-        }
+        let forward =
+            if waited.is_zero() { self.forward.clone() } else { self.forward.waiting_for(rest) };
         cx.call_server(id, forward, rest);
     }
 }

@@ -274,6 +274,7 @@ catalogue! {
         "there are no hash tables: a lint forbids them"
     );
     K16 "a cached response outlives the state from which it was rendered" Planted;
+    K17 "the wait of a blocking query begins again at its next server" Planted;
 
     L01 "a renewal does not restart the timer of its session" Planted;
     L02 "a late renewal is acknowledged without a log entry" Planted;

@@ -18,7 +18,7 @@ use tribune_api::snapshot::Download;
 use tribune_base::bug;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::secret::{Digest, Secret};
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, Instant};
 use tribune_state::acl::{ANONYMOUS, Kind};
 use tribune_state::{Command, Snapshot, txn};
 
@@ -42,6 +42,8 @@ pub struct Attempt {
     is_provisional: bool,
     /// Whether the request has waited for a change already.
     pub(super) has_waited: bool,
+    /// When the first attempt began.
+    pub(super) began: Option<Instant>,
     /// How often the leader has refused the write.
     refusals: u8,
     pub(super) accessor: Option<Uuid>,

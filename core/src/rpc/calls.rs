@@ -52,6 +52,8 @@ struct PendingCall {
     /// Why the last server failed.
     error: RpcError,
     deadline: Instant,
+    /// The wait that the forwarded request asks for, and its end. `None`: the request does not block.
+    wait: Option<(Duration, Instant)>,
     /// When to look for a server, if none has the call.
     retry_at: Instant,
 }
@@ -125,7 +127,8 @@ impl Calls {
         }
     }
 
-    /// Sends a call. Its result follows by `deadline`.
+    /// Sends a call. Its result follows by `deadline`. A forwarded request may block for `wait`, at all its servers
+    /// together.
     pub(crate) fn start(
         &mut self,
         now: Instant,
@@ -133,7 +136,7 @@ impl Calls {
         call: Call,
         target: Target,
         origin: Origin,
-        deadline: Instant,
+        (wait, deadline): (Duration, Instant),
     ) {
         let pending = PendingCall {
             call,
@@ -145,6 +148,7 @@ impl Calls {
             outlives_leader: false,
             error: RpcError::Unsent,
             deadline,
+            wait: (!wait.is_zero() && !bug!(K17)).then(|| (wait, now + wait)),
             retry_at: now,
         };
         self.send(now, servers, pending);
@@ -344,7 +348,7 @@ impl Calls {
         let id = CallId(self.last_id);
         if let Some((_, to)) = &pending.sent_to {
             let wait = pending.deadline.since(now);
-            let (to, call) = (Arc::clone(to), pending.call.clone());
+            let (to, call) = (Arc::clone(to), pending.call_at(now));
             self.outputs.push_back(Output::Call { to, id, wait, call });
         }
         if let Some(client) = pending.origin.client() {
@@ -402,6 +406,16 @@ fn pick(
 }
 
 impl PendingCall {
+    /// The call for a server that gets it at `now`.
+    fn call_at(&self, now: Instant) -> Call {
+        match (&self.call, self.wait) {
+            (Call::Forward(forward), Some((wait, end))) if end.since(now) < wait => {
+                Call::Forward(forward.waiting_for(end.since(now)))
+            }
+            (call, _) => call.clone(),
+        }
+    }
+
     fn wake_at(&self) -> Instant {
         if self.sent_to.is_some() { self.deadline } else { self.deadline.min(self.retry_at) }
     }

@@ -18,7 +18,7 @@ use self::pace::Pace;
 use super::consensus::Consensus;
 use super::failover;
 use super::replica::Replica;
-use crate::cx::Cx;
+use crate::cx::{Cx, TRAVEL_MAX};
 use crate::output::Output;
 use crate::pending::{Pending, PendingRead, RequestId, ServerRequest};
 use crate::render::RenderJob;
@@ -58,13 +58,15 @@ impl PendingRead {
         // Jitter spreads the next requests of clients that arrived at the same time.
         let wait = read.wait + cx.rng.up_to(read.wait / 16);
         let deadline = cx.wait_deadline(wait, wait_max);
+        // A blocking query does not wait for a leader much longer than for a change.
+        let end = if read.min_index == Index(0) { Instant::NEVER } else { deadline + TRAVEL_MAX };
         Self {
             read,
             is_confirmation: false,
             mode: cx.acl().mode,
             seen,
             deadline,
-            leader_deadline: cx.leader_deadline(wait_max),
+            leader_deadline: cx.leader_deadline(wait_max).min(end),
         }
     }
 

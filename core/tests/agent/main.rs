@@ -18,5 +18,6 @@ mod server;
 mod session;
 mod upgrade;
 mod views;
+mod wait;
 mod wan;
 mod world;

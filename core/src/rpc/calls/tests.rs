@@ -24,7 +24,7 @@ impl Setup {
         (1..=4).for_each(|id| this.insert(id));
         let (origin, deadline) = (Origin::Client(RequestId(5)), now + SECOND * 10);
         this.with_calls(|now, calls, servers| {
-            calls.start(now, servers, call, target, origin, deadline);
+            calls.start(now, servers, call, target, origin, (Duration::ZERO, deadline));
         });
         this
     }

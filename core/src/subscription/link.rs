@@ -150,7 +150,7 @@ impl Link {
         (self.barrier, self.contact.lease_until) = (self.sequence + 1, None);
     }
 
-    /// A server has acknowledged the write at `index`, so the agent is not cut off, whatever its last poll has shown.
+    /// A server has acknowledged the write at `index`, so the agent is not cut off, even if its last poll has failed.
     pub(super) fn require(&mut self, now: Instant, index: Index) {
         self.floor = self.floor.max(index);
         if std::mem::take(&mut self.contact.is_cut_off) {

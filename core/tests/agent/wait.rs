@@ -1,4 +1,4 @@
-//! A blocking query ends within its `wait`, whatever happens to its servers.
+//! A blocking query ends within its `wait`, also when its servers fail.
 
 use tribune_api::http::Method::{Get, Put};
 use tribune_base::time::Duration;

@@ -313,7 +313,8 @@ impl Server {
 
 /// Whether most of the other voters answer this leader. Otherwise the removal of `server` would end all commits.
 fn has_quorum_without(cx: &Cx, consensus: &Consensus, server: ServerId) -> bool {
-    let silence_max = consensus.raft().config().election_timeout;
+    // The limit is short, because a voter may have just failed. The server that leaves asks again.
+    let silence_max = consensus.raft().config().heartbeat_interval * 2;
     let mut voters = observe_servers(cx, consensus);
     voters.retain(|it| it.voter && it.id != server);
     let answering = voters.iter().filter(|it| it.last_contact.is_some_and(|it| it < silence_max));

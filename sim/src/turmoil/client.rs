@@ -20,6 +20,9 @@ pub struct Answer {
     pub body: Bytes,
 }
 
+/// The management token, which each request carries. An agent without access control ignores it.
+pub(super) const TOKEN: &str = "root";
+
 /// Sends a request on a new connection. It has a deadline, because neither a simulated nor a real
 /// connection notices when its peer is gone.
 ///
@@ -47,7 +50,8 @@ async fn exchange(host: &str, method: &str, path: &str, body: Bytes) -> io::Resu
     // The task ends when `sender` is dropped or the peer closes the connection.
     tokio::spawn(connection);
     let request = hyper::Request::builder().method(method).uri(path).header("host", host);
-    let request = request.body(Full::new(body)).map_err(io::Error::other)?;
+    let request =
+        request.header("x-consul-token", TOKEN).body(Full::new(body)).map_err(io::Error::other)?;
     let response = sender.send_request(request).await.map_err(io::Error::other)?;
     let status = response.status().as_u16();
     let index = response.headers().get("x-consul-index");

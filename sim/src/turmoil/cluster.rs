@@ -1,6 +1,7 @@
 //! Scenarios with several servers. They form a cluster, and then crash or lose contact while clients
 //! write and read. No acknowledged write may be lost, each read must show all writes that were
-//! acknowledged before it began, and all servers must serve again after the last fault.
+//! acknowledged before it began, and all servers must serve again after the last fault. Every
+//! second seed has access control.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -10,7 +11,7 @@ use tribune_base::time::Duration;
 
 use super::disk::Disk;
 use super::fault::{Fault, Kind, LATENCY_MAX, name};
-use super::host::Host;
+use super::host::{Host, access};
 use super::oracle::Oracle;
 use super::scenario::{Outcome, network, step_until};
 use super::trace::Trace;
@@ -27,8 +28,9 @@ pub struct Scenario {
     pub kinds: &'static [Kind],
 }
 
-/// All scenarios.
+/// All scenarios. A shallow search runs only the first one.
 pub const SCENARIOS: &[Scenario] = &[
+    Scenario { name: "all3", servers: 3, kinds: ALL },
     Scenario { name: "calm3", servers: 3, kinds: &[] },
     Scenario { name: "calm5", servers: 5, kinds: &[] },
     Scenario { name: "crash3", servers: 3, kinds: &[Kind::Crash] },
@@ -38,7 +40,6 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario { name: "one-way", servers: 5, kinds: &[Kind::OneWay] },
     Scenario { name: "bridge", servers: 5, kinds: &[Kind::Bridge] },
     Scenario { name: "slow", servers: 5, kinds: &[Kind::Slow, Kind::Hold] },
-    Scenario { name: "all3", servers: 3, kinds: ALL },
     Scenario { name: "all5", servers: 5, kinds: ALL },
 ];
 
@@ -76,7 +77,7 @@ impl Scenario {
             let host = self.host(server, seed, &mut rng);
             prepare(&host.disk);
             hosts.push(host.clone());
-            sim.host(name(server), move || host.clone().run());
+            sim.host(name(server), move || host.clone().run_with(access(seed)));
         }
         for number in 0..WRITERS {
             let writer = Writer {

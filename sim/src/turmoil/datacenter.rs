@@ -1,7 +1,7 @@
 //! A scenario with a datacenter of three servers and five client agents, which have a service each. An
 //! agent crashes or is isolated, a service fails, or the leader crashes. Clients ask all agents for the
 //! healthy services, over HTTP and DNS. The responses must be correct after a time for detecting each
-//! fault, and until the next one.
+//! fault, and until the next one. Every second seed has access control.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use tribune_base::time::Duration;
 use super::client;
 use super::dns_client;
 use super::fault::{LATENCY_MAX, name};
-use super::host::{Host, RPC_PORT};
+use super::host::{Host, RPC_PORT, access};
 use super::scenario::{Outcome, network, step_until};
 use super::trace::Trace;
 
@@ -68,7 +68,7 @@ pub fn run(seed: u64) -> Outcome {
     let hosts: Vec<_> = (0..SERVERS + AGENTS).map(|it| host(it, seed)).collect();
     for host in &hosts {
         let running = host.clone();
-        sim.host(host.name.as_str(), move || running.clone().run());
+        sim.host(host.name.as_str(), move || running.clone().run_with(access(seed)));
     }
     for number in 0..CLIENTS {
         let client_task = check_services(number, seed, Rc::clone(&expected), trace.clone());
@@ -76,10 +76,8 @@ pub fn run(seed: u64) -> Outcome {
     }
     let registered = Rc::new(RefCell::new(0));
     sim.client("owner", register_all(Rc::clone(&registered)));
-    let at = sim.elapsed() + START_MAX;
-    while sim.elapsed() < at && *registered.borrow() < AGENTS {
-        let until = sim.elapsed() + Duration::from_millis(100);
-        step_until(&mut sim, until);
+    while sim.elapsed() < START_MAX && *registered.borrow() < AGENTS {
+        sim.step().expect("hosts do not fail by themselves");
     }
     assert_eq!(*registered.borrow(), AGENTS, "seed {seed}: not all services were registered");
     let note = |sim: &turmoil::Sim<'_>, what: &str| {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
+use tribune_api::acl::{self, AgentToken};
 use tribune_api::dns;
 use tribune_api::plan::Context;
 use tribune_base::id::{NodeId, Uuid};
@@ -29,6 +30,7 @@ use tribune_io::rpc::{Limits, Preamble, Rpc};
 use tribune_state::Store;
 
 use super::checks::SimChecks;
+use super::client::TOKEN;
 use super::disk::{Disk, Found};
 use super::dns_client::DNS_PORT;
 use super::net::TurmoilNet;
@@ -118,12 +120,17 @@ impl Host {
     /// # Errors
     ///
     /// The agent stopped by itself, or its disk could not be read.
-    pub async fn run(mut self) -> turmoil::Result {
+    pub async fn run(self) -> turmoil::Result {
+        self.run_with(acl::Settings::default()).await
+    }
+
+    /// Like [`run`](Self::run), with these settings for access control.
+    pub(super) async fn run_with(mut self, acl: acl::Settings) -> turmoil::Result {
         self.net = self.net.at(turmoil::lookup(self.name.as_str()));
         let (events, wal_events) = mpsc::unbounded_channel();
         let (wal, storage, found) = self.disk.start(events);
         let restored = restored(found)?;
-        let config = self.config();
+        let config = self.config(acl);
         // Each start has its own seed, so that random numbers and ids differ from those before.
         let seed = Rng::stream(self.seed, &format!("life {}", self.disk.life())).draw();
 
@@ -205,7 +212,7 @@ impl Host {
         NodeId(Uuid::from_entropy((number(&self.datacenter) - 1) * 1_000 + own))
     }
 
-    fn config(&self) -> Config {
+    fn config(&self, acl: acl::Settings) -> Config {
         let id = self.id();
         let raft = tribune_raft::Config {
             snapshot_entries_min: self.snapshot_entries_min,
@@ -236,7 +243,7 @@ impl Host {
             version: "0.0.0".into(),
             revision: String::new(),
             build_date: String::new(),
-            context: Arc::new(Context::new(&self.datacenter, &self.name)),
+            context: Arc::new(Context { acl, ..Context::new(&self.datacenter, &self.name) }),
             bootstrap_expect: if self.client { 0 } else { self.servers.len() as u64 },
             autopilot: tribune_state::Autopilot::default(),
             gossip: tribune_gossip::Config {
@@ -254,6 +261,18 @@ impl Host {
             started: WallTime(1_700_000_000_000),
         }
     }
+}
+
+/// The access control of a run. With an even seed, agents deny all requests that lack the token of the clients.
+pub(super) fn access(seed: u64) -> acl::Settings {
+    let closed = acl::Settings {
+        mode: acl::Mode::Enforcing,
+        default: tribune_acl::Access::Deny,
+        initial_management: Some(TOKEN.into()),
+        tokens: [(AgentToken::Dns, TOKEN.into())].into(),
+        ..acl::Settings::default()
+    };
+    if seed.is_multiple_of(2) { closed } else { acl::Settings::default() }
 }
 
 /// Joins a pool at the hosts with these names, as `retry_join` does. These agents store no members.

@@ -46,22 +46,7 @@ impl Oracle {
     /// Checks a read that began after all events recorded so far. `value` is zero if the key does not
     /// exist.
     pub fn read(&mut self, key: &str, value: u64, index: u64) {
-        let known = self.keys.entry(key.to_owned()).or_default();
-        assert!(
-            known.acknowledged <= value,
-            "the acknowledged write {key}={} is lost, the value is {value}",
-            known.acknowledged
-        );
-        assert!(value <= known.attempted, "{key}={value} was never written");
-        assert!(known.seen <= value, "{key} went back from {} to {value}", known.seen);
-        assert!(index != 0, "an index is never zero");
-        assert!(
-            known.index <= index,
-            "the index of {key} went back from {} to {index}",
-            known.index
-        );
-        known.seen = value;
-        known.index = index;
+        self.read_since(key, self.floor(key), value, index);
     }
 
     /// Returns the oldest state that a read beginning now may show.
@@ -99,7 +84,7 @@ impl Oracle {
 }
 
 #[test]
-#[should_panic(expected = "the acknowledged write k=2 is lost, the value is 1")]
+#[should_panic(expected = "k was 2 before and is 1 now")]
 fn a_lost_write_is_detected() {
     let mut oracle = Oracle::default();
     oracle.attempt("k", 1);
@@ -117,7 +102,7 @@ fn a_value_that_was_never_written_is_detected() {
 }
 
 #[test]
-#[should_panic(expected = "k went back from 2 to 1")]
+#[should_panic(expected = "k was 2 before and is 1 now")]
 fn a_value_that_goes_back_is_detected() {
     let mut oracle = Oracle::default();
     oracle.attempt("k", 2);

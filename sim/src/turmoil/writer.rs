@@ -5,11 +5,13 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use tokio::time::{Instant, sleep};
+use tribune_api::acl::Mode;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
 use super::client::{self, Answer};
 use super::fault::name;
+use super::host::access;
 use super::oracle::Oracle;
 use super::trace::Trace;
 
@@ -44,7 +46,8 @@ impl Writer {
         while !self.healed.get() {
             let through = rng.below(self.servers as u64) as usize;
             value += 1;
-            if let Some(index) = self.position(&mut rng).await {
+            let from = rng.below(self.servers as u64) as usize;
+            if let Some((_, index)) = self.read(from, &key(self.number), "consistent").await {
                 self.write(through, value, index).await;
             }
             let other = rng.below(self.count);
@@ -55,14 +58,11 @@ impl Writer {
         }
         for server in 0..self.servers {
             self.check_serves(server, &mut value, &mut rng).await?;
+            let path = "/v1/kv/none?stale&token=anonymous";
+            let status = client::call(&name(server), "GET", path, "", WAIT_MAX).await?.status;
+            assert_eq!(status, if access(self.seed).mode == Mode::Off { 404 } else { 403 });
         }
         Ok(())
-    }
-
-    /// Reads the index of this client's key from a random server.
-    async fn position(&self, rng: &mut Rng) -> Option<u64> {
-        let from = rng.below(self.servers as u64) as usize;
-        self.read(from, &key(self.number), "consistent").await.map(|(_, index)| index)
     }
 
     /// Writes `value`, unless the key has changed since `index`. With this condition, a write that

@@ -7,11 +7,10 @@ use tribune_sim::depth;
 use tribune_sim::turmoil::cluster::{SCENARIOS, Scenario};
 use tribune_sim::turmoil::disk::Disk;
 
-use crate::for_each_seed;
+use crate::{assert_repeats, for_each_seed};
 
 #[test]
 fn acknowledged_writes_survive_in_the_scenarios() {
-    // A shallow search has time for only some of them.
     for scenario in SCENARIOS.iter().take(depth::seeds(SCENARIOS.len() as u64) as usize) {
         for_each_seed(3, |seed| {
             let outcome = scenario.run(seed);
@@ -31,12 +30,7 @@ fn some_runs_install_a_snapshot_on_another_server() {
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn equal_seeds_give_equal_runs() {
     let scenario = Scenario::find("all5").expect("the scenario exists");
-    for_each_seed(2, |seed| {
-        let (first, second) = (scenario.run(seed), scenario.run(seed));
-        let differs = first.lines.iter().zip(&second.lines).find(|(one, other)| one != other);
-        assert_eq!(differs, None, "seed {seed}");
-        assert_eq!(first.hash, second.hash, "seed {seed}");
-    });
+    for_each_seed(2, |seed| assert_repeats(|| scenario.run(seed)));
 }
 
 /// The runtime numbers tasks across the whole process, which must not influence a run.

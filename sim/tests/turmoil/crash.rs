@@ -5,7 +5,7 @@ use std::panic::{self, AssertUnwindSafe};
 use tribune_sim::turmoil::disk::Disk;
 use tribune_sim::turmoil::scenario;
 
-use crate::for_each_seed;
+use crate::{assert_repeats, for_each_seed};
 
 #[test]
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
@@ -18,12 +18,7 @@ fn acknowledged_writes_survive_repeated_crashes() {
 #[test]
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn equal_seeds_give_equal_runs() {
-    for_each_seed(3, |seed| {
-        let (first, second) = (scenario::crash_restart(seed), scenario::crash_restart(seed));
-        let differs = first.lines.iter().zip(&second.lines).find(|(one, other)| one != other);
-        assert_eq!(differs, None, "seed {seed}");
-        assert_eq!(first.hash, second.hash, "seed {seed}");
-    });
+    for_each_seed(3, |seed| assert_repeats(|| scenario::crash_restart(seed)));
 }
 
 /// Such a disk has the same effect as the planted bug W05.

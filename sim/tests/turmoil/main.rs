@@ -5,11 +5,19 @@
 use std::env;
 
 use tribune_sim::depth;
+use tribune_sim::turmoil::scenario::Outcome;
 
 mod cluster;
 mod crash;
 mod datacenter;
 mod wan;
+
+/// Checks that two runs have the same trace.
+fn assert_repeats(run: impl Fn() -> Outcome) {
+    let (first, second) = (run(), run());
+    assert_eq!(first.lines.iter().zip(&second.lines).find(|(one, other)| one != other), None);
+    assert_eq!(first.hash, second.hash);
+}
 
 /// Runs `count` seeds at full depth, or only the one in `SIM_SEED`.
 fn for_each_seed(count: u64, run: impl Fn(u64)) {

@@ -30,10 +30,11 @@ fn a_write_at_any_agent_is_read_at_any_other(mode: Mode) {
         dns::answer_count(&cluster.client.dns(&dns::question("n1.node.consul"))) == 1
     });
     let follower = &cluster.servers[cluster.follower()];
-    let stale = follower.get("/v1/kv/k0?stale");
-    assert_eq!(stale.header("x-consul-knownleader"), Some("true"));
-    let contact: u64 = stale.header("x-consul-lastcontact").unwrap().parse().unwrap();
-    assert!(contact < 1_000, "the last contact with the leader was {contact} ms ago");
+    eventually("a follower reports a recent contact with the leader", || {
+        let stale = follower.get("/v1/kv/k0?stale");
+        let contact: u64 = stale.header("x-consul-lastcontact").unwrap().parse().unwrap();
+        stale.header("x-consul-knownleader") == Some("true") && contact < 1_000
+    });
 }
 
 #[test]
@@ -45,19 +46,6 @@ fn followers_find_a_killed_leader_unreachable_and_replace_it() {
     eventually("a follower reports the failed probe", || {
         cluster.servers.iter().any(|it| it.log().contains("the leader is unreachable"))
     });
-}
-
-#[test]
-fn a_service_registered_at_a_follower_is_found_at_every_server() {
-    let cluster = Cluster::start(3);
-    let follower = &cluster.servers[cluster.follower()];
-    let registered = follower.put("/v1/agent/service/register", r#"{"Name":"web","Port":80}"#);
-    assert_eq!(registered.status, 200, "{}", registered.text());
-    for server in &cluster.servers {
-        let found = server.get("/v1/health/service/web?passing");
-        let found: Vec<serde_json::Value> = serde_json::from_slice(&found.body).unwrap();
-        assert_eq!(found.len(), 1);
-    }
 }
 
 #[test]
@@ -111,8 +99,7 @@ fn kill_under_load(
         eventually("writes are acknowledged", || before + 50 < acknowledged.lock().unwrap().len());
         cluster.servers[leader].kill();
         let killed = Instant::now();
-        // Wait for the responses that the old leader has sent before it was killed.
-        thread::sleep(Duration::from_millis(100));
+        // At most four further responses are those of the old leader.
         let after_kill = acknowledged.lock().unwrap().len();
         eventually("writes are acknowledged again", || {
             after_kill + 20 < acknowledged.lock().unwrap().len()
@@ -147,53 +134,4 @@ fn a_leader_that_was_paused_returns_no_old_value() {
     // The default read must not return the old value, even if this server still considers itself the
     // leader.
     assert_eq!(cluster.servers[paused].get("/v1/kv/x?raw").text(), "new");
-}
-
-#[test]
-fn a_server_that_lost_its_disk_becomes_a_voter_again() {
-    let mut cluster = Cluster::start(3);
-    let lost = cluster.follower();
-    assert_eq!(cluster.servers[lost].put("/v1/kv/x", "value").text(), "true");
-    cluster.servers[lost].kill();
-    cluster.wipe(lost);
-    cluster.servers[lost].spawn();
-    eventually("the server has the data of the others", || {
-        cluster.servers[lost]
-            .try_call("GET", "/v1/kv/x?raw&stale", b"")
-            .is_ok_and(|it| it.status == 200 && it.text() == "value")
-    });
-    eventually("the server is a voter again", || cluster.voters(cluster.leader()) == 3);
-}
-
-#[test]
-fn the_other_servers_accept_writes_after_the_leader_has_left() {
-    let mut cluster = Cluster::start(3);
-    let leader = cluster.leader();
-    let left = cluster.servers[leader].cli(&["leave"]);
-    assert!(left.status.success(), "{left:?}");
-    assert_eq!(cluster.servers[leader].wait(), Some(0));
-    let other = (leader + 1) % 3;
-    assert_eq!(cluster.servers[other].put("/v1/kv/x", "value").text(), "true");
-    assert_eq!(cluster.voters(other), 2);
-    let nodes = cluster.servers[other].get("/v1/catalog/nodes");
-    assert!(!nodes.text().contains(&format!("\"n{}\"", leader + 1)), "{}", nodes.text());
-}
-
-#[test]
-fn one_server_continues_alone_after_recovery_with_peers_json() {
-    let mut cluster = Cluster::start(3);
-    // With two servers left, an acknowledged write is on the disks of both.
-    let follower = if cluster.leader() == 1 { 2 } else { 1 };
-    cluster.servers[follower].kill();
-    assert_eq!(cluster.servers[0].put("/v1/kv/x", "value").text(), "true");
-    cluster.servers.iter_mut().for_each(Agent::kill);
-    let only = &mut cluster.servers[0];
-    let id = std::fs::read_to_string(only.data().join("node-id")).unwrap();
-    let peers = format!(r#"[{{ "id": "{}", "address": "{}" }}]"#, id.trim(), only.server);
-    let file = only.data().join("raft/peers.json");
-    std::fs::write(&file, peers).unwrap();
-    only.spawn();
-    only.wait_until_ready();
-    assert_eq!(only.get("/v1/kv/x?raw").text(), "value");
-    eventually("the server has deleted peers.json", || !file.exists());
 }

@@ -40,6 +40,7 @@ mod released;
 mod reload;
 mod replication;
 mod secure;
+mod servers;
 mod tls;
 mod unguarded;
 mod upgrade;

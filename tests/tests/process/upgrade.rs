@@ -1,7 +1,6 @@
 //! Restarts, upgrades and rollbacks. `TRIBUNE_OLD_BINARY` names the old build, which `tests/build-old` makes.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -9,42 +8,46 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::{env, fs};
 
-use tribune_tests::agent::{Agent, binary, eventually, root};
-use tribune_tests::cluster::Cluster;
+use tribune_tests::agent::{Agent, Caller, binary, eventually, root};
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::in_both_modes;
 
-#[test]
-fn servers_are_restarted_under_load_without_a_failed_request() {
-    replace_under_load(binary(), &[binary()]);
+in_both_modes!(
+    servers_are_restarted_under_load_without_a_failed_request,
+    #[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+    servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request,
+);
+
+fn servers_are_restarted_under_load_without_a_failed_request(mode: Mode) {
+    replace_under_load(Datacenter::start_with(mode, configure), &[binary()]);
 }
 
-#[test]
-#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
-fn servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request() {
+fn servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request(mode: Mode) {
     let old = old_binary().expect("TRIBUNE_OLD_BINARY is set");
     assert!(fs::read(&old).unwrap() != fs::read(binary()).unwrap(), "the builds are equal");
-    replace_under_load(&old, &[binary(), &old]);
+    let all = Datacenter::start_with(mode, |agent| {
+        configure(agent);
+        // The second client agent has the new build from the beginning.
+        if !agent.arguments.iter().any(|it| it == "-node=c2") {
+            agent.binary = old_binary().unwrap();
+        }
+    });
+    replace_under_load(all, &[binary(), &old]);
 }
 
-/// Starts servers with the build `old`, and restarts them one by one with each build of `rounds`.
-fn replace_under_load(old: &Path, rounds: &[&Path]) {
-    let mut cluster = Cluster { servers: Vec::new() };
-    for _ in 0..3 {
-        let n = cluster.prepare(&["-bootstrap-expect=3", "-hcl", FREQUENT_SNAPSHOTS]);
-        // With the default timeouts, a busy machine causes no election.
-        cluster.servers[n].add_argument("-hcl=performance { raft_multiplier = 5 }");
-        start(&mut cluster.servers[n], old);
-    }
-    cluster.wait_until_ready();
-    let join = format!("-retry-join={}", cluster.servers[0].lan);
-    let clients = [("c1", old), ("c2", binary())].map(|(name, binary)| {
-        let mut client = Agent::prepare_as(name, &["-bind=127.0.0.1", &join]);
-        start(&mut client, binary);
-        client.wait_until_ready();
-        client
-    });
+fn configure(agent: &mut Agent) {
+    agent.add_argument(format!("-hcl={FREQUENT_SNAPSHOTS}"));
+    // With the default timeouts, a busy machine causes no election.
+    agent.add_argument("-hcl=performance { raft_multiplier = 5 }");
+}
+
+/// Restarts the servers one by one with each build of `rounds`.
+fn replace_under_load(all: Datacenter, rounds: &[&Path]) {
+    let second = all.add_client("c2");
+    let (mut cluster, clients) = (all.cluster, [all.client, second]);
     write_rows(&clients[0]);
 
-    let loads = [0, 1, 2, 3].map(|n| Load::start(n, clients[n % 2].http));
+    let loads = [0, 1, 2, 3].map(|n| Load::start(n, clients[n % 2].caller()));
     for binary in rounds {
         for server in &mut cluster.servers {
             server.signal("TERM");
@@ -55,7 +58,7 @@ fn replace_under_load(old: &Path, rounds: &[&Path]) {
                 server.assert_runs();
                 server.try_call("GET", "/v1/kv/row", b"").is_ok_and(|it| it.status == 200)
             });
-            assert!(server.cli(&["ready"]).status.success());
+            server.run(&["ready"]);
             check_rows(server);
         }
     }
@@ -139,13 +142,12 @@ struct Load {
 }
 
 impl Load {
-    fn start(id: usize, http: SocketAddr) -> Self {
+    fn start(id: usize, caller: Caller) -> Self {
         let count = Arc::new(AtomicUsize::new(0));
         let shared = Arc::downgrade(&count);
         let round = move || {
             let key = format!("load/{id}/{}", shared.upgrade()?.fetch_add(1, Ordering::Relaxed));
-            let call = |method, query, body| match Agent::call_at(
-                http,
+            let call = |method, query, body| match caller.call(
                 method,
                 &format!("/v1/kv/{key}?{query}"),
                 body,

@@ -514,10 +514,11 @@ pub fn signal(child: &Child, name: &str) {
 /// Waits until `condition` is true. Panics with `what` if that takes too long.
 #[track_caller]
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_MAX;
+    let start = Instant::now();
     while !condition() {
-        assert!(Instant::now() < deadline, "still waiting: {what}");
-        thread::sleep(POLL_INTERVAL);
+        assert!(start.elapsed() < WAIT_MAX, "still waiting: {what}");
+        // A long wait checks less often, which leaves the processors to the agents.
+        thread::sleep((start.elapsed() / 10).clamp(POLL_INTERVAL, 25 * POLL_INTERVAL));
     }
 }
 

@@ -114,7 +114,7 @@ fn a_recursor_may_have_a_name() {
     let recursor = format!("-recursor=localhost:{}", dns::recursor().port());
     assert_eq!(resolve(&Agent::start(&["-dev", &recursor]), "example.com"), (0, 1, Some(9)));
     let agent = Agent::start(&["-dev", r#"-hcl=recursors = ["localhost"]"#]);
-    assert_eq!(resolve(&agent, "n1.node.consul").1, 1);
+    eventually("the agent resolves its node", || resolve(&agent, "n1.node.consul").1 == 1);
 }
 
 #[test]

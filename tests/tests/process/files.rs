@@ -63,16 +63,12 @@ fn an_agent_keeps_all_values_of_a_repeated_name() {
     assert_eq!(agent.get("/v1/kv/a?token=unknown").status, 403);
     assert_eq!(names(&agent, "/v1/agent/services"), ["a", "b", "c", "d"]);
     assert_eq!(names(&agent, "/v1/agent/checks"), ["service:a:1", "service:a:2", "top"]);
-    assert!(agent.log().contains("e.JSON is skipped"), "{}", agent.log());
+    agent.expect_log("e.JSON is skipped");
     let meta = &json(&agent, "/v1/agent/self")["Meta"];
     assert_eq!([&meta["a"], &meta["b"]], ["1", "2"]);
     let joins = &json(&agent, "/v1/agent/self")["DebugConfig"]["RetryJoinLAN"];
     assert_eq!(*joins, json!(["127.0.0.1:1", "127.0.0.1:2"]));
-    assert!(
-        agent.log().contains("log_level is set in line 8 and again in line 9"),
-        "{}",
-        agent.log()
-    );
+    agent.expect_log("log_level is set in line 8 and again in line 9");
 
     let (code, text) = run(&agent, "validate", "c.hcl", "node_name = \"a\"\nnode_name = [\"b\"]");
     assert!(code == Some(1) && text.contains("lines 1 and 2: 'node_name'"), "{text}");

@@ -45,6 +45,9 @@ fn a_key_and_a_registration_survive_kill_nine() {
     assert_eq!(agent.put("/v1/kv/app/colour", "blue").text(), "true");
     let registered = agent.put("/v1/agent/service/register", r#"{"Name": "db", "Port": 5432}"#);
     assert_eq!(registered.status, 200);
+    eventually("the catalog has it", || {
+        agent.get("/v1/catalog/service/db").text().contains("5432")
+    });
     agent.kill();
     agent.spawn();
     agent.wait_until_ready();

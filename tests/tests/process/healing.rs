@@ -60,7 +60,10 @@ fn the_leader_repairs_a_follower_whose_last_entry_is_damaged_or_erased() {
     for leaves_trace in [true, false] {
         let mut cluster = start();
         let (leader, follower) = (cluster.leader(), cluster.follower());
+        // A follower applies an entry before it has stored it. Without the third server, the write waits for that.
+        cluster.servers[3 - leader - follower].signal("STOP");
         assert_eq!(cluster.servers[leader].put("/v1/kv/m", MARKER).status, 200);
+        cluster.servers[3 - leader - follower].signal("CONT");
         let term = |it: &Agent| it.log().rsplit("term=").next().and_then(|it| it.chars().next());
         let server = &mut cluster.servers[follower];
         wait_for_marker(server);

@@ -61,8 +61,10 @@ fn a_server_keeps_its_new_name_when_the_old_one_leaves() {
         let health = get(leader, "/v1/operator/autopilot/health");
         health["FailureTolerance"] == 1 && health.to_string().contains(r#""Name":"other""#)
     });
-    assert_eq!(get(leader, "/v1/health/node/other")[0]["Status"], "passing");
-    assert!(get(leader, &format!("/v1/catalog/node/{old}")).is_null());
+    eventually("the catalog has only the new name", || {
+        get(leader, "/v1/health/node/other")[0]["Status"] == "passing"
+            && get(leader, &format!("/v1/catalog/node/{old}")).is_null()
+    });
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn a_lasting_problem_is_in_the_log_the_metrics_and_the_web_interface() {
         r#"consul_diagnose_finding{kind="backup_failed",severity="warning",subject="n1"} 1"#;
     eventually("the finding is a metric", || metrics(&agent).contains(series));
     let text = "The scheduled backup on n1 has failed";
-    assert!(agent.log().contains(text));
+    agent.expect_log(text);
     assert!(agent.get("/ui/dc1/cluster").text().contains(text));
 }
 
@@ -49,17 +49,16 @@ fn the_dashboard_and_the_alerts_use_only_metrics_that_exist() {
     // A single healthy server without TLS and DNS questions lacks these.
     let absent = "consul_diagnose_finding consul_raft_replication_lag consul_agent_tls_cert_expiry \
                   consul_dns_domain_query_seconds_count";
-    let known = metrics(&agent) + absent;
     let names = |text: &str| -> Vec<String> {
         let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
         words.filter(|it| it.starts_with("consul_")).map(str::to_owned).collect()
     };
     let files = ["alerts.yml", "dashboard.json"].map(|it| root().join("docs/monitoring").join(it));
-    let (known, mut used) =
-        (names(&known), names(&files.map(|it| fs::read_to_string(it).unwrap()).concat()));
+    let used = names(&files.map(|it| fs::read_to_string(it).unwrap()).concat());
     assert!(20 < used.len());
-    used.retain(|it| !known.contains(it));
-    assert_eq!(used, [""; 0]);
+    for name in used {
+        eventually(&name, || names(&(metrics(&agent) + absent)).contains(&name));
+    }
 }
 
 #[test]

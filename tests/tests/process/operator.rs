@@ -2,35 +2,29 @@
 
 use tribune_tests::agent::{Agent, eventually};
 
-/// Waits until the log of `agent` contains `text`.
-#[track_caller]
-fn logs(agent: &Agent, text: &str) {
-    eventually(&format!("{text:?} is in the log:\n{}", agent.log()), || agent.log().contains(text));
-}
-
 #[test]
 fn a_server_that_waits_for_others_logs_which_servers_it_can_reach() {
     let mut agent = Agent::prepare(&["-server", "-bootstrap-expect=3", "-bind=127.0.0.1"]);
     agent.spawn();
-    logs(&agent, "waiting for 3 servers to begin a cluster");
-    logs(&agent, "1 can be reached: n1");
+    agent.expect_log("waiting for 3 servers to begin a cluster");
+    agent.expect_log("1 can be reached: n1");
 }
 
 #[test]
 fn a_client_agent_logs_that_it_has_no_server_and_which_servers_join() {
     let mut client = Agent::prepare_as("c1", &["-bind=127.0.0.1"]);
     client.spawn();
-    logs(&client, "no server can be reached");
+    client.expect_log("no server can be reached");
 
     // The command prints an address to join.
     let join = format!("-retry-join=exec=echo {}", client.lan);
     let arguments = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &join];
     let server = Agent::start_as("s1", &arguments);
-    logs(&client, "member joined: pool=lan name=s1");
-    logs(&client, "the servers have a leader: this agent answers");
-    logs(&server, "cluster leadership acquired");
+    client.expect_log("member joined: pool=lan name=s1");
+    client.expect_log("the servers have a leader: this agent answers");
+    server.expect_log("cluster leadership acquired");
     let id = std::fs::read_to_string(server.data().join("node-id")).unwrap();
-    logs(&server, &format!("id={}", id.trim()));
+    server.expect_log(&format!("id={}", id.trim()));
 }
 
 #[test]
@@ -39,7 +33,7 @@ fn a_signal_prints_statistics_and_others_are_ignored() {
     for signal in ["USR2", "ALRM", "PROF", "USR1"] {
         agent.signal(signal);
     }
-    logs(&agent, "raft.applied_index: ");
+    agent.expect_log("raft.applied_index: ");
     agent.assert_runs();
     assert_eq!(agent.get("/v1/status/leader").status, 200);
 }

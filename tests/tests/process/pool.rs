@@ -1,30 +1,11 @@
-//! Tests of three servers and two client agents as processes: every agent answers requests, and the catalog
+//! Tests of three servers and their client agents as processes: every agent answers requests, and the catalog
 //! follows the gossip pool.
 
 use tribune_tests::agent::{Agent, eventually};
-use tribune_tests::cluster::Cluster;
-use tribune_tests::dns;
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::{dns, in_both_modes};
 
-/// Three servers, and two client agents called `c1` and `c2`.
-struct Datacenter {
-    cluster: Cluster,
-    clients: Vec<Agent>,
-}
-
-impl Datacenter {
-    fn start() -> Self {
-        let cluster = Cluster::start(3);
-        let clients = ["c1", "c2"].map(|name| {
-            let join = format!("-retry-join={}", cluster.servers[0].lan);
-            Agent::start_as(name, &["-bind=127.0.0.1", &join])
-        });
-        Self { cluster, clients: clients.into() }
-    }
-
-    fn agents(&self) -> impl Iterator<Item = &Agent> {
-        self.cluster.servers.iter().chain(&self.clients)
-    }
-}
+in_both_modes!(an_agent_that_leaves_is_removed_without_becoming_critical);
 
 /// Returns the names and the status numbers of the members that `agent` knows.
 fn members(agent: &Agent) -> Vec<(String, u64)> {
@@ -48,106 +29,110 @@ fn found(agent: &Agent) -> u16 {
     dns::answer_count(&agent.dns(&dns::question("web.service.consul")))
 }
 
+/// Registers `web`, and waits until the catalog has it.
 fn register(agent: &Agent) {
-    let registered = agent.put("/v1/agent/service/register", r#"{"Name":"web","Port":80}"#);
-    assert_eq!(registered.status, 200, "{}", registered.text());
+    agent.run(&["services", "register", "-name=web", "-port=80"]);
+    eventually("the catalog has the service", || {
+        agent.get("/v1/catalog/service/web").text() != "[]"
+    });
 }
 
 #[test]
 fn a_registered_service_is_found_at_every_agent() {
-    let datacenter = Datacenter::start();
-    register(&datacenter.clients[0]);
-    for agent in datacenter.agents() {
+    let datacenter = Datacenter::start(Mode::Open);
+    let second = datacenter.add_client("c2");
+    register(&datacenter.client);
+    register(&datacenter.servers[datacenter.follower()]);
+    for agent in datacenter.servers.iter().chain([&datacenter.client, &second]) {
         eventually("the agent knows all five members", || {
             let alive = members(agent).iter().filter(|it| it.1 == 1).count();
             alive == 5
         });
-        let rows = agent.get("/v1/health/service/web?passing").body;
-        let rows: Vec<serde_json::Value> = serde_json::from_slice(&rows).unwrap();
-        assert_eq!(rows.len(), 1);
-        assert_eq!(rows[0]["Node"]["Node"], "c1");
-        eventually("DNS finds the service", || found(agent) == 1);
+        eventually("the catalog has both instances", || {
+            let rows = agent.get("/v1/health/service/web?passing").json();
+            rows.as_array().unwrap().len() == 2 && rows[0]["Node"]["Node"] == "c1"
+        });
+        eventually("DNS finds their common address", || found(agent) == 1);
     }
-    let client = &datacenter.clients[1];
-    assert_eq!(client.put("/v1/kv/a", "b").text(), "true");
-    assert_eq!(datacenter.clients[0].get("/v1/kv/a?raw").text(), "b");
-    assert_eq!(client.get("/v1/kv/none").status, 404);
+    assert_eq!(second.put("/v1/kv/a", "b").text(), "true");
+    assert_eq!(datacenter.client.get("/v1/kv/a?raw").text(), "b");
+    assert_eq!(second.get("/v1/kv/none").status, 404);
 }
 
 #[test]
 fn a_service_is_found_only_while_its_agent_is_alive() {
-    let mut datacenter = Datacenter::start();
-    register(&datacenter.clients[0]);
-    eventually("the service is found", || found(&datacenter.cluster.servers[1]) == 1);
-    datacenter.clients[0].kill();
-    eventually("the service is no longer found", || found(&datacenter.cluster.servers[1]) == 0);
-    assert_eq!(status_of(&datacenter.cluster.servers[1], "c1"), Some(4));
-    datacenter.clients[0].spawn();
-    eventually("the service is found again", || found(&datacenter.cluster.servers[1]) == 1);
+    let mut datacenter = Datacenter::start(Mode::Open);
+    register(&datacenter.client);
+    eventually("the service is found", || found(&datacenter.servers[1]) == 1);
+    datacenter.client.kill();
+    eventually("the service is no longer found", || found(&datacenter.servers[1]) == 0);
+    eventually("gossip reports the failure", || status_of(&datacenter.servers[1], "c1") == Some(4));
+    datacenter.client.spawn();
+    eventually("the service is found again", || found(&datacenter.servers[1]) == 1);
     // The service is passing again without a new registration.
-    let checks = datacenter.cluster.servers[1].get("/v1/health/node/c1");
+    let checks = datacenter.servers[1].get("/v1/health/node/c1");
     assert!(!checks.text().contains("critical"), "{}", checks.text());
 }
 
 /// The configuration of this client agent names only the first server, which is not running.
 #[test]
 fn a_restarted_agent_joins_members_that_it_has_stored() {
-    let mut datacenter = Datacenter::start();
-    let snapshot = datacenter.clients[0].data().join("serf/local.snapshot");
-    eventually("the other four members are stored", || {
+    let mut datacenter = Datacenter::start(Mode::Open);
+    let snapshot = datacenter.client.data().join("serf/local.snapshot");
+    eventually("the three servers are stored", || {
         let text = std::fs::read_to_string(&snapshot).unwrap_or_default();
-        text.lines().count() == 4
+        text.lines().count() == 3
     });
-    datacenter.clients[0].kill();
-    datacenter.cluster.servers[0].kill();
-    datacenter.clients[0].spawn();
-    datacenter.clients[0].wait_until_ready();
+    datacenter.client.kill();
+    datacenter.servers[0].kill();
+    let first = format!("-retry-join={}", datacenter.servers[0].lan);
+    datacenter.client.arguments.retain(|it| *it == first || !it.starts_with("-retry-join"));
+    datacenter.client.spawn();
+    datacenter.client.wait_until_ready();
     eventually("the client agent is in the pool", || {
-        status_of(&datacenter.cluster.servers[1], "c1") == Some(1)
+        status_of(&datacenter.servers[1], "c1") == Some(1)
     });
 }
 
-#[test]
-fn an_agent_that_leaves_is_removed_without_becoming_critical() {
-    let mut datacenter = Datacenter::start();
-    register(&datacenter.clients[0]);
-    let http = datacenter.cluster.servers[0].http;
+fn an_agent_that_leaves_is_removed_without_becoming_critical(mode: Mode) {
+    let mut datacenter = Datacenter::start(mode);
+    register(&datacenter.client);
+    let server = datacenter.servers[0].caller();
+    let checks = move || server.call("GET", "/v1/health/node/c1", b"").unwrap();
+    eventually("the node is healthy", || checks().text().contains("passing"));
     let watching = std::thread::spawn(move || {
         loop {
-            let checks = Agent::call_at(http, "GET", "/v1/health/node/c1", b"").unwrap();
+            let checks = checks();
             if checks.text() == "[]" {
                 return;
             }
             assert!(!checks.text().contains("critical"), "{}", checks.text());
         }
     });
-    let left = datacenter.clients[0].cli(&["leave"]);
-    assert!(left.status.success(), "{left:?}");
-    assert_eq!(datacenter.clients[0].wait(), Some(0));
+    datacenter.client.run(&["leave"]);
+    assert_eq!(datacenter.client.wait(), Some(0));
     watching.join().unwrap();
-    eventually("the client agent has left", || {
-        status_of(&datacenter.cluster.servers[0], "c1") == Some(3)
-    });
+    eventually("the client agent has left", || status_of(&datacenter.servers[0], "c1") == Some(3));
 }
 
 #[test]
 fn services_are_kept_when_all_servers_restart() {
-    let mut datacenter = Datacenter::start();
-    register(&datacenter.clients[0]);
-    for server in &mut datacenter.cluster.servers {
+    let mut datacenter = Datacenter::start(Mode::Open);
+    register(&datacenter.client);
+    for server in &mut datacenter.servers {
         server.kill();
     }
-    for server in &mut datacenter.cluster.servers {
+    for server in &mut datacenter.servers {
         server.spawn();
     }
-    datacenter.cluster.wait_until_ready();
-    for agent in datacenter.agents() {
+    datacenter.wait_until_ready();
+    for agent in datacenter.servers.iter().chain([&datacenter.client]) {
         eventually("the service is found", || found(agent) == 1);
     }
     eventually("every server knows every agent", || {
-        datacenter.cluster.servers.iter().all(|it| {
+        datacenter.servers.iter().all(|it| {
             let members = members(it);
-            members.len() == 5 && members.iter().all(|it| it.1 == 1)
+            members.len() == 4 && members.iter().all(|it| it.1 == 1)
         })
     });
 }

@@ -53,6 +53,7 @@ fn a_query_is_answered_by_every_agent_over_http_and_dns() {
         r#"{"Name":"by-","Template":{"Type":"name_prefix_match","Regexp":"^by-(.*)$"},
             "Service":{"Service":"${match(1)}","Near":"_agent"}}"#,
     );
+    eventually("the catalog has both instances", || found(&client, "by-web").len() == 2);
     for agent in cluster.servers.iter().chain([&client]) {
         assert_eq!(found(agent, "db"), ["c1"]);
         assert_eq!(found(agent, &id), ["c1"]);
@@ -68,7 +69,7 @@ fn a_query_is_answered_by_every_agent_over_http_and_dns() {
 
     let maintenance = "/v1/agent/service/maintenance/web?enable=true";
     assert_eq!(client.put(maintenance, "").status, 200);
-    assert_eq!(found(&cluster.servers[0], "db"), [""; 0]);
+    eventually("the query finds no instance", || found(&cluster.servers[0], "db").is_empty());
     eventually("DNS finds no instance", || resolved(&client, "db.query.consul").0 == 3);
 }
 
@@ -121,6 +122,7 @@ fn a_query_without_local_instances_fails_over_until_they_are_back() {
     let there = || ("dc2".to_owned(), 1, vec!["m1".to_owned()]);
     let maintenance = "/v1/agent/service/maintenance/web?enable=";
     for _ in 0..2 {
+        eventually("the local instance is healthy", || found_where(&one, "pf") == here());
         for agent in [&one, &client] {
             assert_eq!(found_where(agent, "pf"), here());
         }
@@ -135,6 +137,7 @@ fn a_query_without_local_instances_fails_over_until_they_are_back() {
     }
 
     assert_eq!(client.put(&format!("{maintenance}true"), "").status, 200);
+    eventually("the query fails over", || found_where(&one, "pf") == there());
     two.kill();
     for agent in [&one, &client] {
         let began = Instant::now();

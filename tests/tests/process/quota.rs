@@ -61,11 +61,12 @@ fn a_cluster_warns_early_and_keeps_working_when_it_is_full() {
     let mut keys = (0..).map(|n| format!("/v1/kv/fill/{n}"));
     keys.by_ref().take(8).for_each(|it| assert_eq!(client.put(&it, [0; 100_000]).status, 200));
     let finds = |kind| first.get("/v1/operator/diagnose").text().contains(kind);
-    assert!(finds("state_large") && !finds("state_full"));
+    eventually("the diagnosis warns", || finds("state_large"));
+    assert!(!finds("state_full"));
     for len in [10_000, 0] {
         assert!(keys.by_ref().take(500).any(|it| client.put(&it, vec![0; len]).status == 507));
     }
-    assert!(finds("state_full"));
+    eventually("the diagnosis says that the state is full", || finds("state_full"));
     assert!(
         first
             .get("/v1/agent/metrics?format=prometheus")

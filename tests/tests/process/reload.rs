@@ -84,12 +84,10 @@ fn a_reload_replaces_settings_services_and_watches() {
     let reloaded = it.agent.put("/v1/agent/reload", "");
     assert_eq!((reloaded.status, reloaded.text()), (200, ""));
     assert_eq!(it.services(), ["api", "web"], "a service registered over HTTP is kept");
-    let instances = it.json("/v1/health/service/web?passing");
-    assert_eq!(
-        instances[0]["Service"]["Port"], 81,
-        "the service has the new port and its check still passes"
-    );
-    assert_eq!(instances[0]["Node"]["Meta"]["rack"], "7");
+    eventually("the service has the new port and metadata, and its check still passes", || {
+        let instance = &it.json("/v1/health/service/web?passing")[0];
+        instance["Service"]["Port"] == 81 && instance["Node"]["Meta"]["rack"] == "7"
+    });
     assert_eq!(it.ttl(), Some(9), "the domain is unchanged");
     assert_eq!(recursion(), 0, "the recursor answers");
     eventually("the handler of the new watch has run", || it.seen("c") == "ran\n");
@@ -97,6 +95,7 @@ fn a_reload_replaces_settings_services_and_watches() {
     it.agent.put("/v1/kv/a", "x");
     eventually("the handler of the unchanged watch runs again", || it.seen("a") == "ran\nran\n");
     assert_eq!(it.seen("b"), "ran\n", "the handler of the removed watch does not run");
+    it.agent.expect_log("domain has changed");
     let log = it.agent.log();
     for key in ["domain", "ports.serf_lan"] {
         let want = format!("{key} has changed, which takes effect after a restart");
@@ -128,7 +127,7 @@ fn an_invalid_configuration_changes_nothing() {
     }
     assert_eq!(it.json("/v1/agent/service/web")["Port"], 80);
     assert_eq!(it.json("/v1/agent/self")["Meta"]["rack"], "1");
-    assert!(it.agent.log().contains("Configuration not reloaded, and no setting changed"));
+    it.agent.expect_log("Configuration not reloaded, and no setting changed");
 }
 
 #[test]

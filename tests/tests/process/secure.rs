@@ -44,7 +44,7 @@ fn the_printed_line_joins_a_machine_and_other_machines_get_in_at_no_port() {
     for port in [server.server, server.lan, server.wan, client.lan] {
         assert_eq!(stranger.put(&format!("/v1/agent/join/{port}"), "").status, 500);
     }
-    assert!(stranger.log().contains("does not use TLS"));
+    stranger.expect_log("does not use TLS");
     let guessed = format!("{}.{:032}", founder.join[0].rsplit_once('.').unwrap().0, 0);
     let attempts = [
         ("c2", &guessed, "-server=false", "unknown"),

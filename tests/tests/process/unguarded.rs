@@ -14,6 +14,5 @@ fn an_agent_refuses_to_start_without_a_configured_protection() {
     agent.add_argument("-hcl=allow_unguarded = true");
     agent.spawn();
     agent.wait_until_ready();
-    let log = agent.log();
-    assert!(log.contains("[ERROR] agent: auto_config is not supported yet"), "{log}");
+    agent.expect_log("[ERROR] agent: auto_config is not supported yet");
 }

@@ -1,7 +1,7 @@
 //! A headless Chromium.
 
 use std::cell::RefCell;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, eventually};
 use tribune_tests::client::Client;
+use tribune_tests::ports::Ports;
 
 /// A browser that is controlled through the `WebDriver` protocol of the W3C.
 pub(crate) struct Browser {
@@ -17,6 +18,8 @@ pub(crate) struct Browser {
     session: String,
     /// The root of the web interface.
     root: String,
+    /// Reserves the port of the driver.
+    _ports: Ports,
     /// One browser runs at a time, because it keeps several cores busy.
     _turn: MutexGuard<'static, ()>,
 }
@@ -26,16 +29,22 @@ impl Browser {
     pub(crate) fn start(agent: &Agent, has_scripts: bool) -> Self {
         static TURN: Mutex<()> = Mutex::new(());
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let port =
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
+        let ports = Ports::reserve();
+        let port = ports.list()[0];
         let mut command = Command::new("chromedriver");
         command.arg(format!("--port={port}")).stdout(Stdio::null()).stderr(Stdio::null());
         let driver = command.spawn().expect("`chromedriver` is installed");
         let timeout = Duration::from_secs(60);
         let client = Client::new(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), timeout);
         let root = format!("http://{}/ui/", agent.http);
-        let mut browser =
-            Self { driver, client: client.into(), session: String::new(), root, _turn };
+        let mut browser = Self {
+            driver,
+            client: client.into(),
+            session: String::new(),
+            root,
+            _ports: ports,
+            _turn,
+        };
         eventually("the driver answers", || {
             browser.try_call("GET", "/status", &Value::Null).is_some()
         });

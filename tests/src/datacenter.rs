@@ -99,7 +99,7 @@ impl Datacenter {
             found = (0..self.servers.len()).filter(|it| has_views(&self.servers[*it])).collect();
             !found.is_empty()
         });
-        // A server that the agent has left forgets it only when their connection ends.
+        // A server that the agent has left forgets it only after a while. In doubt, assume the leader.
         found.into_iter().min_by_key(|it| *it != self.leader()).expect("the list is not empty")
     }
 

@@ -20,7 +20,12 @@ fn a_write_at_any_agent_is_read_at_any_other(mode: Mode) {
     for (n, writer) in agents().enumerate() {
         writer.run(&["kv", "put", &format!("k{n}"), "value"]);
         let anonymous = Agent::call_at(writer.http, "GET", "/v1/kv/k0", b"").unwrap();
-        assert_eq!(anonymous.status, if mode == Mode::Secure { 403 } else { 200 });
+        assert_eq!(
+            anonymous.status,
+            if mode == Mode::Secure { 403 } else { 200 },
+            "{}",
+            anonymous.text()
+        );
         for reader in agents() {
             // The default read is linearizable at every agent.
             assert_eq!(reader.get(&format!("/v1/kv/k{n}?raw")).text(), "value");

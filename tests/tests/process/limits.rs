@@ -53,7 +53,9 @@ fn requests_without_a_token_do_not_end_a_secure_server() {
 fn a_cluster_refuses_requests_that_multiply_its_rows_and_serves_on() {
     let mut cluster = Cluster { servers: Vec::new() };
     for _ in 0..3 {
-        let n = cluster.prepare(&["-bootstrap-expect=3", "-ui"]);
+        // With the default timeouts, the large requests cause no election.
+        let patient = "-hcl=performance { raft_multiplier = 5 }";
+        let n = cluster.prepare(&["-bootstrap-expect=3", "-ui", patient]);
         cluster.servers[n].limit_memory(MEMORY);
         cluster.servers[n].spawn();
     }
@@ -75,6 +77,12 @@ fn a_cluster_refuses_requests_that_multiply_its_rows_and_serves_on() {
     client.wait_until_ready();
     cluster.servers.iter_mut().chain([&mut client]).for_each(Agent::kill);
     cluster.servers.iter_mut().chain([&mut client]).for_each(Agent::spawn);
+    // Each server reads its long log, and then applies it.
+    for server in &cluster.servers {
+        eventually("the server listens", || {
+            server.try_call("GET", "/v1/status/peers", b"").is_ok()
+        });
+    }
     cluster.wait_until_ready();
     client.wait_until_ready();
     assert_eq!(client.get("/v1/agent/service/nested").status, 200);

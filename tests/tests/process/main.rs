@@ -34,6 +34,7 @@ mod monitoring;
 mod operator;
 mod output;
 mod pool;
+mod promises;
 mod query;
 mod quota;
 mod released;

@@ -365,6 +365,11 @@ impl Server {
                     .unwrap_or_else(|it| cx.client_error(&target, it).into());
                 self.lead(cx, membership, |it, leader| it.acl_mut().on_response(leader, &response));
             }
+            Origin::LostLog(asked_at) => {
+                if let Ok(rpc::Reply::Identity(server)) = result {
+                    self.lead(cx, membership, |it, leader| it.on_identity(leader, asked_at, &server));
+                }
+            }
             // An earlier leader has made the call.
             Origin::KvReplication { .. } | Origin::AclReplication(_) => {}
             Origin::Proposals { proposers, len } => {

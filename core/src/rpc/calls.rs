@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tribune_base::bug;
-use tribune_base::id::{ServerId, Term};
+use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::ExchangeId;
@@ -100,6 +100,8 @@ pub(crate) enum Origin {
     Keyring(PoolKind, u64),
     /// The claim that the member with this name is a server.
     Claim(Arc<str>),
+    /// The leader, which asks a member whether it has a log. Its Raft configuration has this index.
+    LostLog(Index),
     /// The shell, which lacks a cluster key.
     ClusterKeys(RequestId),
     /// This server, which asks to be removed from the cluster.
@@ -453,6 +455,7 @@ impl Origin {
             | Self::Exchange(..)
             | Self::Keyring(..)
             | Self::Claim(_)
+            | Self::LostLog(_)
             | Self::Removal => None,
         }
     }

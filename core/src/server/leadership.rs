@@ -28,6 +28,7 @@ use crate::cx::Cx;
 use crate::membership::Membership;
 use crate::pending::Proposer;
 use crate::pool_kind::PoolKind;
+use crate::rpc::ServerIdentity;
 use acl::AclDuties;
 pub(super) use autopilot::ServerObservation;
 use autopilot::{Autopilot, Decision};
@@ -175,6 +176,16 @@ impl Leadership {
     /// Compares the servers in the pool with the Raft configuration.
     pub(super) fn update_configuration(&mut self, leader: &mut LeaderContext<'_>) {
         self.configuration.update(leader);
+    }
+
+    /// A member that may have lost its log has described itself.
+    pub(super) fn on_identity(
+        &self,
+        leader: &mut LeaderContext<'_>,
+        asked_at: Index,
+        server: &ServerIdentity,
+    ) {
+        self.configuration.on_identity(leader, asked_at, server);
     }
 
     /// The check of an external node has run.

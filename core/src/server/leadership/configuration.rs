@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use tribune_base::bug;
-use tribune_base::id::ServerId;
+use tribune_base::id::{Index, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::Status;
-use tribune_raft::Change;
+use tribune_raft::{Change, PeerStatus};
 
 use super::LeaderContext;
 use crate::message::ServerMessage;
+use crate::rpc::calls::{Origin, Target};
+use crate::rpc::{Call, ServerIdentity};
 use crate::server::bootstrap::BootstrapMessage;
 
 /// What the leader remembers for its changes of the Raft configuration.
@@ -41,6 +43,11 @@ impl ServerChanges {
     pub(super) fn update(&self, leader: &mut LeaderContext<'_>) {
         let servers = leader.cx.directory.own_servers();
         for id in servers.map(|(id, _)| id).collect::<Vec<_>>() {
+            if self.may_have_lost_log(leader, id) {
+                let index = leader.consensus.raft().configuration_index();
+                let (origin, deadline) = (Origin::LostLog(index), leader.cx.now() + REPLY_MAX);
+                leader.cx.call(Call::Identify, Target::Server(id), origin, deadline);
+            }
             match self.change_for(leader, id) {
                 Some(change) => leader.change_configuration(change),
                 None if needs_admission(leader, id) => {
@@ -85,11 +92,6 @@ impl ServerChanges {
         if !configuration.is_member(id) {
             return predecessor.is_none().then_some(Change::AddNonVoter { id, address });
         }
-        // A voter without its log has forgotten its vote and the entries that it confirmed. It must not
-        // count for a majority, so it leaves, and joins again as a server that has promised nothing.
-        if server.tags().fresh && !has_promised_nothing(leader, id) {
-            return self.is_silent(leader, id).then_some(Change::Remove(id));
-        }
         let moved = configuration.address(id).is_some_and(|it| *it != address);
         let voter = configuration.voters.contains_key(&id);
         match (moved, voter) {
@@ -99,13 +101,36 @@ impl ServerChanges {
         }
     }
 
-    /// Whether a member has not answered this leader for an election timeout. One that does answer has a
-    /// log, and its tags are old.
-    fn is_silent(&self, leader: &LeaderContext<'_>, id: ServerId) -> bool {
+    /// Whether a member that has promised something ignores this leader, and has no log by its tags. The tags may be
+    /// from before it got one, and it may only be slow. So the leader asks it.
+    fn may_have_lost_log(&self, leader: &LeaderContext<'_>, id: ServerId) -> bool {
         let raft = leader.consensus.raft();
-        let peer = raft.peers().into_iter().find(|it| it.id == id);
-        let contact = peer.and_then(|it| it.contact).unwrap_or_default().max(self.established_at);
-        contact + raft.config().election_timeout <= leader.cx.now()
+        let is_silent = |it: &PeerStatus| {
+            let contact = it.contact.unwrap_or_default().max(self.established_at);
+            contact + raft.config().election_timeout <= leader.cx.now()
+        };
+        leader.cx.directory.get(id).is_some_and(|it| it.is_alive() && it.tags().fresh)
+            && raft.peers().iter().any(|it| it.id == id && is_silent(it))
+            && !has_promised_nothing(leader, id)
+    }
+
+    /// A member has described itself, to a call under the configuration with the index `asked_at`.
+    ///
+    /// A voter without its log has forgotten its vote and the entries that it confirmed. It must not count for a
+    /// majority, so it leaves, and joins again as a server that has promised nothing.
+    pub(super) fn on_identity(
+        &self,
+        leader: &mut LeaderContext<'_>,
+        asked_at: Index,
+        server: &ServerIdentity,
+    ) {
+        let id = ServerId::from(server.id);
+        if server.tags.contains_key("fresh")
+            && asked_at == leader.consensus.raft().configuration_index()
+            && self.may_have_lost_log(leader, id)
+        {
+            leader.change_configuration(Change::Remove(id));
+        }
     }
 
     /// Updates this server's own address in the Raft configuration: it may have started at another one.
@@ -118,8 +143,8 @@ impl ServerChanges {
     }
 }
 
-/// Whether a server is alive at another address than the member `successor`. The directory may not know that yet,
-/// because it gets the news of one exchange member by member.
+/// Whether a server is alive at another address than the member `successor`. Where TLS proves roles, the directory
+/// has that only after the server has confirmed it.
 fn has_moved(leader: &LeaderContext<'_>, id: ServerId, successor: &str) -> bool {
     let pool = leader.membership.lan();
     let taken = pool.member(successor).map(|it| it.addr);
@@ -141,6 +166,9 @@ fn has_promised_nothing(leader: &LeaderContext<'_>, id: ServerId) -> bool {
     let peer = leader.consensus.raft().peers().into_iter().find(|it| it.id == id);
     peer.is_some_and(|it| !it.voter && it.matched.0 == 0)
 }
+
+/// How long a member may take to say whether it has a log.
+const REPLY_MAX: Duration = Duration::from_secs(5);
 
 /// How long a server that was removed is not added again, unless it leaves the pool and returns.
 const REMOVED_SERVER_HOLD: Duration = Duration::from_secs(60);

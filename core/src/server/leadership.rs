@@ -13,7 +13,7 @@ use tribune_api::http::Response;
 use tribune_api::replication;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
-use tribune_gossip::{Change as MemberChange, Member};
+use tribune_gossip::{Change as MemberChange, Member, Status};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
 use tribune_state::{
@@ -25,7 +25,7 @@ use super::operator;
 use super::replica::Replica;
 use super::write::Writes;
 use crate::cx::Cx;
-use crate::membership::Membership;
+use crate::membership::{Membership, ServerTags};
 use crate::pending::Proposer;
 use crate::pool_kind::PoolKind;
 use crate::rpc::ServerIdentity;
@@ -264,7 +264,8 @@ impl Leadership {
         if now < self.autopilot.poll_timeout() {
             return;
         }
-        let servers = operator::observe_servers(leader.cx, leader.consensus);
+        let mut servers = operator::observe_servers(leader.cx, leader.consensus);
+        add_pool_view(&mut servers, leader.membership);
         let (_, row) = leader.replica.view().all().autopilot();
         let settings = row.map_or_else(|| &leader.cx.config().autopilot, |it| &it.settings);
         let last = leader.consensus.raft().last();
@@ -278,6 +279,19 @@ impl Leadership {
                 }
             }
             None => {}
+        }
+    }
+}
+
+/// Adds what gossip says about the servers. The directory lacks those that this leader has never reached.
+fn add_pool_view(servers: &mut [ServerObservation], membership: &Membership) {
+    for member in membership.lan().members() {
+        if let Some(server) = servers.iter_mut().find(|it| it.id == member.id.into())
+            && let Some(tags) = ServerTags::of(member)
+        {
+            let is_expected = matches!(member.status, Status::Alive | Status::Failed);
+            server.alive |= member.status == Status::Alive;
+            server.may_return |= is_expected && !tags.leaving;
         }
     }
 }

@@ -269,6 +269,7 @@ impl Agent {
             }
         }
         if let Some(server) = &mut self.server {
+            any |= server.compare_servers(&mut self.cx, &mut self.membership);
             any |= server.advance_locks(&mut self.cx);
             server.send_queued(&mut self.cx);
         }

@@ -65,6 +65,8 @@ pub(crate) struct Server {
     locks: LockWaits,
     discovery: Discovery,
     bootstrap: Bootstrap,
+    /// Whether [`Self::compare_servers`] is due.
+    is_comparison_due: bool,
     /// The duties of the leader. Invariant: `Some` exactly while this server is an established leader.
     leadership: Option<Leadership>,
 }
@@ -88,6 +90,7 @@ impl Server {
             locks: LockWaits::default(),
             discovery: Discovery::new(cx.now()),
             bootstrap: Bootstrap::default(),
+            is_comparison_due: false,
             leadership: None,
         }
     }
@@ -190,8 +193,7 @@ impl Server {
         }
         if self.discovery.is_due(cx.now()) {
             self.discovery.handle_timeout(cx, membership, &self.consensus, is_leaving);
-            self.bootstrap.propose(cx, &mut self.consensus);
-            self.lead(cx, membership, Leadership::update_configuration);
+            self.is_comparison_due = true;
         }
         self.lead(cx, membership, Leadership::handle_timeout);
     }
@@ -486,10 +488,19 @@ impl Server {
             if ServerTags::of(member).is_some_and(|it| it.format < format) {
                 cx.event(Event::OutdatedServer { name: member.name.to_string(), format });
             }
+            self.is_comparison_due = true;
+        }
+        membership.on_servers_changed(cx.now());
+    }
+
+    /// Decides about the servers in the directory, which has all news of the pool. Returns whether that was due.
+    pub(crate) fn compare_servers(&mut self, cx: &mut Cx, membership: &mut Membership) -> bool {
+        let is_due = std::mem::take(&mut self.is_comparison_due);
+        if is_due {
             self.bootstrap.propose(cx, &mut self.consensus);
             self.lead(cx, membership, Leadership::update_configuration);
         }
-        membership.on_servers_changed(cx.now());
+        is_due
     }
 
     /// The next output of Raft.

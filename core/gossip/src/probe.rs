@@ -205,8 +205,14 @@ impl Pool {
 
     pub(crate) fn on_ping(&mut self, from: SocketAddr, seq: u64, target: &str) {
         if target != &*self.name {
-            // The ping is for a member that had this address before.
+            // The ping is for a member that had this address before. The sender may belong to another pool, or has
+            // missed that both have moved.
             self.counters.malformed += 1;
+            if self.members.find(target).is_some()
+                && self.members.iter().any(|(_, it)| it.member.addr == from)
+            {
+                self.compare_with(from);
+            }
             return;
         }
         if self.members.live() == 1 && !self.leaving.has_left() {

@@ -110,6 +110,16 @@ fn a_member_responds_only_to_pings_with_its_name() {
 }
 
 #[test]
+fn a_ping_for_another_member_begins_a_comparison_only_within_the_pool() {
+    for (from, target, wanted) in [("b", "c", true), ("b", "z", false), ("z", "c", false)] {
+        let (mut pool, from) = (pool(), identity(from).addr);
+        pool.handle_packet(Instant::START, from, ping(target));
+        let compares = matches!(drain(&mut pool).0[..], [Output::Exchange { to, .. }] if to == from);
+        assert_eq!(compares, wanted, "from {from} for {target}");
+    }
+}
+
+#[test]
 fn an_ack_of_an_earlier_probe_does_not_end_the_current_one() {
     let mut pool = pool();
     let (_, first, seq) = probe(&mut pool);

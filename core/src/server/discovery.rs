@@ -23,7 +23,7 @@ use crate::rpc::directory::KnownServer;
 pub(super) struct Discovery {
     /// When the next periodic check is due.
     next: Instant,
-    /// When this server last tried to join the members of the Raft configuration that are missing in the pool.
+    /// When this server last tried to join the members of the Raft configuration that are missing or silent.
     joined_at: Option<Instant>,
     announced: Announced,
     /// The members that claim the id or the address of a server that still answers.
@@ -83,11 +83,12 @@ impl Discovery {
                 None => _ = self.disputed.remove(&name),
             }
         }
-        let pause = if has_leader { JOIN_INTERVAL } else { JOIN_INTERVAL_LEADERLESS };
-        if self.joined_at.is_none_or(|it| it + pause <= now) && !is_leaving {
-            self.joined_at = Some(now);
+        if self.joined_at.is_none_or(|it| it + JOIN_INTERVAL <= now) && !is_leaving {
             let mut addrs = addresses_to_join(cx, consensus);
             addrs.extend(addresses_to_remind(cx, consensus));
+            addrs.sort_unstable();
+            addrs.dedup();
+            self.joined_at = (!addrs.is_empty()).then_some(now);
             membership.join_members(now, addrs);
         }
     }
@@ -135,7 +136,7 @@ impl Discovery {
             let (claimed, now) = ((id, tags.address), cx.now());
             let is_new = self.disputed.insert(Arc::clone(&member.name), member.clone()).is_none();
             // A server refutes its copy once, and the copy then repeats its claim.
-            let is_repeated = |it: &(_, Instant)| it.0 == claimed && now < it.1 + JOIN_INTERVAL;
+            let is_repeated = |it: &(_, Instant)| it.0 == claimed && now < it.1 + CONFLICT_INTERVAL;
             if is_new && !self.reported.as_ref().is_some_and(is_repeated) {
                 self.reported = Some((claimed.clone(), now));
                 cx.event(Event::Conflict { known, claimed });
@@ -186,10 +187,15 @@ fn answering_holder(
     (**known != *address && answers(id)).then(|| (id, known.to_string()))
 }
 
-/// The addresses of the known servers, if several elections have failed. Those servers may send their votes to a
-/// former address of this one, and a join corrects that.
+/// The addresses of the servers that do not answer this leader, or of all known ones if several elections have
+/// failed. Either side may send to a former address of the other, and a join corrects that.
 fn addresses_to_remind(cx: &Cx, consensus: &Consensus) -> Vec<SocketAddr> {
     let raft = consensus.raft();
+    if consensus.leads() {
+        let is_recent = |at| cx.now() < at + raft.config().election_timeout.min(JOIN_INTERVAL);
+        let silent = raft.peers().into_iter().filter(|it| !it.contact.is_some_and(is_recent));
+        return silent.filter_map(|it| cx.directory.address(it.id)?.parse().ok()).collect();
+    }
     let silence = cx.now().since(raft.leader_contact().unwrap_or_default());
     if raft.leader().is_some() || silence < raft.config().election_timeout * 4 {
         return Vec::new();
@@ -230,8 +236,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while no leader is known, which is shorter so that a bootstrap starts soon.
 const INTERVAL_LEADERLESS: Duration = Duration::from_millis(250);
 
-/// The interval between attempts to join the servers that are missing in the pool.
-const JOIN_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval between attempts to join the servers that are missing in the pool, or silent.
+const JOIN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The same while no leader is known. Servers that have moved cannot elect one before they have met.
-const JOIN_INTERVAL_LEADERLESS: Duration = Duration::from_secs(2);
+/// How long the same conflict is not reported again.
+const CONFLICT_INTERVAL: Duration = Duration::from_secs(30);

@@ -117,7 +117,7 @@ impl Node {
         }
         self.ask_for_end(from);
         self.commit_to(known.min(self.agreed));
-        self.commit_freshness.on_leader_commit(self.now, horizon, self.commit);
+        self.on_horizon(from, round, horizon);
         let agreed = self.agreed;
         let matched = agreed.min(self.disk.durable_index());
         self.send(from, Message::HeartbeatResponse { term, round, matched, agreed });

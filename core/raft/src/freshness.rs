@@ -3,10 +3,74 @@
 //! A message from the leader does not make a follower current. After a restart, a follower does not know
 //! which of its entries are committed, and after a partition, it lacks entries. Until then its state is
 //! old, although it has just received a message from the leader.
+//!
+//! The message itself may be old too: it has waited in the network, or while the follower was suspended. So a
+//! follower first asks its leader for the end of the log. The next heartbeat was sent after that request, and its
+//! time stamp relates the leader's clock to the follower's. Heartbeats count while they keep up with that
+//! relation. After a late one, the follower asks again.
 
 use tribune_base::bug;
-use tribune_base::id::Index;
+use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
+
+use crate::message::{Message, Round};
+use crate::node::Node;
+use crate::repair::ASKS_FOR_END;
+
+/// What a follower knows about the delay of its leader's heartbeats.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Delay {
+    /// It has first sent the request with this number at this time.
+    Asked { batch: u64, at: Instant },
+    /// The leader has answered the request of this time.
+    Answered(Instant),
+    /// The leader's clock showed `sent` about when the follower's showed `at`.
+    Known { at: Instant, sent: Instant },
+}
+
+impl Node {
+    /// The leader had no committed entry after `horizon` when it began `round`.
+    pub(crate) fn on_horizon(&mut self, leader: ServerId, round: Round, horizon: Index) {
+        let (now, term) = (self.now, self.hard_state.term);
+        let (at, sent) = match self.delay_in(term) {
+            Some(Delay::Known { sent, .. }) if round.sent < sent => return,
+            Some(Delay::Known { at, sent }) => (now.min(at + round.sent.since(sent)), round.sent),
+            Some(Delay::Answered(at)) => (at, round.sent),
+            Some(Delay::Asked { batch, .. }) => return self.ask_for_round_trip(leader, batch),
+            None => return self.begin_round_trip(leader),
+        };
+        if self.config.heartbeat_interval * LATE_INTERVALS < now.since(at) {
+            return self.begin_round_trip(leader);
+        }
+        self.delay = Some((term, Delay::Known { at, sent }));
+        self.commit_freshness.on_leader_commit(now, horizon, self.commit);
+    }
+
+    fn begin_round_trip(&mut self, leader: ServerId) {
+        let batch = self.reads.unique_number(self.now) | ASKS_FOR_END | MEASURES_DELAY;
+        self.delay = Some((self.hard_state.term, Delay::Asked { batch, at: self.now }));
+        self.ask_for_round_trip(leader, batch);
+    }
+
+    fn ask_for_round_trip(&mut self, leader: ServerId, batch: u64) {
+        self.send(leader, Message::ReadIndex { term: self.hard_state.term, batch, leased: true });
+    }
+
+    /// The leader has answered the request with the number `answered`. It had no committed entry after `end`.
+    pub(crate) fn on_round_trip(&mut self, answered: u64, end: Option<Index>) {
+        let term = self.hard_state.term;
+        if let (Some(Delay::Asked { batch, at }), Some(end)) = (self.delay_in(term), end)
+            && batch == answered
+        {
+            self.delay = Some((term, Delay::Answered(at)));
+            self.commit_freshness.on_leader_commit(at, end, self.commit);
+        }
+    }
+
+    fn delay_in(&self, term: Term) -> Option<Delay> {
+        self.delay.filter(|it| it.0 == term).map(|it| it.1)
+    }
+}
 
 /// The latest time at which this server had committed everything that was committed in the group.
 #[derive(Debug, Default)]
@@ -45,6 +109,12 @@ impl CommitFreshness {
         self.current_as_of
     }
 }
+
+/// A heartbeat is late after this many intervals. The first one after a round trip may come after one.
+const LATE_INTERVALS: u32 = 2;
+
+/// The bit that tells the number of such a request from that of a repair.
+pub(crate) const MEASURES_DELAY: u64 = 1 << 62;
 
 #[test]
 fn a_follower_is_current_as_of_the_last_commit_index_that_it_has_reached() {

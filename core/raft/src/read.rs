@@ -64,6 +64,11 @@ impl Reads {
         Self { last_request, ..Self::default() }
     }
 
+    /// A number for another kind of request, which differs from those at other times and before a restart.
+    pub(crate) fn unique_number(&self, now: Instant) -> u64 {
+        self.last_request.wrapping_add(now.since_start().as_nanos() as u64)
+    }
+
     /// When the oldest request to the leader expires.
     pub(crate) fn deadline(&self) -> Instant {
         self.requests.values().next().map_or(Instant::NEVER, |it| it.deadline)
@@ -188,11 +193,13 @@ impl Node {
 
     pub(crate) fn on_read_index_response(&mut self, batch: u64, index: Option<Index>) {
         let Some(request) = self.reads.requests.get_mut(&batch) else {
+            self.on_round_trip(batch, index);
             return self.on_end(batch, index);
         };
         if let Some(leader_commit) = index {
             request.index = index;
-            self.commit_freshness.on_leader_commit(self.now, leader_commit, self.commit);
+            let asked_at = request.deadline - self.config.election_timeout;
+            self.commit_freshness.on_leader_commit(asked_at, leader_commit, self.commit);
             self.answer_applied_reads();
         } else if let Some(request) = self.reads.requests.remove(&batch) {
             self.fail(request.reads);

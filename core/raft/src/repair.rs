@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId, Term};
 
+use crate::freshness::MEASURES_DELAY;
 use crate::message::Message;
 use crate::node::{Node, RoleState};
 
@@ -43,7 +44,7 @@ impl Node {
     /// Tells the node that the end of its log may be lost. Call this right after [`Node::new`], and again after
     /// each restart until [`Node::is_repairing`] has become false.
     pub fn begin_repair(&mut self) {
-        let (term, batch) = (self.hard_state.term, self.rng.draw() | ASKS_FOR_END);
+        let (term, batch) = (self.hard_state.term, self.rng.draw() & !MEASURES_DELAY | ASKS_FOR_END);
         self.repair = Some(Repair { term, batch, target: None, logs: BTreeMap::new() });
     }
 
@@ -137,4 +138,4 @@ const fn end_of(term: Term) -> LogId {
 }
 
 /// The bit in the number of a [`Message::ReadIndex`] that asks for the end of the log. No read has it.
-const ASKS_FOR_END: u64 = 1 << 63;
+pub(crate) const ASKS_FOR_END: u64 = 1 << 63;

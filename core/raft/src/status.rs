@@ -145,7 +145,7 @@ impl Node {
     }
 
     /// The latest time at which this server had committed everything that was committed in the group, by
-    /// its own clock. Messages that are still on their way do not count. `None` if never since the start.
+    /// its own clock. A heartbeat may have been on its way for two intervals. `None` if never since the start.
     /// Has no meaning while there is a [lease](Self::lease_until).
     pub fn current_as_of(&self) -> Option<Instant> {
         if let RoleState::Leader(leader) = &self.role

@@ -505,8 +505,11 @@ fn change(kind: &str, id: ServerId) -> Change {
     }
 }
 
+/// Whether a message is a heartbeat, its response, or a part of the round trip that measures its delay.
 fn is_heartbeat(message: &Message) -> bool {
     matches!(message, Message::Heartbeat { .. } | Message::HeartbeatResponse { .. })
+        || matches!(message, Message::ReadIndex { batch, .. } | Message::ReadIndexResponse { batch, .. }
+            if batch >> 62 == 0b11)
 }
 
 fn describe(output: &Output) -> String {

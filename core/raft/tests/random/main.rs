@@ -199,6 +199,16 @@ fn missing_entries() {
         two,
         Message::Heartbeat { term, round, commit, horizon, abandoned: 0, lease_ms: None },
     );
+    let seq = std::iter::from_fn(|| node.poll_output()).find_map(|it| {
+        if let Output::Persist(it) = it { Some(it.seq) } else { None }
+    });
+    node.persisted(now, seq.expect("the follower stores the term"));
+    let batch = std::iter::from_fn(|| node.poll_output()).find_map(|it| {
+        let Output::Send { message: Message::ReadIndex { batch, .. }, .. } = it else { return None };
+        Some(batch)
+    });
+    let batch = batch.expect("the follower begins a round trip");
+    node.step(now, two, Message::ReadIndexResponse { term, batch, index: Some(horizon) });
     assert_eq!(node.current_as_of(), None, "the follower lacks the entry");
     let entries = vec![Entry { id: LogId::new(term, horizon), payload: Payload::Empty }];
     let prev_log = LogId::default();

@@ -1,6 +1,6 @@
 //! The guarantees of Raft, checked from outside.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
@@ -22,8 +22,8 @@ pub(crate) struct Oracle {
     elected: BTreeMap<Term, Instant>,
     /// The progress of each peer, as its leader has reported it.
     matched: BTreeMap<(Term, ServerId), Index>,
-    /// The peers that have restarted during the leadership of a term.
-    restarted: BTreeSet<(Term, ServerId)>,
+    /// How often the leader of a term may still reduce the progress of a peer: once for each of its restarts.
+    drops: BTreeMap<(Term, ServerId), u32>,
 }
 
 impl Oracle {
@@ -93,7 +93,9 @@ impl Oracle {
 
     pub(crate) fn on_start(&mut self, id: ServerId) {
         self.waits_since.remove(&id);
-        self.restarted.extend(self.leaders.keys().map(|term| (*term, id)));
+        for term in self.leaders.keys() {
+            *self.drops.entry((*term, id)).or_default() += 1;
+        }
     }
 
     /// Checks that a server does not start an election within an election timeout after its vote or
@@ -222,13 +224,16 @@ impl Oracle {
             let fresh = self.elected.get(&term).is_some_and(|at| since <= *at);
             assert!(quorum || fresh, "{id} leads without a quorum");
         }
+        // A member that leaves and joins again starts from zero.
+        self.matched.retain(|it, _| it.0 != term || peers.iter().any(|peer| peer.id == it.1));
         for peer in &peers {
             let before = self.matched.insert((term, peer.id), peer.matched).unwrap_or_default();
-            // A member that left and joined again starts from zero. One that has restarted may have lost entries.
-            let known = before <= peer.matched
-                || peer.matched == Index(0)
-                || self.restarted.contains(&(term, peer.id));
-            assert!(known, "{id} has reduced the progress of {}", peer.id);
+            // A member that has restarted may have lost entries.
+            if peer.matched < before {
+                let drops = self.drops.entry((term, peer.id)).or_default();
+                assert!(0 < *drops, "{id} has reduced the progress of {}", peer.id);
+                *drops -= 1;
+            }
         }
     }
 

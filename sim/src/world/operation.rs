@@ -4,23 +4,13 @@
 
 use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::Duration;
-use tribune_raft::{Configuration, Entry, Payload};
+use tribune_raft::{Entry, Payload};
 
 use super::disk::Disk;
 use super::host::config;
 use super::{Host, Subject, World};
 use crate::plan::Target;
 use crate::trace::Place;
-
-impl Host {
-    /// Whether its log ends before the last recovery of `group`, which has removed it since. The leader cannot tell
-    /// it from a lost server and refuses it, until an operator empties its directory again.
-    fn has_log_from_before(&self, group: &Configuration) -> bool {
-        let own = self.agent().and_then(|it| it.raft().configuration().cluster());
-        let former = group.clusters.split_last().map_or(&[][..], |it| it.1);
-        !group.is_member(self.id.into()) && own.is_some_and(|it| former.contains(&it))
-    }
-}
 
 impl World {
     /// Restarts all servers at new addresses. They store no member that they could tell, as in a large pool.
@@ -124,7 +114,7 @@ impl World {
             let is_voter = group.is_voter(host.id.into());
             if self.disks[n].peers.is_some() {
                 Some(("PR-2", format!("{} still has its peers.json", host.name)))
-            } else if host.was_replaced && !is_voter && !host.has_log_from_before(group) {
+            } else if host.was_replaced && !is_voter {
                 Some(("WD-2", has_no_vote()))
             } else {
                 (self.oracle.departures.has_left(n) && !is_voter).then(|| ("ST-3", has_no_vote()))

@@ -19,8 +19,9 @@ pub(crate) struct SeenViews {
     seen: BTreeMap<usize, BTreeMap<(Option<Digest>, Subject), Seen>>,
     /// The greatest index that a server has confirmed to each host.
     through: BTreeMap<usize, Index>,
-    /// The greatest index to which a failure has raised a view of each host. Responses outlive a crash, so it does too.
-    raised: BTreeMap<usize, Index>,
+    /// The greatest index to which a failure has raised the view of a service at a host. Responses outlive a crash, so
+    /// it does too.
+    raised: BTreeMap<(usize, Subject), Index>,
     /// Whether a server may hold a lease although another one leads, and so may declare that indexes are lost.
     drift_exceeded: bool,
 }
@@ -47,9 +48,11 @@ impl SeenViews {
         }
     }
 
-    /// The greatest index that a host has shown for failures that no leader has recorded. The log may end before it.
-    pub(crate) fn raised(&self, host: usize) -> Index {
-        self.raised.get(&host).copied().unwrap_or_default()
+    /// The greatest index that a host has shown for a service with failures that no leader has recorded. The log may
+    /// end before it.
+    pub(crate) fn raised(&self, host: usize, service: &str) -> Index {
+        let subject = Subject::Service(service.to_ascii_lowercase().into());
+        self.raised.get(&(host, subject)).copied().unwrap_or_default()
     }
 
     /// Forgets the views of an agent that has crashed. `None`: of all agents, because committed entries were lost.
@@ -82,7 +85,8 @@ impl SeenViews {
             let before = earlier.get(&key).copied().unwrap_or_default();
             self.seen.entry(host).or_default().insert(key, now);
             if view.is_amended {
-                self.raised.insert(host, self.raised(host).max(now.version));
+                let raised = self.raised.entry((host, subject.clone())).or_default();
+                *raised = now.version.max(*raised);
             }
             let Some(committed) = state(now.at) else {
                 return Err((

@@ -387,7 +387,7 @@ impl Oracle {
         if matches!(request.action, Action::Local(Local::Health(_))) {
             aggregate::check_answer(&mut self.report, response);
         }
-        let raised = self.local_views.raised(request.server);
+        let raised = self.local_views.raised(request.server, request.action.subject());
         self.kv.on_answer(&mut self.report, &self.truth, request, response, raised)
     }
 

@@ -48,6 +48,8 @@ impl Run {
             }
             _ => ("answers without `allow_stale`", request.indexes[request.datacenter]),
         };
+        // An entry without commands leaves the index of the state as it is.
+        let oldest = self.logs[request.datacenter].state(oldest).index();
         let index = view.snapshot.index();
         self.checks.require(oldest <= index, ("DN-1", kind), || {
             format!("{request} is answered at {index}, before {oldest}")

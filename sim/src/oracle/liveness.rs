@@ -12,6 +12,8 @@ pub struct Liveness {
     pub healed: Option<SimTime>,
     /// Whether clients have sent the test writes since.
     pub probed: bool,
+    /// How long the log may take for the work that was under way then.
+    pub backlog: Duration,
     /// Since when there has been a leader. Does not change any more once all writes are acknowledged.
     pub elected: Option<SimTime>,
     /// The number of writes acknowledged since.
@@ -45,7 +47,7 @@ impl Liveness {
             (None, _) if healed + leader_wait_max * 10 < now => {
                 Some(("LV-1", "there is no leader"))
             }
-            (Some(elected), None) if elected + SERVE_MAX < now => {
+            (Some(elected), None) if elected + SERVE_MAX + self.backlog < now => {
                 Some(("LV-2", "writes are not acknowledged"))
             }
             (_, Some(served)) if self.agreed.is_none() && served + AGREE_MAX < now => {

@@ -66,7 +66,7 @@ impl World {
         let mut liveness = self.oracle.liveness;
         let leads = self.leader().is_some_and(|it| self.healed.contains(&it));
         if leads && !liveness.probed {
-            liveness.probed = true;
+            (liveness.probed, liveness.backlog) = (true, self.backlog());
             self.probe();
         }
         // The leader from before the heal may have lost its quorum. When it steps down, the time starts
@@ -94,6 +94,16 @@ impl World {
             self.oracle.report.require(false, id, || format!("{text}: {states}"));
         }
         self.after(CHECK_INTERVAL, Event::CheckRecovery);
+    }
+
+    /// How long the leader may take for its uncommitted entries and for the steps of unfinished restores. Some plans
+    /// allow only one entry in each round trip.
+    fn backlog(&self) -> Duration {
+        let leader = self.leader().and_then(|it| self.hosts[it].agent()).map(|it| it.raft());
+        let uncommitted = leader.map_or(0, |it| it.last().index.0 - it.commit().0);
+        let steps = self.hosts.iter().map(Host::upload_steps).sum::<usize>();
+        let round_trips = (uncommitted as usize + steps) / self.plan.knobs.raft.window_messages_max;
+        Duration::from_millis(40) * round_trips as u32
     }
 
     /// Lets the last client test the recovery: it sends some writes, and then reads each key.

@@ -10,7 +10,7 @@ use tribune_base::id::Uuid;
 use tribune_state::Snapshot;
 use tribune_state::snapshot::DecodedChunk;
 
-use super::{HostEvent, Sender, World};
+use super::{Host, HostEvent, Sender, World};
 use crate::trace::Place;
 
 /// The task of a shell that restores a backup.
@@ -21,6 +21,13 @@ pub(super) struct Uploading {
     chunks: VecDeque<Bytes>,
     /// Whether the checksums after the chunks are wrong.
     is_damaged: bool,
+}
+
+impl Host {
+    /// How many entries its restores may still add to the log: each has a probe, two chunks and a last step.
+    pub(in crate::world) fn upload_steps(&self) -> usize {
+        self.shell.uploads.len() * 4
+    }
 }
 
 impl World {

@@ -14,7 +14,7 @@ use tribune_base::id::{Index, ServerId, Term};
 use tribune_base::time::Instant;
 
 use crate::message::{Message, Round};
-use crate::node::Node;
+use crate::node::{Node, RoleState};
 use crate::repair::ASKS_FOR_END;
 
 /// What a follower knows about the delay of its leader's heartbeats.
@@ -29,6 +29,17 @@ pub(crate) enum Delay {
 }
 
 impl Node {
+    /// Whether this leader has heard no quorum for the length of a lease. Another one may commit entries then, long
+    /// before this one steps down, so it must not tell the followers that it still reaches that they are current.
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        let RoleState::Leader(leader) = &self.role else { return false };
+        let heard_at = self.configuration().agreed(|id| match leader.progress.get(&id) {
+            Some(peer) => peer.contact.unwrap_or(leader.elected_at),
+            None => self.now,
+        });
+        self.config.lease < self.now.since(heard_at)
+    }
+
     /// The leader had no committed entry after `horizon` when it began `round`.
     pub(crate) fn on_horizon(&mut self, leader: ServerId, round: Round, horizon: Index) {
         let (now, term) = (self.now, self.hard_state.term);

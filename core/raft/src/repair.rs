@@ -105,7 +105,8 @@ impl Node {
     /// Answers a request for the end of the leader's log. Returns whether `batch` is one.
     pub(crate) fn answer_with_end(&mut self, from: ServerId, batch: u64) -> bool {
         let is_asked = batch & ASKS_FOR_END != 0;
-        if is_asked && matches!(self.role, RoleState::Leader(_)) {
+        let is_unsure = batch & MEASURES_DELAY != 0 && self.may_be_replaced();
+        if is_asked && !is_unsure && matches!(self.role, RoleState::Leader(_)) {
             let (term, index) = (self.hard_state.term, Some(self.log.last().index));
             self.send(from, Message::ReadIndexResponse { term, batch, index });
         }
@@ -131,11 +132,13 @@ impl Node {
     }
 }
 
-/// The position after all entries of `term`, and before those of later terms. Messages with greater indexes are
-/// malformed.
+/// The position after all entries of `term`, and before those of later terms.
 const fn end_of(term: Term) -> LogId {
-    LogId::new(term, Index((1 << 62) - 1))
+    LogId::new(term, INDEX_MAX)
 }
+
+/// No log reaches this index. Messages with greater ones are malformed.
+pub(crate) const INDEX_MAX: Index = Index((1 << 62) - 1);
 
 /// The bit in the number of a [`Message::ReadIndex`] that asks for the end of the log. No read has it.
 pub(crate) const ASKS_FOR_END: u64 = 1 << 63;

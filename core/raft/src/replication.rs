@@ -12,6 +12,7 @@ use crate::node::{Node, RoleState};
 use crate::output::Output;
 use crate::planted;
 use crate::progress::{Append, Progress};
+use crate::repair::INDEX_MAX;
 use crate::transfer::Transfer;
 
 /// The state of a leader.
@@ -126,12 +127,13 @@ impl Node {
     /// Starts a new round of heartbeats. Reads and the lease rely on its number: a follower can only have
     /// answered the round after this moment.
     pub(crate) fn broadcast_heartbeat(&mut self) -> Round {
+        let may_be_replaced = self.may_be_replaced();
         let RoleState::Leader(leader) = &mut self.role else { return Round::default() };
         leader.round = Round { serial: leader.round.serial + 1, sent: self.now };
         leader.send_commit_at = Instant::NEVER;
         let (term, round, abandoned) = (self.hard_state.term, leader.round, leader.abandoned);
         // Until its first entry is committed, a leader does not know how much of its log is.
-        let horizon = self.commit.max(leader.term_start);
+        let horizon = if may_be_replaced { INDEX_MAX } else { self.commit.max(leader.term_start) };
         let lease_ms = Some(self.config.lease_ms());
         for (&to, progress) in &mut leader.progress {
             progress.on_round_sent(round.serial);

@@ -369,7 +369,9 @@ impl Server {
             }
             Origin::LostLog(asked_at) => {
                 if let Ok(rpc::Reply::Identity(server)) = result {
-                    self.lead(cx, membership, |it, leader| it.on_identity(leader, asked_at, &server));
+                    self.lead(cx, membership, |it, leader| {
+                        it.on_identity(leader, asked_at, &server)
+                    });
                 }
             }
             // An earlier leader has made the call.

@@ -114,7 +114,8 @@ fn a_ping_for_another_member_begins_a_comparison_only_within_the_pool() {
     for (from, target, wanted) in [("b", "c", true), ("b", "z", false), ("z", "c", false)] {
         let (mut pool, from) = (pool(), identity(from).addr);
         pool.handle_packet(Instant::START, from, ping(target));
-        let compares = matches!(drain(&mut pool).0[..], [Output::Exchange { to, .. }] if to == from);
+        let compares =
+            matches!(drain(&mut pool).0[..], [Output::Exchange { to, .. }] if to == from);
         assert_eq!(compares, wanted, "from {from} for {target}");
     }
 }

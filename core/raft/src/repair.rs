@@ -44,7 +44,8 @@ impl Node {
     /// Tells the node that the end of its log may be lost. Call this right after [`Node::new`], and again after
     /// each restart until [`Node::is_repairing`] has become false.
     pub fn begin_repair(&mut self) {
-        let (term, batch) = (self.hard_state.term, self.rng.draw() & !MEASURES_DELAY | ASKS_FOR_END);
+        let (term, batch) =
+            (self.hard_state.term, self.rng.draw() & !MEASURES_DELAY | ASKS_FOR_END);
         self.repair = Some(Repair { term, batch, target: None, logs: BTreeMap::new() });
     }
 

@@ -99,7 +99,8 @@ impl Node {
         let only_in_snapshot = self.only_in_snapshot();
         let RoleState::Leader(leader) = &mut self.role else { return };
         let (term, leader_commit) = (self.hard_state.term, self.commit);
-        for (&to, progress) in leader.progress.iter_mut().filter(|it| only_in_snapshot < it.1.next) {
+        for (&to, progress) in leader.progress.iter_mut().filter(|it| only_in_snapshot < it.1.next)
+        {
             while let Some(append) =
                 progress.next_append(&self.log, &self.config, leader.round.serial)
             {

@@ -9,6 +9,7 @@ mod coordinates;
 mod events;
 mod failover;
 mod forgery;
+mod late_news;
 mod lock;
 mod own_writes;
 mod peer;

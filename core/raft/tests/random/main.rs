@@ -199,12 +199,13 @@ fn missing_entries() {
         two,
         Message::Heartbeat { term, round, commit, horizon, abandoned: 0, lease_ms: None },
     );
-    let seq = std::iter::from_fn(|| node.poll_output()).find_map(|it| {
-        if let Output::Persist(it) = it { Some(it.seq) } else { None }
-    });
+    let seq = std::iter::from_fn(|| node.poll_output())
+        .find_map(|it| if let Output::Persist(it) = it { Some(it.seq) } else { None });
     node.persisted(now, seq.expect("the follower stores the term"));
     let batch = std::iter::from_fn(|| node.poll_output()).find_map(|it| {
-        let Output::Send { message: Message::ReadIndex { batch, .. }, .. } = it else { return None };
+        let Output::Send { message: Message::ReadIndex { batch, .. }, .. } = it else {
+            return None;
+        };
         Some(batch)
     });
     let batch = batch.expect("the follower begins a round trip");

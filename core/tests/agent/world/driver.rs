@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use tribune_api::http::Response;
+use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::IncomingId;
 use tribune_core::{Event, Input, Output, PoolKind, Rendered, Reply, Uncached};
@@ -29,11 +30,15 @@ impl World {
             }
             while self.messages.front().is_some_and(|it| it.0 <= self.now) {
                 let (_, to, from, message) = self.messages.pop_front().unwrap();
-                self.deliver(&to, from, message);
+                if !self.is_cut_off(&to, |it| ServerId::from(it.node_id()) == from) {
+                    self.deliver(&to, from, message);
+                }
             }
             while self.packets.front().is_some_and(|it| it.0 <= self.now) {
                 let (_, to, from, packet) = self.packets.pop_front().unwrap();
-                if let Some(name) = self.listener(&to.to_string()) {
+                if let Some(name) = self.listener(&to.to_string())
+                    && !self.is_cut_off(&to.to_string(), |it| it.ip() == from.ip().to_string())
+                {
                     let pool = if to.port() == 8_302 { PoolKind::Wan } else { PoolKind::Lan };
                     if self.misrouting && pool == PoolKind::Lan {
                         let packet = packet.clone();
@@ -43,6 +48,12 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Whether the host at `address` or the sender is cut off.
+    fn is_cut_off(&self, address: &str, is_sender: impl Fn(&Host) -> bool) -> bool {
+        let (ip, _) = address.rsplit_once(':').unwrap();
+        self.hosts.values().any(|it| it.is_cut_off && (it.ip() == ip || is_sender(it)))
     }
 
     /// The running agent that listens at `address`.

@@ -110,6 +110,25 @@ impl World {
         self.hosts.get_mut(name).unwrap().address_changes += 1;
     }
 
+    /// Gives an agent a node name that differs from the name of its host.
+    pub fn rename(&mut self, name: &str, node: &str) {
+        self.hosts.get_mut(name).unwrap().alias = Some(node.to_owned());
+    }
+
+    /// Gives each of two agents the address of the other.
+    pub fn exchange_addresses(&mut self, one: &str, other: &str) {
+        for (name, place) in [(one, self.hosts[other].place), (other, self.hosts[one].place)] {
+            self.hosts.get_mut(name).unwrap().place = place;
+        }
+    }
+
+    /// Makes the leader `name` change the Raft configuration.
+    pub fn change_configuration(&mut self, name: &str, change: raft::Change) {
+        let agent = self.hosts.get_mut(name).unwrap().agent.as_mut().unwrap();
+        agent.change_configuration(self.now, change).unwrap();
+        self.drain(name);
+    }
+
     /// Restarts the given servers with a forced Raft configuration that contains only them.
     pub fn recover(&mut self, names: &[&str]) {
         let voters = names.iter().map(|it| (self.id(it), self.address(it)));

@@ -75,6 +75,10 @@ struct Host {
     datacenter: u8,
     id_changes: u128,
     address_changes: u128,
+    /// The last part of its address.
+    place: u128,
+    /// Whether all traffic from and to the host is lost.
+    is_cut_off: bool,
     /// The agent's node name, if it differs from the host's name.
     alias: Option<String>,
     /// The Raft configuration that an operator forces at the next start.
@@ -171,6 +175,11 @@ impl World {
         self.losses.isolated.remove(&datacenter);
     }
 
+    /// Cuts a host off from all others, or ends that.
+    pub fn set_cut_off(&mut self, name: &str, is_cut_off: bool) {
+        self.hosts.get_mut(name).unwrap().is_cut_off = is_cut_off;
+    }
+
     pub fn id(&self, name: &str) -> ServerId {
         let host = &self.hosts[name];
         ServerId::from(host.node_id())
@@ -240,6 +249,8 @@ impl Host {
             datacenter: 1,
             id_changes: 0,
             address_changes: 0,
+            place: number,
+            is_cut_off: false,
             alias: None,
             recover: None,
             agent: None,
@@ -260,7 +271,7 @@ impl Host {
     }
 
     fn ip(&self) -> String {
-        format!("10.{}.{}.{}", self.address_changes, self.datacenter - 1, self.number)
+        format!("10.{}.{}.{}", self.address_changes, self.datacenter - 1, self.place)
     }
 }
 

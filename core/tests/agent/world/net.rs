@@ -29,6 +29,8 @@ pub struct Losses {
     pub messages: Option<fn(u64, &Sent) -> bool>,
     /// The address of a server that gets heartbeats, but no log entries.
     pub entries_for: Option<String>,
+    /// The address that gets packets, but no messages.
+    pub deaf: Option<String>,
     sent: u64,
 }
 
@@ -46,6 +48,7 @@ impl Net<'_> {
         let is_lost = self.losses.messages.is_some_and(|it| it(self.losses.sent, &message));
         let has_entries = matches!(&message, Sent::Message(it) if matches!(it.raft(), Some(Message::AppendEntries { .. })));
         let is_lost = is_lost || has_entries && self.losses.entries_for.as_deref() == Some(to);
+        let is_lost = is_lost || self.losses.deaf.as_deref() == Some(to);
         if is_lost || overflows_queue(self.messages, to, &message) {
             return;
         }

@@ -1,0 +1,204 @@
+//! Servers whose knowledge of each other is out of date: old member tags, old addresses, and old heartbeats.
+
+use tribune_api::plan::Consistency;
+use tribune_base::id::Index;
+use tribune_base::time::Duration;
+use tribune_core::security::TlsStatus;
+use tribune_core::{Agent, ServerMessage};
+use tribune_raft::{Change, Entry, Message, Payload};
+
+use crate::world::{Sent, World, kv_set, secs};
+
+/// Runs a test without TLS, and with TLS that proves roles. The servers have just started.
+fn in_both_modes(servers: u128, test: impl Fn(World)) {
+    let proving = TlsStatus { verify_server_hostname: true, ..TlsStatus::default() };
+    for tls in [None, Some(proving)] {
+        let mut world = World::with_bootstrap_expect(servers, 3);
+        world.tls = tls;
+        world.reset_and_join("n1");
+        test(world);
+    }
+}
+
+/// The leader and the two other servers.
+fn roles(world: &World) -> [String; 3] {
+    let leader = world.leader().expect("a leader is elected");
+    let mut names = world.names();
+    names.sort_by_key(|it| *it != leader);
+    names.try_into().unwrap()
+}
+
+fn has_key(agent: &Agent, key: &str) -> bool {
+    agent.view().snapshot.all().kv_get(key.as_bytes()).1.is_some()
+}
+
+/// Starts a cluster in which gossip has not told the servers that the others have a log.
+fn bootstrap_without_packets(world: &mut World) {
+    world.losses.packets = true;
+    world.run(secs(5));
+    let [leader, follower, _] = roles(world);
+    let member = world.agent(&leader).members().find(|it| *it.name == *follower).unwrap();
+    assert!(member.tags.contains_key("fresh"), "{member:?}");
+}
+
+#[test]
+fn a_server_that_stalls_keeps_its_vote_although_its_tags_say_that_it_has_no_log() {
+    for role in 0..3 {
+        in_both_modes(3, |mut world| {
+            bootstrap_without_packets(&mut world);
+            let stalled = &roles(&world)[role];
+            world.pause(stalled);
+            world.run(secs(4));
+            world.resume(stalled);
+            world.run(secs(2));
+            let leader = world.leader().unwrap();
+            assert_eq!(world.agent(&leader).raft().configuration_index(), Index(1), "{role}");
+        });
+    }
+}
+
+#[test]
+fn a_server_that_loses_its_disk_is_added_again_although_its_tags_have_not_changed() {
+    in_both_modes(3, |mut world| {
+        bootstrap_without_packets(&mut world);
+        let [leader, follower, _] = roles(&world);
+        world.stop(&follower);
+        world.wipe(&follower);
+        world.start(&follower);
+        world.run(secs(4));
+        assert!(world.configuration(&leader).non_voters.contains_key(&world.id(&follower)));
+        assert_eq!(world.agent(&follower).raft().last(), world.agent(&leader).raft().last());
+    });
+}
+
+#[test]
+fn one_of_three_servers_keeps_its_vote_although_the_leader_has_never_reached_it() {
+    for is_running in [true, false] {
+        in_both_modes(3, |mut world| {
+            world.run(secs(5));
+            let [leader, third, other] = roles(&world);
+            if is_running {
+                world.losses.deaf = Some(world.address(&third));
+            } else {
+                world.stop(&third);
+                world.run(secs(10));
+            }
+            for name in [&leader, &other] {
+                world.stop(name);
+                world.start(name);
+                world.join(&leader, &other);
+                world.run(secs(3));
+            }
+            world.run(secs(20));
+            assert_eq!(world.configuration(&world.leader().unwrap()).voters.len(), 3);
+        });
+    }
+}
+
+/// The leader gets all of it in one exchange, in which the new server comes first.
+#[test]
+fn a_server_that_has_moved_keeps_its_vote_although_a_new_one_has_its_address() {
+    in_both_modes(4, |mut world| {
+        world.stop("n4");
+        world.run(secs(5));
+        let leader = world.leader().unwrap();
+        let moved = if leader == "n3" { "n2" } else { "n3" };
+        world.stop(moved);
+        world.run(secs(10));
+        world.losses.packets = true;
+        world.exchange_addresses(moved, "n4");
+        world.rename("n4", "a");
+        world.start("n4");
+        world.start(moved);
+        world.set_cut_off(&leader, true);
+        world.join("n4", moved);
+        world.run(Duration::from_millis(50));
+        world.set_cut_off(&leader, false);
+        world.join(&leader, "n4");
+        world.run(secs(3));
+        let configuration = world.configuration(&leader);
+        assert_eq!(configuration.voters.get(&world.id(moved)), Some(&world.address(moved)));
+        assert!(configuration.is_member(world.id("n4")));
+    });
+}
+
+#[test]
+fn a_server_catches_up_soon_after_the_others_have_exchanged_their_addresses_without_it() {
+    for cut in [4, 6, 9, 14, 20] {
+        in_both_modes(3, |mut world| {
+            world.run(secs(5));
+            let [old, one, other] = roles(&world);
+            world.set_cut_off(&old, true);
+            world.stop(&one);
+            world.stop(&other);
+            world.exchange_addresses(&one, &other);
+            world.start(&one);
+            world.start(&other);
+            world.join(&one, &other);
+            world.run(secs(cut));
+            assert_eq!(world.put(&one, "/v1/kv/x", "1").0, 200);
+            world.set_cut_off(&old, false);
+            world.run(secs(4));
+            assert!(has_key(world.agent(&old), "x"), "after a partition of {cut} s");
+        });
+    }
+}
+
+#[test]
+fn a_follower_is_not_current_by_heartbeats_that_have_waited_for_it() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        let [leader, follower, _] = roles(&world);
+        let is_current = |world: &World| {
+            world.agent(&follower).view().satisfies(world.now, Consistency::Stale, Some(secs(1)))
+        };
+        world.pause(&follower);
+        world.run(secs(2));
+        // The follower has not yet read the messages after this moment when it answers.
+        world.set_cut_off(&follower, true);
+        assert_eq!(world.put(&leader, "/v1/kv/x", "1").0, 200);
+        world.run(secs(2));
+        world.resume(&follower);
+        assert!(!is_current(&world) && !has_key(world.agent(&follower), "x"));
+        world.set_cut_off(&follower, false);
+        world.run(Duration::from_millis(400));
+        assert!(is_current(&world) && has_key(world.agent(&follower), "x"));
+    });
+}
+
+#[test]
+fn a_server_that_is_removed_during_its_first_copy_after_a_recovery_is_added_again() {
+    in_both_modes(3, |mut world| {
+        world.run(secs(5));
+        // A message has at most two of these values.
+        for key in 0..5 {
+            world.write("n1", kv_set(&key.to_string(), &"v".repeat(500_000)));
+        }
+        world.run(secs(1));
+        world.stop("n2");
+        world.stop("n3");
+        world.recover(&["n1"]);
+        world.run(secs(2));
+        world.wipe("n2");
+        world.change_id("n2");
+        world.losses.messages = Some(|_, it| is_later_part_of_a_copy(it));
+        world.start("n2");
+        world.run(secs(3));
+        let id = world.id("n2");
+        assert!(world.configuration("n1").is_member(id) && !has_key(world.agent("n2"), "4"));
+        world.stop("n2");
+        world.change_configuration("n1", Change::Remove(id));
+        world.losses.messages = None;
+        world.start("n2");
+        world.run(secs(25));
+        assert!(world.configuration("n1").is_voter(id) && has_key(world.agent("n2"), "4"));
+    });
+}
+
+fn is_later_part_of_a_copy(sent: &Sent) -> bool {
+    let Sent::Message(ServerMessage::Raft(_, message)) = sent else { return false };
+    let is_large = |it: &Entry| matches!(&it.payload, Payload::Command(it) if 100_000 < it.len());
+    matches!(message, Message::InstallSnapshot { offset: 1.., .. })
+        || matches!(message, Message::AppendEntries { prev_log, entries, .. }
+            if prev_log.index != Index(0) && entries.iter().any(is_large))
+}

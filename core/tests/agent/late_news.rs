@@ -122,6 +122,27 @@ fn a_server_that_has_moved_keeps_its_vote_although_a_new_one_has_its_address() {
     });
 }
 
+/// `n4` learns of all servers in one exchange, in which the one with a log comes last.
+#[test]
+fn new_servers_begin_no_second_cluster_beside_one_without_a_leader() {
+    let mut world = World::with_bootstrap_expect(6, 3);
+    let new = ["n4", "n5", "n6"];
+    new.iter().for_each(|it| world.stop(it));
+    world.run(secs(5));
+    world.stop("n2");
+    world.stop("n3");
+    world.run(Duration::from_millis(3_100));
+    new.iter().for_each(|it| world.start(it));
+    for (name, other) in [("n5", "n6"), ("n5", "n1"), ("n6", "n1")] {
+        world.join(name, other);
+        world.run(Duration::from_millis(10));
+    }
+    world.join("n4", "n5");
+    world.join("n4", "n6");
+    world.run(secs(4));
+    assert_eq!(new.map(|it| world.configuration(it).cluster()), [None; 3]);
+}
+
 #[test]
 fn a_server_catches_up_soon_after_the_others_have_exchanged_their_addresses_without_it() {
     for cut in [4, 6, 9, 14, 20] {

@@ -45,7 +45,7 @@ use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{self, Call, Committed, IncomingId, Peer, RpcError, SyncCaller};
 use crate::view::{View, ViewVersion};
 use bootstrap::Bootstrap;
-use consensus::{Consensus, LeaderClock};
+use consensus::{Consensus, LeaderClock, is_transfer};
 use discovery::Discovery;
 use leadership::{LeaderContext, Leadership};
 use lock::LockWaits;
@@ -790,14 +790,6 @@ impl Server {
         );
         debug_assert_eq!(cx.pending.count_changes(), self.reads.parked_count());
     }
-}
-
-/// Whether a message shows that the leader hands its leadership over.
-const fn is_transfer(message: &raft::Message) -> bool {
-    matches!(
-        message,
-        raft::Message::TimeoutNow { .. } | raft::Message::RequestVote { transfer: Some(_), .. }
-    )
 }
 
 /// The output of the check for an agent that has failed.

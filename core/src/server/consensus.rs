@@ -325,5 +325,13 @@ impl Consensus {
     }
 }
 
+/// Whether a message shows that the leader hands its leadership over.
+pub(super) const fn is_transfer(message: &raft::Message) -> bool {
+    matches!(
+        message,
+        raft::Message::TimeoutNow { .. } | raft::Message::RequestVote { transfer: Some(_), .. }
+    )
+}
+
 /// The minimum pause before a retry at a known leader. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);

@@ -108,6 +108,17 @@ fn small_limits() -> Limits {
     }
 }
 
+/// Lets the clock advance only while this thread runs, so that a busy machine exceeds none of those timeouts.
+fn ignore_stalls() {
+    tokio::time::pause();
+    tokio::spawn(async {
+        loop {
+            std::thread::sleep(Duration::from_millis(1));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+}
+
 fn request(id: u64, call: Call) -> Frame {
     Frame::Request { id: CallId(id), wait_ms: 10_000, call }
 }
@@ -247,6 +258,7 @@ async fn a_server_reports_that_a_connection_is_closed() {
 
 #[tokio::test]
 async fn a_connection_stays_open_while_a_call_waits_for_its_response() {
+    ignore_stalls();
     let idle_max = Duration::from_millis(30);
     let mut peer = Listener::start(Limits { idle_max, ..small_limits() }).await;
     let (mut pool, _, mut results) = pool(Limits { idle_max, ..small_limits() });
@@ -295,6 +307,7 @@ async fn a_call_to_a_closed_port_is_reported_as_unsent() {
 /// One failed peer has a closed port. The other one accepts connections, but sends nothing.
 #[tokio::test]
 async fn failed_peers_do_not_delay_messages_to_others() {
+    ignore_stalls();
     let mut peer = Listener::start(Limits::default()).await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (mut pool, rpc, _results) = pool(small_limits());
@@ -309,7 +322,7 @@ async fn failed_peers_do_not_delay_messages_to_others() {
     // Messages that wait for too long are dropped.
     let all_dropped = async {
         while rpc.counts().dropped_late.get() < 100 {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
     timeout(WAIT_MAX, all_dropped).await.expect("late messages are kept");
@@ -347,6 +360,7 @@ async fn the_queue_for_a_peer_that_does_not_read_is_limited() {
 
 #[tokio::test]
 async fn a_pool_reconnects_to_a_restarted_peer() {
+    ignore_stalls();
     let mut peer = Listener::start(Limits::default()).await;
     let (mut pool, _, _results) = pool(small_limits());
     send(&mut pool, &peer, &propose(1, 10));
@@ -374,6 +388,7 @@ async fn a_pool_reconnects_to_a_restarted_peer() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_and_opened_again() {
+    ignore_stalls();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let limits = Limits { idle_max: Duration::from_millis(20), ..Limits::default() };
     let (mut pool, _, _results) = pool(limits);
@@ -395,6 +410,7 @@ async fn an_idle_connection_is_closed_and_opened_again() {
 /// This happens after a partition, or if the process of the peer is suspended.
 #[tokio::test]
 async fn a_connection_is_closed_when_the_peer_sends_nothing() {
+    ignore_stalls();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (mut pool, _, mut results) = pool(small_limits());
     let to = address(silent.local_addr().unwrap());
@@ -410,6 +426,7 @@ async fn a_connection_is_closed_when_the_peer_sends_nothing() {
 
 #[tokio::test]
 async fn keepalives_keep_a_connection_open() {
+    ignore_stalls();
     let mut peer = Listener::start(Limits { connections_max: 1, ..small_limits() }).await;
     let (mut pool, _, _results) = pool(small_limits());
     // Without keepalives, the pool would close the connection during one of the pauses.

@@ -353,17 +353,14 @@ async fn answers_include_the_addresses_of_hosts_in_other_zones() {
 async fn an_agent_that_is_its_own_recursor_fails_at_once() {
     let settings = Settings::new(Config::new("dc1"));
     let server = start_with(&settings).await;
-    let recursors = Recursors { addrs: vec![server.local_addr(); 2], ..Recursors::default() };
+    // The client gives up long before this timeout.
+    let (addrs, timeout) = (vec![server.local_addr(); 2], Duration::from_secs(600));
+    let recursors = Recursors { addrs, timeout, ..Recursors::default() };
     settings.set(Config { recursors, ..Config::new("dc1") });
     for transport in [Transport::Udp, Transport::Tcp] {
-        let start_time = Instant::now();
         let question = question("example.com.", RecordType::A);
         let (answer, _) = ask_over(&server, &question, transport).await;
         assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-        assert!(
-            start_time.elapsed() < Duration::from_secs(1),
-            "{transport:?}: the agent waited for a timeout"
-        );
     }
 }
 

@@ -8,6 +8,7 @@ use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
 
 use crate::backup::lock;
+use crate::tls::text;
 
 in_both_modes!(
     three_servers_grow_to_five_and_leave_until_one_is_left,
@@ -18,7 +19,10 @@ in_both_modes!(
 
 /// Starts a datacenter with a key, and with a service at its client agent.
 fn start(mode: Mode) -> Datacenter {
-    let all = Datacenter::start(mode);
+    // A busy machine must not cause an election.
+    let all = Datacenter::start_with(mode, |it| {
+        it.add_argument("-hcl=performance { raft_multiplier = 3 }")
+    });
     all.client.run(&["kv", "put", "colour", "blue"]);
     all.client.run(&["services", "register", "-name=web"]);
     eventually("the catalog has the service", || has_service(&all.client));
@@ -46,7 +50,7 @@ fn check_serves(all: &mut Datacenter) {
 
 /// The names in `operator raft list-peers`, sorted. A star marks a server without a vote.
 fn peers(agent: &Agent) -> Vec<String> {
-    let listed = agent.run(&["operator", "raft", "list-peers"]);
+    let listed = text(agent.cli(&["operator", "raft", "list-peers"]));
     let name = |line: &str| {
         let mark = if line.contains(" true") { "" } else { "*" };
         format!("{}{mark}", line.split(' ').next().unwrap())
@@ -105,7 +109,7 @@ fn servers_replace_one_that_is_dead_and_one_that_has_lost_its_disk(mode: Mode) {
     check_serves(&mut all);
     let id = fs::read_to_string(all.servers[lost].data().join("node-id")).unwrap();
     eventually("the server votes with its new id", || {
-        let listed = all.client.run(&["operator", "raft", "list-peers"]);
+        let listed = text(all.client.cli(&["operator", "raft", "list-peers"]));
         listed.contains(id.trim()) && peers(&all.client) == running(&all)
     });
 

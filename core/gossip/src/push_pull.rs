@@ -68,7 +68,7 @@ impl Pool {
         self.merge(&sync.me, true);
         let differing = differing(self.members.digests(), &sync.digests);
         let mut entries = self.entries_in(&differing, |_| true);
-        self.add_previous_address(&sync.me, &mut entries);
+        self.add_previous_entry(&sync.me, &mut entries);
         self.counters.exchanges_differed += u64::from(!entries.is_empty());
         // A joining member ignores events from before, unless it is configured to replay them.
         let ignored = sync.join && !self.config.replay_events;
@@ -119,7 +119,7 @@ impl Pool {
         let mut lacking = self.entries_in(&differing, |entry| {
             received.get(&*entry.alive.name).is_none_or(|it| it.is_behind(entry))
         });
-        self.add_previous_address(&me, &mut lacking);
+        self.add_previous_entry(&me, &mut lacking);
         let events = self.events.missing_from(&events_known);
         if !lacking.is_empty() || !events.is_empty() {
             let push = StreamMessage::Push { entries: lacking, events };
@@ -128,12 +128,12 @@ impl Pool {
         Ok(added)
     }
 
-    /// Adds the entry of the other side if it still has another address, so that the other side refutes it.
-    /// Digests do not cover addresses.
-    fn add_previous_address(&self, other: &Entry, entries: &mut Vec<Entry>) {
-        let Alive { name, id, addr, .. } = &other.alive;
+    /// Adds the entry of the other side if it still has another address or other tags, so that the other side
+    /// refutes it. Digests cover neither, and a member that restarts may reach its old incarnation again.
+    fn add_previous_entry(&self, other: &Entry, entries: &mut Vec<Entry>) {
+        let Alive { name, id, .. } = &other.alive;
         let known = self.members.find(name).map(|it| self.members.get(it));
-        let known = known.filter(|it| it.member.id == *id && it.member.addr != *addr);
+        let known = known.filter(|it| it.member.id == *id && alive(&it.member) != other.alive);
         if entries.iter().all(|it| it.alive.name != *name) {
             entries.extend(known.map(|it| self.entry(it)));
         }

@@ -63,7 +63,7 @@ impl Leave {
             must_stop: false,
             clients: Vec::new(),
             step: Step::Consensus { check_at: now },
-            deadline: now + CONSENSUS_MAX,
+            deadline: now + CONSENSUS_MAX * if bug!(M19) { 12 } else { 1 },
         }
     }
 

@@ -8,8 +8,9 @@
 //! # Adding a bug
 //!
 //! Add it to the catalogue in `core/base/src/bug.rs`, and use `bug!` in the code. A test in `tests/swarm.rs` then
-//! searches for it, and fails unless a seed breaks an invariant. It searches in level A, or in the runs of access
-//! control if it is about access, or in those of containers with `E`, or in the `scenarios` that this file lists for it.
+//! searches for it, and fails unless a seed breaks an invariant. It searches in level A: with tokens if it is about
+//! access, and else in open clusters. With `E`, it searches in the runs of containers, and a bug between datacenters in
+//! the `scenarios` that this file lists for it.
 //!
 //! If no simulation can show the bug, write a test with `planted` in its name and the bug, such as `Bug::L21`, in
 //! its body. [`own_tests()`] finds that test, and the search leaves the bug to it.
@@ -28,7 +29,7 @@ use std::thread;
 use tribune_base::bug::{Bug, BugStatus};
 use tribune_base::time::Duration;
 
-use crate::plan::Plan;
+use crate::plan::{Mode, Plan};
 use crate::swarm::thread_time;
 use crate::turmoil::tap::Tap;
 use crate::turmoil::wan::{Size, WanScenario};
@@ -128,18 +129,19 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
     if let scenarios @ [_, ..] = scenarios(bug) {
         return scenarios.iter().find_map(|scenario| search_scenario(bug, scenario, seed));
     }
-    if bug.id().starts_with('A') || matches!(bug, Bug::V04 | Bug::V05) {
-        let (_, violation) =
-            with_planted(bug, || world::access::run(seed, false).failures.pop_first())?;
-        return Some(Found { place: ACCESS, by: violation.id, seed: Some(seed) });
-    }
     if bug.id().starts_with('E') {
         let (id, _) = with_planted(bug, || crate::containers::run(seed).violation)?;
         return Some(Found { place: "containers", by: id.to_owned(), seed: Some(seed) });
     }
-    let plan = Plan::new(seed);
+    let needs_tokens = bug.id().starts_with('A') || matches!(bug, Bug::V04 | Bug::V05);
+    let plan =
+        Plan::in_mode(if needs_tokens { Mode::Tokens } else { Mode::Open }, seed, None, None);
     let violation = with_planted(bug, || world::run(&plan, false).violation)?;
-    Some(Found { place: LEVEL_A, by: violation.id, seed: Some(seed) })
+    Some(Found {
+        place: if needs_tokens { TOKENS } else { LEVEL_A },
+        by: violation.id,
+        seed: Some(seed),
+    })
 }
 
 /// Runs a scenario of several datacenters with `bug` planted. Returns the first violation.
@@ -303,8 +305,8 @@ impl fmt::Display for Score {
 /// The place of bugs that level A notices.
 const LEVEL_A: &str = "world";
 
-/// The place of bugs that runs with access control notice.
-const ACCESS: &str = "access";
+/// The place of bugs that level A notices only with access control.
+const TOKENS: &str = "--mode tokens";
 
 /// The place of bugs that scenarios of several datacenters notice.
 const DATACENTERS: &str = "datacenters";

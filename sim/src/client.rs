@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tribune_api::http::{Method, Request, Response};
+use tribune_api::http::{Method, OwnedRequest, Request, Response};
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Duration;
-use tribune_core::RequestId;
 
 use crate::oracle::{ClientRequest, Observation, Outcome};
 use crate::time::SimTime;
@@ -43,7 +42,7 @@ pub(crate) struct Client {
     next: usize,
     /// The number of the current request. Events that belong to an earlier one are ignored.
     pub(crate) generation: u32,
-    pub(crate) pending: Option<Pending>,
+    pub(crate) pending: Option<ClientRequest>,
     /// The last `ModifyIndex` that this client has seen of each key.
     known: BTreeMap<&'static str, u64>,
     /// The last index that this client has seen, by the kind and the subject of the request.
@@ -54,16 +53,8 @@ pub(crate) struct Client {
     pub(crate) history: Vec<Record>,
 }
 
-/// A request without a response so far.
-#[derive(Clone, Debug)]
-pub(crate) struct Pending {
-    pub(crate) request: ClientRequest,
-    /// The id of the request at the agent, if the edge has submitted it.
-    pub(crate) id: Option<RequestId>,
-}
-
 /// Identifies a request of a client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Ticket {
     pub(crate) client: usize,
     pub(crate) generation: u32,
@@ -71,7 +62,7 @@ pub(crate) struct Ticket {
 
 impl Ticket {
     /// Returns the request, if its client still waits for the response.
-    pub(crate) fn pending(self, clients: &mut [Client]) -> Option<&mut Pending> {
+    pub(crate) fn pending(self, clients: &mut [Client]) -> Option<&mut ClientRequest> {
         let client = &mut clients[self.client];
         client.pending.as_mut().filter(|_| client.generation == self.generation)
     }
@@ -106,7 +97,7 @@ impl Client {
         op: Op,
         (server, incarnation, forwarded): (usize, u32, bool),
         floor: Index,
-    ) -> &Pending {
+    ) -> &ClientRequest {
         self.next += 1;
         self.generation += 1;
         let lacks_session = self.session.is_none()
@@ -156,7 +147,7 @@ impl Client {
             session: self.session.unwrap_or_default(),
             sent: now,
         };
-        self.pending.insert(Pending { request, id: None })
+        self.pending.insert(request)
     }
 
     /// Records the outcome of the pending request.
@@ -167,7 +158,7 @@ impl Client {
         observation: Observation,
         seen: Option<String>,
     ) {
-        let Some(Pending { request, .. }) = self.pending.take() else { return };
+        let Some(request) = self.pending.take() else { return };
         let subject = request.action.subject();
         if let Some(modify) = observation.modify {
             self.known.insert(subject, modify);
@@ -265,8 +256,10 @@ impl Http {
         Self { method: Method::Get, path: lookup.path(), query, body: Bytes::new() }
     }
 
-    pub(crate) fn request(&self) -> Request<'_> {
-        Request::new(self.method, &self.path, &self.query, self.body.clone())
+    /// `is_cached`: a stale read asks for that with `?cached`.
+    pub(crate) fn request(self, is_cached: bool) -> OwnedRequest {
+        let query = if is_cached { self.query.replace("stale", "cached") } else { self.query };
+        Request::new(self.method, &self.path, &query, self.body).to_owned("")
     }
 }
 

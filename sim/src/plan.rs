@@ -10,12 +10,15 @@
 mod agents;
 mod machines;
 mod operations;
+mod setup;
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_raft::Config;
 use tribune_state::kv_history::Rule;
 
+pub(crate) use self::setup::BEGIN;
+pub use self::setup::{Errand, Mode, Setup};
 use crate::time::SimTime;
 use crate::workload::{self, Script};
 
@@ -30,6 +33,8 @@ pub struct Plan {
     pub agents: usize,
     /// Whether the last client agent has the same name as the first.
     pub duplicate_name: bool,
+    /// The mode, and the second datacenter.
+    pub setup: Setup,
     /// The settings that stay the same during the run.
     pub knobs: Knobs,
     /// The faults, in the order of time.
@@ -249,6 +254,8 @@ pub enum Fault {
         /// How long the servers stay down at most.
         down: Duration,
     },
+    /// A user, an adversary or the operator of a secure cluster acts.
+    Errand(Errand),
 }
 
 impl Fault {
@@ -300,29 +307,40 @@ impl Plan {
     /// Returns the plan of `seed`. `servers` and `agents` replace the numbers that the seed would
     /// give.
     pub fn of(seed: u64, servers: Option<usize>, agents: Option<usize>) -> Self {
-        let mut rng = Rng::stream(seed, "plan");
-        let drawn = pick(&mut rng, &[1, 3, 3, 5, 5, 5, 5, 5]);
-        Self::with(seed, servers.unwrap_or(drawn), agents.unwrap_or_else(|| agents::count(seed)))
+        Self::in_mode(Mode::of(seed), seed, servers, agents)
     }
 
     /// Returns the plan of `seed` with this number of servers.
     pub fn with_servers(seed: u64, servers: usize) -> Self {
-        Self::with(seed, servers, agents::count(seed))
+        Self::of(seed, Some(servers), None)
     }
 
-    /// Returns the plan of `seed` with these numbers of servers and client agents. A plan without
-    /// client agents does not depend on how the faults of client agents are drawn.
+    /// Returns the plan of `seed` with these numbers of servers and client agents.
     pub fn with(seed: u64, servers: usize, agents: usize) -> Self {
+        Self::of(seed, Some(servers), Some(agents))
+    }
+
+    /// Like [`Plan::of`], in any mode. A plan without client agents does not depend on how the faults of client agents
+    /// are drawn.
+    pub fn in_mode(mode: Mode, seed: u64, servers: Option<usize>, agents: Option<usize>) -> Self {
+        let shape = &mut Rng::stream(seed, "plan");
+        let (server_counts, agent_counts): (&[usize], &[usize]) = match mode {
+            Mode::Open => (&[1, 3, 3, 5, 5, 5, 5, 5], &[0, 0, 0, 0, 0, 1, 2, 3, 4, 5]),
+            Mode::Tokens | Mode::Secure => (&[1, 3, 3, 3, 3, 3, 5, 5], &[0, 1, 1, 2, 2, 3]),
+        };
+        let drawn = (pick(shape, server_counts), pick(shape, agent_counts));
+        let (servers, agents) = (servers.unwrap_or(drawn.0), agents.unwrap_or(drawn.1));
+        let is_gentle = shape.chance(1, if mode == Mode::Open { 8 } else { 3 });
         let rng = &mut Rng::stream(seed, "plan items");
-        let length = Duration::from_secs(pick(rng, &[8, 12, 20, 60]));
+        let seconds = pick(rng, if is_gentle { &[3, 4, 4, 5] } else { &[8, 12, 20, 60] });
+        let length = Duration::from_secs(seconds);
         let heal_at = SimTime::default() + length;
-        let mut knobs = Knobs::draw(rng, servers);
+        let mut knobs = if is_gentle { Knobs::gentle } else { Knobs::draw }(rng, servers);
         // The longest time lets the state change while a response is rendered.
-        let renders = &mut Rng::stream(seed, "renders");
-        knobs.render_max = millis(renders, &[2, 2, 30]);
+        knobs.render_max = millis(shape, if is_gentle { &[1, 10] } else { &[2, 2, 30] });
         knobs.history = draw_history(&mut Rng::stream(seed, "history"));
         let failover = &mut Rng::stream(seed, "failover");
-        if failover.chance(1, 3) {
+        if !is_gentle && failover.chance(1, 3) {
             knobs.raft = knobs.raft.with_fast_failover();
             knobs.false_refusal = pick(failover, &[0, 100, 1_000]);
         }
@@ -331,15 +349,39 @@ impl Plan {
         draw_process(rng, servers, heal_at, &mut items);
         draw_clocks(rng, servers, heal_at, &knobs, &mut items);
         let changes = draw_operators(rng, servers, heal_at, &mut items);
-        let quorum_only = !changes && rng.chance(1, 2);
-        let duplicate_name =
+        let has_twin =
             agents != 0 && agents::draw(seed, (servers, agents), heal_at, &mut knobs, &mut items);
-        machines::draw(seed, (servers, agents), heal_at, changes, &mut items);
+        machines::draw(seed, servers, heal_at, changes, &mut items);
         operations::draw(seed, (servers, agents), heal_at, &mut items);
-        let quorum_only = quorum_only && !items.iter().any(|it| it.what.replaces_members());
-        items.sort_by_key(|it| it.at);
-        let scripts = workload::draw(seed, length, servers, agents);
-        Self { seed, servers, agents, duplicate_name, knobs, items, scripts, heal_at, quorum_only }
+        if is_gentle {
+            let calm_until = BEGIN + shape.up_to(length);
+            items.retain(|it| calm_until <= it.at);
+        }
+        // A secure cluster admits each name once, and its rotations wait for all servers.
+        let duplicate_name = has_twin && mode != Mode::Secure;
+        let needs_all = mode == Mode::Secure || items.iter().any(|it| it.what.replaces_members());
+        let quorum_only = !changes && !needs_all && rng.chance(1, 2);
+        let calm = Self::calm_with(seed, servers, agents, length);
+        let setup = Setup { mode, is_gentle, ..calm.setup };
+        let mut plan = Self { duplicate_name, setup, knobs, items, quorum_only, ..calm };
+        setup::draw(&mut plan);
+        plan.items.sort_by_key(|it| it.at);
+        if plan.setup.has_users {
+            // With any history, each entry names its client, from which the oracles know its request.
+            let unused = Rule { prefix: "unused/".into(), versions_max: 1, age_max: length };
+            plan.knobs.history.get_or_insert(unused);
+        }
+        plan
+    }
+
+    /// Returns the number of all agents in both datacenters.
+    pub const fn hosts(&self) -> usize {
+        self.servers + self.agents + self.setup.secondary
+    }
+
+    /// Returns whether the plan has a fault of this kind.
+    pub fn has(&self, kind: impl Fn(&Fault) -> bool) -> bool {
+        self.items.iter().any(|it| kind(&it.what))
     }
 
     /// Returns a plan without faults.
@@ -354,6 +396,7 @@ impl Plan {
             servers,
             agents,
             duplicate_name: false,
+            setup: Setup::default(),
             knobs: Knobs::calm(servers),
             items: Vec::new(),
             scripts: workload::draw(seed, length, servers, agents),
@@ -390,13 +433,25 @@ impl Knobs {
         }
     }
 
+    /// Draws settings under which a cluster elects a leader within a second, and answers each request.
+    fn gentle(rng: &mut Rng, servers: usize) -> Self {
+        let raft = Config {
+            election_timeout: Duration::from_millis(400),
+            lease: Duration::from_millis(200),
+            snapshot_entries_min: pick(rng, &[16, 1_000, 1_000, 1_000]),
+            trailing_entries_max: 2,
+            ..Config::lan(1)
+        };
+        let (latency_max, disk_max) = (millis(rng, &[1, 5, 15]), millis(rng, &[1, 5, 20]));
+        Self { raft, latency_max, disk_max, ..Self::calm(servers) }
+    }
+
     fn draw(rng: &mut Rng, servers: usize) -> Self {
         let (rates, rate_max) = draw_rates(rng, servers);
         let millis = Duration::from_millis;
         Self {
             raft: draw_raft(rng),
             loss: pick(rng, &[0, 0, 20, 100, 300]),
-            false_refusal: 0,
             duplicate: pick(rng, &[0, 0, 10, 100, 300]),
             duplicate_delay_max: pick(rng, &[millis(10), millis(500), millis(20_000)]),
             latency_max: pick(rng, &[millis(1), millis(20), millis(20), millis(100)]),
@@ -406,15 +461,11 @@ impl Knobs {
             quantum: pick(rng, &[Duration::from_nanos(1), millis(1), millis(10)]),
             disk_max: pick(rng, &[millis(1), millis(5), millis(30), millis(200)]),
             disk_tail: pick(rng, &[0, 0, 20]),
-            render_max: millis(2),
             rates,
             rate_max,
             drift_exceeded: 1_300 < rate_max,
-            history: None,
-            sync: (Duration::from_secs(60), Duration::from_secs(15)),
-            reconnect: Duration::from_secs(30),
             through_bytes: rng.chance(1, 8),
-            lying_disks: false,
+            ..Self::calm(servers)
         }
     }
 }
@@ -626,37 +677,19 @@ fn a_seed_always_gives_the_same_plan() {
     assert_ne!(plan(3), plan(4));
 }
 
-#[cfg(test)]
-type Kind = (&'static str, fn(&Fault) -> bool);
-
 #[test]
-fn every_kind_of_fault_is_in_some_plans_and_not_in_others() {
-    let plans: Vec<_> = (0..200).map(Plan::new).collect();
-    let with = |wanted: fn(&Fault) -> bool| {
-        plans.iter().filter(|it| it.items.iter().any(|it| wanted(&it.what))).count()
-    };
-    let cases: [Kind; 18] = [
-        ("split", |it| matches!(it, Fault::Split { .. })),
-        ("isolate", |it| matches!(it, Fault::Isolate { .. })),
-        ("bridge", |it| matches!(it, Fault::Bridge { .. })),
-        ("clog", |it| matches!(it, Fault::Clog { .. })),
-        ("crash", |it| matches!(it, Fault::Crash { .. })),
-        ("damage", |it| matches!(it, Fault::Damage { .. })),
-        ("rotate", |it| matches!(it, Fault::Rotate { .. })),
-        ("step", |it| matches!(it, Fault::Step { .. })),
-        ("pause", |it| matches!(it, Fault::Pause { .. })),
-        ("rate", |it| matches!(it, Fault::Rate { .. })),
-        ("transfer", |it| matches!(it, Fault::Transfer { .. })),
-        ("change", |it| matches!(it, Fault::Change { .. })),
-        ("stop", |it| matches!(it, Fault::Stop { .. })),
-        ("leave", |it| matches!(it, Fault::Leave { .. })),
-        ("move", |it| matches!(it, Fault::Move { .. })),
-        ("wipe", |it| matches!(it, Fault::Wipe { .. })),
-        ("restore", |it| matches!(it, Fault::Restore { .. })),
-        ("recover", |it| matches!(it, Fault::Recover { .. })),
-    ];
-    for (name, wanted) in cases {
-        let count = with(wanted);
-        assert!((5..190).contains(&count), "{name} is in {count} of 200 plans");
+fn in_each_mode_every_kind_of_fault_is_in_some_plans_and_not_in_others() {
+    for mode in Mode::ALL {
+        let mut counts = std::collections::BTreeMap::<String, usize>::new();
+        for seed in 0..300 {
+            let name = |it: &Item| format!("{:?}", it.what).split([' ', '(']).take(1).collect();
+            let plan = Plan::in_mode(mode, seed, None, None);
+            for kind in plan.items.iter().map(name).collect::<std::collections::BTreeSet<_>>() {
+                *counts.entry(kind).or_default() += 1;
+            }
+        }
+        assert!(counts.remove("Errand").is_some(), "{mode}");
+        assert_eq!(counts.len(), 20, "{mode}: {counts:?}");
+        assert!(counts.values().all(|it| (5..285).contains(it)), "{mode}: {counts:?}");
     }
 }

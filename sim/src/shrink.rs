@@ -9,10 +9,11 @@ use std::fmt;
 use std::mem::discriminant;
 use std::str::FromStr;
 
+use clap::ValueEnum;
 use tribune_base::time::Duration;
 
 use crate::oracle::Violation;
-use crate::plan::Plan;
+use crate::plan::{Mode, Plan};
 use crate::time::SimTime;
 use crate::world;
 
@@ -21,6 +22,7 @@ use crate::world;
 ///
 /// ```text
 ///   seed 17
+///   mode secure
 ///   servers 5
 ///   agents 2
 ///   breaks RI-5
@@ -33,6 +35,8 @@ use crate::world;
 pub struct ReducedPlan {
     /// The seed of the whole plan.
     pub seed: u64,
+    /// The mode of the cluster.
+    pub mode: Mode,
     /// The number of servers.
     pub servers: usize,
     /// The number of client agents.
@@ -71,6 +75,7 @@ impl ReducedPlan {
         let ops = ops.flat_map(|(client, it)| (0..it.ops.len()).map(move |n| (client, n)));
         Self {
             seed: plan.seed,
+            mode: plan.setup.mode,
             servers: plan.servers,
             agents: plan.agents,
             breaks: String::new(),
@@ -81,9 +86,13 @@ impl ReducedPlan {
         }
     }
 
+    fn unreduced(&self) -> Plan {
+        Plan::in_mode(self.mode, self.seed, Some(self.servers), Some(self.agents))
+    }
+
     /// Returns the reduced plan.
     pub fn plan(&self) -> Plan {
-        let mut plan = Plan::with(self.seed, self.servers, self.agents);
+        let mut plan = self.unreduced();
         let calm = Plan::calm(self.seed, self.servers, Duration::ZERO).knobs;
         let knobs = &mut plan.knobs;
         for knob in &self.without {
@@ -180,7 +189,7 @@ impl Search<'_> {
     /// Leaves out the faults after the violation. Then halves the time until the faults are healed,
     /// as long as the same invariant breaks.
     fn heal_earlier(&mut self, violation: &Violation) {
-        let items = Plan::with(self.best.seed, self.best.servers, self.best.agents).items;
+        let items = self.best.unreduced().items;
         let mut reduced = self.best.clone();
         reduced.items.retain(|it| items[*it].at <= violation.at);
         self.accept(reduced);
@@ -196,7 +205,7 @@ impl Search<'_> {
 
     /// Tries to leave out all faults of a kind, for each kind.
     fn drop_classes(&mut self) {
-        let items = Plan::with(self.best.seed, self.best.servers, self.best.agents).items;
+        let items = self.best.unreduced().items;
         let mut seen = Vec::new();
         for item in &items {
             let class = discriminant(&item.what);
@@ -258,7 +267,8 @@ impl Search<'_> {
 
 impl fmt::Display for ReducedPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {}\nservers {}\nagents {}", self.seed, self.servers, self.agents)?;
+        writeln!(f, "seed {}\nmode {}", self.seed, self.mode)?;
+        writeln!(f, "servers {}\nagents {}", self.servers, self.agents)?;
         writeln!(f, "breaks {}", self.breaks)?;
         writeln!(f, "heal {}", self.heal_at)?;
         for knob in &self.without {
@@ -290,6 +300,7 @@ impl FromStr for ReducedPlan {
             let number = |it: &str| it.parse::<u64>().map_err(|_| wrong());
             match word {
                 "seed" => this.seed = number(rest)?,
+                "mode" => this.mode = ValueEnum::from_str(rest, false).map_err(|_| wrong())?,
                 "servers" => this.servers = number(rest)? as usize,
                 "agents" => this.agents = number(rest)? as usize,
                 "breaks" => rest.clone_into(&mut this.breaks),

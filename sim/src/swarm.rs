@@ -1,5 +1,6 @@
 //! Runs many seeds in parallel, and summarizes their outcomes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -10,9 +11,9 @@ use tribune_base::time::Duration;
 
 use crate::linearize::{self, Verdict};
 use crate::oracle::Violation;
-use crate::plan::Plan;
+use crate::plan::{Mode, Plan};
 use crate::time::SimTime;
-use crate::world::{self, Outcome};
+use crate::world::{self, Check, Operation, Outcome};
 
 /// The seeds to run, and the limits.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +63,8 @@ pub struct Summary {
     /// The time that each cluster needed to elect a leader after its faults were healed, in
     /// ascending order.
     pub recoveries: Vec<Duration>,
+    /// How often each operation has succeeded and each counted check was made, in each of [`Mode::ALL`].
+    pub counts: BTreeMap<Check, [u64; 3]>,
 }
 
 /// Runs `play` for `seeds` seeds from `first` on, in `threads` threads. Passes each result to
@@ -100,15 +103,21 @@ pub(crate) fn each_seed<T: Send>(
 impl Swarm {
     /// Runs the seeds. Calls `progress` with the number of completed ones.
     pub fn run(&self, progress: impl Fn(u64)) -> Summary {
+        self.run_in(None, progress)
+    }
+
+    /// Like [`Swarm::run`]. `mode` replaces those of the seeds.
+    pub fn run_in(&self, mode: Option<Mode>, progress: impl Fn(u64)) -> Summary {
+        let mode = |seed| mode.unwrap_or(Mode::of(seed));
         let (start, cpu) = (Instant::now(), cpu_time());
         let mut summary = Summary::default();
         let take = |seed, (outcome, searched)| {
-            summary.add(seed, outcome, searched);
+            summary.add((mode(seed), seed), outcome, searched);
             progress(summary.seeds);
             let late = self.longest.is_some_and(|it| it <= start.elapsed());
             late || self.failures_max <= summary.failures.len()
         };
-        each_seed((self.first, self.seeds), self.threads, |seed| self.play(seed), take);
+        each_seed((self.first, self.seeds), self.threads, |it| self.play(mode(it), it), take);
         summary.failures.sort_by_key(|(seed, _)| *seed);
         summary.recoveries.sort();
         summary.elapsed = start.elapsed();
@@ -116,8 +125,8 @@ impl Swarm {
         summary
     }
 
-    fn play(&self, seed: u64) -> (Outcome, (u64, u64)) {
-        let plan = Plan::of(seed, self.servers, self.agents);
+    fn play(&self, mode: Mode, seed: u64) -> (Outcome, (u64, u64)) {
+        let plan = Plan::in_mode(mode, seed, self.servers, self.agents);
         let mut outcome = world::run(&plan, false);
         let mut searched = (0, 0);
         // The search runs on a sample only. The oracle for keys checks every run.
@@ -161,8 +170,11 @@ pub fn search(plan: &Plan, outcome: &mut Outcome) -> (u64, u64) {
 }
 
 impl Summary {
-    fn add(&mut self, seed: u64, outcome: Outcome, searched: (u64, u64)) {
+    fn add(&mut self, (mode, seed): (Mode, u64), outcome: Outcome, searched: (u64, u64)) {
         self.seeds += 1;
+        for (check, count) in outcome.counts {
+            self.counts.entry(check).or_default()[mode as usize] += count;
+        }
         self.failures.extend(outcome.violation.map(|it| (seed, it)));
         self.simulated += outcome.simulated;
         self.events += outcome.events;
@@ -175,6 +187,15 @@ impl Summary {
         if let (Some(healed), Some(elected)) = (liveness.healed, liveness.elected) {
             self.recoveries.push(elected.since(healed));
         }
+    }
+
+    /// Returns the operations that have never succeeded in a mode that has them.
+    pub fn missing(&self) -> Vec<(Mode, Operation)> {
+        let pairs = Operation::ALL.into_iter().flat_map(|(operation, first, _)| {
+            Mode::ALL.into_iter().filter(move |it| first <= *it).map(move |it| (it, operation))
+        });
+        let count = |mode: Mode, it: Operation| Some(self.counts.get(&it.check())?[mode as usize]);
+        pairs.filter(|(mode, it)| count(*mode, *it).unwrap_or(0) == 0).collect()
     }
 
     /// Returns the simulated hours of a cluster for each minute of CPU time.

@@ -13,6 +13,11 @@ impl SimTime {
     /// A time after all events.
     pub const NEVER: Self = Self(u64::MAX);
 
+    /// Returns the time that was `duration` earlier, or the start.
+    pub(crate) const fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration.as_nanos() as u64))
+    }
+
     /// Returns the time since `earlier`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

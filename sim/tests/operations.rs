@@ -2,7 +2,7 @@
 
 use tribune_base::time::Duration;
 use tribune_sim::oracle::Outcome as RequestOutcome;
-use tribune_sim::plan::{Fault, Item, Plan, Target};
+use tribune_sim::plan::{Fault, Item, Mode, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::trace::Place;
 use tribune_sim::world::{self, Outcome};
@@ -11,10 +11,10 @@ const AT: SimTime = SimTime(4_000_000_000);
 const DOWN: Duration = Duration::from_secs(1);
 const LEADER: Target = Target::Leader(0);
 
-/// Runs a plan whose only fault is `what`.
+/// Runs a plan whose only fault is `what`, in the mode of the seed.
 fn play(seed: u64, what: Fault) -> Outcome {
     let mut plan = Plan::calm_with(seed, 3, 1, Duration::from_secs(10));
-    plan.items = vec![Item { at: AT, what }];
+    (plan.setup.mode, plan.items) = (Mode::of(seed), vec![Item { at: AT, what }]);
     let outcome = world::run(&plan, true);
     assert_eq!(outcome.violation, None, "seed {seed}: {what:?}");
     outcome
@@ -40,9 +40,9 @@ fn a_leader_that_stops_leaves_no_write_without_an_outcome() {
 #[test]
 fn a_server_gets_its_vote_again_after_a_leave_and_with_an_empty_disk() {
     let wipe = |keeps_id| (Fault::Wipe { target: LEADER, keeps_id, down: DOWN }, 1);
-    for (what, wipes) in [(Fault::Leave { target: LEADER, down: DOWN }, 0), wipe(true), wipe(false)]
-    {
-        let outcome = play(0, what);
+    let cases = [(Fault::Leave { target: LEADER, down: DOWN }, 0), wipe(true), wipe(false)];
+    for (seed, (what, wipes)) in (0..3).flat_map(|seed| cases.map(|it| (seed, it))) {
+        let outcome = play(seed, what);
         assert_eq!(count(&outcome, "wipe"), wipes);
         let is_removal = |text: &str| {
             let voters = text.split("voters [").nth(1).and_then(|it| it.split(']').next());
@@ -66,8 +66,8 @@ fn a_client_agent_calls_servers_that_have_all_moved_within_seconds() {
 
 #[test]
 fn only_an_intact_backup_is_restored() {
-    for is_damaged in [false, true] {
-        let outcome = play(0, Fault::Restore { host: 3, age: 20, is_damaged });
+    for (seed, is_damaged) in (0..3).flat_map(|it| [(it, false), (it, true)]) {
+        let outcome = play(seed, Fault::Restore { host: 3, age: 20, is_damaged });
         assert_eq!(outcome.restored_at.is_none(), is_damaged);
         assert_eq!(count(&outcome, "upload"), 8, "a probe, two chunks and the last step");
     }
@@ -75,30 +75,9 @@ fn only_an_intact_backup_is_restored() {
 
 #[test]
 fn one_survivor_recovers_the_cluster() {
-    let outcome = play(0, Fault::Recover { survivors: [LEADER; 2], down: DOWN });
-    assert_eq!((count(&outcome, "recover"), count(&outcome, "wipe")), (1, 2));
-}
-
-#[cfg(feature = "planted-bugs")]
-#[test]
-fn each_planted_bug_of_an_operation_breaks_its_invariant() {
-    use tribune_base::bug::{self, Bug};
-
-    type Kind = fn(&Fault) -> bool;
-    let cases: [(Bug, Kind, &str); 7] = [
-        (Bug::M12, |it| matches!(it, Fault::Move { .. }), "JN-1"),
-        (Bug::M13, |it| matches!(it, Fault::Stop { .. }), "ST-2"),
-        (Bug::M14, |it| matches!(it, Fault::Leave { .. }), "ST-2"),
-        (Bug::M09, |it| matches!(it, Fault::Wipe { .. }), "WD-1"),
-        (Bug::R54, |it| matches!(it, Fault::Restore { .. }), "RS-1"),
-        (Bug::R55, |it| matches!(it, Fault::Restore { .. }), "RS-1"),
-        (Bug::M15, |it| matches!(it, Fault::Recover { .. }), "PR-2"),
-    ];
-    for (bug, kind, id) in cases {
-        let mut plans =
-            (0..3_000).map(Plan::new).filter(|it| it.items.iter().any(|it| kind(&it.what)));
-        let breaks = |plan: Plan| world::run(&plan, false).violation.is_some_and(|it| it.id == id);
-        assert!(bug::with(bug, || plans.any(breaks)), "{bug:?} does not break {id}");
+    for seed in 0..3 {
+        let outcome = play(seed, Fault::Recover { survivors: [LEADER; 2], down: DOWN });
+        assert_eq!((count(&outcome, "recover"), count(&outcome, "wipe")), (1, 2), "seed {seed}");
     }
 }
 

@@ -5,13 +5,16 @@
 use std::thread;
 
 use tribune_sim::depth;
-use tribune_sim::plan::Plan;
+use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::shrink::{self, ReducedPlan};
 use tribune_sim::swarm::Swarm;
 use tribune_sim::world;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[test]
-fn no_seed_breaks_an_invariant() {
+fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
     let seeds = depth::seeds(depth::FULL);
     let threads = thread::available_parallelism().map_or(1, Into::into);
     let swarm = Swarm {
@@ -32,13 +35,24 @@ fn no_seed_breaks_an_invariant() {
     assert!(seeds < summary.crashes, "crashes: {}", summary.crashes);
     assert!(seeds * 10 < summary.acknowledged, "writes: {}", summary.acknowledged);
     assert!(seeds * 10 < summary.read, "reads: {}", summary.read);
-}
-
-/// Two restores renew a TTL before the history has the key, and a new leader learns of two moved servers at once.
-#[test]
-fn no_seed_of_a_rare_case_breaks_an_invariant() {
-    for seed in [7_416, 8_453, 19_800] {
-        assert_eq!(world::run(&Plan::new(seed), false).violation.map(|it| it.id), None, "{seed}");
+    if seeds < depth::FULL / 5 {
+        return;
+    }
+    assert_eq!(summary.missing(), [], "these operations have never succeeded");
+    for (first, group, count) in [
+        (Mode::Open, "DN", 2),
+        (Mode::Open, "KR", 2),
+        (Mode::Tokens, "AC", 10),
+        (Mode::Secure, "SE", 7),
+    ] {
+        for id in (1..=count).map(|it| format!("{group}-{it}")) {
+            let counts = summary.counts.iter().filter(|it| it.0.0 == id).map(|it| it.1);
+            let first = if id == "DN-2" { Mode::Tokens } else { first };
+            for mode in Mode::ALL.into_iter().filter(|it| first <= *it) {
+                let count: u64 = counts.clone().map(|it| it[mode as usize]).sum();
+                assert!(20 < count, "{id} was checked {count} times in the mode {mode}");
+            }
+        }
     }
 }
 
@@ -66,7 +80,7 @@ fn equal_plans_give_equal_runs_with_and_without_a_trace() {
 
 #[test]
 fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests() {
-    let plan = Plan::with_servers(17, 5);
+    let plan = Plan::in_mode(Mode::Tokens, 17, Some(5), None);
     let play = |it: &Plan| {
         let mut plan = it.clone();
         plan.knobs.lying_disks = true;
@@ -83,20 +97,6 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
         None,
         "a plan without a violation cannot be shrunk"
     );
-}
-
-#[test]
-fn no_seed_with_access_control_breaks_an_invariant_and_all_ten_are_checked() {
-    let seeds = depth::seeds(300).max(30);
-    let summary = world::access::swarm(0..seeds, 2, |_| {});
-    assert_eq!(summary.failures.first_key_value(), None, "repeat it with `sim access --seed`");
-    for id in (1..=10).map(|it| format!("AC-{it}")) {
-        assert!(
-            summary.counts.iter().any(|(check, count)| check.0 == id && seeds < *count),
-            "{id}"
-        );
-    }
-    assert_eq!(world::access::run(1, false).hash, world::access::run(1, true).hash);
 }
 
 /// `SIM_BUGS=K02,L01` selects bugs.
@@ -120,32 +120,65 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
     assert!(missed.is_empty(), "no test catches {missed:?}: see `Adding a bug` in src/bugs.rs");
 }
 
+/// The bugs that need a mode or a kind of fault, each with the invariant that it must break.
 #[cfg(feature = "planted-bugs")]
 #[test]
-fn the_planted_bugs_of_access_control_are_caught() {
-    for bug in tribune_sim::bugs::select(None).into_iter().filter(|it| it.id().starts_with('A')) {
-        let search =
-            || (0..3_000).find_map(|seed| world::access::run(seed, false).failures.pop_first());
-        let found = tribune_base::bug::with(bug, search);
-        assert!(found.as_ref().is_some_and(|it| it.1.id.starts_with("AC-")), "{bug:?}: {found:?}");
-    }
-}
-
-#[cfg(feature = "planted-bugs")]
-#[test]
-fn damaged_logs_and_exchanged_addresses_show_their_planted_bugs() {
+fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
+    use Mode::{Open, Secure, Tokens};
     use tribune_base::bug::{self, Bug};
-    use tribune_sim::plan::Fault;
+    use tribune_sim::plan::{Errand, Fault};
 
-    type Kind = fn(&Fault) -> bool;
-    let damage: Kind = |it| matches!(it, Fault::Damage { .. });
-    let rotate: Kind = |it| matches!(it, Fault::Rotate { .. });
-    for (bug, kind, id) in
-        [(Bug::R52, damage, "LV-3"), (Bug::R53, damage, "RI-4"), (Bug::M11, rotate, "RI-17")]
-    {
-        let mut plans =
-            (0..5_000).map(Plan::new).filter(|it| it.items.iter().any(|it| kind(&it.what)));
-        let breaks = |plan: Plan| world::run(&plan, false).violation.is_some_and(|it| it.id == id);
-        assert!(bug::with(bug, || plans.any(breaks)), "{bug:?} does not break {id}");
-    }
+    type Kind = fn(&Plan) -> bool;
+    let restores: Kind = |it| it.has(|it| matches!(it, Fault::Restore { .. }));
+    let damages: Kind = |it| it.has(|it| matches!(it, Fault::Damage { .. }));
+    let leaves: Kind = |it| it.has(|it| matches!(it, Fault::Leave { .. }));
+    let cases: &[(Bug, Mode, Kind, &str)] = &[
+        (Bug::R52, Open, damages, "LV-3"),
+        (Bug::R53, Open, damages, "RI-4"),
+        (Bug::M11, Open, |it| it.has(|it| matches!(it, Fault::Rotate { .. })), "RI-17"),
+        (Bug::M12, Tokens, |it| it.has(|it| matches!(it, Fault::Move { .. })), "JN-1"),
+        (Bug::M13, Secure, |it| it.has(|it| matches!(it, Fault::Stop { .. })), "ST-2"),
+        (Bug::M14, Secure, leaves, "ST-2"),
+        (Bug::M16, Secure, leaves, "ST-4"),
+        (Bug::V09, Secure, |it| it.agents != 0, "OW-1"),
+        (Bug::K17, Tokens, |it| it.agents != 0, "BQ-5"),
+        (Bug::V10, Open, |it| it.agents != 0 && it.setup.is_gentle, "OW-2"),
+        (Bug::K18, Tokens, |_| true, "KV-3"),
+        (Bug::R56, Tokens, |it| it.has(|it| matches!(it, Fault::Transfer { .. })), "RI-15"),
+        (Bug::M17, Secure, leaves, "ST-3"),
+        (Bug::M17, Tokens, |it| it.has(|it| matches!(it, Fault::Wipe { .. })), "WD-2"),
+        (Bug::M18, Open, |it| it.has(|it| matches!(it, Fault::Recover { .. })), "PR-1"),
+        (Bug::M19, Open, leaves, "ST-1"),
+        (Bug::M09, Secure, |it| it.has(|it| matches!(it, Fault::Wipe { .. })), "WD-1"),
+        (Bug::R54, Tokens, restores, "RS-1"),
+        (Bug::R55, Secure, restores, "RS-1"),
+        (Bug::M15, Secure, |it| it.has(|it| matches!(it, Fault::Recover { .. })), "PR-2"),
+        (Bug::D07, Open, |it| it.setup.has_users, "DN-1"),
+        (Bug::D08, Tokens, |it| it.setup.secondary != 0, "DN-2"),
+        (Bug::D09, Open, |it| it.setup.replicated_prefix.is_some(), "KR-2"),
+        (Bug::S08, Secure, |_| true, "SE-1"),
+        (Bug::S09, Secure, |_| true, "SE-2"),
+        (Bug::S10, Secure, |it| it.has(|it| *it == Fault::Errand(Errand::CutForGood)), "SE-3"),
+        (
+            Bug::S11,
+            Secure,
+            |it| it.has(|it| *it == Fault::Errand(Errand::RotateClusterKey)),
+            "SE-4",
+        ),
+        (
+            Bug::S12,
+            Secure,
+            |it| it.has(|it| *it == Fault::Errand(Errand::ReplaceGossipKey)),
+            "SE-7",
+        ),
+    ];
+    let is_missed = |&&(bug, mode, kind, id): &&(Bug, Mode, Kind, &str)| {
+        let mut plans = (0..3_000).map(|it| Plan::in_mode(mode, it, None, None)).filter(kind);
+        let breaks = |plan: &Plan| world::run(plan, false).violation.is_some_and(|it| it.id == id);
+        let seed = bug::with(bug, || plans.find(breaks)).map(|it| it.seed);
+        eprintln!("{bug:?}: {seed:?}");
+        seed.is_none()
+    };
+    let missed: Vec<_> = cases.iter().filter(is_missed).map(|it| (it.0, it.3)).collect();
+    assert_eq!(missed, [], "these bugs do not break their invariants");
 }

@@ -101,6 +101,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "hyper",
             "hyper-util",
             "indicatif",
+            "mimalloc",
             "tokio",
             "tracing",
             "turmoil",

@@ -190,6 +190,7 @@ catalogue! {
     R53 "a server that has lost the end of its log votes by the rest" Planted;
     R54 "a step of an upload whose outcome is unknown counts as done" Planted;
     R55 "an upload is committed although the backup is damaged" Planted;
+    R56 "a leadership transfer that fails is abandoned only after ten election timeouts" Planted;
 
     M01 "the group is changed before the term is established" Planted;
     M02 "the group is changed while another change is uncommitted" Planted;
@@ -207,6 +208,9 @@ catalogue! {
     M14 "a server that leaves does not wait for its removal from the group" Planted;
     M15 "a recovery counts as complete before the log has the new group" Planted;
     M16 "a server that leaves asks for its removal without a token, and ignores the refusal" Planted;
+    M17 "autopilot gives no server a vote" Planted;
+    M18 "a recovery keeps only the server that has read peers.json" Planted;
+    M19 "a server that stops tries for a minute to hand its leadership over" Planted;
 
     S01 "an older snapshot is installed over newer state" Planted;
     S02 "a log that disagrees with an installed snapshot is kept" Planted;
@@ -275,6 +279,7 @@ catalogue! {
     );
     K16 "a cached response outlives the state from which it was rendered" Planted;
     K17 "the wait of a blocking query begins again at its next server" Planted;
+    K18 "a list of keys has the index of the next entry" Planted;
 
     L01 "a renewal does not restart the timer of its session" Planted;
     L02 "a late renewal is acknowledged without a log entry" Planted;
@@ -360,6 +365,7 @@ catalogue! {
     V07 "a blocking query joins a call that was sent before it" Planted;
     V08 "a view answers without a recent confirmation" Planted;
     V09 "a follower answers a write, and confirms views, before it has applied the write" Planted;
+    V10 "a view answers at once, although the agent has passed on a newer answer of a server" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

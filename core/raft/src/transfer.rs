@@ -1,5 +1,6 @@
 //! Transferring leadership to another server (dissertation, section 3.10).
 
+use tribune_base::bug;
 use tribune_base::id::{Index, ServerId};
 use tribune_base::time::Instant;
 
@@ -30,7 +31,7 @@ impl Node {
     pub fn transfer(&mut self, now: Instant, to: Option<ServerId>) -> Result<(), TransferError> {
         self.advance(now);
         let known_leader = self.leader();
-        let deadline = now + self.config.election_timeout;
+        let deadline = now + self.config.election_timeout * if bug!(R56) { 10 } else { 1 };
         let lease = self.config.lease;
         let is_recent = |it: &Progress| it.responded_within(lease, now);
         let configuration = self.log.configuration();

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use tribune_base::bug;
 use tribune_base::hcl::{self, Format};
 use tribune_base::id::{NodeId, ServerId};
 use tribune_raft::{Configuration, Restored};
@@ -18,7 +19,10 @@ use tribune_raft::{Configuration, Restored};
 ///
 /// The server must not start, for this reason.
 pub fn configuration(text: &str, log: &Restored, own: NodeId) -> Result<Configuration, String> {
-    let configuration = parse(text)?;
+    let mut configuration = parse(text)?;
+    if bug!(M18) {
+        configuration.voters.retain(|it, _| *it == ServerId::from(own));
+    }
     if *log == Restored::default() {
         return Err(
             "this server has no log, so there is nothing to recover: remove the file, and let the \

@@ -193,7 +193,7 @@ impl Follower {
     /// A server has answered a client. With an `index`, the answer shows no later change. The next lookup of that
     /// client must see at least as much.
     pub(crate) fn on_answer(&mut self, index: Option<Index>) {
-        if index.is_none_or(|it| self.link.contact.through < it) {
+        if index.is_none_or(|it| self.link.contact.through < it) && !bug!(V10) {
             self.link.end_lease();
         }
     }

@@ -4,7 +4,7 @@
 //! * `sim run --scenario wan-cut --seed 42` runs a scenario of level B. `sim list` prints all scenarios.
 //! * `sim swarm --seeds 1000` runs many seeds and reports violations.
 //! * `sim shrink --seed 17` reduces a failing plan, and `sim replay FILE` runs the result.
-//! * `sim access --seeds 1000` runs seeds with access control.
+//! * `sim access --seeds 1000` is `sim swarm --mode tokens`.
 //! * `sim meta` runs seeds in two processes each and compares them.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // This program prints to the terminal.
@@ -21,7 +21,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use tribune_base::time::Duration;
 use tribune_sim::bugs;
 use tribune_sim::chart;
-use tribune_sim::plan::Plan;
+use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::pool;
 use tribune_sim::pool::measure::{self, Setting};
 use tribune_sim::shrink::{self, ReducedPlan};
@@ -30,6 +30,10 @@ use tribune_sim::turmoil::scenarios;
 use tribune_sim::turmoil::tap::Tap;
 use tribune_sim::turmoil::wan::{self, Progress};
 use tribune_sim::world::{self, Outcome};
+
+/// A run allocates and frees many small values, for which this allocator is faster than that of the system.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Simulates clusters of Tribune. One seed determines everything that happens in a run.
 #[derive(Parser)]
@@ -83,7 +87,7 @@ enum Task {
         #[command(flatten)]
         level: LevelArgument,
     },
-    /// Run seeds with access control, and print how many checks each oracle has made.
+    /// Run seeds with access control: `swarm` or `run` with `--mode tokens`.
     Access(AccessArguments),
     /// Reduce the plan of a failing seed, as long as it breaks the same invariant.
     Shrink {
@@ -147,11 +151,14 @@ struct Size {
     /// The number of client agents. By default it depends on the seed or the scenario.
     #[arg(long)]
     agents: Option<usize>,
+    /// The mode of the cluster, at level A. By default it depends on the seed.
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
 }
 
 #[derive(clap::Args)]
 struct AccessArguments {
-    /// Run secure clusters, whose agents join with tokens, renew their certificates and rotate their keys.
+    /// Use `--mode secure`.
     #[arg(long)]
     secure: bool,
     /// Run only this seed, and print its events.
@@ -277,9 +284,9 @@ fn main() -> ExitCode {
                     longest,
                 });
             }
-            let Size { servers, agents } = size;
+            let Size { servers, agents, mode } = size;
             let failures_max = FAILURES_MAX;
-            swarm(Swarm { first, seeds, servers, agents, threads, failures_max, longest })
+            swarm(Swarm { first, seeds, servers, agents, threads, failures_max, longest }, mode)
         }
         Task::Shrink { seed, size, runs, out } => shrink(&plan(seed, size), runs, out),
         Task::Replay { file, tail, html } => replay(&file, tail, html),
@@ -297,35 +304,19 @@ fn processors() -> usize {
 }
 
 fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArguments) -> ExitCode {
-    let bar = bar(seeds);
-    let run = if secure { world::access::run_secure } else { world::access::run };
-    let summary = match seed {
-        Some(seed) => run(seed, true),
-        None => world::access::swarm_of(run, first..first.saturating_add(seeds), threads, |it| {
-            bar.set_position(it);
-        }),
+    let mode = Some(if secure { Mode::Secure } else { Mode::Tokens });
+    let (servers, agents, longest, failures_max) = (None, None, None, FAILURES_MAX);
+    let Some(seed) = seed else {
+        return swarm(
+            Swarm { first, seeds, servers, agents, threads, failures_max, longest },
+            mode,
+        );
     };
-    bar.finish_and_clear();
-    summary.lines.iter().for_each(|line| println!("{line}"));
-    let mut counts: Vec<_> = summary.counts.iter().collect();
-    counts.sort_by_key(|((id, _), _)| id.len());
-    for ((id, kind), count) in counts {
-        println!("{id:5} {count:>10} {kind}");
-    }
-    let (failed, cpu) = (summary.failures.len(), cpu_time().as_secs_f64());
-    println!(
-        "{} seeds, {failed} failed, {cpu:.1} CPU-seconds, hash {:016x}",
-        summary.seeds, summary.hash
-    );
-    for (seed, it) in &summary.failures {
-        eprintln!("seed {seed}: {} at {}: {}", it.id, it.at, it.text);
-        eprintln!("    sim access{} --seed {seed}", if secure { " --secure" } else { "" });
-    }
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    print_run(&world::run(&plan(seed, Size { servers, agents, mode }), true), None, None, "")
 }
 
 fn plan(seed: u64, size: Size) -> Plan {
-    Plan::of(seed, size.servers, size.agents)
+    Plan::in_mode(size.mode.unwrap_or(Mode::of(seed)), seed, size.servers, size.agents)
 }
 
 /// Prints a run of level A, and draws it if `html` is given.
@@ -354,19 +345,25 @@ fn print_run(
     }
 }
 
-fn swarm(swarm: Swarm) -> ExitCode {
+fn swarm(swarm: Swarm, mode: Option<Mode>) -> ExitCode {
     let bar = bar(swarm.seeds);
-    let summary = swarm.run(|done| bar.set_position(done));
+    let summary = swarm.run_in(mode, |done| bar.set_position(done));
     bar.finish_and_clear();
     print_summary(&summary);
     for (seed, it) in &summary.failures {
         eprintln!("seed {seed}: {} at {}: {}", it.id, it.at, it.text);
-        eprintln!("    sim run --seed {seed}; sim shrink --seed {seed}");
+        let options = format!("--mode {} --seed {seed}", mode.unwrap_or(Mode::of(*seed)));
+        eprintln!("    sim run {options}; sim shrink {options}");
     }
     if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn print_summary(it: &Summary) {
+    let [open, tokens, secure] = Mode::ALL;
+    println!("{:5} {open:>9} {tokens:>9} {secure:>9}", "");
+    for ((id, kind), [open, tokens, secure]) in &it.counts {
+        println!("{id:5} {open:>9} {tokens:>9} {secure:>9} {kind}");
+    }
     let cpu = it.cpu.as_secs_f64().max(1e-9);
     println!(
         "{} seeds, {} failed: {:.1} cluster-hours in {:.1} s, {:.1} CPU-seconds",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use tribune_base::id::ServerId;
-use tribune_core::rpc::{Call, Forward, Request};
+use tribune_core::rpc::Call;
 use tribune_gossip::Status;
 use tribune_raft::Change;
 
@@ -27,9 +27,7 @@ impl Addresses {
     }
 
     pub(crate) fn on_call(&mut self, from: ServerId, call: &Call) {
-        if let Call::Forward(Forward { request: Request::Http(request), .. }) = call
-            && request.path == "/v1/operator/raft/peer"
-        {
+        if matches!(call, Call::Leave { .. }) {
             self.leaving.push(from);
         }
     }

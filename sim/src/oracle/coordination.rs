@@ -69,7 +69,7 @@ impl Oracle {
             (C::Rollback(_), 200) => return observation,
             (
                 C::Create(_) | C::Lock(_, None) | C::Unlock(_) | C::SetTtl(..) | C::Txn(_),
-                429 | 503,
+                429 | 503 | 507,
             ) => {
                 return self.kv.on_refused(&mut self.report, request);
             }

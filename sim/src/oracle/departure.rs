@@ -1,8 +1,10 @@
 //! Servers that stop or leave in order. ST-1: they end within their time limits. ST-2: before that, a leader hands
 //! its leadership over, and a server that leaves loses its vote, unless that has failed for five seconds.
+//! ST-4: `leave` succeeds only if the server has lost its vote, or is the last one. Otherwise it says why.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_api::http::Response;
 use tribune_base::id::ServerId;
 use tribune_base::time::{Duration, Instant};
 use tribune_raft::Configuration;
@@ -72,8 +74,7 @@ impl Departures {
         }
         let Some(departure) = self.open.get_mut(&it.server) else { return };
         let (raft, own) = (it.agent.raft(), it.agent.raft().configuration());
-        let is_out =
-            if departure.is_permanent { !own.is_member(it.id()) } else { !raft.is_leader() };
+        let is_out = !departure.is_permanent && !raft.is_leader();
         departure.is_released |= is_out || own.voters.keys().all(|id| *id == it.id());
         departure.running += it.local.since(departure.last_step).min(STEP_MAX);
         departure.last_step = it.local;
@@ -81,6 +82,23 @@ impl Departures {
         report.require(departure.running <= limit + STEP_MAX * 2, "ST-1", || {
             format!("{} still runs: {departure:?}", it.id())
         });
+    }
+
+    /// Checks the response to `leave`. `keeps_running`: the departure ends with a failure.
+    pub(crate) fn on_response(
+        &mut self,
+        report: &mut Report,
+        server: usize,
+        response: &Response,
+        keeps_running: bool,
+    ) {
+        let Some(it) = self.open.get(&server) else { return };
+        let is_honest =
+            if response.status == 200 { it.is_released } else { !response.body.is_empty() };
+        report.require(is_honest, "ST-4", || format!("{it:?} ends with {response:?}"));
+        if keeps_running {
+            self.open.remove(&server);
+        }
     }
 
     /// Checks a server that has asked its shell to stop.

@@ -126,8 +126,12 @@ fn is_own(command: &Command, name: &str, id: NodeId, owns_name: bool) -> bool {
 }
 
 /// Compares an agent's node, services and checks with the catalog. Returns a description of the first
-/// difference, if there is one.
-pub(crate) fn problem(state: &Snapshot, local: &LocalServices) -> Option<String> {
+/// difference, if there is one. The token of the services `revocable` may have lost its permission.
+pub(crate) fn problem(
+    state: &Snapshot,
+    local: &LocalServices,
+    revocable: &[&str],
+) -> Option<String> {
     let (name, config) = (local.config().node.as_str(), local.config());
     let Some(node) = state.all().node(name).1 else {
         return Some(format!("the catalog lacks the node {name}"));
@@ -139,9 +143,10 @@ pub(crate) fn problem(state: &Snapshot, local: &LocalServices) -> Option<String>
         ));
     }
     let services = state.all().node_services(name).1.map(|it| it.services).unwrap_or_default();
-    let theirs = services.into_iter().filter(|it| it.id != "consul");
+    let is_compared = |it: &&Service| it.id != "consul" && !revocable.contains(&&*it.id);
+    let theirs = services.into_iter().filter(is_compared);
     let theirs: Vec<_> = theirs.map(service).collect();
-    let ours: Vec<_> = local.services().map(service).collect();
+    let ours: Vec<_> = local.services().filter(is_compared).map(service).collect();
     if theirs != ours {
         return Some(format!("{name} has {ours:?}, but the catalog has {theirs:?}"));
     }

@@ -35,6 +35,8 @@ pub(crate) struct Kv {
     indexes: BTreeMap<(usize, u32, u8, &'static str), (Index, Index)>,
     /// Whether clocks differ by more than leases allow for, so that default reads may be stale.
     pub(super) drift_exceeded: bool,
+    /// Whether values are replicated from another datacenter, which may write each of them again.
+    pub(super) has_copies: bool,
     /// The number of acknowledged writes.
     pub(crate) acknowledged: u64,
     /// The number of answered reads.
@@ -126,6 +128,7 @@ impl Kv {
             refused: BTreeSet::new(),
             indexes: BTreeMap::new(),
             drift_exceeded,
+            has_copies: false,
             acknowledged: 0,
             read: 0,
         }
@@ -143,7 +146,7 @@ impl Kv {
         committed: &CommittedEntry,
         entry: &Entry,
     ) {
-        if let Some(value) = model::value(entry) {
+        if let Some(value) = model::value(entry).filter(|_| !self.has_copies) {
             report.require(self.model.write(&value).is_none(), "KV-2", || {
                 format!("the value {value:?} is written a second time at {}", committed.id)
             });
@@ -211,7 +214,7 @@ impl Kv {
         match (response.status, request.action.mode()) {
             (200, None) => self.on_written(report, request, &response.body),
             (200 | 404, Some(mode)) => self.on_read(report, request, mode, response, end),
-            (429 | 503, None) => self.on_refused(report, request),
+            (429 | 503 | 507, None) => self.on_refused(report, request),
             _ => Observation::default(),
         }
     }
@@ -331,7 +334,7 @@ impl Kv {
     }
 
     /// Returns the first position from `floor` to `end` whose state yields this response.
-    fn find_position(
+    pub(super) fn find_position(
         &self,
         action: Action,
         floor: Index,

@@ -32,6 +32,7 @@ mod monotone;
 mod orphans;
 mod passing;
 mod persisted;
+mod promises;
 mod quorum;
 mod restore;
 mod safety;
@@ -54,7 +55,7 @@ use tribune_core::{Agent, Reply, RequestId, View, ViewVersion};
 use tribune_raft::{Message, Persist};
 use tribune_state::Snapshot;
 
-use crate::plan::Knobs;
+use crate::plan::Plan;
 use crate::time::{Clock, SimTime};
 use crate::workload::{Action, Local};
 use crate::world::disk::Disk;
@@ -62,7 +63,7 @@ use crate::world::disk::Disk;
 pub(crate) use self::kv::base64;
 pub use self::kv::{ClientRequest, Observation, Outcome};
 pub use self::liveness::{Liveness, WRITES};
-pub(crate) use self::truth::{Content, Truth};
+pub(crate) use self::truth::{CommittedEntry, Content, Truth};
 
 /// A violated invariant or a panic.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -132,7 +133,30 @@ fn host_of(id: ServerId) -> usize {
     usize::from(id.0 as u8).wrapping_sub(1)
 }
 
-/// All oracles.
+/// The oracles of both datacenters.
+#[derive(Debug)]
+pub(crate) struct Oracles {
+    pub(crate) primary: Oracle,
+    pub(crate) secondary: Oracle,
+    /// The number of the first host in the secondary datacenter.
+    first_secondary: usize,
+}
+
+impl Oracles {
+    /// `names` are the names of all nodes.
+    pub(crate) fn new(plan: &Plan, names: &[String]) -> Self {
+        let [primary, mut secondary] = [(); 2].map(|()| Oracle::new(plan, names));
+        secondary.kv.has_copies = true;
+        Self { primary, secondary, first_secondary: plan.servers + plan.agents }
+    }
+
+    /// Returns the oracles for the datacenter of a host.
+    pub(crate) const fn of(&mut self, host: usize) -> &mut Oracle {
+        if host < self.first_secondary { &mut self.primary } else { &mut self.secondary }
+    }
+}
+
+/// The oracles of one datacenter.
 #[derive(Debug)]
 pub(crate) struct Oracle {
     pub(crate) report: Report,
@@ -160,11 +184,12 @@ pub(crate) struct Oracle {
     pub(crate) locks: lock::Locks,
     expiry: expiry::Expiry,
     history: history::History,
+    promises: promises::Promises,
 }
 
 impl Oracle {
-    /// Creates the oracles for a cluster of `servers` servers. `names` are the names of all nodes.
-    pub(crate) fn new(servers: usize, names: &[String], knobs: &Knobs) -> Self {
+    fn new(plan: &Plan, names: &[String]) -> Self {
+        let (servers, knobs) = (plan.hosts(), &plan.knobs);
         let drift_exceeded = knobs.drift_exceeded;
         Self {
             report: Report::default(),
@@ -192,6 +217,7 @@ impl Oracle {
             locks: lock::Locks::default(),
             expiry: expiry::Expiry::new(knobs),
             history: history::History::new(knobs.history.clone()),
+            promises: promises::Promises::new(plan),
         }
     }
 
@@ -209,7 +235,7 @@ impl Oracle {
         self.contact.on_crash(server);
         self.transfer.reset(server);
         self.last_contact.on_crash(server);
-        self.wakeup.on_crash(server);
+        self.wakeup.forget(server);
         self.locks.on_crash(server);
         self.departures.on_crash(server);
     }
@@ -374,6 +400,12 @@ impl Oracle {
         self.last_contact.on_rendered(report, request.server, (view, at), meta);
     }
 
+    /// Records a request that a client sends.
+    pub(crate) fn on_request(&mut self, request: &ClientRequest) {
+        self.entropy.on_request(request);
+        self.promises.on_request(request);
+    }
+
     /// Checks a response that a client receives.
     pub(crate) fn on_response(
         &mut self,
@@ -408,5 +440,6 @@ impl Oracle {
     /// Records that a server was paused and may have missed deadlines.
     pub(crate) fn on_pause(&mut self, server: usize) {
         self.wakeup.on_pause(server);
+        self.promises.on_pause(server, self.report.now);
     }
 }

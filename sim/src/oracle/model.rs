@@ -214,7 +214,7 @@ pub(crate) fn value(entry: &Entry) -> Option<Bytes> {
             return Some(it.name.clone().into());
         }
         let (Command::Kv(it) | Command::Txn(txn::Command::Kv(it))) = command else { return None };
-        written(it).map(|it| it.1.clone())
+        written(it).map(|it| it.1.clone()).filter(|it| !it.is_empty())
     })
 }
 

@@ -61,6 +61,8 @@ impl Wakeup {
         if read.min_index == Index(0) || !action.is_about_keys() {
             return;
         }
+        // The request may have started again.
+        self.blocked.retain(|it| it.client != client);
         let until = local + read.wait;
         self.blocked.push(Blocked {
             client,
@@ -75,7 +77,8 @@ impl Wakeup {
         });
     }
 
-    pub(crate) fn on_crash(&mut self, server: usize) {
+    /// Forgets the queries of a server that has crashed, or whose callers have other permissions now.
+    pub(crate) fn forget(&mut self, server: usize) {
         self.blocked.retain(|it| it.server != server);
     }
 

@@ -7,12 +7,6 @@ use tribune_base::time::Duration;
 use super::{Direction, FOREVER, Fault, Item, Knobs, Target, draw_times, millis, pick};
 use crate::time::SimTime;
 
-/// Draws the number of client agents. Half of all plans have none.
-pub(super) fn count(seed: u64) -> usize {
-    let rng = &mut Rng::stream(seed, "agents");
-    pick(rng, &[0, 0, 0, 0, 0, 1, 2, 3, 4, 5])
-}
-
 /// Draws the faults of client agents. Returns whether two of them have the same name.
 pub(super) fn draw(
     seed: u64,

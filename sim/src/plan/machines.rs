@@ -1,20 +1,13 @@
-//! Damaged logs, exchanged addresses and wall clocks that are set. These faults have a random stream of their
-//! own.
+//! Damaged logs and exchanged addresses. These faults have a random stream of their own.
 
 use tribune_base::rng::Rng;
 
-use super::{Fault, Item, Target, draw_target, draw_times, millis, pick};
+use super::{Fault, Item, Target, draw_target, draw_times, millis};
 use crate::time::SimTime;
 
 /// Draws the faults. `changes`: an operator changes the Raft group. A server that has lost such a change may
 /// wait for servers that are gone, so no log is damaged then.
-pub(super) fn draw(
-    seed: u64,
-    (servers, agents): (usize, usize),
-    end: SimTime,
-    changes: bool,
-    items: &mut Vec<Item>,
-) {
+pub(super) fn draw(seed: u64, servers: usize, end: SimTime, changes: bool, items: &mut Vec<Item>) {
     let rng = &mut Rng::stream(seed, "machines");
     if !changes && rng.chance(1, 4) {
         let (gap, down) = (millis(rng, &[500, 2_000, 5_000]), millis(rng, &[10, 500, 3_000]));
@@ -34,14 +27,6 @@ pub(super) fn draw(
         for at in draw_times(rng, gap, end) {
             let servers = if rng.chance(1, 2) { u64::MAX } else { rng.draw() };
             items.push(Item { at, what: Fault::Rotate { servers, down } });
-        }
-    }
-    if rng.chance(1, 4) {
-        let gap = millis(rng, &[500, 5_000]);
-        for at in draw_times(rng, gap, end) {
-            let host = rng.below((servers + agents) as u64) as usize;
-            let ahead_ms = pick(rng, &[0, 0, -1_000, 1_000, -86_400_000, 86_400_000]);
-            items.push(Item { at, what: Fault::Step { host, ahead_ms } });
         }
     }
 }

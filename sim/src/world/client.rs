@@ -50,9 +50,10 @@ impl World {
             self.clients[client].skip();
             return self.schedule_next(client);
         }
-        let (to, floor) = ((n, host.incarnation, !host.is_server), self.oracle.kv.floor());
-        let request = &self.clients[client].begin(self.now, client, op, to, floor).request;
-        self.oracle.entropy.on_request(request);
+        self.access.is_calm &= op.action != Action::Local(Local::Leave);
+        let (to, floor) = ((n, host.incarnation, !host.is_server), self.oracles.primary.kv.floor());
+        let request = self.clients[client].begin(self.now, client, op, to, floor);
+        self.oracles.primary.on_request(request);
         let (action, known) = (request.action, request.known);
         self.note(Place::Client(client), "request", (n as u64) << 32 | known, || {
             format!("{}: {} {:?} {known}", Place::Host(n), action.name(), action.subject())
@@ -66,10 +67,12 @@ impl World {
     /// Returns the host that gets a request. Without a leader, a request for it goes to any reachable host.
     fn receiver(&self, op: Op) -> usize {
         let serial = op.serial as usize;
-        let named = op.server.map(|it| it as usize % self.hosts.len());
+        let named = op.server.map(|it| it as usize % (self.plan.servers + self.plan.agents));
         match named.or_else(|| self.leader()) {
             Some(n) => n,
-            None if self.is_healed() => self.healed[serial % self.healed.len()],
+            None if self.is_healed() => {
+                self.healed[serial % (self.healed.len() - self.plan.setup.secondary)]
+            }
             None => serial % self.plan.servers,
         }
     }
@@ -91,38 +94,43 @@ impl World {
 
     /// Checks the end of a request, if it is a blocking query. `index` is that of its response.
     fn end_blocking_query(&mut self, ticket: Ticket, index: Option<Index>) {
-        let Some(pending) = ticket.pending(&mut self.clients) else { return };
-        let (n, report) = (pending.request.server, &mut self.oracle.report);
+        let Some(request) = ticket.pending(&mut self.clients) else { return };
+        let (n, report) = (request.server, &mut self.oracles.primary.report);
         let local = self.hosts[n].clock.local(self.now);
-        self.oracle.wakeup.on_answer(report, (ticket.client, n), local, index);
+        self.oracles.primary.wakeup.on_answer(report, (ticket.client, n), local, index);
     }
 
     /// Closes the connection of a pending request, which may still take effect.
     fn disconnect(&mut self, ticket: Ticket) {
-        let Some(pending) = ticket.pending(&mut self.clients) else { return };
-        let (host, incarnation) = (pending.request.server, pending.request.incarnation);
-        if let Some(id) = pending.id {
-            let latency = self.client_latency(Subject::Disconnect, ticket);
-            self.after(
-                latency,
-                Event::Host { host, incarnation, what: HostEvent::Disconnected(id) },
-            );
+        let Some(request) = ticket.pending(&mut self.clients) else { return };
+        let (host, incarnation) = (request.server, request.incarnation);
+        if !self.hosts[host].is_paused() {
+            self.oracles.primary.check_wait(request, false);
         }
+        let latency = self.client_latency(Subject::Disconnect, ticket);
+        let what = HostEvent::Disconnected(ticket);
+        self.after(latency, Event::Host { host, incarnation, what });
         self.end_blocking_query(ticket, None);
         self.note(Place::Client(ticket.client), "timeout", 0, String::new);
         self.finish_request(ticket.client, false, Observation::default(), None);
     }
 
     fn receive_reply(&mut self, ticket: Ticket, reply: Reply) {
-        let Some(pending) = ticket.pending(&mut self.clients) else { return };
-        let action = pending.request.action;
+        let Some(request) = ticket.pending(&mut self.clients) else { return };
+        let action = request.action;
         let (status, observation, value) = match reply {
             Reply::Refused => {
                 (1, Observation { outcome: Outcome::Refused, ..Observation::default() }, None)
             }
             Reply::Reset => (2, Observation::default(), None),
             Reply::Response(it) => {
-                (it.status, self.oracle.on_response(&pending.request, &it), value_of(action, &it))
+                let observation = self.oracles.primary.on_response(request, &it);
+                let is_calm =
+                    self.access.is_calm && self.hosts[request.server].is_settled(request.sent);
+                self.oracles.primary.check_order(request, (&it, observation), is_calm);
+                self.oracles.primary.check_wait(request, is_calm);
+                self.count_request(action, &it, observation.outcome);
+                (it.status, observation, value_of(action, &it))
             }
         };
         let payload = observation.index.unwrap_or(0) << 16 | u64::from(status);

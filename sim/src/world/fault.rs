@@ -4,8 +4,8 @@ use tribune_base::time::Duration;
 use tribune_core::Input;
 use tribune_raft as raft;
 
-use super::{Event, Host, World};
-use crate::plan::{Change, Direction, FOREVER, Fault, Target};
+use super::{Event, Host, Operation, World};
+use crate::plan::{Change, Direction, Errand, FOREVER, Fault, Target};
 use crate::trace::Place;
 
 /// How a fault ends, with the affected links or agent.
@@ -29,7 +29,14 @@ impl World {
         }
         let what = self.plan.items[item].what;
         self.note(Place::World, "fault", item as u64, || format!("#{item} {what:?}"));
+        // Setting a clock is no reason to miss a time limit, unless certificates depend on it.
+        self.access.is_calm &= match what {
+            Fault::Errand(Errand::Age(_) | Errand::CutForGood) => false,
+            Fault::Step { .. } => self.secure.is_none(),
+            _ => matches!(what, Fault::Errand(_)),
+        };
         match what {
+            Fault::Errand(errand) => self.run_errand(errand),
             Fault::Split { side, length } => {
                 self.cut(item, length, |from, to| side >> from & 1 != side >> to & 1);
             }
@@ -52,12 +59,7 @@ impl World {
             Fault::Crash { target, down } => self.crash_target(item, target, down),
             Fault::Damage { target, down } => self.damage(item, target, down),
             Fault::Rotate { servers, down } => self.rotate(item, servers, down),
-            Fault::Step { host, ahead_ms } => {
-                self.hosts[host].ahead_ms = ahead_ms;
-                if self.hosts[host].is_running() {
-                    self.step(host, |_| {});
-                }
-            }
+            Fault::Step { host, ahead_ms } => self.set_clock(host, ahead_ms),
             Fault::Pause { target, length } => self.pause_target(item, target, length),
             Fault::Rate { server, rate } => self.set_rate(server, rate),
             Fault::Stall { target, length } => {
@@ -67,7 +69,7 @@ impl World {
             Fault::Full { target, length } => self.fill(item, target, length),
             Fault::Transfer { to } => self.transfer(to),
             // The others may need every voter to remove a server that has lost its disk.
-            Fault::Change { .. } | Fault::Leave { .. } if self.oracle.wipes.is_open() => {}
+            Fault::Change { .. } | Fault::Leave { .. } if self.oracles.primary.wipes.is_open() => {}
             Fault::Leave { .. } if self.disks.iter().any(|it| it.is_incomplete) => {}
             Fault::Change { change, server } => self.change(change, server),
             Fault::Stop { target, down } => self.ask_to_stop(self.target_host(target), false, down),
@@ -160,10 +162,14 @@ impl World {
             && self.disks.iter().all(|it| !it.has_lost_entries());
         self.crash_target(item, target, down);
         // A repair may need every voter that the server knows, also one that has left or has lost its disk.
-        let knows_group =
-            self.oracle.membership.committed().is_some_and(|it| self.disks[server].keeps(it));
+        let knows_group = self
+            .oracles
+            .primary
+            .membership
+            .committed()
+            .is_some_and(|it| self.disks[server].keeps(it));
         let is_replacing = self.plan.items.iter().any(|it| it.what.replaces_members());
-        if !is_replacing || knows_group && !self.oracle.wipes.is_open() {
+        if !is_replacing || knows_group && !self.oracles.primary.wipes.is_open() {
             self.disks[server].damage(has_copies);
         }
     }
@@ -187,10 +193,18 @@ impl World {
         }
     }
 
+    /// Sets the wall clock of a host.
+    pub(super) fn set_clock(&mut self, n: usize, ahead_ms: i64) {
+        self.hosts[n].ahead_ms = ahead_ms;
+        if self.hosts[n].is_running() {
+            self.step(n, |_| {});
+        }
+    }
+
     pub(super) fn set_rate(&mut self, server: usize, rate: u64) {
         self.hosts[server].clock.set_rate(self.now, rate);
         // The timer was set for the old rate, so the server may miss its next deadline.
-        self.oracle.on_pause(server);
+        self.oracles.of(server).on_pause(server);
         if self.hosts[server].is_running() {
             self.reset_timer(server);
         }
@@ -202,7 +216,7 @@ impl World {
         self.step(server, |world| {
             let (agent, now) = world.hosts[server].stepping();
             if agent.raft().transferring_to().is_none() {
-                world.oracle.on_transfer(server);
+                world.oracles.primary.on_transfer(server);
             }
             agent.handle(now, Input::NoSpace("the simulated disk is full".to_owned()));
         });
@@ -222,7 +236,8 @@ impl World {
             let (agent, now) = world.hosts[leader].stepping();
             // A refused transfer changes nothing. One that is already in progress must still end in time.
             if agent.transfer(now, to).is_ok() {
-                world.oracle.on_transfer(leader);
+                world.oracles.primary.on_transfer(leader);
+                world.count(Operation::Transfer);
             }
         });
     }
@@ -246,7 +261,8 @@ impl World {
         self.step(leader, |world| {
             let (agent, now) = world.hosts[leader].stepping();
             if agent.change_configuration(now, change.clone()).is_ok() {
-                world.oracle.addresses.on_operator(change);
+                world.oracles.primary.addresses.on_operator(change);
+                world.count(Operation::ChangeGroup);
             }
         });
     }

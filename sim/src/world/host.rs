@@ -6,8 +6,8 @@
 //! | `transport` | Raft messages and gossip packets |
 //! | `call` | calls between agents |
 //! | `probe` | probes of a silent leader |
-//! | `edge` | requests of clients, also those that other agents forward |
-//! | `attempt` | requests that start again after their token was confirmed or has changed |
+//! | `edge` | the senders of requests: clients, other agents and the shell itself |
+//! | `attempt` | HTTP requests |
 //! | `dns` | DNS questions |
 //! | `log` | writes and flushes of the log |
 //! | `task` | snapshots, registration files and health checks |
@@ -30,11 +30,12 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tribune_api::agent::AgentCall;
-use tribune_api::http::OwnedRequest;
+use tribune_api::http::{OwnedRequest, Response};
 use tribune_base::id::{NodeId, Uuid};
 use tribune_base::time::{Duration, Instant, WallTime};
-use tribune_core::{Agent, Attempt, Input, Output, RequestId, View, ViewVersion, recovery};
+use tribune_core::{Agent, Input, Output, PoolKind, RequestId, View, ViewVersion, recovery};
 use tribune_io::cache::AnswerCache;
 use tribune_raft::{ProbeResult, Role};
 
@@ -44,8 +45,9 @@ use self::join::Joining;
 use self::task::Task;
 pub(super) use self::transport::Arrival;
 use self::upload::Uploading;
-use super::{Event, RESET, Subject, World};
-use crate::client::Reply;
+use super::{Event, Operation, RESET, Subject, World};
+use crate::choice::SeededChoice;
+use crate::client::{Reply, Ticket};
 use crate::oracle::{After, Before};
 use crate::plan::Plan;
 use crate::time::{Clock, SimTime};
@@ -65,7 +67,11 @@ pub(super) struct Host {
     pub(super) was_replaced: bool,
     /// The number of the host that had this address at first. Servers may exchange their addresses.
     pub(super) place: usize,
-    /// How far the wall clock was set ahead.
+    /// When the agent has last started.
+    started: SimTime,
+    /// How far the wall clock is ahead of the true time, without faults.
+    pub(super) offset: Duration,
+    /// How far a fault has set the wall clock ahead.
     pub(super) ahead_ms: i64,
     /// How often the agent has started.
     pub(super) incarnation: u32,
@@ -80,18 +86,14 @@ pub(super) struct Host {
 struct Shell {
     /// The reading of the host's clock in the current step.
     now: Instant,
-    /// The reading of the wall clock at the start of the agent, before any fault has set the clock.
-    started: WallTime,
     /// The version of the published view. The view itself is made when a request needs it.
     version: ViewVersion,
     view: Option<Arc<View>>,
     answers: AnswerCache,
     /// The senders of the requests that the agent has not replied to.
     senders: BTreeMap<RequestId, Sender>,
-    /// With access control: the requests that may start again.
+    /// The HTTP requests among them, which may start again.
     attempts: BTreeMap<RequestId, InProgress>,
-    /// Without access control: the reads that wait for a local view.
-    lookups: BTreeMap<RequestId, (OwnedRequest, Attempt)>,
     /// The DNS questions that wait for a confirmation.
     questions: BTreeMap<RequestId, dns::Unconfirmed>,
     next_request: u64,
@@ -107,7 +109,7 @@ struct Shell {
     backlog: Option<Vec<Event>>,
     /// The last role in the trace.
     role: Option<Role>,
-    joining: Option<Joining>,
+    joining: BTreeMap<PoolKind, Joining>,
     uploads: BTreeMap<Uuid, Uploading>,
     /// If a fault stops the agent: whether it leaves, and how long it stays down.
     stop: Option<(bool, Duration)>,
@@ -123,13 +125,13 @@ pub(super) enum HostEvent {
     /// A task is complete.
     Task(Box<Task>),
     /// The client of this request has closed its connection.
-    Disconnected(RequestId),
+    Disconnected(Ticket),
     /// This request starts again.
     Retry(RequestId),
     /// The agent gets an input.
     Input(Box<Input>),
     /// The task that joins a pool has waited for this time.
-    Join(SimTime),
+    Join(PoolKind, SimTime),
     /// The shell stores the members of the pool.
     StoreMembers,
     /// This upload takes a step.
@@ -139,14 +141,18 @@ pub(super) enum HostEvent {
 impl Host {
     pub(super) fn new(n: usize, plan: &Plan) -> Self {
         let rate = plan.knobs.rates.get(n).copied().unwrap_or(1_000);
+        let datacenter = usize::from(plan.servers + plan.agents <= n);
+        let mut choice = SeededChoice::about(plan.seed, &[Subject::Offset as u64, n as u64]);
         Self {
             name: config::name(n, plan),
             id: config::node_id(n),
             was_replaced: false,
-            is_server: n < plan.servers,
-            datacenter: 0,
+            is_server: n < plan.servers || datacenter != 0,
+            datacenter,
             subnet: 0,
             place: n,
+            started: SimTime(0),
+            offset: choice.up_to(plan.setup.offset_max),
             ahead_ms: 0,
             incarnation: 0,
             clock: Clock::start(SimTime::default(), rate),
@@ -156,8 +162,9 @@ impl Host {
     }
 
     /// The reading of the wall clock when the monotonic one shows `now`.
-    fn wall(&self, now: Instant) -> WallTime {
-        WallTime((self.shell.started + now.since_start()).0.saturating_add_signed(self.ahead_ms))
+    pub(super) fn wall(&self, now: Instant) -> WallTime {
+        let unset = EPOCH + (self.started.since(SimTime(0)) + self.offset) + now.since_start();
+        WallTime(unset.0.saturating_add_signed(self.ahead_ms))
     }
 
     pub(super) fn rpc_address(&self) -> String {
@@ -172,6 +179,11 @@ impl Host {
     /// Whether the agent is up and not paused.
     pub(super) const fn is_running(&self) -> bool {
         self.agent.is_some() && !self.is_paused()
+    }
+
+    /// Whether the agent had run for a second at this time, in which it has found the servers and their leader.
+    pub(super) fn is_settled(&self, at: SimTime) -> bool {
+        self.started + Duration::from_secs(1) <= at
     }
 
     /// Whether a fault has asked the agent to stop or to leave.
@@ -224,17 +236,15 @@ impl World {
         disk.open();
         host.incarnation = incarnation;
         host.clock.restart(self.now);
-        if host.is_server && self.access.is_none() {
-            self.oracle.on_start(n, disk);
-        } else if !host.is_server && 1 < incarnation && choice.permille(NEW_ADDRESS_PERMILLE) {
+        host.started = self.now;
+        let oracle = self.oracles.of(n);
+        if host.is_server {
+            oracle.on_start(n, disk);
+        } else if 1 < incarnation && choice.permille(NEW_ADDRESS_PERMILLE) {
             host.subnet ^= 1;
         }
         let mut config = config::agent(host, &self.plan);
-        if let Some(access) = &self.access {
-            access.setup.configure(n, self.now, &mut config);
-        }
-        host.shell.started = config.started;
-        config.started = host.wall(Instant::START);
+        self.access.configure(n, &mut config);
         let mut restored = disk.restored(self.now);
         restored.recover = disk.peers.as_ref().map(|it| {
             recovery::configuration(it, &restored.raft, host.id).expect("peers.json is valid")
@@ -243,7 +253,7 @@ impl World {
         if disk.is_incomplete {
             agent.repair_log();
         }
-        self.oracle.entropy.on_start(&mut self.oracle.report, n, agent.local());
+        oracle.entropy.on_start(&mut oracle.report, n, agent.local());
         host.agent = Some(Box::new(agent));
         host.shell.version.applied = disk.covered();
         self.trace.note(self.now, Place::Host(n), "start", incarnation.into(), || {
@@ -260,8 +270,12 @@ impl World {
 
     /// Kills an agent. It loses its memory, and the last of the log batches that were not confirmed.
     pub(super) fn crash(&mut self, n: usize) {
+        if self.hosts[n].is_paused() {
+            self.oracles.of(n).on_pause(n);
+        }
         self.hosts[n].agent = None;
         self.crashes += 1;
+        self.access.is_calm = false;
         let pending = self.disks[n].pending();
         let mut choice = self.choice(Subject::Crash, n, self.hosts[n].incarnation.into());
         // Half of all crashes lose all of them, which is the hardest case.
@@ -274,10 +288,10 @@ impl World {
             }
         }
         self.close_connections(n);
-        self.oracle.local_views.forget(Some(n));
+        self.oracles.of(n).local_views.forget(Some(n));
         if self.hosts[n].is_server {
-            self.oracle.on_crash(n);
-            self.oracle.on_durable(n, &self.disks[n]);
+            self.oracles.of(n).on_crash(n);
+            self.oracles.of(n).on_durable(n, &self.disks[n]);
         }
         let lost = pending - survivors;
         self.note(Place::Host(n), "crash", lost as u64, || format!("{lost} writes are lost"));
@@ -288,18 +302,31 @@ impl World {
         if !self.hosts[n].is_running() || self.hosts[n].is_stopping() {
             return;
         }
+        // After a signal, a server stops even if it cannot leave.
+        let is_signal = !leaves || self.choice(Subject::Stop, n, self.now.0).permille(250);
         self.hosts[n].shell.stop = Some((leaves, down));
         self.step(n, |world| {
             let host = &mut world.hosts[n];
             if host.is_server {
-                world.oracle.departures.on_request(&host.after(n), leaves);
+                world.oracles.of(n).departures.on_request(&host.after(n), leaves);
             }
             if leaves {
-                host.submit(Sender::Reload, AgentCall::Leave.into());
+                host.submit(Sender::Leave { is_signal }, AgentCall::Leave.into());
             }
-            // As after a signal, a server stops even if it cannot leave.
-            host.handle(Input::Stop);
+            if is_signal {
+                host.handle(Input::Stop);
+            }
         });
+    }
+
+    fn on_leave_response(&mut self, n: usize, response: &Response, is_signal: bool) {
+        self.note(Place::Host(n), "leave", response.status.into(), || {
+            format!("{:?}", response.body)
+        });
+        let (oracle, keeps_running) = (self.oracles.of(n), response.status != 200 && !is_signal);
+        oracle.departures.on_response(&mut oracle.report, n, response, keeps_running);
+        self.hosts[n].shell.stop.take_if(|_| keeps_running);
+        self.count_if(response.status == 200, Operation::Leave);
     }
 
     /// Ends an agent that has left the cluster or is ready to stop. It starts again some time later.
@@ -307,7 +334,9 @@ impl World {
         let incarnation = self.hosts[n].incarnation;
         let drawn = self.choice(Subject::Stop, n, incarnation.into()).up_to(STOPPED_MAX);
         let (has_left, down) = self.hosts[n].shell.stop.unwrap_or((true, drawn));
-        self.oracle.departures.on_stop(&mut self.oracle.report, n);
+        let oracle = self.oracles.of(n);
+        oracle.departures.on_stop(&mut oracle.report, n);
+        self.count_if(self.hosts[n].is_server && !has_left, Operation::Stop);
         if has_left {
             self.disks[n].members.clear();
         }
@@ -324,13 +353,13 @@ impl World {
 
     pub(super) fn pause(&mut self, n: usize) {
         self.hosts[n].shell.backlog = Some(Vec::new());
-        self.oracle.on_pause(n);
+        self.oracles.of(n).on_pause(n);
     }
 
     /// Resumes a paused host: first its timeouts, and then the events that have arrived meanwhile.
     pub(super) fn resume(&mut self, n: usize) {
         let Some(backlog) = self.hosts[n].shell.backlog.take() else { return };
-        self.oracle.on_pause(n);
+        self.oracles.of(n).on_pause(n);
         self.reset_timer(n);
         backlog.into_iter().for_each(|it| self.heap.push(self.now, it));
     }
@@ -353,16 +382,14 @@ impl World {
             HostEvent::Timer(_) => {}
             HostEvent::Flushed(flush) => self.end_flush(n, flush),
             HostEvent::Task(task) => self.finish_task(n, *task),
-            HostEvent::Disconnected(id) => {
-                if host.shell.senders.remove(&id).is_some() {
-                    self.input(n, Input::Cancel(id));
-                }
-            }
+            HostEvent::Disconnected(ticket) => self.step(n, |world| {
+                world.hosts[n].cancel(|it| matches!(it, Sender::Client(it) if it == ticket));
+            }),
             HostEvent::Retry(id) => self.step(n, |world| world.retry(n, id)),
             HostEvent::Input(input) => self.input(n, *input),
-            HostEvent::Join(at) => self.run_joiner(n, at),
+            HostEvent::Join(pool, at) => self.run_joiner(n, pool, at),
             HostEvent::StoreMembers => self.list_members(n),
-            HostEvent::Upload(id, request) => self.send_upload_step(n, id, &request),
+            HostEvent::Upload(id, request) => self.send_upload_step(n, id, *request),
         }
     }
 
@@ -373,7 +400,7 @@ impl World {
                 world.hosts[n].cancel_forwarded(|it| it.connection == connection);
             }
             if let Input::Probed(_, ProbeResult::Refused | ProbeResult::TimedOut) = input {
-                world.oracle.on_probe_failed(&world.hosts[n].after(n));
+                world.oracles.of(n).on_probe_failed(&world.hosts[n].after(n));
             }
             world.hosts[n].handle(input);
         });
@@ -412,22 +439,17 @@ impl World {
             (host.shell.version, host.shell.view) = (version, None);
         }
         if has_new_views && let Some(views) = &self.hosts[n].view().local_views {
-            match &mut self.access {
-                Some(access) => access.on_local_views(n, views, &mut self.oracle.local_views),
-                None => self.oracle.on_local_views(n, views),
-            }
+            self.oracles.of(n).on_local_views(n, views);
         }
         if let Some(before) = &before {
             self.write_log(n, before, &outputs);
-            let after = self.hosts[n].after(n);
-            if let Some(access) = &mut self.access {
-                access.on_step(&after, before, &outputs);
-            } else {
-                self.oracle.on_step(&after, before, &self.disks[..self.plan.servers]);
-                if had_timeout {
-                    self.oracle.on_timer(&after);
-                }
+            let (after, oracle) = (self.hosts[n].after(n), self.oracles.of(n));
+            oracle.on_step(&after, before, &self.disks);
+            if had_timeout {
+                oracle.on_timer(&after);
             }
+            let wall = self.hosts[n].wall(after.local);
+            self.access.on_step(&oracle.truth, (&after, wall), before, &outputs);
             self.note_role(n);
         }
         let stops = outputs.iter().any(|it| matches!(it, Output::Stop));
@@ -440,9 +462,7 @@ impl World {
     }
 
     fn execute(&mut self, n: usize, output: Output) {
-        if let Some(access) = &mut self.access {
-            access.on_output(n, &output);
-        }
+        self.access.on_output(n, &output);
         match output {
             Output::Packet { pool, to, bytes } => self.send_packet(n, pool, to, bytes),
             Output::Call { to, id, wait, call } => self.call(n, &to, id, wait, call),
@@ -461,10 +481,9 @@ impl World {
                 self.start_task(n, Task::Render { view, at, job });
             }
             Output::SaveSnapshot { meta, snapshot } => {
-                if self.access.is_none() {
-                    self.oracle.on_snapshot(n, &meta, &snapshot);
-                }
-                let bytes = snapshot.to_chunks().concat().into();
+                self.oracles.of(n).on_snapshot(n, &meta, &snapshot);
+                let bytes: Bytes = snapshot.to_chunks().concat().into();
+                self.access.check_no_secret("snapshots", &bytes);
                 self.start_task(n, Task::SaveSnapshot { meta, bytes });
             }
             Output::ReadSnapshot { to, last, offset, len } => {
@@ -475,15 +494,15 @@ impl World {
             }
             Output::InstallSnapshot(meta) => self.start_task(n, Task::InstallSnapshot(meta)),
             Output::ForgetLog { through } => {
-                if self.access.is_none() {
-                    self.oracle.on_forget(n, through, &self.disks[n]);
-                }
+                self.oracles.of(n).on_forget(n, through, &self.disks[n]);
                 self.disks[n].forget(through);
             }
             // The log was written before all other outputs.
             Output::Persist(_) => {}
             Output::Recovered => {
-                self.oracle.membership.on_file_deleted(&mut self.oracle.report, n);
+                let oracle = self.oracles.of(n);
+                oracle.membership.on_file_deleted(&mut oracle.report, n);
+                self.count(Operation::Recover);
                 self.disks[n].peers = None;
             }
         }
@@ -508,7 +527,7 @@ impl World {
         };
         let at = clock.global(agent.poll_timeout());
         shell.overdue_count = if at <= self.now { shell.overdue_count + 1 } else { 0 };
-        self.oracle.report.require(shell.overdue_count < OVERDUE_MAX, "DL-1", || {
+        self.oracles.of(n).report.require(shell.overdue_count < OVERDUE_MAX, "DL-1", || {
             format!("the deadline of {name} stays in the past")
         });
         // Time must pass even if the deadline is in the past.
@@ -525,6 +544,9 @@ impl World {
         self.step(n, |_| {});
     }
 }
+
+/// The true wall-clock time at the start.
+pub(super) const EPOCH: WallTime = WallTime(1_700_000_000_000);
 
 /// The number of consecutive steps with a deadline in the past that violates DL-1.
 const OVERDUE_MAX: u32 = 50;

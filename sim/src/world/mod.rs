@@ -16,6 +16,7 @@
 
 pub mod access;
 mod client;
+mod count;
 mod describe;
 pub(crate) mod disk;
 mod fault;
@@ -34,15 +35,17 @@ use tribune_base::time::Duration;
 use tribune_core::Output;
 use tribune_core::rpc::IncomingId;
 
+use self::access::{Access, AccessEvent, Secure};
 use self::client::ClientEvent;
+pub use self::count::{Check, Operation};
 use self::disk::Disk;
 use self::heap::Heap;
 use self::host::{Arrival, Host, HostEvent};
 use self::net::Network;
 use crate::choice::SeededChoice;
 use crate::client::{Client, Record, Ticket};
-use crate::oracle::{Liveness, Oracle, Violation};
-use crate::plan::Plan;
+use crate::oracle::{Liveness, Oracles, Violation};
+use crate::plan::{Mode, Plan};
 use crate::time::SimTime;
 use crate::trace::{Line, Place, Trace};
 
@@ -77,18 +80,24 @@ pub struct Outcome {
     pub lines: Vec<Line>,
     /// The number of agents (servers and client agents) and the number of clients.
     pub slots: (usize, usize),
+    /// How often each operation has succeeded, and each counted check was made.
+    pub counts: BTreeMap<Check, u64>,
 }
 
 /// Runs a plan until the cluster has recovered from all faults, or until the first violation. `keep`
 /// says whether to keep the lines of the trace.
 pub fn run(plan: &Plan, keep: bool) -> Outcome {
     let mut world = World::new(plan, keep);
-    world.report_panic(World::run);
+    catch_panic(|| world.run()).unwrap_or_else(|(location, message)| {
+        let id = message.split_once(": ").map_or("", |(id, _)| id);
+        let id = if id.starts_with("WA-") { id.to_owned() } else { format!("panic {location}") };
+        world.oracles.primary.report.require(false, &id, || message);
+    });
     world.outcome()
 }
 
 /// A simulated cluster with its clients. Its hosts are numbered: first the servers, then the client
-/// agents.
+/// agents, and then the servers of the secondary datacenter.
 struct World {
     plan: Plan,
     now: SimTime,
@@ -100,9 +109,11 @@ struct World {
     clients: Vec<Client>,
     /// Calls between agents that have no response yet, with the number of the called agent.
     calls: BTreeMap<IncomingId, usize>,
-    oracle: Oracle,
-    /// The clients and oracles of a run with access control. They replace the oracles that know only one log.
-    access: Option<Box<access::Run>>,
+    oracles: Oracles,
+    /// The users with their tokens, and the oracles for their requests.
+    access: Access,
+    /// The keys and certificates of a secure cluster.
+    secure: Option<Secure>,
     trace: Trace,
     /// The numbers of the hosts whose faults were healed at the end of the plan. Empty before that.
     healed: Vec<usize>,
@@ -132,8 +143,8 @@ enum Event {
     Heal,
     /// The simulator checks whether the cluster has recovered.
     CheckRecovery,
-    /// An event of a run with access control.
-    Access(access::AccessEvent),
+    /// An event of the users, or of a secure cluster.
+    Access(AccessEvent),
 }
 
 /// The subjects of random decisions. Decisions about different subjects are independent.
@@ -154,11 +165,13 @@ enum Subject {
     Access,
     Probe,
     Rotate,
+    Offset,
 }
 
 impl World {
     fn new(plan: &Plan, keep: bool) -> Self {
-        let count = plan.servers + plan.agents;
+        let count = plan.hosts();
+        let access = Access::new(plan);
         let hosts: Vec<_> = (0..count).map(|it| Host::new(it, plan)).collect();
         let mut nodes: Vec<_> = hosts.iter().map(|it| it.name.clone()).collect();
         nodes.push(crate::workload::OUTSIDE.to_owned());
@@ -170,11 +183,12 @@ impl World {
             heap: Heap::new(),
             net: Network::new(plan.seed, count),
             hosts,
-            disks: (0..count).map(|it| host::config::first_disk(it, plan)).collect(),
+            disks: access.first_disks(plan),
             clients: scripts.into_iter().map(Client::new).collect(),
             calls: BTreeMap::new(),
-            oracle: Oracle::new(plan.servers, &nodes, &plan.knobs),
-            access: None,
+            oracles: Oracles::new(plan, &nodes),
+            access,
+            secure: (plan.setup.mode == Mode::Secure).then(|| Secure::new(plan)),
             trace: Trace::new(keep),
             healed: Vec::new(),
             crashes: 0,
@@ -184,18 +198,7 @@ impl World {
         }
     }
 
-    /// Calls `run`, and reports a panic as a violation.
-    fn report_panic(&mut self, run: fn(&mut Self)) {
-        catch_panic(|| run(self)).unwrap_or_else(|(location, message)| {
-            let id = message.split_once(": ").map_or("", |(id, _)| id);
-            let id =
-                if id.starts_with("WA-") { id.to_owned() } else { format!("panic {location}") };
-            self.oracle.report.require(false, &id, || message);
-        });
-    }
-
-    /// Starts the hosts and the clients, and schedules the faults.
-    fn begin(&mut self) {
+    fn run(&mut self) {
         for host in 0..self.hosts.len() {
             self.start(host);
         }
@@ -205,15 +208,19 @@ impl World {
         for (item, SimTime(at)) in self.plan.items.iter().map(|it| it.at).enumerate() {
             self.heap.push(SimTime(at), Event::Fault { item });
         }
+        self.begin_ticks();
+        self.heap.push(self.plan.heal_at, Event::Heal);
+        while self.violation().is_none() && !self.is_over() && self.advance() {}
     }
 
-    fn run(&mut self) {
-        self.begin();
-        self.heap.push(self.plan.heal_at, Event::Heal);
-        while self.oracle.report.first.is_none()
-            && !self.oracle.liveness.is_over()
-            && self.advance()
-        {}
+    fn violation(&self) -> Option<&Violation> {
+        let Oracles { primary, secondary, .. } = &self.oracles;
+        let reports = [&primary.report, &secondary.report, &self.access.checks.report];
+        reports.into_iter().find_map(|it| it.first.as_ref())
+    }
+
+    fn is_over(&self) -> bool {
+        self.oracles.primary.liveness.is_over() && self.secure.as_ref().is_none_or(|it| it.is_over)
     }
 
     /// Executes the next event. Returns whether there was one.
@@ -222,10 +229,9 @@ impl World {
         self.events_at_now = if self.now == at { self.events_at_now + 1 } else { 0 };
         assert!(self.events_at_now < EVENTS_AT_ONCE_MAX, "endless loop of events: {event:?}");
         self.now = at;
-        self.oracle.report.now = at;
-        if let Some(access) = &mut self.access {
-            access.checks.report.now = at;
-        }
+        self.oracles.primary.report.now = at;
+        self.oracles.secondary.report.now = at;
+        self.access.checks.report.now = at;
         self.dispatch(event);
         true
     }
@@ -277,32 +283,34 @@ impl World {
     }
 
     fn outcome(self) -> Outcome {
-        let slots = (self.hosts.len(), self.clients.len());
+        let (slots, violation) =
+            ((self.hosts.len(), self.clients.len()), self.violation().cloned());
         let mut history: Vec<_> = Vec::new();
         for client in self.clients {
             history.extend(client.history);
-            history.extend(client.pending.map(|it| Record {
-                request: it.request,
+            history.extend(client.pending.map(|request| Record {
+                request,
                 returned: None,
                 observation: crate::oracle::Observation::default(),
                 seen: None,
             }));
         }
         Outcome {
-            violation: self.oracle.report.first,
+            violation,
             hash: self.trace.hash(),
             checkpoints: self.trace.checkpoints().to_vec(),
             events: self.heap.count(),
             simulated: Duration::from_nanos(self.now.0),
-            acknowledged: self.oracle.kv.acknowledged,
-            read: self.oracle.kv.read,
-            committed: self.oracle.truth.len() as u64 - 1,
+            acknowledged: self.oracles.primary.kv.acknowledged,
+            read: self.oracles.primary.kv.read,
+            committed: self.oracles.primary.truth.len() as u64 - 1,
             crashes: self.crashes,
-            liveness: self.oracle.liveness,
+            liveness: self.oracles.primary.liveness,
             history,
-            restored_at: self.oracle.restores.first_at,
+            restored_at: self.oracles.primary.restores.first_at,
             lines: self.trace.lines().to_vec(),
             slots,
+            counts: self.access.checks.counts,
         }
     }
 }

@@ -8,7 +8,7 @@ use tribune_raft::{Entry, Payload};
 
 use super::disk::Disk;
 use super::host::config;
-use super::{Host, Subject, World};
+use super::{Host, Operation, Subject, World};
 use crate::plan::Target;
 use crate::trace::Place;
 
@@ -20,6 +20,7 @@ impl World {
             self.hosts[server].subnet += 1;
             self.disks[server].members.clear();
         }
+        self.count(Operation::Move);
     }
 
     /// Crashes one of several servers, for a time up to `down`.
@@ -30,22 +31,23 @@ impl World {
 
     /// Gives a server an empty disk, if the others can remove it from the group.
     pub(super) fn wipe(&mut self, item: usize, server: usize, keeps_id: bool, down: Duration) {
-        let Some(group) = self.oracle.membership.committed() else { return };
+        let Some(group) = self.oracles.primary.membership.committed() else { return };
         // The request of a server that has left may still arrive, and remove another voter.
-        let voters_min = if self.oracle.departures.any_has_left() { 4 } else { 3 };
+        let voters_min = if self.oracles.primary.departures.any_has_left() { 4 } else { 3 };
         let id = ServerId::from(self.hosts[server].id);
         let is_voter = group.is_voter(id);
         if group.voters.len() < voters_min || group.is_joint() || !self.is_group_steady() {
             return;
         }
         self.crash_target(item, Target::Host(server), down);
-        self.oracle.wipes.on_wipe(id, is_voter);
+        self.oracles.primary.wipes.on_wipe(id, is_voter);
         self.replace_disk(server, keeps_id);
+        self.count(Operation::Wipe);
     }
 
     /// Whether no change of the group is in progress, and no server lacks entries that it has confirmed.
     fn is_group_steady(&self) -> bool {
-        let truth = &self.oracle.truth;
+        let truth = &self.oracles.primary.truth;
         let is_open = |it: &Entry| {
             matches!(it.payload, Payload::Configuration(_))
                 && truth.get(it.id.index).is_none_or(|committed| committed.id != it.id)
@@ -59,8 +61,8 @@ impl World {
             };
             !it.is_stopping() && !it.agent().is_some_and(|it| changes(it.raft()))
         };
-        !self.oracle.wipes.is_open()
-            && self.disks.iter().all(is_disk_steady)
+        !self.oracles.primary.wipes.is_open()
+            && self.disks[..self.plan.servers].iter().all(is_disk_steady)
             && self.servers().iter().all(is_host_steady)
     }
 
@@ -71,7 +73,7 @@ impl World {
         }
         host.was_replaced = true;
         self.disks[server].wipe();
-        self.oracle.on_new_disk(server, host.incarnation);
+        self.oracles.primary.on_new_disk(server, host.incarnation);
         let id = ServerId::from(host.id);
         self.note(Place::Host(server), "wipe", keeps_id.into(), || format!("its id is {id}"));
     }
@@ -86,16 +88,17 @@ impl World {
         let disks = || survivors.iter().map(|it| &self.disks[*it]);
         let Some(best) = disks().max_by_key(|it| it.last_id()) else { return };
         let last = best.last_id();
-        if !best.holds(self.oracle.truth.last().id)
+        if !best.holds(self.oracles.primary.truth.last().id)
             || disks().any(|it| it.last_id() == LogId::default())
-            || self.oracle.membership.has_recovery()
+            || self.oracles.primary.membership.has_recovery()
         {
             return;
         }
         let hosts = survivors.iter().map(|it| &self.hosts[*it]);
         let row = |it: &Host| format!(r#"{{"id":"{}","address":"{}"}}"#, it.id, it.rpc_address());
         let text = format!("[{}]", hosts.clone().map(row).collect::<Vec<_>>().join(","));
-        self.oracle.on_recovery(hosts.map(|it| it.id.into()).collect(), last.term);
+        self.oracles.primary.on_recovery(hosts.map(|it| it.id.into()).collect(), last.term);
+        self.access.on_recovery(last);
         self.note(Place::World, "recover", last.index.0, || format!("{text} from {last}"));
         for server in 0..self.plan.servers {
             if survivors.contains(&server) {
@@ -108,7 +111,7 @@ impl World {
 
     /// Returns a server that has not found its way back into the group, with the violated invariant.
     pub(super) fn group_problem(&self) -> Option<(&'static str, String)> {
-        let group = self.oracle.membership.committed()?;
+        let group = self.oracles.primary.membership.committed()?;
         self.servers().iter().enumerate().find_map(|(n, host)| {
             let has_no_vote = || format!("{} has no vote in {group:?}", host.name);
             let is_voter = group.is_voter(host.id.into());
@@ -117,7 +120,8 @@ impl World {
             } else if host.was_replaced && !is_voter {
                 Some(("WD-2", has_no_vote()))
             } else {
-                (self.oracle.departures.has_left(n) && !is_voter).then(|| ("ST-3", has_no_vote()))
+                (self.oracles.primary.departures.has_left(n) && !is_voter)
+                    .then(|| ("ST-3", has_no_vote()))
             }
         })
     }

@@ -3,6 +3,7 @@
 use tribune_base::time::Duration;
 use tribune_raft as raft;
 
+use super::access::AGENT_SERVICES;
 use super::{Event, Host, World};
 use crate::oracle::{Observation, Outcome, detection, entropy};
 use crate::trace::Place;
@@ -12,9 +13,11 @@ impl World {
     /// Heals all faults of the client agents, and of all servers or a quorum of them. The other servers stay
     /// cut off.
     pub(super) fn heal(&mut self) {
-        // A stop that ends later would be another fault.
+        // A stop that ends later would be another fault. A new quota needs a restart.
+        let has_quota = self.plan.setup.quota.take().is_some();
         for n in 0..self.hosts.len() {
-            if self.hosts[n].is_stopping() {
+            let is_limited = has_quota && n < self.plan.servers && self.hosts[n].agent().is_some();
+            if self.hosts[n].is_stopping() || is_limited {
                 self.crash(n);
             }
         }
@@ -23,6 +26,7 @@ impl World {
         self.note(Place::World, "heal", servers.len() as u64, || {
             format!("servers {:?}", servers.iter().map(|it| it + 1).collect::<Vec<_>>())
         });
+        self.access.is_calm &= servers.len() == self.plan.servers;
         self.net.heal(self.now, |it| self.healed.contains(&it));
         self.break_calls_of_cut_hosts();
         for n in self.healed.clone() {
@@ -32,8 +36,9 @@ impl World {
             self.start(n);
             self.free_space(n);
         }
+        self.heal_security();
         self.clients.iter_mut().for_each(crate::client::Client::stop);
-        self.oracle.liveness.healed = Some(self.now);
+        self.oracles.primary.liveness.healed = Some(self.now);
         self.heap.push(self.now, Event::CheckRecovery);
     }
 
@@ -56,14 +61,14 @@ impl World {
             group.agreed(|id| u8::from(majority.iter().any(|it| id == self.hosts[*it].id.into())))
                 == 1
         };
-        let suffices = self.disks.iter().all(|it| it.configurations().all(is_quorum))
+        let suffices = self.disks[..all.len()].iter().all(|it| it.configurations().all(is_quorum))
             && agents.all(|it| is_quorum(it.raft().configuration()));
         if suffices { majority } else { all }
     }
 
     /// Checks how far the cluster has recovered, and whether it has missed a time limit.
     pub(super) fn check_recovery(&mut self) {
-        let mut liveness = self.oracle.liveness;
+        let mut liveness = self.oracles.primary.liveness;
         let leads = self.leader().is_some_and(|it| self.healed.contains(&it));
         if leads && !liveness.probed {
             (liveness.probed, liveness.backlog) = (true, self.backlog());
@@ -78,22 +83,26 @@ impl World {
         }
         if liveness.agreed.is_some() && liveness.synced.is_none() {
             let problem = self.group_problem().or_else(|| self.catalog_problem());
-            match problem.or_else(|| self.lock_problem()) {
+            let is_late = liveness.is_late(self.now.before(self.key_delay()), self.plan.knobs.sync);
+            let copy = self.access.copy_problem(liveness.served);
+            match problem.or_else(|| self.lock_problem()).or(copy) {
                 None => liveness.synced = Some(self.now),
-                Some((id, text)) if liveness.is_late(self.now, self.plan.knobs.sync) => {
-                    self.oracle.report.require(false, id, || text);
+                Some((id, text)) if is_late => {
+                    self.oracles.primary.report.require(false, id, || text);
                 }
                 Some(_) => {}
             }
         }
-        self.oracle.liveness = liveness;
+        self.oracles.primary.liveness = liveness;
         self.check_joined();
         let leader_wait_max = self.plan.knobs.raft.election_timeout * 2;
         if let Some((id, text)) = liveness.overdue(self.now, leader_wait_max) {
             let states = self.describe_servers();
-            self.oracle.report.require(false, id, || format!("{text}: {states}"));
+            self.oracles.primary.report.require(false, id, || format!("{text}: {states}"));
         }
-        self.after(CHECK_INTERVAL, Event::CheckRecovery);
+        if !liveness.is_over() {
+            self.after(CHECK_INTERVAL, Event::CheckRecovery);
+        }
     }
 
     /// How long the leader may take for its uncommitted entries and for the steps of unfinished restores. Some plans
@@ -121,7 +130,7 @@ impl World {
 
     /// Records the outcome of a request that tests the recovery.
     pub(super) fn probed(&mut self, observation: Observation) {
-        let liveness = &mut self.oracle.liveness;
+        let liveness = &mut self.oracles.primary.liveness;
         if matches!(observation.outcome, Outcome::Done(_)) {
             liveness.acknowledged += 1;
         } else if observation.outcome != Outcome::Read {
@@ -139,12 +148,14 @@ impl World {
     /// Whether all healed servers have applied the whole log, need no repair and have their addresses in the Raft
     /// configuration, and no client or server has a pending request.
     fn agrees(&self) -> bool {
-        let last = self.oracle.truth.last();
+        let last = self.oracles.primary.truth.last();
         let Some(leader) = self.leader().and_then(|it| self.hosts[it].agent()) else {
             return false;
         };
         let agrees = |n: &usize| {
-            let Some(agent) = self.hosts[*n].agent().filter(|it| it.waiting() == 0) else {
+            let Some(agent) =
+                self.hosts[*n].agent().filter(|it| it.waiting() <= self.remote_calls(*n))
+            else {
                 return false;
             };
             let address = leader.raft().configuration().address(self.hosts[*n].id.into());
@@ -164,8 +175,8 @@ impl World {
         if self.plan.agents == 0 {
             return None;
         }
-        let state = &self.oracle.truth.last().state;
-        for (n, host) in self.hosts.iter().enumerate() {
+        let state = &self.oracles.primary.truth.last().state;
+        for (n, host) in self.hosts.iter().enumerate().filter(|it| it.1.datacenter == 0) {
             // If two agents have the same name, the catalog has only one of them.
             let is_shared = 1 < self.hosts.iter().filter(|it| it.name == host.name).count();
             if is_shared && state.all().node(&host.name).1.and_then(|it| it.id) != Some(host.id) {
@@ -177,7 +188,7 @@ impl World {
             }
             let problem = match host.agent() {
                 _ if !is_healed => None,
-                Some(agent) => entropy::problem(state, agent.local()),
+                Some(agent) => entropy::problem(state, agent.local(), &AGENT_SERVICES),
                 None => Some(format!("{} is down", host.name)),
             };
             if let Some(problem) = problem {
@@ -191,7 +202,11 @@ impl World {
     fn lock_problem(&self) -> Option<(&'static str, String)> {
         let group = self.hosts[self.leader()?].agent()?.raft().configuration();
         let is_connected = |n| self.healed.contains(&n) && group.is_member(self.hosts[n].id.into());
-        let request = self.oracle.locks.abandoned(&self.oracle.kv.model.state, is_connected)?;
+        let request = self
+            .oracles
+            .primary
+            .locks
+            .abandoned(&self.oracles.primary.kv.model.state, is_connected)?;
         Some(("LK-6", format!("{request:?} waits or holds the lock, but has no client")))
     }
 
@@ -212,7 +227,7 @@ impl World {
         };
         let states: Vec<_> = self.servers().iter().enumerate().map(state).collect();
         let waiting = self.clients.iter().filter(|it| it.pending.is_some()).count();
-        let last = self.oracle.truth.last().id;
+        let last = self.oracles.primary.truth.last().id;
         format!("{}; {waiting} clients wait, {last} is committed", states.join("; "))
     }
 }

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_state::Autopilot as Settings;
@@ -199,7 +200,7 @@ impl Autopilot {
         settings: &Settings,
         servers: &[ServerObservation],
     ) -> Option<ServerId> {
-        if now < self.next_promotion {
+        if now < self.next_promotion || bug!(M17) {
             return None;
         }
         let is_stable = |it: &&ServerObservation| {

@@ -12,7 +12,7 @@ use tribune_core::{Input, PoolKind, ServerMessage};
 use tribune_raft::{Message, Round};
 use tribune_state::{Command, Deregistration, Entry, Registration, Service, kv};
 
-use super::Run;
+use super::Access;
 use super::request::{NODES, node_id};
 use crate::trace::Place;
 use crate::world::World;
@@ -29,8 +29,8 @@ pub(super) struct Attack {
 impl World {
     /// Sends a call or a Raft message to a server.
     pub(super) fn attack(&mut self) {
-        let run = self.access();
-        let (n, attack) = (run.choice.below(run.setup.servers as u64) as usize, run.draw_attack());
+        let (n, run) = (self.any_server(), &mut self.access);
+        let attack = run.draw_attack();
         let is_message = attack.role != Role::Server && run.choice.permille(200);
         let peer = Peer { role: attack.role.clone(), node: Some(NODE.into()) };
         if !self.hosts[n].is_running() {
@@ -48,17 +48,17 @@ impl World {
     fn make_call(&mut self, n: usize, peer: Peer, attack: Attack) {
         self.note(Place::Host(n), "attack", 0, || format!("{attack:?}"));
         let id =
-            IncomingId { connection: CONNECTION, call: CallId(self.access().attacks.len() as u64) };
+            IncomingId { connection: CONNECTION, call: CallId(self.access.attacks.len() as u64) };
         let (agent, now) = self.hosts[n].stepping();
         // The shell answers forwarded requests, and a pool refuses unknown contents, so only the admission counts.
         if matches!(attack.call, Call::Forward(_) | Call::Exchange { .. } | Call::Keyring { .. }) {
             let holds = agent.admits(&peer, &attack.call) == attack.is_permitted;
-            self.access()
+            self.access
                 .checks
                 .require(holds, ("AC-6", "admissions of calls"), || format!("{attack:?}"));
         } else {
             agent.handle(now, Input::Call { id, peer, call: attack.call.clone() });
-            self.access().attacks.push(attack);
+            self.access.attacks.push(attack);
         }
     }
 
@@ -78,13 +78,13 @@ impl World {
             ServerMessage::Raft(agent.clusters().last().copied().unwrap_or_default(), message);
         agent.handle(now, Input::Message { from: server_id(n ^ 1), peer: peer.clone(), message });
         let holds = agent.raft().term() != term;
-        self.access().checks.require(holds, ("AC-6", "forged Raft messages"), || {
+        self.access.checks.require(holds, ("AC-6", "forged Raft messages"), || {
             format!("a server follows {peer}")
         });
     }
 }
 
-impl Run {
+impl Access {
     /// Checks the result of any call. Returns whether it is for the adversary.
     pub(in crate::world) fn takes_result(
         &mut self,
@@ -92,7 +92,9 @@ impl Run {
         result: &Result<Reply, RpcError>,
     ) -> bool {
         // JSON is for a client, which checks it.
-        if !matches!(result, Ok(Reply::Response(it)) if it.content == Content::Json) {
+        if self.has_tokens()
+            && !matches!(result, Ok(Reply::Response(it)) if it.content == Content::Json)
+        {
             self.check_no_secret("messages", &cbor::encode(result));
         }
         if id.connection == CONNECTION {
@@ -168,7 +170,7 @@ impl Run {
             ),
             2 => (Registration { node: NODES[0].into(), ..own }.into(), false),
             // The id of another node would rename that one. In an open cluster, any client may do that.
-            3 if self.setup.is_closed() => {
+            3 if self.is_closed() => {
                 (Registration { id: Some(NodeId(node_id(NODES[0]))), ..own }.into(), true)
             }
             _ => {

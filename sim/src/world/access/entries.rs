@@ -3,91 +3,99 @@
 use std::collections::BTreeMap;
 
 use tribune_base::id::{Index, LogId};
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, WallTime};
 use tribune_core::Output;
 use tribune_state::acl::{self, Kind, Row};
 use tribune_state::{Command, Entry, Snapshot, catalog};
 
-use super::request::{Action, NODES, Request, Token, Verdict};
-use super::setup::{BEGIN, END, PRIMARY_SERVERS};
-use super::{DELAY_MAX, Run};
-use crate::oracle::{After, Before, Content, Truth};
+use super::request::{AGENT_SERVICES, Action, NODES, PREFIXES, Request, Token, Verdict, user_at};
+use super::{Access, DELAY_MAX, TICK};
+use crate::oracle::{After, Before, CommittedEntry, Content, Truth};
+use crate::plan::BEGIN;
 use crate::time::SimTime;
 
-/// The committed log of a datacenter.
-#[derive(Default)]
+/// The committed states of a datacenter, by the indexes that clients see.
 pub(super) struct Log {
-    pub(super) truth: Truth,
-    /// When each entry was committed.
-    times: Vec<SimTime>,
+    /// For each position in the log: the index, when the entry was committed, and the state after it.
+    states: Vec<(Index, SimTime, Snapshot)>,
     proposals: BTreeMap<LogId, Proposal>,
 }
 
 /// The step in which a leader has appended an entry.
 #[derive(Clone, Copy)]
 struct Proposal {
-    leader: usize,
-    at: SimTime,
-    /// The last applied entry before and after the step.
+    /// The reading of the leader's wall clock.
+    wall: WallTime,
+    /// The positions of the last applied entry before and after the step.
     applied: [Index; 2],
+}
+
+impl Default for Log {
+    fn default() -> Self {
+        Self { states: vec![Default::default()], proposals: BTreeMap::new() }
+    }
 }
 
 impl Log {
     pub(super) fn state(&self, index: Index) -> &Snapshot {
-        &self.truth.get(index).expect("the entry is committed").state
+        &self.states[self.states.partition_point(|it| it.0 <= index) - 1].2
     }
 
     /// The committed indexes from `first` on.
-    pub(super) fn since(&self, first: Index) -> impl Iterator<Item = Index> + use<> {
-        (first.0..self.truth.len() as u64).map(Index)
+    pub(super) fn since(&self, first: Index) -> impl Iterator<Item = Index> {
+        self.states[self.states.partition_point(|it| it.0 < first)..].iter().map(|it| it.0)
     }
 
-    /// The last index that was committed `delay` before `time`.
+    /// The index of the state `delay` before `time`. An entry without commands leaves it as it is.
     pub(super) fn index_before(&self, time: SimTime, delay: Duration) -> Index {
-        Index(self.times.partition_point(|it| *it + delay <= time) as u64)
+        self.states[self.states.partition_point(|it| it.1 + delay <= time).saturating_sub(1)].2.index()
     }
 }
 
-impl Run {
+impl Access {
     /// Records the entries that a server has proposed in a step, and checks those that it is the first to apply.
     pub(in crate::world) fn on_step(
         &mut self,
-        it: &After<'_>,
+        truth: &Truth,
+        (it, wall): (&After<'_>, WallTime),
         before: &Before,
         outputs: &[Output],
     ) {
-        let (datacenter, at, raft) =
-            (self.setup.datacenter(it.server), self.now(), it.agent.raft());
-        let proposal =
-            Proposal { leader: it.server, at, applied: [before.applied, it.version.applied] };
+        let datacenter = self.agents[it.server].datacenter;
+        let proposal = Proposal { wall, applied: [before.applied, it.version.applied] };
         for output in outputs {
             let Output::Persist(batch) = output else { continue };
             for entry in &batch.entries {
                 self.logs[datacenter].proposals.entry(entry.id).or_insert(proposal);
             }
         }
-        for index in self.logs[datacenter].truth.len() as u64..=it.version.applied.0 {
-            let (log, committed) = (
-                &mut self.logs[datacenter],
-                raft.entry(Index(index)).expect("a new entry is in the log"),
-            );
-            log.truth.commit(committed.id.term, committed, 0);
-            log.times.push(at);
+        for committed in truth.since(self.logs[datacenter].states.len()) {
+            let (now, log) = (self.now(), &mut self.logs[datacenter]);
+            log.states.push((committed.index, now, committed.state.clone()));
             if let (Content::Commands(entry), Some(&proposal)) =
-                (&log.truth.last().content, log.proposals.get(&committed.id))
+                (&committed.content, log.proposals.get(&committed.id))
             {
-                let entry = entry.clone();
                 // A leader must know all entries of earlier terms.
-                let inherited = log.truth.last_before(committed.id.term).id.index;
+                let inherited = truth.last_before(committed.id.term).id.index;
                 let applied = proposal.applied.map(|it| it.max(inherited));
-                self.check_entry(datacenter, &entry, Proposal { applied, ..proposal });
+                self.check_entry(datacenter, (committed, entry), Proposal { applied, ..proposal });
             }
         }
     }
 
-    fn check_entry(&mut self, datacenter: usize, entry: &Entry, proposal: Proposal) {
-        if let Some(client) = entry.author.as_ref().and_then(|it| it.address) {
-            let serial = Request::serial_of(client);
+    /// Forgets the proposals of lost servers, whose terms may be used again after a recovery.
+    pub(in crate::world) fn on_recovery(&mut self, last: LogId) {
+        self.logs[0].proposals.retain(|it, _| it.term <= last.term);
+    }
+
+    fn check_entry(
+        &mut self,
+        datacenter: usize,
+        (committed, entry): (&CommittedEntry, &Entry),
+        proposal: Proposal,
+    ) {
+        let client = entry.author.as_ref().and_then(|it| it.address);
+        if let Some(serial) = user_at(client) {
             self.requests[serial].is_committed = true;
             let holds = self.is_permitted(&self.requests[serial], proposal);
             return self.checks.require(holds, ("AC-2", "entries of clients"), || {
@@ -97,6 +105,10 @@ impl Run {
                 )
             });
         }
+        // The other clients have the management token.
+        if client.is_some() || committed.restores.is_some() || !self.has_authors {
+            return;
+        }
         if let Some(prefix) = self.setup.replicated_prefix.filter(|_| datacenter == 1)
             && entry.commands.iter().any(|it| matches!(it, Command::Kv(_)))
         {
@@ -105,9 +117,11 @@ impl Run {
         self.check_foreign_rows(datacenter, entry);
         for command in &entry.commands {
             if let Command::Catalog(catalog::Command::Register(it)) = command
-                && self.setup.is_closed()
+                && self.is_closed()
+                // The token of an agent without a certificate may register any service.
+                && !self.setup.lacks_certificates
             {
-                for service in it.services.iter().filter(|it| it.name != "consul") {
+                for service in it.services.iter().filter(|it| AGENT_SERVICES.contains(&&*it.name)) {
                     let is_about = |it: &&Request| matches!(it.action, Action::RegisterAtAgent(name) if name == service.name);
                     let request = self
                         .requests
@@ -119,9 +133,7 @@ impl Run {
                         format!("no token permits {command:?}")
                     });
                 }
-            } else if let Command::Acl(command) = command
-                && self.secure.is_none()
-            {
+            } else if let Command::Acl(command) = command {
                 self.check_tokens(datacenter, command, proposal);
             }
         }
@@ -132,22 +144,26 @@ impl Run {
         request: &Request,
         Proposal { applied: [first, last], .. }: Proposal,
     ) -> bool {
-        let mut cases = (first.0..=last.0).flat_map(|it| self.cases(request, Index(it)));
+        let states = &self.logs[request.datacenter].states[first.0 as usize..=last.0 as usize];
+        let mut cases = states.iter().flat_map(|it| self.cases(request, it.0));
         cases.any(|it| matches!(self.expected(&request.action, it), Verdict::Permitted(_)))
     }
 
     /// The states before and after the last entry.
     fn last_states(&self, datacenter: usize) -> [&Snapshot; 2] {
         let log = &self.logs[datacenter];
-        [2, 1].map(|it| log.state(Index(log.truth.len() as u64 - it)))
+        [2, 1].map(|it| &log.states[log.states.len() - it].2)
     }
 
-    /// Checks that an entry without a client changes no key, and no node that has no agent.
+    /// Checks that an entry without a client changes no key of users, and none of their nodes.
     fn check_foreign_rows(&mut self, datacenter: usize, entry: &Entry) {
         let [before, after] = self.last_states(datacenter).map(|state| {
             let nodes =
                 NODES.map(|it| state.all().node_services(it).1.map(|it| (it.node, it.services)));
-            (state.all().kv_list(b"").0, nodes)
+            (
+                state.all().kv_list(PREFIXES[0].as_bytes()).1.map(|it| it.1).collect::<Vec<_>>(),
+                nodes,
+            )
         });
         let holds = before == after;
         self.checks.require(holds, ("AC-7", "entries without a client"), || {
@@ -159,7 +175,7 @@ impl Run {
     fn check_tokens(&mut self, datacenter: usize, command: &acl::Command, proposal: Proposal) {
         let [before, after] = self.last_states(datacenter).map(Snapshot::all);
         if let acl::Command::Expire = command {
-            let wall = self.setup.wall(proposal.leader, proposal.at);
+            let wall = proposal.wall;
             let removed = before.acl_rows().filter(|it| after.acl_row(it.key()).is_none());
             let early = removed
                 .filter(|it| it.token().and_then(|it| it.expires).is_none_or(|it| wall < it))
@@ -179,15 +195,17 @@ impl Run {
     }
 
     /// Checks that no token outlives its expiry by the slowest clock, while there is a leader.
-    pub(super) fn check_expiry(&mut self) {
+    pub(super) fn check_expiry(&mut self, wall: WallTime) {
+        self.walls.push_front(wall);
+        self.walls.truncate((DELAY_MAX.as_millis() / TICK.as_millis()) as usize + 1);
         let (now, log) = (self.now(), &self.logs[0]);
-        if !self.is_calm() || log.index_before(now, DELAY_MAX) == Index(0) {
+        if !self.is_calm || now < BEGIN + DELAY_MAX || log.index_before(now, DELAY_MAX) == Index(0)
+        {
             return;
         }
-        let from = SimTime(now.0.saturating_sub(DELAY_MAX.as_nanos() as u64));
-        let walls = (0..PRIMARY_SERVERS).map(|it| self.setup.wall_min(it, from, now));
-        let wall = walls.min().unwrap_or_default();
-        for expires in log.truth.last().state.all().acl_rows().filter_map(|it| it.token()?.expires)
+        let wall = self.walls.iter().fold(wall, |a, b| a.min(*b));
+        for expires in
+            log.state(Index(u64::MAX)).all().acl_rows().filter_map(|it| it.token()?.expires)
         {
             self.checks.require(wall < expires, ("AC-3", "tokens with an expiry"), || {
                 format!("one has expired at {expires:?}")
@@ -195,26 +213,34 @@ impl Run {
         }
     }
 
-    /// Checks that the secondary datacenter follows the primary one, and catches up at the end.
+    /// Checks that the secondary datacenter follows the primary one.
     pub(super) fn check_copy(&mut self) {
         let (now, primary) = (self.now(), &self.logs[0]);
-        let is_copy_of =
-            |index| !self.setup.has_secondary() || is_copy(self.newest(1), primary.state(index));
-        let is_complete = END + DRAIN <= now && is_copy_of(self.newest(0).index());
         // The first copy waits for the elections in both datacenters.
         let has_begun =
             self.newest(1).acl_status().copied.0 != Index(0) && BEGIN + DELAY_MAX <= now;
-        if self.is_calm() && has_begun {
-            let holds = primary.since(primary.index_before(now, DELAY_MAX)).any(is_copy_of);
+        if self.is_calm && has_begun {
+            let mut recent = primary.since(primary.index_before(now, DELAY_MAX));
+            let holds = recent.any(|it| is_copy(self.newest(1), primary.state(it)));
             self.checks
                 .require(holds, ("AC-8", "copies within a second"), || "the copy is older".into());
         }
-        self.is_copied = is_complete || END + RECOVERY_MAX <= now;
-        if self.is_copied && self.setup.has_secondary() {
-            self.checks.require(is_complete, ("AC-8", "copies after the faults"), || {
-                "the copy differs".into()
-            });
-        }
+    }
+
+    /// Returns what the secondary datacenter still lacks, with the violated invariant. In a gentle plan, whose faults
+    /// are short, it must catch up soon after the primary one has `served` writes again.
+    pub(in crate::world) fn copy_problem(
+        &mut self,
+        served: Option<SimTime>,
+    ) -> Option<(&'static str, String)> {
+        let differs = self.has_secondary() && !is_copy(self.newest(1), self.newest(0));
+        let (id, text, max) = match self.replica_problem() {
+            _ if differs => ("AC-8", "the copy of the global rows differs".into(), COPY_MAX),
+            problem => ("KR-2", problem?, REPLICA_MAX),
+        };
+        let is_late = self.setup.is_gentle && served.is_some_and(|it| it + max < self.now());
+        self.checks.report.require(!is_late, id, || text.clone());
+        Some((id, text))
     }
 }
 
@@ -235,8 +261,8 @@ fn is_copy(secondary: &Snapshot, primary: &Snapshot) -> bool {
         && copied.all(|copy| primary.acl_row(copy.key()).is_some_and(|it| is_equal(it, copy)))
 }
 
-/// How long the last requests have for their responses.
-const DRAIN: Duration = Duration::from_millis(700);
+/// How long the secondary datacenter may take to copy the global rows after short faults.
+const COPY_MAX: Duration = Duration::from_secs(10);
 
-/// How long the secondary datacenter may take to catch up after the faults.
-const RECOVERY_MAX: Duration = Duration::from_secs(10);
+/// The time for a broken call of the replication to fail, and for the longest pause before the next one.
+const REPLICA_MAX: Duration = Duration::from_secs(20);

@@ -1,4 +1,4 @@
-//! The requests of clients. Each version of a row has a unique number, as the flags of a key or the port of an
+//! The requests of users. Each version of a row has a unique number, as the flags of a key or the port of an
 //! instance, so the numbers in a response say which rows it has.
 
 use std::collections::BTreeSet;
@@ -144,7 +144,7 @@ impl Action {
     }
 
     /// The method, path, query and body. Written rows get this number, and the next one.
-    pub(super) fn http(&self, number: u64) -> (Method, String, String, String) {
+    pub(super) fn http(&self, number: u64, has_tokens: bool) -> (Method, String, String, String) {
         let set =
             |key, flags| format!(r#"{{"KV":{{"Verb":"set","Key":"{key}","Flags":{flags}}}}}"#);
         let empty = String::new();
@@ -152,7 +152,7 @@ impl Action {
             Self::Get(key) => (Get, format!("kv/{key}"), empty),
             Self::List(prefix) => (Get, format!("kv/{prefix}?recurse"), empty),
             Self::Changes(after) => {
-                (Get, format!("changes/kv/?stream=more&index={after}&wait={WAIT}"), empty)
+                (Get, format!("changes/kv/p/?stream=more&index={after}&wait={WAIT}"), empty)
             }
             Self::Health(service) => (Get, format!("health/service/{service}"), empty),
             Self::Dns(_) => unreachable!("a DNS question is no HTTP request"),
@@ -178,8 +178,10 @@ impl Action {
             ),
             Self::Define(n) => {
                 let (service, token) = QUERIES[*n];
-                let (token, others) =
-                    (token.map_or(empty, |it| it.secret().0), u8::from(service == FAR));
+                let (token, others) = (
+                    token.filter(|_| has_tokens).map_or(empty, |it| it.secret().0),
+                    u8::from(service == FAR),
+                );
                 let rules =
                     format!(r#"{{"Service":"{service}","Failover":{{"NearestN":{others}}}}}"#);
                 let body = format!(r#"{{"Name":"q{n}","Token":"{token}","Service":{rules}}}"#);
@@ -213,15 +215,8 @@ impl Request {
         Ipv4Addr::from(FIRST_ADDRESS + self.serial as u32).into()
     }
 
-    pub(super) fn serial_of(address: IpAddr) -> usize {
-        let IpAddr::V4(address) = address else {
-            unreachable!("no client has the address {address}")
-        };
-        (u32::from(address) - FIRST_ADDRESS) as usize
-    }
-
-    pub(super) fn http(&self) -> OwnedRequest {
-        let (method, path, mut query, body) = self.action.http(self.number());
+    pub(super) fn http(&self, has_tokens: bool) -> OwnedRequest {
+        let (method, path, mut query, body) = self.action.http(self.number(), has_tokens);
         query += &format!("&dc={}&{}", DATACENTERS[self.datacenter], self.consistency);
         if self.blocks {
             query += &format!("&index={}&wait={WAIT}", self.indexes[self.datacenter]);
@@ -283,14 +278,24 @@ impl fmt::Display for Request {
     }
 }
 
+/// The serial number of a user's request from this address. `None`: the client is no user.
+pub(in crate::world) fn user_at(address: Option<IpAddr>) -> Option<usize> {
+    let IpAddr::V4(address) = address? else { return None };
+    Some(address.to_bits().checked_sub(FIRST_ADDRESS)? as usize)
+}
+
 /// The id of one of [`NODES`].
 pub(super) fn node_id(name: &str) -> Uuid {
     Uuid(name.bytes().map(u128::from).sum())
 }
 
-pub(super) const KEYS: [Name; 4] = ["a/1", "a/2", "a/b/1", "c"];
-pub(super) const PREFIXES: [Name; 3] = ["", "a/", "a/b/"];
-pub(super) const SERVICES: [Name; 2] = ["web", "DB"];
+/// The rows of users have other names than those of scripts.
+pub(super) const KEYS: [Name; 4] = ["p/a/1", "p/a/2", "p/a/b/1", "p/c"];
+pub(super) const PREFIXES: [Name; 3] = ["p/", "p/a/", "p/a/b/"];
+pub(super) const SERVICES: [Name; 2] = ["wiki", "SQL"];
+
+/// The services that users register at agents.
+pub(in crate::world) const AGENT_SERVICES: [Name; 2] = ["worker", "mail"];
 
 /// The nodes without an agent.
 pub(super) const NODES: [Name; 2] = ["e1", "E2"];
@@ -300,9 +305,12 @@ pub(super) const FAR: Name = "far";
 
 /// The service and the token of each prepared query.
 pub(super) const QUERIES: [(Name, Option<Token>); 3] =
-    [("web", None), ("DB", Some(Token(1))), (FAR, None)];
+    [("wiki", None), ("SQL", Some(Token(1))), (FAR, None)];
 
 /// How long a blocking query waits.
 const WAIT: &str = "800ms";
+
+/// The address of the operator, and of the clients with scripts.
+pub(in crate::world) const SCRIPT_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 const FIRST_ADDRESS: u32 = Ipv4Addr::new(172, 16, 0, 0).to_bits();

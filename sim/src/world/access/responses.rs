@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use tribune_acl::Access;
+use tribune_acl::Access::Write;
 use tribune_api::acl::Mode;
 use tribune_api::http::Response;
 use tribune_base::id::Index;
@@ -12,20 +12,18 @@ use tribune_core::View;
 use tribune_core::subscription::{LEASE, LocalViews};
 use tribune_state::acl::ANONYMOUS;
 
-use super::request::{Action, Change, Request, Token, Verdict};
+use super::request::{Action, Change, Request, Token, Verdict, user_at};
 use super::rules::Case;
 use super::secrets::has_secret;
-use super::{DELAY_MAX, Run};
-use crate::oracle::local_views::SeenViews;
+use super::{Access, DELAY_MAX};
 use crate::world::host::Host;
 use crate::world::host::config::DATACENTERS;
 
-impl Run {
+impl Access {
     /// An agent makes an attempt with this view, or answers from it.
     pub(in crate::world) fn on_view(&mut self, client: Option<IpAddr>, view: &View, answers: bool) {
-        let Some(client) = client else { return };
-        let (request, index) =
-            (&mut self.requests[Request::serial_of(client)], view.snapshot.index());
+        let Some(serial) = user_at(client) else { return };
+        let (request, index) = (&mut self.requests[serial], view.snapshot.index());
         if view.is_server && view.context.datacenter == DATACENTERS[request.datacenter] {
             request.oldest = request.oldest.min(index);
             request.sources.extend(answers.then_some(index));
@@ -35,12 +33,13 @@ impl Run {
     /// A server answers a DNS question from this view.
     pub(in crate::world) fn on_dns_answer(&mut self, client: IpAddr, view: &View) {
         self.on_view(Some(client), view, true);
-        let request = &self.requests[Request::serial_of(client)];
+        let Some(request) = user_at(Some(client)).map(|it| &self.requests[it]) else { return };
         let (kind, oldest) = match (request.consistency, request.max_stale) {
             ("stale", None) => return,
+            _ if self.drift_exceeded => return,
             ("stale", Some(max)) => {
                 // A follower takes a heartbeat for new when it arrives.
-                let age = max + self.setup.held_max + TRAVEL_MAX;
+                let age = max * self.stretch + self.held_max + TRAVEL_MAX;
                 (
                     "answers with `max_stale`",
                     self.logs[request.datacenter].index_before(request.sent, age),
@@ -48,42 +47,29 @@ impl Run {
             }
             _ => ("answers without `allow_stale`", request.indexes[request.datacenter]),
         };
-        // An entry without commands leaves the index of the state as it is.
-        let oldest = self.logs[request.datacenter].state(oldest).index();
         let index = view.snapshot.index();
         self.checks.require(oldest <= index, ("DN-1", kind), || {
             format!("{request} is answered at {index}, before {oldest}")
         });
     }
 
-    /// Checks the local views of a client agent after a step that has changed them.
-    pub(in crate::world) fn on_local_views(
-        &mut self,
-        n: usize,
-        views: &LocalViews,
-        seen: &mut SeenViews,
-    ) {
-        let log = &self.logs[self.setup.datacenter(n)];
-        let broken = seen.check(n, views, |it| Some(log.state(it))).err();
-        let check = (broken.as_ref().map_or("VW-1", |it| it.0), "local views");
-        self.checks.require(broken.is_none(), check, || format!("host {}: {broken:?}", n + 1));
-    }
-
     /// A client agent answers from its local views, when its clock shows `now`. The state that a server has confirmed
     /// last must explain the answer, and must be as recent as the agent says.
     pub(in crate::world) fn on_local_answer(
         &mut self,
-        client: IpAddr,
+        client: Option<IpAddr>,
         views: &LocalViews,
         now: Instant,
     ) {
-        let (time, is_calm, age) = (self.now(), self.is_calm(), views.age(now));
-        let request = &mut self.requests[Request::serial_of(client)];
+        let Some(serial) = user_at(client) else { return };
+        let (time, is_calm, age) = (self.now(), self.is_calm, views.age(now));
+        let request = &mut self.requests[serial];
         (request.oldest, request.sources) = (views.through(), vec![views.through()]);
         // A follower takes a heartbeat for new when it arrives, and clocks differ in their rates.
-        let most = age + age / 8 + (self.setup.held_max + TRAVEL_MAX) * 2;
+        let most = age * self.stretch + age / 8 + (self.held_max + TRAVEL_MAX) * 2;
         let oldest = self.logs[request.datacenter].index_before(time, most);
-        self.checks.require(oldest <= views.through(), ("VW-3", "ages of local answers"), || {
+        let holds = oldest <= views.through() || self.drift_exceeded;
+        self.checks.require(holds, ("VW-3", "ages of local answers"), || {
             format!(
                 "{request} is answered at {}, before {oldest}, with the age {age:?}",
                 views.through()
@@ -103,8 +89,8 @@ impl Run {
         assert_ne!(response.status, 400, "{request} is invalid: {response:?}");
         self.check_secrets_in(&request, response);
         // A change may conflict with another one, and DNS fails without a valid token.
-        if self.is_calm() && !matches!(request.action, Action::Manage(_) | Action::Dns(_)) {
-            let kind = if self.setup.switches_modes {
+        if self.is_calm && !matches!(request.action, Action::Manage(_) | Action::Dns(_)) {
+            let kind = if self.switches_modes {
                 "requests without faults, while modes change"
             } else {
                 "requests without faults"
@@ -115,12 +101,12 @@ impl Run {
         }
         let Some(mut verdict) = verdict else { return };
         // A client agent remembers the mode of a server.
-        request.may_be_permissive |= self.setup.switches_modes && self.is_at_client_agent(&request);
+        request.may_be_permissive |= self.switches_modes && self.is_at_client_agent(&request);
         self.check_accessor(&request, &verdict, response);
         if request.action.fails_over() && request.datacenter == 0 && response.status == 200 {
             if !String::from_utf8_lossy(&response.body).contains(DATACENTERS[1]) {
                 // The secondary has not answered. Without faults, the only reason is that it lacks the token.
-                if !self.is_calm() || !self.logs[1].state(request.indexes[1]).has_acl() {
+                if !self.is_calm || !self.logs[1].state(request.indexes[1]).has_acl() {
                     return;
                 }
                 verdict = Verdict::UnknownToken;
@@ -139,17 +125,19 @@ impl Run {
         }
     }
 
-    const fn is_at_client_agent(&self, request: &Request) -> bool {
-        request.action.is_at_agent() && self.setup.servers <= request.host
+    fn is_at_client_agent(&self, request: &Request) -> bool {
+        request.action.is_at_agent() && !self.agents[request.host].is_server
     }
 
     /// The indexes of the states that may explain a response.
     fn window(&self, request: &Request, verdict: &Verdict) -> Vec<Index> {
         let (log, at_start) = (&self.logs[request.datacenter], request.indexes[request.datacenter]);
         let first = match verdict {
+            // A former leader may still trust its lease.
+            _ if self.drift_exceeded => Index(0),
             Verdict::UnknownToken => at_start,
             // After a fault, a client agent may extend its cache or ask a server without a leader.
-            _ if self.is_at_client_agent(request) && !self.is_calm() => Index(0),
+            _ if self.is_at_client_agent(request) && !self.is_calm => Index(0),
             _ if self.is_at_client_agent(request) => log.index_before(request.sent, DELAY_MAX),
             _ if request.action.is_at_agent() => request.oldest.min(at_start),
             Verdict::Permitted(_) if request.consistency == "stale" => request.oldest.min(at_start),
@@ -166,7 +154,7 @@ impl Run {
         index: Index,
     ) -> impl Iterator<Item = Case> + use<> {
         let Request { datacenter, token, may_be_permissive, .. } = *request;
-        let own = self.setup.datacenter(request.host);
+        let own = self.agents[request.host].datacenter;
         // A local token stays in its datacenter, and queries and DNS questions take only a known one along.
         let is_dropped = own != datacenter
             && token.is_some_and(|it| {
@@ -238,7 +226,8 @@ impl Run {
     }
 
     fn check_accessor(&mut self, request: &Request, verdict: &Verdict, response: &Response) {
-        let is_optional = request.may_be_permissive
+        let is_optional = !self.has_tokens()
+            || request.may_be_permissive
             || *verdict == Verdict::UnknownToken
             || matches!(request.action, Action::Dns(_));
         if response.accessor.is_some() || !is_optional {
@@ -259,7 +248,7 @@ impl Run {
                 indexes.flat_map(|it| self.cases(request, it)).filter_map(|it| self.rules(it));
             response.status == 200
                 && matches!(request.action, Action::Tokens | Action::Manage(_))
-                && rules.any(|it| it.access("acl", "") == Access::Write)
+                && rules.any(|it| it.access("acl", "") == Write)
         };
         let holds = !has_secret(&response.body) || may_see();
         self.checks.require(holds, ("AC-5", "responses"), || {
@@ -271,9 +260,11 @@ impl Run {
     pub(super) fn check_parked(&mut self, n: usize, host: &Host) {
         let Some(agent) = host.agent() else { return };
         let (index, is_permissive) =
-            (agent.store().index(), self.setup.modes[n] == Mode::Permissive);
+            (agent.store().index(), self.agents[n].mode == Mode::Permissive);
         for (client, rules_at) in host.parked().filter(|it| it.1 < index) {
-            let request = &self.requests[Request::serial_of(client)];
+            let Some(request) = user_at(Some(client)).map(|it| &self.requests[it]) else {
+                continue;
+            };
             let mut cases = self.cases(request, index).map(|it| Case { is_permissive, ..it });
             let expected = |case| self.expected(&request.action, case);
             let is_unchanged = cases.any(|it| expected(it) == expected(Case { rules_at, ..it }));

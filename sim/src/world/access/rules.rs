@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use tribune_acl::Access::{self, Deny, Read, Write};
+use tribune_acl::Access::{self as Level, Deny, Read, Write};
 use tribune_base::id::Index;
 use tribune_state::Snapshot;
 use tribune_state::acl::{Body, Kind, MANAGEMENT};
 
-use super::Run;
-use super::request::{Action, QUERIES, Token, Verdict};
+use super::Access;
+use super::request::{Action, PREFIXES, QUERIES, Token, Verdict};
 use crate::world::host::config::DATACENTERS;
 
 /// The circumstances of a decision.
@@ -25,10 +25,10 @@ pub(super) struct Case {
 }
 
 /// The rules of a caller, each with its block and name, and the access where none applies.
-pub(super) struct Rules<'a>(Vec<(&'a str, &'a str, Access)>, Access);
+pub(super) struct Rules<'a>(Vec<(&'a str, &'a str, Level)>, Level);
 
 impl Rules<'_> {
-    pub(super) fn access(&self, resource: &str, name: &str) -> Access {
+    pub(super) fn access(&self, resource: &str, name: &str) -> Level {
         let equal =
             |a: &str, b: &str| if resource == "key" { a == b } else { a.eq_ignore_ascii_case(b) };
         let matching = self.0.iter().filter_map(|&(block, label, access)| {
@@ -86,7 +86,7 @@ impl Rules<'_> {
     }
 }
 
-impl Run {
+impl Access {
     /// The right response to a request.
     pub(super) fn expected(&self, action: &Action, case: Case) -> Verdict {
         let Some(rules) = self.rules(case) else { return Verdict::UnknownToken };
@@ -99,8 +99,10 @@ impl Run {
             Action::Get(prefix) | Action::List(prefix) => rules.keys(state, prefix),
             Action::Health(service) | Action::Dns(service) => rules.instances(state, service),
             Action::Changes(after) => {
-                let keys = |index| rules.keys(log.state(Index(index)), "");
-                (after.0..case.rows_at.0).flat_map(|it| &keys(it) ^ &keys(it + 1)).collect()
+                let later = log.since(after).filter(|it| *it <= case.rows_at);
+                let keys = |index| rules.keys(log.state(index), PREFIXES[0]);
+                let versions: Vec<_> = [after].into_iter().chain(later).map(keys).collect();
+                versions.windows(2).flat_map(|it| &it[0] ^ &it[1]).collect()
             }
             Action::Execute(n) => match QUERIES[n] {
                 (service, token @ Some(_)) if state.acl_status().settings.is_enforced => {
@@ -130,7 +132,7 @@ impl Run {
                 Write,
             ));
         }
-        let mut rules = Rules(Vec::new(), self.setup.default);
+        let mut rules = Rules(Vec::new(), self.default_policy());
         let Some(token) = case.token else { return Some(rules) };
         let rows = self.logs[case.datacenter].state(case.rules_at).all();
         let own = rows.acl_row((Kind::Token, token.accessor()))?.grants()?;
@@ -160,7 +162,7 @@ impl Run {
 }
 
 /// Parses `key "a" { policy = "read" }` or `acl = "read"`.
-fn parse(line: &str) -> (&str, &str, Access) {
+fn parse(line: &str) -> (&str, &str, Level) {
     let mut parts = line.split('"');
     let [block, first, _, second] = std::array::from_fn(|_| parts.next().unwrap_or_default());
     let (name, access) = if second.is_empty() { ("", first) } else { (first, second) };

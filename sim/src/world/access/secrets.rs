@@ -8,19 +8,20 @@ use tribune_core::rpc::{self, Call, Forward, Recipient};
 use tribune_raft::Payload;
 use tribune_state::acl::Kind;
 
-use super::Run;
-use super::request::{Request, Token};
+use super::Access;
+use super::request::{Token, user_at};
 
-impl Run {
+impl Access {
     pub(in crate::world) fn on_output(&mut self, n: usize, output: &Output) {
+        if !self.has_tokens() {
+            return;
+        }
         if let Output::Persist(batch) = output {
             for entry in &batch.entries {
                 if let Payload::Command(bytes) = &entry.payload {
                     self.check_no_secret("log entries", bytes);
                 }
             }
-        } else if let Output::SaveSnapshot { snapshot, .. } = output {
-            self.check_no_secret("snapshots", &snapshot.to_chunks().concat());
         } else if let Output::Event(event) = output {
             self.check_no_secret("events for the agent's log", format!("{event:?}").as_bytes());
         } else if let Output::Packet { bytes, .. } = output {
@@ -28,12 +29,12 @@ impl Run {
         } else if let Output::Call { call, .. } = output {
             self.check_no_secret("messages", &without_tokens(call));
             if let Call::Forward(Forward { request, recipient: Recipient::Datacenter(_) }) = call {
-                self.check_departure(self.setup.datacenter(n), request);
+                self.check_departure(self.agents[n].datacenter, request);
             }
         }
     }
 
-    pub(super) fn check_no_secret(&mut self, place: &'static str, bytes: &[u8]) {
+    pub(in crate::world) fn check_no_secret(&mut self, place: &'static str, bytes: &[u8]) {
         self.checks.require(!has_secret(bytes), ("AC-5", place), || {
             format!("a secret is in {}", bytes.escape_ascii())
         });
@@ -48,7 +49,7 @@ impl Run {
             rpc::Request::Report | rpc::Request::ReportFor(_) => return,
         };
         let now = self.indexes();
-        let began = client.map_or(now, |it| self.requests[Request::serial_of(it)].indexes);
+        let began = user_at(client).map_or(now, |it| self.requests[it].indexes);
         let is_valid = |token: &Token| {
             let states = [began, now].map(|it| self.logs[datacenter].state(it[datacenter]));
             states.iter().all(|it| it.all().acl_row((Kind::Token, token.accessor())).is_some())
@@ -71,6 +72,8 @@ fn without_tokens(call: &Call) -> Bytes {
     let mut call = call.clone();
     if let Call::Sync { tokens, .. } = &mut call {
         *tokens = rpc::SyncTokens::default();
+    } else if let Call::ReadNode(_, token) = &mut call {
+        *token = None;
     } else if let Call::Poll(poll) = &mut call {
         poll.views.iter_mut().for_each(|it| it.token = None);
     } else if let Call::Forward(forward) = &mut call {

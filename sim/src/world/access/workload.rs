@@ -1,20 +1,21 @@
-//! Draws the requests of clients.
+//! Draws the requests of users.
 
 use tribune_api::acl::Mode;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 use tribune_state::acl::{Kind, READ_ONLY};
 
-use super::request::{Action, Change, KEYS, NODES, PREFIXES, QUERIES, Request, SERVICES, Token};
-use super::setup::PRIMARY_SERVERS;
-use super::{AccessEvent, Run};
+use super::request::{
+    AGENT_SERVICES, Action, Change, KEYS, NODES, PREFIXES, QUERIES, Request, SERVICES, Token,
+};
+use super::{Access, AccessEvent};
 use crate::choice::SeededChoice;
 
-impl Run {
+impl Access {
     /// Returns a request, or the same read with two tokens, which must not share their answers.
     pub(super) fn draw_requests(&mut self, given: Option<Token>) -> Vec<Request> {
-        let host = self.choice.below(self.setup.modes.len() as u64) as usize;
-        let own = self.setup.datacenter(host);
+        let host = self.choice.below(self.agents.len() as u64) as usize;
+        let own = self.agents[host].datacenter;
         let mut request = Request {
             serial: 0,
             host,
@@ -26,23 +27,24 @@ impl Run {
             blocks: false,
             sent: self.now(),
             indexes: self.indexes(),
-            may_be_permissive: self.setup.modes.contains(&Mode::Permissive),
+            may_be_permissive: self.agents.iter().any(|it| it.mode == Mode::Permissive),
             oldest: Index(u64::MAX),
             sources: Vec::new(),
             is_committed: false,
         };
-        if given.is_none() && self.choice.permille(250) {
+        if given.is_none() && self.has_tokens() && self.choice.permille(250) {
             self.draw_change(&mut request);
         }
         let action = &request.action;
-        if self.setup.has_secondary()
+        if self.has_secondary()
             && (action.is_write() || action.may_block() || matches!(action, Action::Dns(_)))
             && self.choice.permille(200)
         {
             request.datacenter = 1 - own;
         }
         if let Action::Dns(_) = action {
-            request.token = request.token.or_else(|| Some(Token::for_dns(host)));
+            request.token =
+                request.token.or_else(|| self.has_tokens().then(|| Token::for_dns(host)));
             request.consistency = self.choice.pick(&["", "stale", "stale"]);
             request.max_stale = self.choice.pick(&[None, Some(Duration::from_millis(50))]);
         } else if let Action::Changes(_) = action {
@@ -63,7 +65,7 @@ impl Run {
             return Vec::new();
         };
         let token = token.or_else(|| self.draw_token());
-        let crash = (!self.is_calm() && self.choice.permille(200))
+        let crash = (!self.is_calm && self.choice.permille(200))
             .then_some((Duration::ZERO, AccessEvent::CrashLeader));
         let request =
             |max| (self.choice.up_to(Duration::from_millis(max)), AccessEvent::Request(token));
@@ -77,16 +79,17 @@ impl Run {
         let (first, second) = (draw(), draw());
         let exists =
             |it: Token| self.newest(0).all().acl_row((Kind::Token, it.accessor())).is_some();
-        if first.is_none_or(exists) { first } else { second }
+        if first.is_none_or(exists) { first } else { second }.filter(|_| self.has_tokens())
     }
 
     fn draw_action(&mut self, host: usize) -> Action {
-        let datacenter = self.setup.datacenter(host);
-        let (index, choice) = (self.newest(datacenter).index(), &mut self.choice);
+        let datacenter = self.agents[host].datacenter;
+        let (index, has_tokens) = (self.newest(datacenter).index(), self.has_tokens());
+        let (queries, choice) =
+            (QUERIES.len() - usize::from(!self.has_secondary()), &mut self.choice);
         let (key, prefix, service) =
             (choice.pick(&KEYS), choice.pick(&PREFIXES), choice.pick(&SERVICES));
-        let query =
-            choice.below(QUERIES.len() as u64 - u64::from(!self.setup.has_secondary())) as usize;
+        let query = choice.below(queries as u64) as usize;
         match choice.below(23) {
             0 | 1 => Action::Get(key),
             2..=4 => Action::List(prefix),
@@ -94,13 +97,10 @@ impl Run {
             6 | 7 => Action::Health(service),
             8 | 21 | 22 => Action::Dns(service),
             9..=11 => Action::Execute(query),
-            12 if choice.permille(500) => Action::Tokens,
+            12 if has_tokens && choice.permille(500) => Action::Tokens,
             12 => Action::Define(query),
-            13 => Action::Version(match host.checked_sub(self.setup.servers) {
-                Some(agent) => format!("a{}", agent + 1),
-                None => format!("n{}", host + 1),
-            }),
-            14 => Action::RegisterAtAgent(choice.pick(&["worker", "cache"])),
+            13 => Action::Version(self.agents[host].name.clone()),
+            14 => Action::RegisterAtAgent(choice.pick(&AGENT_SERVICES)),
             15 => Action::DeleteTree(prefix),
             16 => Action::Register(choice.pick(&NODES), service),
             17 | 18 => Action::SetBoth(choice.pick(&KEYS[..2]), choice.pick(&KEYS[2..])),
@@ -124,7 +124,7 @@ impl Run {
             let datacenters = self.choice.pick(&["", "", "", "", r#""dc1""#, r#""dc2""#]);
             format!(r#""Rules":{:?},"Datacenters":[{datacenters}]"#, draw_rules(&mut self.choice))
         } else {
-            let identity = self.choice.pick(&["", "", "", r#"{"ServiceName":"web"}"#]);
+            let identity = self.choice.pick(&["", "", "", r#"{"ServiceName":"wiki"}"#]);
             format!(
                 r#""Policies":[{}],"ServiceIdentities":[{identity}]"#,
                 self.draw_links(Kind::Policy, &[1, 1, 2])
@@ -146,7 +146,8 @@ impl Run {
         request.action =
             Action::Manage(Change { kind, id, fields: (!deletes).then_some(fields), token });
         // Only this token has the same permissions in both datacenters that may decide about a change.
-        if PRIMARY_SERVERS <= request.host || self.choice.permille(800) {
+        let agent = &self.agents[request.host];
+        if agent.datacenter != 0 || !agent.is_server || self.choice.permille(800) {
             request.token = Some(Token::ROOT);
         }
     }
@@ -181,13 +182,13 @@ pub(super) fn draw_rules(choice: &mut SeededChoice) -> String {
 /// The blocks and names that a policy may have.
 const RULES: [(&str, &str); 13] = [
     ("key_prefix", ""),
-    ("key_prefix", "a/"),
-    ("key_prefix", "a/b"),
-    ("key", "a/1"),
-    ("key", "c"),
+    ("key_prefix", "p/a/"),
+    ("key_prefix", "p/a/b"),
+    ("key", "p/a/1"),
+    ("key", "p/c"),
     ("service_prefix", ""),
     ("service_prefix", "W"),
-    ("service", "db"),
+    ("service", "sql"),
     ("node_prefix", ""),
     ("node", "e2"),
     ("agent_prefix", ""),

@@ -1,14 +1,21 @@
-//! Requests with access control. One starts again after its token was confirmed, or its permissions have changed.
+//! The way of an HTTP request through an agent. It is answered from the view, or submitted. It starts again after its
+//! token or a local view was confirmed, or its permissions have changed.
 
 use std::net::IpAddr;
 
+use tribune_acl::{Caller, Visibility};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
+use tribune_api::plan::{self, Plan};
 use tribune_base::id::Index;
+use tribune_base::time::Instant;
 use tribune_core::rpc::{Recipient, Request};
-use tribune_core::{Answer, Arrival, Attempt, Input, Reply, RequestId, Step, View};
+use tribune_core::{
+    Answer, Arrival, Attempt, Input, RenderJob, Rendered, Reply, RequestId, Step, View,
+};
 
 use super::{Host, HostEvent, Sender, Subject, World};
+use crate::world::access::user_at;
 
 /// A request between its attempts.
 #[derive(Debug)]
@@ -36,7 +43,8 @@ impl Host {
 }
 
 impl World {
-    pub(in crate::world) fn serve_with_token(
+    /// Serves a request. `from`: another agent has forwarded it.
+    pub(in crate::world) fn serve(
         &mut self,
         n: usize,
         sender: Sender,
@@ -56,7 +64,6 @@ impl World {
     /// Starts a request again, unless it was cancelled.
     pub(super) fn retry(&mut self, n: usize, id: RequestId) {
         self.retry_dns(n, id);
-        self.retry_lookup(n, id);
         let shell = &mut self.hosts[n].shell;
         if let (Some(sender), Some(it)) = (shell.senders.remove(&id), shell.attempts.remove(&id)) {
             self.attempt(n, sender, it);
@@ -65,7 +72,7 @@ impl World {
 
     fn attempt(&mut self, n: usize, sender: Sender, mut it: InProgress) {
         let view = self.hosts[n].view();
-        self.access().on_view(it.client(), &view, false);
+        self.access.on_view(it.client(), &view, false);
         it.index = view.snapshot.index();
         let host = &mut self.hosts[n];
         let (now, answers) = (host.shell.now, &host.shell.answers);
@@ -83,15 +90,48 @@ impl World {
             host.handle(Input::Tolerated(text));
         }
         match step {
-            Step::Done(answer) => self.finish_from_view(n, sender, &it, &view, answer.into()),
+            Step::Done(answer) => {
+                let response = Response::from(answer);
+                // VW-1 checks the local views, and AC-1 the answers that a token may limit.
+                if let Request::Http(http) = &it.request
+                    && view.is_server
+                    && http.path.starts_with("/v1/health/")
+                    && user_at(http.remote).is_none()
+                    && let Plan::Read(read) =
+                        plan::plan(&http.as_request(), &Caller::UNRESTRICTED, &view.context)
+                {
+                    self.oracles.of(n).on_rendered(it.index, &read.query, &response);
+                }
+                self.finish_from_view(n, sender, &it, (&view, now), response);
+            }
             Step::Submit(call) => {
                 host.shell.attempts.insert(RequestId(host.shell.next_request), it);
-                host.submit(sender, call);
+                self.submit(n, sender, call);
             }
             Step::Join { .. } | Step::Download(_) | Step::Login(_) => {
                 unreachable!("no request causes {step:?}")
             }
         }
+    }
+
+    /// Renders one answer for all requests of a job. Returns the input that reports it to the agent.
+    pub(super) fn render(&mut self, n: usize, view: &View, at: Instant, job: RenderJob) -> Input {
+        let response = match job.run(view, at, &self.hosts[n].shell.answers) {
+            Rendered::Unchanged(index) => return Input::Unchanged { ids: job.ids, index },
+            Rendered::Answer(answer) => Response::from(answer),
+        };
+        if job.visibility == Visibility::All {
+            self.oracles.of(n).on_rendered(view.snapshot.index(), &job.query, &response);
+        }
+        for id in &job.ids {
+            if !self.confirm_dns(n, *id)
+                && let Some(it) = self.hosts[n].shell.attempts.remove(id)
+                && let Some(sender) = self.hosts[n].shell.senders.remove(id)
+            {
+                self.finish_from_view(n, sender, &it, (view, at), response.clone());
+            }
+        }
+        Input::Rendered(job.ids)
     }
 
     pub(super) fn on_attempt_reply(
@@ -101,7 +141,7 @@ impl World {
         mut it: InProgress,
         result: Result<Reply, Error>,
     ) {
-        let result = match result {
+        let mut result = match result {
             Ok(Reply::Restart(reason)) => {
                 it.attempt.restart(reason);
                 self.hosts[n].shell.attempts.insert(id, it);
@@ -111,39 +151,34 @@ impl World {
             Err(error) if error.status() == 403 => Ok(error.into()),
             Err(error) => Err(error),
         };
-        if let Some(sender) = self.hosts[n].shell.senders.remove(&id) {
-            self.finish(n, sender, &it, result);
-        }
-    }
-
-    pub(super) fn finish_from_view(
-        &mut self,
-        n: usize,
-        sender: Sender,
-        it: &InProgress,
-        view: &View,
-        response: Response,
-    ) {
-        self.access().on_view(it.client(), view, true);
-        if let (Some(views), Some(client), Some(_)) =
-            (&view.local_views, it.client(), response.meta)
-        {
-            let now = self.hosts[n].shell.now;
-            self.access().on_local_answer(client, views, now);
-        }
-        self.finish(n, sender, it, Ok(response));
-    }
-
-    fn finish(
-        &mut self,
-        n: usize,
-        sender: Sender,
-        it: &InProgress,
-        mut result: Result<Response, Error>,
-    ) {
         if let Ok(response) = &mut result {
             it.attempt.finish(response);
         }
-        self.respond(n, sender, result);
+        if let Some(sender) = self.hosts[n].shell.senders.remove(&id) {
+            self.respond(n, sender, result);
+        }
+    }
+
+    /// Checks and sends a response that was rendered from a view at some time.
+    fn finish_from_view(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        it: &InProgress,
+        (view, at): (&View, Instant),
+        mut response: Response,
+    ) {
+        self.access.on_view(it.client(), view, true);
+        match (&response.meta, &view.local_views, sender) {
+            (Some(_), Some(views), _) => self.access.on_local_answer(it.client(), views, at),
+            (Some(meta), None, Sender::Client(ticket)) if view.is_server => {
+                if let Some(request) = ticket.pending(&mut self.clients) {
+                    self.oracles.of(n).on_read_meta(request, (view, at), meta);
+                }
+            }
+            _ => {}
+        }
+        it.attempt.finish(&mut response);
+        self.respond(n, sender, Ok(response));
     }
 }

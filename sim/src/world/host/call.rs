@@ -9,7 +9,7 @@ use tribune_core::Input;
 use tribune_core::rpc::{Call, CallId, Frame, IncomingId, Reply, RpcError};
 
 use super::transport::Traffic;
-use super::{Event, HostEvent, RESET, Subject, World};
+use super::{Event, HostEvent, RESET, Sender, Subject, World};
 
 impl World {
     /// Returns the connection id of the calls that an agent makes, which changes when the agent restarts.
@@ -20,8 +20,9 @@ impl World {
     /// Sends a call to the agent at `address`.
     pub(super) fn call(&mut self, n: usize, address: &str, id: CallId, wait: Duration, call: Call) {
         let node = (self.hosts[n].name.as_str(), self.hosts[n].id);
-        self.oracle.addresses.on_call(node.1.into(), &call);
-        self.oracle.entropy.on_call(&mut self.oracle.report, n, node, &call);
+        let oracle = self.oracles.of(n);
+        oracle.addresses.on_call(node.1.into(), &call);
+        oracle.entropy.on_call(&mut oracle.report, n, node, &call);
         self.check_encoding(|| Frame::Request { id, wait_ms: 0, call: call.clone() });
         let id = IncomingId { connection: self.connection(n), call: id };
         let Some(to) = self.resolve(address) else {
@@ -38,7 +39,7 @@ impl World {
         id: IncomingId,
         result: Result<Reply, RpcError>,
     ) {
-        if self.access.as_mut().is_some_and(|it| it.takes_result(id, &result)) {
+        if self.access.takes_result(id, &result) {
             return;
         }
         self.check_encoding(|| Frame::Response { id: id.call, result: result.clone() });
@@ -87,6 +88,13 @@ impl World {
             let input = Box::new(Input::ConnectionClosed { connection });
             self.schedule(to, self.now + RESET, HostEvent::Input(input));
         }
+    }
+
+    /// The number of calls from the secondary datacenter that this server has not answered. They never end, because
+    /// the copies there wait for the next change.
+    pub(in crate::world) fn remote_calls(&self, n: usize) -> usize {
+        let is_remote = |it: &&Sender| matches!(it, Sender::Agent(id, _) if self.hosts[caller(*id)].datacenter != 0);
+        self.hosts[n].shell.senders.values().filter(is_remote).count()
     }
 
     /// Breaks the pending calls from and to the hosts that were not healed.

@@ -1,44 +1,50 @@
 //! The names, ids, addresses and configurations of hosts.
 
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
 
 use tribune_api::plan::Context;
 use tribune_base::id::{Index, LogId, NodeId, ServerId, Term, Uuid};
-use tribune_base::time::{Duration, WallTime};
-use tribune_core::{Config, PoolKind};
+use tribune_base::time::{Duration, Instant};
+use tribune_core::config::{SEGMENT_META, Wan};
+use tribune_core::{Config, Encryption, PoolKind};
 use tribune_raft::{Configuration, Entry, Payload};
 
 use super::Host;
-use crate::plan::Plan;
+use crate::plan::{Mode, Plan};
 use crate::world::disk::Disk;
 
-/// Returns the configuration of the agent on a host.
+/// Returns the configuration of the agent on a host, without its access control.
 pub(super) fn agent(host: &Host, plan: &Plan) -> Config {
-    let knobs = &plan.knobs;
+    let (knobs, setup) = (&plan.knobs, &plan.setup);
     let (id, name, datacenter) = (host.id, &host.name, DATACENTERS[host.datacenter]);
     let address = gossip_address(host.place, host.subnet).ip().to_string();
     let (sync_interval, sync_retry) = knobs.sync;
     let agent = tribune_local::Config {
         sync_interval,
         sync_retry,
+        meta: [(SEGMENT_META.to_owned(), String::new())].into(),
         ..tribune_local::Config::new(name, id, &address)
     };
     let reconnect_interval = knobs.reconnect;
+    let at = pool_address(PoolKind::Wan, host.place, host.subnet);
+    let gossip = tribune_gossip::Config::wan();
+    let wan = Wan { address: at.ip(), port: at.port(), gossip, encryption: Encryption::Off };
+    let context = Context::new(datacenter, name);
     Config {
         id,
         server: host.is_server,
         name: name.clone(),
         address,
-        encryption: tribune_core::Encryption::Off,
+        encryption: if setup.mode == Mode::Secure { Encryption::On } else { Encryption::Off },
         server_port: SERVER_PORT,
         serf_lan_port: GOSSIP_PORT,
-        wan: None,
+        wan: (host.is_server && setup.secondary != 0).then_some(wan),
         datacenter: datacenter.into(),
         context: Arc::new(Context {
             kv_history: knobs.history.clone().map(|it| vec![it]),
-            ..Context::new(datacenter, name)
+            state_max: setup.quota.filter(|_| host.datacenter == 0).unwrap_or(context.state_max),
+            ..context
         }),
         autopilot: tribune_state::Autopilot::default(),
         gossip: tribune_gossip::Config {
@@ -58,29 +64,27 @@ pub(super) fn agent(host: &Host, plan: &Plan) -> Config {
         settle_max: Duration::from_millis(500),
         tombstone_ttl: Duration::from_secs(900),
         kv_replication: None,
-        started: WallTime(1_700_000_000_000),
+        started: host.wall(Instant::START),
     }
 }
 
 /// Returns the disk of a host before its first start. The log of a server has the first configuration.
 pub(crate) fn first_disk(n: usize, plan: &Plan) -> Disk {
-    if plan.servers <= n {
+    let secondary = plan.servers + plan.agents..plan.hosts();
+    let Some(servers) = [0..plan.servers, secondary].into_iter().find(|it| it.contains(&n)) else {
         return Disk::default();
-    }
-    founding_disk(0..plan.servers)
-}
-
-/// Returns a disk with the first configuration of a cluster of these servers.
-pub(crate) fn founding_disk(servers: Range<usize>) -> Disk {
+    };
     let voters = servers.map(|it| (server_id(it), server_address(it, 0)));
     let payload = Payload::Configuration(Box::new(Configuration::of_voters(voters)));
     Disk::beginning(Entry { id: LogId::new(Term(1), Index(1)), payload })
 }
 
-/// Returns the node name of a host: `n1`, `n2`, … for servers, and `a1`, `a2`, … for client agents.
-pub(super) fn name(n: usize, plan: &Plan) -> String {
+/// Returns the node name of a host: `n1`, `n2`, … for servers, `a1`, `a2`, … for client agents, and `r1`, `r2`, …
+/// for the servers of the secondary datacenter.
+pub(crate) fn name(n: usize, plan: &Plan) -> String {
     match n.checked_sub(plan.servers) {
         None => format!("n{}", n + 1),
+        Some(agent) if plan.agents <= agent => format!("r{}", agent - plan.agents + 1),
         Some(agent) if plan.duplicate_name && agent + 1 == plan.agents => "a1".to_owned(),
         Some(agent) => format!("a{}", agent + 1),
     }
@@ -126,5 +130,5 @@ const SERVER_PORT: u16 = 8_300;
 const GOSSIP_PORT: u16 = 8_301;
 const WAN_PORT: u16 = 8_302;
 
-/// The names of the datacenters. Only runs with access control have the second one.
+/// The names of the datacenters.
 pub(crate) const DATACENTERS: [&str; 2] = ["dc1", "dc2"];

@@ -15,6 +15,7 @@ use tribune_core::rpc::Recipient;
 use tribune_state::excerpt::Subject;
 
 use super::{Sender, World};
+use crate::world::access::user_at;
 
 /// A question that waits for a confirmation: of the leader, or of a local view.
 pub(super) type Unconfirmed = (ForwardedQuestion, Attempt);
@@ -99,17 +100,20 @@ impl World {
         };
         let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
         let service = name.split('.').next().unwrap_or_default();
-        match (&mut self.access, &view.local_views) {
-            (Some(access), None) => access.on_dns_answer(asked.client, &view),
-            (Some(access), Some(views)) => access.on_local_answer(asked.client, views, now),
-            (None, None) => self.oracle.on_resolved(view.snapshot.index(), service, &ports),
-            (None, Some(views)) => {
-                let subject = Subject::Service(service.into());
-                let mut views = views.iter().map(|it| it.1).filter(|it| !it.is_amended);
-                if let Some(view) = views.find(|it| *it.rows.subject() == subject) {
-                    self.oracle.on_resolved(view.rows.state().index(), service, &ports);
-                }
+        let subject = Subject::Service(service.into());
+        let source = match &view.local_views {
+            None => {
+                self.access.on_dns_answer(asked.client, &view);
+                Some(&view.snapshot)
             }
+            Some(views) => {
+                self.access.on_local_answer(Some(asked.client), views, now);
+                let mut views = views.iter().map(|it| it.1).filter(|it| !it.is_amended);
+                views.find(|it| *it.rows.subject() == subject).map(|it| it.rows.state())
+            }
+        };
+        if let Some(state) = source.filter(|_| user_at(Some(asked.client)).is_none()) {
+            self.oracles.of(n).on_resolved(state.index(), service, &ports);
         }
         self.respond(n, sender, Ok(Response::text(200, format!("{ports:?}"))));
     }

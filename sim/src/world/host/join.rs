@@ -23,86 +23,90 @@ use crate::time::SimTime;
 #[derive(Debug)]
 pub(super) struct Joining {
     joiner: Joiner,
-    pool: PoolKind,
     /// When the task runs next. Events for other times are obsolete.
     at: SimTime,
 }
 
 impl World {
     pub(super) fn begin_joining(&mut self, n: usize) {
-        let has = |kind: fn(&Fault) -> bool| self.plan.items.iter().any(|it| kind(&it.what));
-        let moves = |it: &Fault| matches!(it, Fault::Move { .. });
-        let (pool, interval) = match self.hosts[n].is_server {
+        let moves = self.plan.has(|it| matches!(it, Fault::Move { .. }));
+        if !self.hosts[n].is_server {
             // A client agent has to find servers that have moved with any interval.
-            false if has(moves) => (PoolKind::Lan, Duration::from_secs(3_600)),
-            false => (PoolKind::Lan, Duration::from_secs(30)),
-            true if self.hosts.iter().any(|it| it.datacenter != 0) => {
-                (PoolKind::Wan, SERVER_INTERVAL)
-            }
-            true if has(moves) || has(Fault::replaces_members) => (PoolKind::Lan, SERVER_INTERVAL),
-            true => return,
-        };
+            let interval = Duration::from_secs(if moves { 3_600 } else { 30 });
+            return self.begin_joiner(n, PoolKind::Lan, interval);
+        }
+        if moves || self.plan.has(Fault::replaces_members) {
+            self.begin_joiner(n, PoolKind::Lan, SERVER_INTERVAL);
+        }
+        if self.plan.setup.secondary != 0 {
+            self.begin_joiner(n, PoolKind::Wan, SERVER_INTERVAL);
+        }
+    }
+
+    fn begin_joiner(&mut self, n: usize, pool: PoolKind, interval: Duration) {
         let host = &mut self.hosts[n];
         let retry = RetryPolicy { interval, intervals_max: 0 };
         let settings =
             Settings { is_client: !host.is_server, has_names: true, has_commands: false, retry };
         let joiner = Joiner::new(settings, host.clock.local(self.now));
-        host.shell.joining = Some(Joining { joiner, pool, at: SimTime::NEVER });
-        self.wake_joiner(n, self.now + FIRST_DELAY);
+        host.shell.joining.insert(pool, Joining { joiner, at: SimTime::NEVER });
+        self.wake_joiner(n, pool, self.now + FIRST_DELAY);
         if pool == PoolKind::Lan {
             self.schedule(n, self.now + STORE_INTERVAL, HostEvent::StoreMembers);
         }
     }
 
-    fn wake_joiner(&mut self, n: usize, at: SimTime) {
-        if let Some(joining) = self.hosts[n].shell.joining.as_mut().filter(|it| at < it.at) {
+    fn wake_joiner(&mut self, n: usize, pool: PoolKind, at: SimTime) {
+        if let Some(joining) = self.hosts[n].shell.joining.get_mut(&pool).filter(|it| at < it.at) {
             joining.at = at;
-            self.schedule(n, at, HostEvent::Join(at));
+            self.schedule(n, at, HostEvent::Join(pool, at));
         }
     }
 
     /// Executes the actions that are due, if the task has waited for the time `at`.
-    pub(super) fn run_joiner(&mut self, n: usize, at: SimTime) {
+    pub(super) fn run_joiner(&mut self, n: usize, pool: PoolKind, at: SimTime) {
         let Host { shell, clock, .. } = &mut self.hosts[n];
-        let Some(joining) = shell.joining.as_mut().filter(|it| it.at == at) else { return };
-        let (now, pool) = (clock.local(self.now), joining.pool);
+        let Some(joining) = shell.joining.get_mut(&pool).filter(|it| it.at == at) else { return };
+        let now = clock.local(self.now);
         let actions: Vec<_> = std::iter::from_fn(|| joining.joiner.poll(now)).collect();
         let next = clock.global(joining.joiner.poll_timeout());
         joining.at = SimTime::NEVER;
-        self.wake_joiner(n, next.max(self.now + Duration::from_micros(1)));
+        self.wake_joiner(n, pool, next.max(self.now + Duration::from_micros(1)));
         for action in actions {
             let call = match action {
                 Action::Check => Call::NeedsRejoin { pool },
                 Action::Join(source) => Call::Join { pool, addrs: self.addresses(n, pool, source) },
             };
-            self.step(n, |world| world.hosts[n].submit(Sender::Join(action), call));
+            self.step(n, |world| world.hosts[n].submit(Sender::Join(pool, action), call));
         }
     }
 
     fn addresses(&self, n: usize, pool: PoolKind, source: Source) -> Vec<SocketAddr> {
         if source == Source::Stored {
-            return self.disks[n].members.clone();
+            return if pool == PoolKind::Lan { self.disks[n].members.clone() } else { Vec::new() };
         }
         let is_own = |it: &Host| it.datacenter == self.hosts[n].datacenter;
-        let servers = self.servers().iter().filter(|it| is_own(it) == (pool == PoolKind::Lan));
+        let servers =
+            self.hosts.iter().filter(|it| it.is_server && is_own(it) == (pool == PoolKind::Lan));
         servers.map(|it| pool_address(pool, it.place, it.subnet)).collect()
     }
 
     pub(super) fn on_join_reply(
         &mut self,
         n: usize,
+        pool: PoolKind,
         action: Action,
         result: &Result<Reply, Error>,
     ) {
         let Host { shell, .. } = &mut self.hosts[n];
-        let Some(Joining { joiner, .. }) = &mut shell.joining else { return };
+        let Some(Joining { joiner, .. }) = shell.joining.get_mut(&pool) else { return };
         match action {
             Action::Check => {
                 joiner.on_checked(shell.now, matches!(result, Ok(Reply::NeedsRejoin(true))));
             }
             Action::Join(source) => _ = joiner.on_joined(shell.now, source, result.is_ok()),
         }
-        self.wake_joiner(n, self.now);
+        self.wake_joiner(n, pool, self.now);
     }
 
     pub(super) fn list_members(&mut self, n: usize) {
@@ -121,19 +125,19 @@ impl World {
 
     /// JN-1: soon after the faults are healed, each client agent knows a server at its current address.
     pub(in crate::world) fn check_joined(&mut self) {
-        let Some(healed) = self.oracle.liveness.healed else { return };
-        if self.now < healed + FIND_MAX || self.plan.duplicate_name {
+        let Some(healed) = self.oracles.primary.liveness.healed else { return };
+        if self.now < healed + FIND_MAX + self.key_delay() || self.plan.duplicate_name {
             return;
         }
         let servers = self.healed.iter().filter_map(|it| self.hosts[..self.plan.servers].get(*it));
         let addrs: Vec<_> =
             servers.map(|it| pool_address(PoolKind::Lan, it.place, it.subnet)).collect();
-        for host in &self.hosts[self.plan.servers..] {
+        for host in self.hosts.iter().filter(|it| !it.is_server) {
             let Some(agent) = host.agent() else { continue };
             let is_young = host.clock.local(self.now).since_start() < FIND_MAX;
             let mut alive = agent.members().filter(|it| it.status == Status::Alive);
             let is_found = is_young || alive.any(|it| addrs.contains(&it.addr));
-            self.oracle.report.require(is_found, "JN-1", || {
+            self.oracles.primary.report.require(is_found, "JN-1", || {
                 format!("{} knows none of the servers at {addrs:?}", host.name)
             });
         }

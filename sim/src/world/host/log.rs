@@ -15,9 +15,9 @@ impl World {
         // The oracle needs the events about members before the entries that they cause.
         for output in outputs {
             if let Output::Event(Event::Member { pool: PoolKind::Lan, name, .. }) = output {
-                self.oracle.detection.on_member(n, name, self.now);
+                self.oracles.of(n).detection.on_member(n, name, self.now);
             } else if let Output::Event(Event::MembersChanged { change }) = output {
-                let oracle = &mut self.oracle;
+                let oracle = self.oracles.of(n);
                 let server_at =
                     |address| host_at(&self.hosts, address).map(|it| self.hosts[it].id.into());
                 oracle.addresses.on_change(
@@ -32,9 +32,7 @@ impl World {
         }
         for output in outputs {
             let Output::Persist(batch) = output else { continue };
-            if self.access.is_none() {
-                self.oracle.on_persist(&self.hosts[n].after(n), before, batch);
-            }
+            self.oracles.of(n).on_persist(&self.hosts[n].after(n), before, batch);
             let last = batch.entries.last().map_or(0, |it| it.id.index.0);
             self.note(Place::Host(n), "persist", batch.seq.0 << 32 | last, || {
                 describe::batch(batch)
@@ -72,7 +70,7 @@ impl World {
             return;
         }
         let Some(seq) = self.disks[n].end_flush() else { return };
-        self.oracle.on_durable(n, &self.disks[n]);
+        self.oracles.of(n).on_durable(n, &self.disks[n]);
         self.note(Place::Host(n), "durable", seq.0, || format!("up to {}", seq.0));
         self.begin_flush(n);
         if !self.plan.knobs.lying_disks {

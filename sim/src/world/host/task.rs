@@ -57,7 +57,7 @@ impl World {
                     format!("of {last} is saved")
                 });
                 self.disks[n].save(meta.clone(), bytes);
-                self.oracle.on_durable(n, &self.disks[n]);
+                self.oracles.of(n).on_durable(n, &self.disks[n]);
                 Input::SnapshotSaved { meta, len }
             }
             Task::ReadSnapshot { to, last, offset, len } => {
@@ -66,7 +66,7 @@ impl World {
             }
             Task::WriteSnapshot { last, offset, data } => {
                 let fits = self.disks[n].write(offset, &data);
-                self.oracle.report.require(fits, "RI-16", || {
+                self.oracles.of(n).report.require(fits, "RI-16", || {
                     format!("server {} leaves a gap at {offset} in snapshot {last}", n + 1)
                 });
                 Input::SnapshotWritten { last, end: offset + data.len() as u64 }
@@ -86,16 +86,14 @@ impl World {
         let store = match Store::restore([self.disks[n].install(meta.clone())]) {
             Ok(store) => Box::new(store),
             Err(error) => {
-                self.oracle.report.require(false, "RI-16", || {
+                self.oracles.of(n).report.require(false, "RI-16", || {
                     format!("server {} received a damaged snapshot of {last}: {error}", n + 1)
                 });
                 return Input::SnapshotDamaged { last };
             }
         };
-        if self.access.is_none() {
-            self.oracle.on_snapshot(n, meta, store.view());
-        }
-        self.oracle.on_durable(n, &self.disks[n]);
+        self.oracles.of(n).on_snapshot(n, meta, store.view());
+        self.oracles.of(n).on_durable(n, &self.disks[n]);
         self.note(Place::Host(n), "install", last.index.0, || format!("the snapshot of {last}"));
         Input::SnapshotInstalled { last, store }
     }

@@ -44,7 +44,7 @@ pub(crate) enum Traffic {
 impl World {
     pub(super) fn send_message(&mut self, n: usize, address: &str, message: ServerMessage) {
         if let Some(message) = message.raft() {
-            self.oracle.on_send(&self.hosts[n].after(n), message, &self.disks[n]);
+            self.oracles.of(n).on_send(&self.hosts[n].after(n), message, &self.disks[n]);
         }
         if self.plan.knobs.through_bytes {
             let decoded = cbor::decode(&cbor::encode(&message));
@@ -171,15 +171,15 @@ impl World {
     /// delay the election of a leader beyond its time limit.
     fn is_left_over(&self, sent: SimTime, traffic: &Traffic) -> bool {
         let is_late = |healed: SimTime| sent < healed && healed + LEFT_OVER_MAX < self.now;
-        self.oracle.liveness.healed.is_some_and(is_late)
+        self.oracles.primary.liveness.healed.is_some_and(is_late)
             && !matches!(traffic, Traffic::Packet(..) | Traffic::Cancel(_))
     }
 
-    /// What the certificate of `from` proves to `to`. Only runs with access control have certificates.
+    /// What the certificate of `from` proves to `to`.
     fn peer(&self, from: usize, to: usize) -> Peer {
         let Host { name, is_server, datacenter, .. } = &self.hosts[from];
         let role = match is_server {
-            _ if self.access.is_none() => return Peer::UNPROVEN,
+            _ if !self.plan.setup.has_certificates() => return Peer::UNPROVEN,
             false => Role::Agent,
             true if *datacenter == self.hosts[to].datacenter => Role::Server,
             true => Role::OtherDatacenter(DATACENTERS[*datacenter].into()),
@@ -192,7 +192,7 @@ impl World {
         let input = match traffic {
             Traffic::Message(id, message) => {
                 if let Some(message) = message.raft() {
-                    self.oracle.on_receive(n, message, self.hosts[n].shell.now);
+                    self.oracles.of(n).on_receive(n, message, self.hosts[n].shell.now);
                 }
                 let (digest, text) = (describe::digest(&message), || describe::message(&message));
                 self.trace.note_from(now, place, "deliver", sender, digest, text);
@@ -214,7 +214,7 @@ impl World {
             }
             Traffic::Response { id, result } => {
                 self.trace.note_from(now, place, "call", sender, 1, || format!("{result:?}"));
-                self.oracle.entropy.on_response(n, &result);
+                self.oracles.of(n).entropy.on_response(n, &result);
                 Input::Response { id: id.call, result: *result }
             }
             Traffic::Cancel(id) => {

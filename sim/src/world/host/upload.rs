@@ -6,12 +6,13 @@ use bytes::Bytes;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, OwnedRequest, Request, Response};
 use tribune_api::snapshot::{PATH, Upload, UploadAction};
-use tribune_base::id::Uuid;
+use tribune_base::id::{Index, Uuid};
 use tribune_state::Snapshot;
 use tribune_state::snapshot::DecodedChunk;
 
 use super::{Host, HostEvent, Sender, World};
 use crate::trace::Place;
+use crate::world::Operation;
 
 /// The task of a shell that restores a backup.
 #[derive(Debug)]
@@ -42,19 +43,24 @@ impl World {
         if !self.hosts[n].is_running() {
             return;
         }
-        let (truth, id) = (&self.oracle.truth, Uuid::from_entropy(item as u128));
-        let backup = truth.since(truth.len().saturating_sub(age + 1))[0].state.to_backup();
+        let (truth, id) = (&self.oracles.primary.truth, Uuid::from_entropy(item as u128));
+        // A backup from before the first rows would lack the management token.
+        let first = if self.access.has_first_rows() { 2 } else { 0 };
+        let at = truth.len().saturating_sub(age + 1).max(first);
+        let Some(backup) = truth.get(Index(at as u64)).map(|it| it.state.to_backup()) else {
+            return;
+        };
         let request = Request::new(Method::Put, PATH, "", Bytes::new());
         let (upload, action) = Upload::begin(id, request.to_owned(&self.hosts[n].name));
         let chunks = chunks(&backup);
         self.hosts[n].shell.uploads.insert(id, Uploading { upload, chunks, is_damaged });
-        self.oracle.on_upload(id, backup, is_damaged);
+        self.oracles.primary.on_upload(id, backup, is_damaged);
         self.advance_upload(n, id, action);
     }
 
-    pub(super) fn send_upload_step(&mut self, n: usize, id: Uuid, request: &OwnedRequest) {
+    pub(super) fn send_upload_step(&mut self, n: usize, id: Uuid, request: OwnedRequest) {
         self.note(Place::Host(n), "upload", 0, || request.query.clone());
-        self.step(n, |world| world.serve_http(n, Sender::Upload(id), &request.as_request(), None));
+        self.step(n, |world| world.serve_operator(n, Sender::Upload(id), request));
     }
 
     pub(super) fn on_upload_response(&mut self, n: usize, id: Uuid, response: Response) {
@@ -80,7 +86,9 @@ impl World {
             }
             UploadAction::Done(response) => {
                 self.hosts[n].shell.uploads.remove(&id);
-                self.oracle.restores.on_response(&mut self.oracle.report, id, response.status);
+                let oracle = &mut self.oracles.primary;
+                oracle.restores.on_response(&mut oracle.report, id, response.status);
+                self.count_if(response.status == 200, Operation::Restore);
             }
         }
     }

@@ -14,7 +14,7 @@ use super::oracle::Claim;
 use super::{Certificate, Phase, Process, Then};
 use crate::trace::Place;
 use crate::world::host::config::pool_address;
-use crate::world::{RESET, World};
+use crate::world::{Operation, RESET, World};
 
 /// A request for a certificate that has no answer yet.
 pub(super) struct Pending {
@@ -45,7 +45,7 @@ impl World {
                     if let Ok((standing, grant)) = result {
                         world.store_identity(n, standing, &grant);
                     }
-                    world.start(n);
+                    world.start_agent(n);
                 });
             }
             Some(_) => return true,
@@ -58,8 +58,13 @@ impl World {
         false
     }
 
+    fn start_agent(&mut self, n: usize) {
+        self.shell(n).phase = Phase::Ready;
+        self.start(n);
+    }
+
     fn configured_servers(&self) -> Vec<std::net::SocketAddr> {
-        (0..self.plan.servers).map(|it| pool_address(PoolKind::Lan, it, 0)).collect()
+        self.servers().iter().map(|it| pool_address(PoolKind::Lan, it.place, it.subnet)).collect()
     }
 
     fn applicant(&mut self, n: usize) -> Applicant {
@@ -73,9 +78,10 @@ impl World {
         let application = applicant.clone().join(self.configured_servers(), self.instant(n));
         self.apply(n, application, move |world, result| match result {
             Ok((standing, grant)) => {
+                world.count(Operation::Enroll);
                 world.shell(n).set_gossip_keys(&grant.lan_keys);
                 world.store_identity(n, standing, &grant);
-                world.start(n);
+                world.start_agent(n);
             }
             Err(EnrollError::Unavailable(_)) if retries != 0 => {
                 world
@@ -179,8 +185,7 @@ impl World {
                 } else {
                     (None, self.secure().operator.token_of(n).iter().map(|it| it.1).collect())
                 };
-                let server =
-                    self.resolve(&server.to_string()).expect("servers keep their addresses");
+                let server = self.resolve(&server.to_string());
                 let owner = Some(self.process(n));
                 self.request_certificate((n, server), request, handshake, move |world, answer| {
                     let next = move |world: &mut Self| {
@@ -196,19 +201,19 @@ impl World {
     /// Sends a request for a certificate. An answer or an error follows.
     pub(super) fn request_certificate(
         &mut self,
-        (from, to): (usize, usize),
+        (from, to): (usize, Option<usize>),
         request: Request,
         (presented, trusted): Handshake,
         then: impl FnOnce(&mut Self, Result<Grant, EnrollError>) + 'static,
     ) {
         let (serial, claim) = (self.next_serial(), self.claim(&request, presented.as_ref()));
-        self.note(Place::Host(from), "apply", to as u64, || {
-            format!("#{serial} at n{}: {claim:?}", to + 1)
+        self.note(Place::Host(from), "apply", serial as u64, || {
+            format!("#{serial} at {:?}: {claim:?}", to.map(Place::Host))
         });
         self.secure()
             .requests
             .insert(serial, Pending { from, server: None, claim, then: Box::new(then) });
-        let Some(delay) = self.travel(from, to) else {
+        let Some((to, delay)) = to.and_then(|to| Some((to, self.travel(from, to)?))) else {
             return self.fail_request(serial, CONNECT_MAX, "no connection");
         };
         self.fail_request(serial, delay + ANSWER_MAX, "no answer");
@@ -242,7 +247,11 @@ impl World {
 
     /// How long a message takes. `None`: it is lost.
     fn travel(&mut self, from: usize, to: usize) -> Option<Duration> {
-        let at = self.net.fate(self.now, from, to, &self.plan.knobs).first?;
+        let fate = self.net.fate(self.now, from, to, &self.plan.knobs);
+        if fate.again.is_some() {
+            self.net.withdraw(from, to);
+        }
+        let at = fate.first?;
         self.net.arrive(from, to).then(|| at.since(self.now))
     }
 

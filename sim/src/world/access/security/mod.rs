@@ -1,5 +1,6 @@
-//! Runs of a secure cluster. The machines of [`tribune_core::security`] admit agents, renew certificates and rotate
+//! A secure cluster. The machines of [`tribune_core::security`] admit agents, renew certificates and rotate
 //! keys, while hosts fail and days pass. A certificate is a record, and a signature is the id of its authority.
+//! The secondary datacenter has fixed keys, which all hosts accept.
 //!
 //! | module | content |
 //! | --- | --- |
@@ -30,16 +31,19 @@ use tribune_state::trust::{KeyId, LIFETIME};
 use self::operator::Operator;
 use super::AccessEvent;
 use super::setup::cluster_keys;
+use crate::plan::Plan;
 use crate::time::SimTime;
 use crate::trace::Place;
 use crate::world::host::Sender;
-use crate::world::host::config::{DATACENTERS, node_id};
+use crate::world::host::config::DATACENTERS;
 use crate::world::{Event, World};
 
-/// The state of such a run.
+/// The state of such a cluster.
 #[derive(Default)]
-pub(super) struct Secure {
-    /// By host.
+pub(in crate::world) struct Secure {
+    /// Whether all certificates and keys are in order after the faults.
+    pub(in crate::world) is_over: bool,
+    /// By host of the primary datacenter.
     shells: Vec<Shell>,
     /// All certificates that servers have signed for other agents. A grant has the position of one.
     issued: Vec<Certificate>,
@@ -82,6 +86,8 @@ enum Phase {
     Off,
     /// The process asks for a certificate before it starts its agent.
     Applying,
+    /// The process starts its agent now.
+    Ready,
     /// The process has started its agent, which may have crashed.
     Started,
 }
@@ -125,27 +131,27 @@ impl Shell {
     }
 }
 
-impl World {
-    pub(super) fn run_secure(&mut self) {
-        self.prepare_disks();
-        for n in 0..self.hosts.len() {
+impl Secure {
+    pub(in crate::world) fn new(plan: &Plan) -> Self {
+        let shell = |n| {
             let mut shell = Shell::default();
-            if self.hosts[n].is_server {
+            if n < plan.servers {
                 shell.cluster_keys = cluster_keys(0);
                 shell.set_gossip_keys(&[Secret(gossip_key(0))]);
             }
-            self.secure().shells.push(shell);
-        }
-        self.plan_operations();
-        self.run_until_over();
+            shell
+        };
+        Self { shells: (0..plan.servers + plan.agents).map(shell).collect(), ..Self::default() }
     }
+}
 
-    fn secure(&mut self) -> &mut Secure {
-        self.access().secure.as_mut().expect("the cluster is secure")
+impl World {
+    const fn secure(&mut self) -> &mut Secure {
+        self.secure.as_mut().expect("the cluster is secure")
     }
 
     fn shells(&self) -> &[Shell] {
-        self.access.as_ref().and_then(|it| it.secure.as_ref()).map_or(&[], |it| &it.shells)
+        self.secure.as_ref().map_or(&[], |it| &it.shells)
     }
 
     fn shell(&mut self, n: usize) -> &mut Shell {
@@ -154,7 +160,7 @@ impl World {
 
     fn node(&self, n: usize) -> Node {
         let (name, is_server) = (self.hosts[n].name.clone(), self.hosts[n].is_server);
-        Node { datacenter: DATACENTERS[0].into(), is_server, name, id: node_id(n) }
+        Node { datacenter: DATACENTERS[0].into(), is_server, name, id: self.hosts[n].id }
     }
 
     /// The reading of a host's monotonic clock.
@@ -162,17 +168,11 @@ impl World {
         self.hosts[n].clock.local(self.now)
     }
 
-    /// The reading of a host's wall clock.
-    fn wall(&self, n: usize) -> WallTime {
-        let setup = &self.access.as_ref().expect("the run has access control").setup;
-        WallTime(setup.wall(n, self.now).0.saturating_add_signed(self.hosts[n].ahead_ms))
-    }
-
     /// Begins a process. Returns whether its agent starts now. Otherwise it needs a certificate first.
     pub(in crate::world) fn may_start(&mut self, n: usize) -> bool {
         let Some(shell) = self.shells().get(n) else { return true };
-        if shell.phase == Phase::Applying {
-            return true;
+        if matches!(shell.phase, Phase::Applying | Phase::Ready) {
+            return shell.phase == Phase::Ready;
         }
         let shell = self.shell(n);
         (shell.process, shell.version, shell.idle) = (shell.process + 1, 0, None);
@@ -181,7 +181,7 @@ impl World {
 
     /// Starts the jobs of a shell whose agent has started.
     pub(in crate::world) fn begin_security(&mut self, n: usize) {
-        if self.shells().is_empty() {
+        if self.shells().len() <= n {
             return;
         }
         self.shell(n).phase = Phase::Started;
@@ -218,7 +218,7 @@ impl World {
 
     /// Whether `to` can decrypt the gossip of `from`.
     pub(in crate::world) fn reads_gossip(&self, to: usize, from: usize) -> bool {
-        self.shells().is_empty() || self.shells()[to].reads(&self.shells()[from])
+        self.shells().len() <= to.max(from) || self.shells()[to].reads(&self.shells()[from])
     }
 
     /// Whether a handshake between two hosts succeeds.
@@ -228,7 +228,7 @@ impl World {
             let presented = shells[other].certificate.as_ref();
             presented.is_some_and(|it| it.is_valid(&shells[own].trusted, self.wall(own)))
         };
-        shells.is_empty() || accepts(a, b) && accepts(b, a)
+        shells.len() <= a.max(b) || accepts(a, b) && accepts(b, a)
     }
 
     pub(in crate::world) fn execute_keyring(
@@ -267,7 +267,7 @@ impl World {
     }
 
     /// Schedules a job that belongs to no host.
-    fn at(&mut self, time: SimTime, job: impl FnOnce(&mut Self) + 'static) {
+    pub(super) fn at(&mut self, time: SimTime, job: impl FnOnce(&mut Self) + 'static) {
         self.schedule_job(None, time, Box::new(job));
     }
 
@@ -318,9 +318,6 @@ fn id_of(key: &ClusterKey) -> KeyId {
 fn gossip_key(number: u8) -> String {
     Key::new(&[number; 32]).expect("a key may have 32 bytes").to_base64()
 }
-
-/// When the faults end.
-pub(super) const END: SimTime = SimTime(24_000_000_000);
 
 /// How often the operator and the oracles look at the cluster.
 const TICK: Duration = Duration::from_millis(50);

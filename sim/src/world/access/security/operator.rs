@@ -14,12 +14,10 @@ use tribune_core::{Answer, Call};
 use tribune_gossip::Status;
 use tribune_state::trust::{Command, Invitation, KeyId};
 
-use super::{Certificate, END, Phase, Process, TICK, gossip_key};
+use super::{Certificate, Phase, Process, TICK, gossip_key};
 use crate::time::SimTime;
 use crate::trace::Place;
-use crate::world::World;
-use crate::world::access::setup::BEGIN;
-use crate::world::host::config::node_id;
+use crate::world::{Operation, World};
 
 /// What the operator knows.
 #[derive(Default)]
@@ -38,6 +36,8 @@ pub(super) struct Operator {
     commanded: Option<Process>,
     /// The hosts that a command for the gossip key has not waited for.
     pub(super) missed: BTreeSet<usize>,
+    /// The server that the last client agent never reaches again.
+    unreachable: Option<usize>,
     /// How many days have passed after the faults, and when the last one began.
     pub(super) days: (u32, SimTime),
 }
@@ -60,83 +60,64 @@ impl Operator {
 }
 
 impl World {
-    /// Draws what the operator, the strangers and the clocks do while there are faults.
-    pub(super) fn plan_operations(&mut self) {
-        let (servers, hosts) = (self.plan.servers, self.hosts.len());
-        let rotations = self.pick(&[0, 1, 1, 3]);
-        // A rotation does not wait for a node whose certificate has expired, which then needs a new token.
-        let hours = if rotations == 0 { self.pick(&[24, 40, 100]) } else { 24 };
-        self.sometime(rotations, Self::rotate_cluster_key);
-        let (ages, skews, replacements) =
-            (self.pick(&[0, 1, 2]), self.pick(&[0, 0, 1, 2]), self.pick(&[0, 1]));
-        self.sometime(ages, move |world| world.age(Duration::from_hours(hours)));
-        self.sometime(skews, Self::skew);
-        self.sometime(replacements, |world| world.secure().operator.gossip_command = Some(0));
-        self.sometime(3, Self::invite_strangers);
-        self.sometime(1, Self::delete_token);
-        self.sometime(1, Self::evict_stranger);
-        self.sometime(10, Self::send_stranger);
-        // This fault is never healed: the last agent reaches all servers but one.
-        if self.pick(&[false, false, true]) {
-            let server = self.below(servers);
-            self.net.cut(hosts - 1, server, true);
-            self.net.cut(server, hosts - 1, true);
+    pub(in crate::world) fn cut_for_good(&mut self) {
+        self.secure().operator.unreachable = Some(self.below(self.plan.servers));
+        self.cut_last_agent();
+    }
+
+    fn cut_last_agent(&mut self) {
+        if let Some(server) = self.secure().operator.unreachable {
+            let agent = self.shells().len() - 1;
+            self.net.cut(agent, server, true);
+            self.net.cut(server, agent, true);
         }
-        self.at(BEGIN, Self::tick);
+    }
+
+    /// Corrects the wall clocks, on which certificates depend, after the other faults are healed.
+    pub(in crate::world) fn heal_security(&mut self) {
+        if self.secure.is_some() {
+            (0..self.hosts.len()).for_each(|it| self.set_clock(it, 0));
+            self.secure().operator.days.1 = self.now;
+            self.cut_last_agent();
+        }
     }
 
     fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        self.access().choice.pick(items)
+        self.access.choice.pick(items)
     }
 
     fn below(&mut self, end: usize) -> usize {
-        self.access().choice.below(end as u64) as usize
+        self.access.choice.below(end as u64) as usize
     }
 
-    fn sometime(&mut self, count: usize, job: impl Fn(&mut Self) + Copy + 'static) {
-        for _ in 0..count {
-            let time = BEGIN + self.access().choice.up_to(END.since(BEGIN));
-            self.at(time, job);
-        }
-    }
-
-    fn tick(&mut self) {
+    pub(in crate::world) fn tick(&mut self) {
         (0..self.plan.servers).for_each(|it| self.wake_keeper(it));
         self.reset_requests();
-        if self.below(10) == 0 {
+        if self.below(if self.plan.setup.is_gentle { 2 } else { 10 }) == 0 {
             self.invite_agent();
             self.command_gossip_key();
-            if END <= self.now {
+            if self.is_healed() {
                 self.evict_stranger();
             }
         }
-        if END <= self.now {
-            self.plan.knobs.loss = 0;
+        if self.is_healed() {
             self.check_recovery_of_keys();
         }
         self.at(self.now + TICK, Self::tick);
     }
 
     /// Sets all clocks ahead.
-    pub(super) fn age(&mut self, time: Duration) {
+    pub(in crate::world) fn age(&mut self, time: Duration) {
         self.secure().operator.age += time;
-        (0..self.hosts.len()).for_each(|it| self.set_clock(it, time.as_millis() as i64));
-    }
-
-    /// Sets one clock wrong for a while.
-    fn skew(&mut self) {
-        let (n, ms) = (self.below(self.hosts.len()), self.pick(&[-300, -20, 20, 300]) * 60_000);
-        let end = self.now + self.access().choice.up_to(Duration::from_secs(8));
-        self.set_clock(n, ms);
-        self.at(end.min(END), move |world| world.set_clock(n, -ms));
-    }
-
-    fn set_clock(&mut self, n: usize, ms: i64) {
-        self.note(Place::Host(n), "clock", ms as u64, || format!("{} minutes ahead", ms / 60_000));
-        self.hosts[n].ahead_ms += ms;
-        if self.hosts[n].is_running() {
-            self.step(n, |_| {});
+        self.note(Place::World, "age", time.as_secs(), || format!("{time:?}"));
+        for n in 0..self.hosts.len() {
+            self.hosts[n].offset += time;
+            self.set_clock(n, self.hosts[n].ahead_ms);
         }
+    }
+
+    pub(in crate::world) fn replace_gossip_key(&mut self) {
+        self.secure().operator.gossip_command = Some(0);
     }
 
     fn running_server(&mut self) -> Option<usize> {
@@ -187,9 +168,12 @@ impl World {
 
     /// Starts a new agent. If it has ended before, it gets a token for exactly its name.
     fn invite_agent(&mut self) {
+        if self.plan.agents == 0 {
+            return;
+        }
         let n = self.plan.servers + self.below(self.plan.agents);
-        // The last agent joins late.
-        let is_early = n + 1 == self.hosts.len() && self.now < END && self.below(8) != 0;
+        // The third agent joins late.
+        let is_early = n == self.plan.servers + 2 && !self.is_healed() && self.below(8) != 0;
         if self.shells()[n].phase != Phase::Off || is_early {
             return;
         }
@@ -203,13 +187,13 @@ impl World {
         });
     }
 
-    fn invite_strangers(&mut self) {
+    pub(in crate::world) fn invite_strangers(&mut self) {
         let (pattern, uses) =
             (self.pick(&["*", "*", "x*", "x1", STRANGE_SERVER]), self.pick(&[None, Some(1)]));
         self.invite(pattern, uses, |_, _| {});
     }
 
-    fn delete_token(&mut self) {
+    pub(in crate::world) fn delete_token(&mut self) {
         let count = self.secure().operator.tokens.len();
         let number = self.below(count + 1);
         let command = Command::Revoke(Secret(number.to_string()).digest());
@@ -219,30 +203,35 @@ impl World {
     }
 
     /// Begins a rotation, if the cluster knows all its servers. It deletes all join tokens.
-    fn rotate_cluster_key(&mut self) {
-        let state = self.access().newest(0).clone();
-        if (0..self.plan.servers).all(|it| state.all().holder(node_id(it)).is_some()) {
+    pub(in crate::world) fn rotate_cluster_key(&mut self) {
+        let state = self.access.newest(0).clone();
+        if self.servers().iter().all(|it| state.all().holder(it.id).is_some()) {
             let tokens = self.secure().operator.tokens.iter().enumerate();
             let known: Vec<_> = tokens.filter(|it| it.1.expires.is_some()).map(|it| it.0).collect();
             self.command(Command::Rotate, move |world, _| {
+                world.count(Operation::RotateClusterKey);
                 known.iter().for_each(|it| world.secure().operator.tokens[*it].is_deleted = true);
             });
         }
     }
 
-    fn evict_stranger(&mut self) {
-        let state = self.access().newest(0).clone();
+    pub(in crate::world) fn evict_stranger(&mut self) {
+        let state = self.access.newest(0).clone();
         let is_strange = |name: &String| self.hosts.iter().all(|it| it.name != *name);
         let names = state.all().holders().filter(|it| !it.is_evicted).map(|it| &it.holder.name);
         if let Some(name) = names.into_iter().find(|it| is_strange(it)) {
-            self.command(Command::Evict(name.clone()), |_, _| {});
+            self.command(Command::Evict(name.clone()), |world, _| world.count(Operation::Evict));
         }
     }
 
     /// A machine that never starts an agent asks for any name, with any token or with the certificate of a stranger.
-    fn send_stranger(&mut self) {
+    pub(in crate::world) fn send_stranger(&mut self) {
         let (server, serial) = (self.below(self.plan.servers), self.next_serial());
-        let name = self.pick(&["x1", "x1", "x2", "y", "a1", "n2", STRANGE_SERVER]).to_owned();
+        // The name of a server is protected once the cluster knows that server.
+        let is_known = self.access.newest(0).all().holder(self.hosts[0].id).is_some();
+        let taken = if is_known { "n1" } else { "x1" };
+        let name = self.pick(&["x1", "x1", "x2", "y", "a1", taken, STRANGE_SERVER]).to_owned();
+        let last = self.shells().len() - 1;
         let is_server = (name == STRANGE_SERVER) != (self.below(8) == 0);
         let id = NodeId(Uuid(1_000 + serial as u128));
         let mut node = Node { name, id, is_server, ..self.node(0) };
@@ -257,26 +246,18 @@ impl World {
         let mut proof = Proof::JoinToken(Secret(token.to_string()));
         if let Some(certificate) = &presented {
             proof = Proof::Certificate;
-            node = if self.pick(&[false, true]) {
-                certificate.node.clone()
-            } else {
-                self.node(self.plan.servers)
-            };
+            node =
+                if self.pick(&[false, true]) { certificate.node.clone() } else { self.node(last) };
         }
         let (attempt, (public_key, names)) = (Secret(serial.to_string()), Default::default());
         let request = Request { node, proof, public_key, version: 0, attempt, names };
         let handshake = (presented, self.shells()[server].trusted.clone());
-        self.request_certificate(
-            (self.plan.servers, server),
-            request,
-            handshake,
-            |world, answer| {
-                if let Ok(grant) = answer {
-                    let certificate = world.certificate_in(&grant);
-                    world.secure().operator.strangers.push(certificate);
-                }
-            },
-        );
+        self.request_certificate((last, Some(server)), request, handshake, |world, answer| {
+            if let Ok(grant) = answer {
+                let certificate = world.certificate_in(&grant);
+                world.secure().operator.strangers.push(certificate);
+            }
+        });
     }
 
     /// Sends the next command for the gossip key to a server that sees all servers. After a failure, the operator
@@ -293,7 +274,7 @@ impl World {
         let alive: Vec<_> =
             members.filter(|it| it.status == Status::Alive).map(|it| it.id).collect();
         let missed: Vec<_> =
-            (0..self.hosts.len()).filter(|it| !alive.contains(&node_id(*it))).collect();
+            (0..self.shells().len()).filter(|it| !alive.contains(&self.hosts[*it].id)).collect();
         if missed.iter().any(|it| self.hosts[*it].is_server) {
             return;
         }
@@ -312,6 +293,7 @@ impl World {
         let call = KeyringCall { operation, relays: 0, local_only: true, pretty: false };
         self.submit_then(n, Call::Keyring(call), move |world, reply| {
             let succeeded = reply.is_ok_and(|it| Response::from(Answer::from(it)).status == 200);
+            world.count_if(succeeded && position == 2, Operation::ReplaceGossipKey);
             let operator = &mut world.secure().operator;
             operator.commanded = None;
             operator.gossip_command =

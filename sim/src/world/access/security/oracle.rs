@@ -5,10 +5,8 @@ use tribune_base::time::Duration;
 use tribune_core::security::enroll::{EnrollError, Grant, Node, Proof, Request};
 use tribune_state::trust::{LIFETIME, Stage};
 
-use super::{Certificate, END, Shell};
-use crate::world::World;
-use crate::world::access::Check;
-use crate::world::host::config::node_id;
+use super::{Certificate, Shell};
+use crate::world::{Check, Operation, World};
 
 /// A request for a certificate, as the oracles have judged it when it was sent.
 #[derive(Clone, Debug)]
@@ -27,7 +25,7 @@ impl World {
         let node = request.node.clone();
         let Proof::JoinToken(secret) = &request.proof else {
             let is_evicted =
-                self.access().newest(0).all().holder(node.id).is_some_and(|it| it.is_evicted);
+                self.access.newest(0).all().holder(node.id).is_some_and(|it| it.is_evicted);
             let has_right = presented.is_some_and(|it| it.node == node) && !is_evicted;
             return Claim { node, token: None, is_invited: true, has_right };
         };
@@ -49,7 +47,7 @@ impl World {
     }
 
     fn require(&mut self, holds: bool, check: Check, text: impl FnOnce() -> String) {
-        self.access().checks.require(holds, check, text);
+        self.access.checks.require(holds, check, text);
     }
 
     pub(super) fn check_answer(&mut self, claim: &Claim, answer: &Result<Grant, EnrollError>) {
@@ -107,7 +105,8 @@ impl World {
         });
     }
 
-    /// After the faults: lets a day pass when all is in order, and ends the run after a certificate's lifetime.
+    /// After the faults: ends the run when all is in order. Some plans let a day pass then, until the lifetime of a
+    /// certificate is over.
     pub(super) fn check_recovery_of_keys(&mut self) {
         let (days, since) = self.secure().operator.days;
         let findings = [
@@ -115,27 +114,37 @@ impl World {
             (("SE-5", "days after the faults"), self.find_unfinished_rotation()),
             (("SE-7", "days after the faults"), self.find_old_gossip_key()),
         ];
-        let is_late = since.max(END) + RECOVERY_MAX <= self.now;
-        if is_late || findings.iter().all(|it| it.1.is_none()) {
+        let is_recovered = self.oracles.primary.liveness.is_over();
+        let is_late = since + RECOVERY_MAX <= self.now;
+        let is_in_order = findings.iter().all(|it| it.1.is_none());
+        if is_in_order && is_recovered || is_late && !is_in_order {
             for (check, text) in findings {
                 self.require(text.is_none(), check, || text.unwrap_or_default());
             }
             self.secure().operator.days = (days + 1, self.now);
-            self.access().is_over = LIFETIME <= DAY * days;
+            self.count_if(LIFETIME <= DAY * days, Operation::PassLifetime);
+            self.secure().is_over = LIFETIME <= DAY * days || !self.plan.setup.passes_days;
             self.age(DAY);
         }
     }
 
+    /// How much later than otherwise client agents may find the servers. One that has missed the new gossip key first
+    /// has to notice that no server answers it.
+    pub(in crate::world) fn key_delay(&self) -> Duration {
+        RECOVERY_MAX
+            * u32::from(self.secure.as_ref().is_some_and(|it| !it.operator.missed.is_empty()))
+    }
+
     /// Finds a host that does not run with a certificate for more than a day, of which the servers know.
     fn find_old_certificate(&mut self) -> Option<String> {
-        let state = self.access().newest(0).clone();
+        let state = self.access.newest(0).clone();
         let is_in_order = |n: usize| {
             let own = self.shells()[n].certificate.as_ref().map(|it| it.expires);
-            let known = state.all().holder(node_id(n)).map(|it| it.expires);
+            let known = state.all().holder(self.hosts[n].id).map(|it| it.expires);
             let lasts = Some(self.wall(n) + DAY + Duration::from_hours(1)) < own.min(known);
             lasts && self.hosts[n].is_running() && self.shakes_hands(n, 0)
         };
-        let n = (0..self.hosts.len()).find(|it| !is_in_order(*it))?;
+        let n = (0..self.shells().len()).find(|it| !is_in_order(*it))?;
         Some(format!(
             "{} has {:?} at {:?}",
             self.hosts[n].name,
@@ -145,12 +154,16 @@ impl World {
     }
 
     fn find_unfinished_rotation(&mut self) -> Option<String> {
-        let state = self.access().newest(0).clone();
+        let state = self.access.newest(0).clone();
         let keys = state.all().cluster_keys()?;
         if keys.stage != Stage::Stable || self.shells().iter().any(|it| it.trusted != keys.ids) {
             let lagging: Vec<_> =
                 state.all().lagging_holders(self.wall(0)).map(|it| &it.holder).collect();
             return Some(format!("{keys:?} waits for {lagging:?}"));
+        }
+        // A backup from before a rotation has secrets that no server can decrypt.
+        if self.oracles.primary.restores.first_at.is_some() {
+            return None;
         }
         let own = &self.shells()[0].cluster_keys;
         let lost = state.sealed_secrets().find(|(_, owner, it)| own.open(owner, it).is_none())?;

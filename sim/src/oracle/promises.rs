@@ -1,0 +1,128 @@
+//! What the book promises a client, checked from its requests and responses. The log only says which answers are older
+//! than a write.
+//!
+//! OW-1: a stale read has the writes that the same agent has acknowledged. OW-2: a lookup at a client agent shows
+//! nothing older than an earlier answer there. BQ-5: a blocking query ends within its wait, also when its server changes.
+
+use std::collections::BTreeMap;
+
+use tribune_api::http::Response;
+use tribune_base::id::Index;
+use tribune_base::time::Duration;
+
+use super::{ClientRequest, Observation, Oracle, Outcome};
+use crate::plan::{self, Plan};
+use crate::time::SimTime;
+use crate::workload::{Action, Mode};
+
+#[derive(Debug)]
+pub(crate) struct Promises {
+    has_tokens: bool,
+    /// How much longer than by the slowest clock a time may really be.
+    stretch: u32,
+    /// What each agent has shown, by its number and its incarnation.
+    shown: BTreeMap<(usize, u32), Shown>,
+    /// By client: what its agent had shown when it sent its last request.
+    before: BTreeMap<usize, Shown>,
+    /// When each agent was last paused or resumed.
+    paused: BTreeMap<usize, SimTime>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Shown {
+    /// The index of the newest write that the agent has acknowledged.
+    written: Index,
+    /// The greatest index in its answers about keys.
+    read: Index,
+}
+
+impl Promises {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let (shown, before, paused) = Default::default();
+        let stretch = if plan.knobs.rate_max == 1_000 { 1 } else { 2 };
+        Self { has_tokens: plan.setup.mode != plan::Mode::Open, stretch, shown, before, paused }
+    }
+
+    pub(super) fn on_request(&mut self, request: &ClientRequest) {
+        let shown = self.shown.get(&(request.server, request.incarnation));
+        self.before.insert(request.client, shown.copied().unwrap_or_default());
+    }
+
+    pub(super) fn on_pause(&mut self, host: usize, now: SimTime) {
+        self.paused.insert(host, now);
+    }
+}
+
+impl Oracle {
+    /// Checks a response against the earlier ones of its agent. `is_calm`: there was no fault so far.
+    pub(crate) fn check_order(
+        &mut self,
+        request: &ClientRequest,
+        (response, observation): (&Response, Observation),
+        is_calm: bool,
+    ) {
+        let promises = &mut self.promises;
+        let shown = promises.shown.entry((request.server, request.incarnation)).or_default();
+        if let (Outcome::Done(true), Some(at)) = (observation.outcome, observation.modify)
+            && (request.forwarded
+                || self.report.now.since(request.sent) < LAG_MAX / promises.stretch)
+        {
+            shown.written = shown.written.max(Index(at));
+        }
+        let is_read = request.action.is_about_keys() && observation.outcome == Outcome::Read;
+        let Some(meta) = response.meta.filter(|_| is_read) else { return };
+        shown.read = shown.read.max(meta.index);
+        if request.action.mode() != Some(Mode::Stale) {
+            return;
+        }
+        // After a fault, a client agent may forward a read to another server, or be cut off.
+        let is_from_view = response.headers.iter().any(|it| it.0 == "X-Cache");
+        let is_promised = !request.forwarded || is_calm || is_from_view && meta.known_leader;
+        let Shown { written, read } = promises.before[&request.client];
+        let end = self.truth.last().index;
+        for (applies, floor, id) in
+            [(is_promised, written, "OW-1"), (request.forwarded && is_calm, read, "OW-2")]
+        {
+            let holds =
+                !applies || self.kv.find_position(request.action, floor, end, response).is_some();
+            self.report.require(holds, id, || {
+                format!(
+                    "{request:?} got {response:?}, although its agent had shown the index {floor}"
+                )
+            });
+        }
+    }
+
+    /// Checks the duration of a request that gets a response now, or whose client stops waiting.
+    pub(crate) fn check_wait(&mut self, request: &ClientRequest, is_calm: bool) {
+        let Promises { has_tokens, stretch, ref paused, .. } = self.promises;
+        let is_lock = matches!(request.action, Action::Coordination(_));
+        let Some(time) = request.action.wait_time().filter(|_| !is_lock && request.known != 0)
+        else {
+            return;
+        };
+        let mut max = time.wait + time.wait / 16;
+        if !is_calm {
+            let may_use_view = request.forwarded && request.action.mode() == Some(Mode::Stale);
+            max = max.max(VERIFY_MAX * u32::from(has_tokens))
+                + FAIL_MAX * (1 + u32::from(may_use_view));
+        }
+        let took = self.report.now.since(request.sent);
+        let was_paused = paused.get(&request.server).is_some_and(|it| request.sent <= *it);
+        self.report.require(was_paused || took <= max * stretch + SLACK, "BQ-5", || {
+            format!("{request:?} has taken {took:?}, which is more than {max:?}")
+        });
+    }
+}
+
+/// A follower that lags answers a write after this time, although it has not applied it.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// How long a token waits for a leader that verifies it.
+const VERIFY_MAX: Duration = Duration::from_secs(7);
+
+/// How long an agent takes after the wait to find out that no server answers.
+const FAIL_MAX: Duration = Duration::from_secs(3);
+
+/// The time for the client's link, for rendering, and for the rounding of the rest of a wait.
+const SLACK: Duration = Duration::from_millis(300);

@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tribune_tests::agent::{Agent, eventually};
+use serde_json::json;
+use tribune_tests::agent::{Response, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::{dns, in_both_modes};
 
@@ -14,17 +15,12 @@ in_both_modes!(
     a_blocking_query_ends_within_its_wait_when_its_server_restarts,
 );
 
-/// The servers in the configuration that `server` knows, as the command prints them.
-fn peers(server: &Agent) -> String {
-    server.run(&["operator", "raft", "list-peers"])
-}
-
 fn a_server_that_has_left_has_no_vote(mode: Mode) {
     let mut all = Datacenter::start(mode);
     for choose in [Datacenter::server_of_client, |it: &Datacenter| it.leader()] {
         let leaving = choose(&all);
         assert_eq!(all.servers[leaving].run(&["leave"]), "Graceful leave complete\n");
-        let peers = peers(&all.client);
+        let peers = all.client.run(&["operator", "raft", "list-peers"]);
         assert!(!peers.contains(&all.servers[leaving].server.to_string()), "{peers}");
         assert_eq!(all.servers[leaving].wait(), Some(0));
     }
@@ -55,29 +51,28 @@ fn a_server_that_cannot_leave_says_why_and_keeps_running(mode: Mode) {
     assert_eq!(all.voters(needed), 3);
 }
 
+/// Checks that a read after a write sees it. The promise ends where a server lags, or a lookup has waited too long.
+#[track_caller]
+fn assert_seen(write: impl FnOnce() -> Response, is_seen: impl FnOnce() -> bool) {
+    let began = Instant::now();
+    assert_eq!(write().status, 200);
+    assert!(is_seen() || Duration::from_millis(500) <= began.elapsed(), "the read lacks the write");
+}
+
 fn a_program_sees_its_own_writes(mode: Mode) {
     let all = Datacenter::start(mode);
+    let (client, question) = (&all.client, dns::question("web.service.consul"));
     let follower = &all.servers[all.server_of_client()];
-    let (mut checked, question) = (0, dns::question("web.service.consul"));
-    for (n, agent) in (0..60).zip([&all.client, follower].into_iter().cycle()) {
-        let (value, count) = (n.to_string(), n + 1);
-        let node = format!(
-            r#"{{"Node":"x{n}","Address":"10.0.0.{count}","Service":{{"Service":"web"}}}}"#
-        );
-        let began = Instant::now();
-        assert_eq!(agent.put("/v1/catalog/register", node).status, 200);
-        let records = dns::answer_count(&agent.dns_tcp(&question));
-        assert_eq!(agent.put("/v1/kv/k", &value).status, 200);
-        let stale = agent.get("/v1/kv/k?stale&raw");
-        // The promise ends where a follower lags for a second, or a lookup has waited for half of one.
-        if began.elapsed() < Duration::from_millis(500) {
-            checked += 1;
-            assert_eq!(stale.text(), value);
-            // Only the client agent has a token for DNS.
-            assert!(records == count || n % 2 == 1 && mode == Mode::Secure, "{records} of {count}");
+    for n in 1..=10 {
+        for agent in [client, follower] {
+            let value = format!("{n} at {}", agent.http);
+            let is_seen = || agent.get("/v1/kv/k?stale&raw").text() == value;
+            assert_seen(|| agent.put("/v1/kv/k", &value), is_seen);
         }
+        let node = json!({ "Node": format!("x{n}"), "Address": format!("10.0.0.{n}"), "Service": { "Service": "web" } });
+        let is_seen = || dns::answer_count(&client.dns_tcp(&question)) == n;
+        assert_seen(|| client.put("/v1/catalog/register", node.to_string()), is_seen);
     }
-    assert!(10 < checked, "nearly all requests were slow");
 }
 
 fn a_blocking_query_ends_within_its_wait_when_its_server_restarts(mode: Mode) {

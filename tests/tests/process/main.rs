@@ -42,6 +42,7 @@ mod reload;
 mod replication;
 mod secure;
 mod servers;
+mod stalls;
 mod tls;
 mod unguarded;
 mod upgrade;

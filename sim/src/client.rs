@@ -9,7 +9,7 @@ use tribune_base::time::Duration;
 
 use crate::oracle::{ClientRequest, Observation, Outcome};
 use crate::time::SimTime;
-use crate::workload::{Action, Coordination, Local, Lookup, Mode, Op, Script, WaitTime};
+use crate::workload::{Action, Coordination, Local, Lookup, Mode, Op, Script};
 
 /// How a request ended, as seen by its client.
 #[derive(Debug)]
@@ -112,27 +112,19 @@ impl Client {
             Action::Set(_) | Action::Cas(_) | Action::Create(_) | Action::Coordination(_)
         );
         let value = if writes { format!("c{client}.{}", op.serial).into() } else { Bytes::new() };
-        let serial = op.serial;
         let subject = action.subject();
-        let known = match action {
-            Action::Watch(..)
-            | Action::WatchTree(..)
-            | Action::WatchKeys(..)
-            | Action::Lookup(_, _, Some(_)) => self.seen.get(&(action.kind(), subject)),
-            Action::Create(_) | Action::Local(_) | Action::Lookup(_, _, None) => None,
-            Action::Coordination(Coordination::AsOf(age) | Coordination::Rollback(age)) => {
+        let known =
+            if let Action::Coordination(Coordination::AsOf(age) | Coordination::Rollback(age)) =
+                action
+            {
                 Some(&floor.0.saturating_sub(age.into()).max(1))
-            }
-            Action::Coordination(_)
-            | Action::Set(_)
-            | Action::Cas(_)
-            | Action::Delete(_)
-            | Action::DeleteCas(_)
-            | Action::DeleteTree(_)
-            | Action::Get(..)
-            | Action::List(..)
-            | Action::Keys(..) => self.known.get(subject),
-        };
+            } else if action.mode().is_some() && action.wait_time().is_some() {
+                self.seen.get(&(action.kind(), subject))
+            } else if matches!(action, Action::Create(_) | Action::Local(_) | Action::Lookup(..)) {
+                None
+            } else {
+                self.known.get(subject)
+            };
         let known = known.copied().unwrap_or(0);
         let request = ClientRequest {
             client,
@@ -140,7 +132,7 @@ impl Client {
             incarnation,
             forwarded,
             action,
-            serial,
+            serial: op.serial,
             value,
             known,
             floor,
@@ -194,83 +186,44 @@ pub(crate) fn timeout(action: Action) -> Duration {
     it.disconnects.unwrap_or_else(|| (it.wait + it.wait / 16) * 2 + Duration::from_secs(9))
 }
 
-/// The parts of an HTTP request.
-pub(crate) struct Http {
-    method: Method,
-    path: String,
-    query: String,
-    body: Bytes,
-}
-
-impl Http {
-    pub(crate) fn of(request: &ClientRequest) -> Self {
-        let known = request.known;
-        let (method, query) = match request.action {
-            Action::Set(_) => (Method::Put, String::new()),
-            Action::Cas(_) | Action::Create(_) => (Method::Put, format!("cas={known}")),
-            Action::Delete(_) => (Method::Delete, String::new()),
-            Action::DeleteCas(_) => (Method::Delete, format!("cas={known}")),
-            Action::DeleteTree(_) => (Method::Delete, "recurse".to_owned()),
-            Action::Get(_, it) => (Method::Get, mode(it).to_owned()),
-            Action::List(_, it) => (Method::Get, format!("recurse{}", mode(it))),
-            Action::Keys(_, it) => (Method::Get, format!("keys{}", mode(it))),
-            Action::Watch(_, it, time) => {
-                (Method::Get, format!("index={known}{}{}", wait(time.wait), mode(it)))
-            }
-            Action::WatchTree(_, it, time) => {
-                (Method::Get, format!("recurse&index={known}{}{}", wait(time.wait), mode(it)))
-            }
-            Action::WatchKeys(_, it, time) => {
-                (Method::Get, format!("keys&index={known}{}{}", wait(time.wait), mode(it)))
-            }
-            Action::Coordination(it) => {
-                let (method, target, body) = it.http(request);
-                let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-                return Self {
-                    method,
-                    path: format!("/v1/{path}"),
-                    query: query.into(),
-                    body: body.into(),
-                };
-            }
-            Action::Local(it) => return Self::of_local(it, request),
-            Action::Lookup(lookup, mode, time) => {
-                return Self::of_lookup(lookup, mode, time, known);
-            }
-        };
-        let path = format!("/v1/kv/{}", request.action.subject());
-        Self { method, path, query, body: request.value.clone() }
-    }
-
-    fn of_local(local: Local, request: &ClientRequest) -> Self {
-        let method = if matches!(local, Local::Health(_)) { Method::Get } else { Method::Put };
-        let (path, query, body) = local.request(request.server, request.client, request.serial);
-        Self { method, path, query, body: body.into() }
-    }
-
-    fn of_lookup(lookup: Lookup, it: Mode, time: Option<WaitTime>, known: u64) -> Self {
-        let passing = if matches!(lookup, Lookup::Passing(_)) { "&passing" } else { "" };
-        let blocking = time.map(|it| format!("&index={known}{}", wait(it.wait)));
-        let query = format!("{}{passing}{}", mode(it), blocking.unwrap_or_default());
-        let query = query.trim_start_matches('&').to_owned();
-        Self { method: Method::Get, path: lookup.path(), query, body: Bytes::new() }
-    }
-
-    /// `is_cached`: a stale read asks for that with `?cached`.
-    pub(crate) fn request(self, is_cached: bool) -> OwnedRequest {
-        let query = if is_cached { self.query.replace("stale", "cached") } else { self.query };
-        Request::new(self.method, &self.path, &query, self.body).to_owned("")
-    }
-}
-
-const fn mode(it: Mode) -> &'static str {
-    match it {
-        Mode::Default => "",
-        Mode::Consistent => "&consistent",
-        Mode::Stale => "&stale",
-    }
-}
-
-fn wait(it: Duration) -> String {
-    format!("&wait={}ms", it.as_millis())
+/// Returns the HTTP request. `is_cached`: a stale read has `?cached` in place of `?stale`.
+pub(crate) fn http(request: &ClientRequest, is_cached: bool) -> OwnedRequest {
+    let (action, known) = (request.action, request.known);
+    let mode = match action.mode() {
+        None | Some(Mode::Default) => "",
+        Some(Mode::Consistent) => "&consistent",
+        Some(Mode::Stale) if is_cached => "&cached",
+        Some(Mode::Stale) => "&stale",
+    };
+    let wait =
+        action.wait_time().map(|it| format!("&index={known}&wait={}ms", it.wait.as_millis()));
+    let read = |options: &str| format!("{options}{}{mode}", wait.as_deref().unwrap_or_default());
+    let build = |method, path: &str, query: &str, body: Bytes| {
+        Request::new(method, path, query.trim_start_matches('&'), body).to_owned("")
+    };
+    let (method, query) = match action {
+        Action::Set(_) => (Method::Put, String::new()),
+        Action::Cas(_) | Action::Create(_) => (Method::Put, format!("cas={known}")),
+        Action::Delete(_) => (Method::Delete, String::new()),
+        Action::DeleteCas(_) => (Method::Delete, format!("cas={known}")),
+        Action::DeleteTree(_) => (Method::Delete, "recurse".to_owned()),
+        Action::Get(..) | Action::Watch(..) => (Method::Get, read("")),
+        Action::List(..) | Action::WatchTree(..) => (Method::Get, read("recurse")),
+        Action::Keys(..) | Action::WatchKeys(..) => (Method::Get, read("keys")),
+        Action::Coordination(it) => {
+            let (method, target, body) = it.http(request);
+            let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+            return build(method, &format!("/v1/{path}"), query, body.into());
+        }
+        Action::Local(it) => {
+            let method = if matches!(it, Local::Health(_)) { Method::Get } else { Method::Put };
+            let (path, query, body) = it.request(request.server, request.client, request.serial);
+            return build(method, &path, &query, body.into());
+        }
+        Action::Lookup(it, ..) => {
+            let query = read(if matches!(it, Lookup::Passing(_)) { "passing" } else { "" });
+            return build(Method::Get, &it.path(), &query, Bytes::new());
+        }
+    };
+    build(method, &format!("/v1/kv/{}", action.subject()), &query, request.value.clone())
 }

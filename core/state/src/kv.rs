@@ -438,8 +438,7 @@ impl<'a> Reader<'a> {
 
     /// All keys that start with `prefix`, in order. Their topic is [`Topic::Prefix`].
     pub fn kv_list(self, prefix: &'a [u8]) -> (Index, impl Iterator<Item = (&'a [u8], &'a Entry)>) {
-        let index = self.state.kv.index_under(prefix);
-        (if bug!(K18) { index.next() } else { index }, self.kv_from(prefix, prefix))
+        (self.state.kv.index_under(prefix), self.kv_from(prefix, prefix))
     }
 
     /// The keys that start with `prefix`, in order, beginning with the key `from`.

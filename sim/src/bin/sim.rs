@@ -10,7 +10,6 @@
 #![allow(clippy::print_stdout, clippy::print_stderr)] // This program prints to the terminal.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::thread;
@@ -248,13 +247,31 @@ enum Level {
     B,
 }
 
+/// Whether all invariants have held, or why the task has failed.
+type Verdict = Result<bool, String>;
+
 fn main() -> ExitCode {
-    match Arguments::parse().task {
+    let verdict = execute(Arguments::parse().task).inspect_err(|it| eprintln!("{it}"));
+    if verdict == Ok(true) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn load(file: &Path) -> Result<String, String> {
+    fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+/// Writes a file, if one is given.
+fn save(file: Option<&Path>, text: impl FnOnce() -> String) -> Result<(), String> {
+    let Some(file) = file else { return Ok(()) };
+    fs::write(file, text()).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+fn execute(task: Task) -> Verdict {
+    match task {
         Task::List => {
             for (name, what) in scenarios::all() {
                 println!("{name:<15} {what}");
             }
-            ExitCode::SUCCESS
+            Ok(true)
         }
         Task::Run { seed, hash, size, html, all, level, .. } if level.scenario().is_some() => {
             let scenario = level.scenario().unwrap_or_default();
@@ -264,7 +281,7 @@ fn main() -> ExitCode {
             let outcome = world::run(&plan(seed, size), !hash);
             if hash {
                 println!("{:016x}", outcome.hash);
-                return ExitCode::SUCCESS;
+                return Ok(true);
             }
             print_run(&outcome, tail, html, &format!("seed {seed}"))
         }
@@ -303,7 +320,7 @@ fn processors() -> usize {
     thread::available_parallelism().map_or(1, Into::into)
 }
 
-fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArguments) -> ExitCode {
+fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArguments) -> Verdict {
     let mode = Some(if secure { Mode::Secure } else { Mode::Tokens });
     let (servers, agents, longest, failures_max) = (None, None, None, FAILURES_MAX);
     let Some(seed) = seed else {
@@ -325,27 +342,19 @@ fn print_run(
     tail: Option<usize>,
     html: Option<PathBuf>,
     title: &str,
-) -> ExitCode {
-    if let Some(html) = html
-        && let Err(error) = fs::write(&html, chart::draw(outcome, title))
-    {
-        eprintln!("{}: {error}", html.display());
-        return ExitCode::FAILURE;
-    }
+) -> Verdict {
+    save(html.as_deref(), || chart::draw(outcome, title))?;
     let lines = &outcome.lines;
     let from = lines.len().saturating_sub(tail.unwrap_or(usize::MAX));
     lines[from..].iter().for_each(|line| println!("{line}"));
     println!("{:016x}", outcome.hash);
-    match &outcome.violation {
-        None => ExitCode::SUCCESS,
-        Some(it) => {
-            eprintln!("{} at {}: {}", it.id, it.at, it.text);
-            ExitCode::FAILURE
-        }
-    }
+    outcome
+        .violation
+        .as_ref()
+        .map_or(Ok(true), |it| Err(format!("{} at {}: {}", it.id, it.at, it.text)))
 }
 
-fn swarm(swarm: Swarm, mode: Option<Mode>) -> ExitCode {
+fn swarm(swarm: Swarm, mode: Option<Mode>) -> Verdict {
     let bar = bar(swarm.seeds);
     let summary = swarm.run_in(mode, |done| bar.set_position(done));
     bar.finish_and_clear();
@@ -355,7 +364,7 @@ fn swarm(swarm: Swarm, mode: Option<Mode>) -> ExitCode {
         let options = format!("--mode {} --seed {seed}", mode.unwrap_or(Mode::of(*seed)));
         eprintln!("    sim run {options}; sim shrink {options}");
     }
-    if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Ok(summary.failures.is_empty())
 }
 
 fn print_summary(it: &Summary) {
@@ -398,7 +407,7 @@ fn run_scenario(
     size: Size,
     (hash, all): (bool, bool),
     html: Option<PathBuf>,
-) -> ExitCode {
+) -> Verdict {
     let (start, cpu, bar) = (Instant::now(), thread_time(), bar(1));
     let mut progress = |it: Progress<'_>| {
         bar.set_length(it.expected.as_secs().max(it.elapsed.as_secs()));
@@ -411,7 +420,7 @@ fn run_scenario(
     bar.finish_and_clear();
     if hash {
         println!("{:016x}", outcome.hash);
-        return ExitCode::SUCCESS;
+        return Ok(true);
     }
     outcome.lines.iter().for_each(|line| println!("{line}"));
     if let Some(run) = &outcome.run {
@@ -423,23 +432,16 @@ fn run_scenario(
             simulated / thread_time().saturating_sub(cpu).as_secs_f64().max(1e-9),
             run.acknowledged
         );
-        if let Some(html) = html
-            && let Err(error) =
-                fs::write(&html, chart::draw_run(run, &format!("{scenario} {seed}")))
-        {
-            eprintln!("{}: {error}", html.display());
-            return ExitCode::FAILURE;
-        }
+        save(html.as_deref(), || chart::draw_run(run, &format!("{scenario} {seed}")))?;
     }
     println!("{:016x}", outcome.hash);
     for (id, text) in &outcome.violations {
         eprintln!("{id} {text}");
     }
     if outcome.violations.is_empty() {
-        return ExitCode::SUCCESS;
+        return Ok(true);
     }
-    eprintln!("\n    {}", command_of(scenario, seed, size.of_each()));
-    ExitCode::FAILURE
+    Err(format!("\n    {}", command_of(scenario, seed, size.of_each())))
 }
 
 /// Returns the command that repeats the run.
@@ -451,7 +453,7 @@ fn command_of(scenario: &str, seed: u64, size: wan::Size) -> String {
     command
 }
 
-fn scenario_swarm(swarm: &scenarios::Swarm<'_>) -> ExitCode {
+fn scenario_swarm(swarm: &scenarios::Swarm<'_>) -> Verdict {
     let (bar, cpu) = (bar(swarm.seeds), cpu_time());
     let summary = swarm.run(|done| bar.set_position(done));
     bar.finish_and_clear();
@@ -470,10 +472,10 @@ fn scenario_swarm(swarm: &scenarios::Swarm<'_>) -> ExitCode {
         eprintln!("seed {seed}: {id} {text}");
         eprintln!("    {}", command_of(swarm.scenario, *seed, swarm.size));
     }
-    if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Ok(summary.failures.is_empty())
 }
 
-fn gossip(arguments: &GossipArguments) -> ExitCode {
+fn gossip(arguments: &GossipArguments) -> Verdict {
     if let Some(seeds) = arguments.swarm {
         return gossip_swarm(seeds);
     }
@@ -506,19 +508,13 @@ fn gossip(arguments: &GossipArguments) -> ExitCode {
     }
     bar.finish_and_clear();
     println!("{}", measure::table(&rows));
-    let Some(file) = &arguments.write else { return ExitCode::SUCCESS };
-    let plot = file.with_extension("svg");
-    let pages = [(file, measure::page(&rows)), (&plot, measure::plot(&rows))];
-    for (file, text) in pages {
-        if let Err(error) = fs::write(file, text) {
-            eprintln!("{}: {error}", file.display());
-            return ExitCode::FAILURE;
-        }
-    }
-    ExitCode::SUCCESS
+    let plot = arguments.write.as_ref().map(|it| it.with_extension("svg"));
+    save(arguments.write.as_deref(), || measure::page(&rows))?;
+    save(plot.as_deref(), || measure::plot(&rows))?;
+    Ok(true)
 }
 
-fn gossip_swarm(seeds: u64) -> ExitCode {
+fn gossip_swarm(seeds: u64) -> Verdict {
     let (start, bar) = (Instant::now(), bar(seeds));
     let (mut failed, mut simulated, mut healed) = (0, 0.0, Vec::new());
     for seed in 0..seeds {
@@ -540,10 +536,10 @@ fn gossip_swarm(seeds: u64) -> ExitCode {
         measure::worst(&healed),
         measure::median(&healed),
     );
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Ok(failed == 0)
 }
 
-fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> ExitCode {
+fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> Verdict {
     let bar = ProgressBar::new_spinner();
     let step = |it: &ReducedPlan| {
         bar.set_message(format!("{} faults, {} requests", it.items.len(), it.ops.len()));
@@ -551,10 +547,7 @@ fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> ExitCode {
     };
     let small = shrink::shrink(plan, runs, step);
     bar.finish_and_clear();
-    let Some(small) = small else {
-        eprintln!("seed {} breaks no invariant", plan.seed);
-        return ExitCode::FAILURE;
-    };
+    let small = small.ok_or_else(|| format!("seed {} breaks no invariant", plan.seed))?;
     let rest = small.plan();
     println!("# {} faults of {}", rest.items.len(), plan.items.len());
     for item in &rest.items {
@@ -566,78 +559,40 @@ fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> ExitCode {
         }
     }
     print!("{small}");
-    if let Some(out) = out
-        && let Err(error) = fs::write(&out, small.to_string())
-    {
-        eprintln!("{}: {error}", out.display());
-        return ExitCode::FAILURE;
-    }
-    ExitCode::SUCCESS
+    save(out.as_deref(), || small.to_string())?;
+    Ok(true)
 }
 
-fn replay(file: &PathBuf, tail: Option<usize>, html: Option<PathBuf>) -> ExitCode {
-    let text = match fs::read_to_string(file) {
-        Ok(text) => text,
-        Err(error) => {
-            eprintln!("{}: {error}", file.display());
-            return ExitCode::FAILURE;
-        }
-    };
-    match text.parse::<ReducedPlan>() {
-        Ok(reduced) => {
-            let title = format!("seed {}, reduced", reduced.seed);
-            print_run(&world::run(&reduced.plan(), true), tail, html, &title)
-        }
-        Err(error) => {
-            eprintln!("{}: invalid line: {}", file.display(), error.0);
-            ExitCode::FAILURE
-        }
-    }
+fn replay(file: &Path, tail: Option<usize>, html: Option<PathBuf>) -> Verdict {
+    let reduced = load(file)?.parse::<ReducedPlan>();
+    let reduced = reduced.map_err(|it| format!("{}: invalid line: {}", file.display(), it.0))?;
+    let title = format!("seed {}, reduced", reduced.seed);
+    print_run(&world::run(&reduced.plan(), true), tail, html, &title)
 }
 
-fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>) -> ExitCode {
+fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>) -> Verdict {
     if !bugs::PLANTABLE {
-        eprintln!(
+        return Err(
             "this program was built without `--features planted-bugs`, so it has no bugs to plant"
+                .into(),
         );
-        return ExitCode::FAILURE;
     }
-    let tests = if all {
-        match bugs::run_package_tests(|it| eprintln!("running the tests of {it}")) {
-            Ok(scores) => scores,
-            Err(error) => {
-                eprintln!("{error}");
-                return ExitCode::FAILURE;
-            }
-        }
-    } else {
-        Vec::new()
-    };
+    let run_tests = || bugs::run_package_tests(|it| eprintln!("running the tests of {it}"));
+    let tests = if all { run_tests().map_err(|it| it.to_string())? } else { Vec::new() };
     let simulations = bugs::score(&bugs::select(only), budget, &tests, |it| eprintln!("{it}"));
     let scores = bugs::merge(simulations, tests);
     let table = bugs::table(&scores);
     print!("{table}");
-    if let Some(write) = write
-        && let Err(error) = write_tables(&write, &format!("{table}\n{}", bugs::unplanted()))
-    {
-        eprintln!("{}: {error}", write.display());
-        return ExitCode::FAILURE;
+    if let Some(file) = &write {
+        let text = bugs::insert(&load(file)?, &format!("{table}\n{}", bugs::unplanted()));
+        let text = text
+            .ok_or_else(|| format!("{}: the marks for the tables are missing", file.display()))?;
+        save(Some(file), || text)?;
     }
-    let noticed = |it: &Vec<bugs::Score>| it.first().is_some_and(|it| it.found.is_some());
-    if scores.values().all(noticed) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Ok(scores.values().all(|it| it.first().is_some_and(|it| it.found.is_some())))
 }
 
-/// Writes the tables into a document, between its marks for them.
-fn write_tables(document: &Path, text: &str) -> io::Result<()> {
-    let before = fs::read_to_string(document)?;
-    let after = bugs::insert(&before, text);
-    fs::write(
-        document,
-        after.ok_or_else(|| io::Error::other("the marks for the tables are missing"))?,
-    )
-}
-
-fn meta(seeds: u64, print: bool) -> ExitCode {
+fn meta(seeds: u64, print: bool) -> Verdict {
     let program = std::env::current_exe().expect("the path of this program is known");
     // The run of three datacenters takes minutes without optimisation, so the shortest search omits it.
     let wan = u64::from(1 < seeds);
@@ -656,11 +611,10 @@ fn meta(seeds: u64, print: bool) -> ExitCode {
             };
             let (first, second) = (run(), run());
             if first.is_empty() || first != second {
-                eprintln!(
+                return Err(format!(
                     "two runs of seed {seed} differ: compare the output of two runs of `sim run \
                      {option} {world} --seed {seed}`"
-                );
-                return ExitCode::FAILURE;
+                ));
             }
             if print {
                 print!("{world} {seed} {}", String::from_utf8_lossy(&first));
@@ -670,7 +624,7 @@ fn meta(seeds: u64, print: bool) -> ExitCode {
     println!(
         "{seeds} seeds of each level and {wan} of three datacenters gave equal runs in two processes"
     );
-    ExitCode::SUCCESS
+    Ok(true)
 }
 
 fn bar(seeds: u64) -> ProgressBar {

@@ -48,7 +48,9 @@ impl Log {
 
     /// The index of the state `delay` before `time`. An entry without commands leaves it as it is.
     pub(super) fn index_before(&self, time: SimTime, delay: Duration) -> Index {
-        self.states[self.states.partition_point(|it| it.1 + delay <= time).saturating_sub(1)].2.index()
+        self.states[self.states.partition_point(|it| it.1 + delay <= time).saturating_sub(1)]
+            .2
+            .index()
     }
 }
 

@@ -10,7 +10,7 @@ use tribune_core::{Answer, Call, Input, PoolKind, Reply, RequestId, join};
 
 use super::dns::question;
 use super::{Host, World};
-use crate::client::{Http, Ticket};
+use crate::client::{self, Ticket};
 use crate::workload::{Action, Lookup};
 use crate::world::access::SCRIPT_ADDRESS;
 
@@ -80,7 +80,7 @@ impl World {
             self.ask_dns(n, sender, asked);
         } else {
             let may_cache = self.plan.setup.asks_cached && request.forwarded;
-            let http = Http::of(request).request(may_cache && request.serial.is_multiple_of(2));
+            let http = client::http(request, may_cache && request.serial.is_multiple_of(2));
             self.serve_operator(n, sender, http);
         }
     }

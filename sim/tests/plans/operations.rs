@@ -5,7 +5,7 @@ use tribune_sim::oracle::Outcome as RequestOutcome;
 use tribune_sim::plan::{Fault, Item, Mode, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::trace::Place;
-use tribune_sim::world::{self, Outcome};
+use tribune_sim::world::Outcome;
 
 const AT: SimTime = SimTime(4_000_000_000);
 const DOWN: Duration = Duration::from_secs(1);
@@ -15,9 +15,7 @@ const LEADER: Target = Target::Leader(0);
 fn play(seed: u64, what: Fault) -> Outcome {
     let mut plan = Plan::calm_with(seed, 3, 1, Duration::from_secs(10));
     (plan.setup.mode, plan.items) = (Mode::of(seed), vec![Item { at: AT, what }]);
-    let outcome = world::run(&plan, true);
-    assert_eq!(outcome.violation, None, "seed {seed}: {what:?}");
-    outcome
+    super::run(&plan)
 }
 
 fn count(outcome: &Outcome, kind: &str) -> usize {
@@ -86,6 +84,7 @@ fn one_survivor_recovers_the_cluster() {
 fn a_plan_with_a_planted_bug_shrinks_to_its_operation_and_is_replayed() {
     use tribune_base::bug::{self, Bug};
     use tribune_sim::shrink::{self, ReducedPlan};
+    use tribune_sim::world;
 
     let violation = |plan: &Plan| world::run(plan, false).violation.map(|it| it.id);
     let recovers = |it: &Item| matches!(it.what, Fault::Recover { .. });

@@ -3,10 +3,10 @@
 use tribune_base::time::Duration;
 use tribune_sim::oracle::Outcome::Done;
 use tribune_sim::plan::{Fault, Item, Plan};
-use tribune_sim::time::SimTime;
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
-use tribune_sim::world;
 use tribune_state::kv_history::Rule;
+
+use super::{item, run};
 
 /// The first leader has no room in its log for the rule, so the history begins after the restores.
 #[test]
@@ -20,8 +20,7 @@ fn the_history_of_a_key_begins_with_a_ttl_that_restores_have_renewed() {
     let set = |(serial, secs)| Op { serial, gap: Duration::from_secs(secs), server: None, action };
     let ops = [(0, 3), (1, 5)].map(set).into();
     plan.scripts = vec![Script { ops, session: SessionOptions::default() }];
-    let outcome = world::run(&plan, false);
-    assert_eq!(outcome.violation, None);
+    let outcome = run(&plan);
     assert!(outcome.restored_at.is_some());
     assert!(outcome.history[..2].iter().all(|it| it.observation.outcome == Done(true)));
 }
@@ -32,13 +31,9 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
     (plan.knobs.raft.window_messages_max, plan.knobs.raft.append_entries_max) = (1, 1);
     plan.knobs.quantum = Duration::from_millis(10);
     plan.items = vec![restore(3_990); 200];
-    assert_eq!(world::run(&plan, false).violation, None);
+    run(&plan);
 }
 
 fn restore(millis: u64) -> Item {
     item(millis, Fault::Restore { host: 0, age: 0, is_damaged: false })
-}
-
-fn item(millis: u64, what: Fault) -> Item {
-    Item { at: SimTime::default() + Duration::from_millis(millis), what }
 }

@@ -1,21 +1,20 @@
-//! Scenarios with client agents. The oracles check the invariants in each.
+//! Scenarios with client agents.
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::oracle::Outcome as RequestOutcome;
-use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
-use tribune_sim::time::SimTime;
+use tribune_sim::plan::{Direction, Fault, Plan, Target};
 use tribune_sim::workload::Action;
-use tribune_sim::world::{self, Outcome};
+
+use super::{SECONDS, item, run};
 
 #[test]
 fn services_of_client_agents_are_registered_and_found() {
     let (mut changed, mut seen) = (0, 0);
     let seeds = depth::seeds(SEEDS).max(4);
     for seed in 0..seeds {
-        let outcome = play(Plan::calm_with(seed, 3, 3, SECONDS * 15));
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        let outcome = run(&Plan::calm_with(seed, 3, 3, SECONDS * 15));
         let answered = |wanted: fn(&Action) -> bool| {
             let requests = outcome.history.iter().filter(|it| wanted(&it.request.action));
             requests.filter(|it| it.observation.outcome != RequestOutcome::Unknown).count() as u64
@@ -36,8 +35,7 @@ fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
             item(at * 1_000, Fault::Crash { target, down })
         };
         plan.items = vec![crash(4, 0), crash(7, 1), crash(11, 0), crash(15, 1)];
-        let outcome = play(plan);
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        let outcome = run(&plan);
         assert!(4 <= outcome.crashes, "seed {seed}: fewer crashes than planned");
     });
 }
@@ -48,8 +46,7 @@ fn an_isolated_client_agent_becomes_critical_and_recovers() {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 60);
         let (target, direction) = (Target::Host(3), Direction::Both);
         plan.items = vec![item(5_000, Fault::Isolate { target, direction, length: SECONDS * 40 })];
-        let outcome = play(plan);
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        run(&plan);
     });
 }
 
@@ -71,8 +68,7 @@ fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
             .chain([crash(20_000, last, SECONDS * 2), crash(21_000, 3, SECONDS * 4)])
             .chain([crash(35_000, last, Duration::MAX)])
             .collect();
-        let outcome = play(plan);
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        run(&plan);
     });
 }
 
@@ -81,8 +77,7 @@ fn two_agents_with_the_same_name_do_not_replace_each_other_repeatedly() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm_with(seed, 3, 3, SECONDS * 30);
         plan.duplicate_name = true;
-        let outcome = play(plan);
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        run(&plan);
     });
 }
 
@@ -92,8 +87,7 @@ fn registrations_that_exceed_the_log_limit_are_retried_soon() {
     for_each_seed(|seed| {
         let mut plan = Plan::calm_with(seed, 5, 5, SECONDS * 5);
         plan.knobs.raft.uncommitted_entries_max = 2;
-        let outcome = play(plan);
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        let outcome = run(&plan);
         // The next full comparison of members and catalog would come a minute later.
         assert!(outcome.simulated < SECONDS * 60, "seed {seed}: {:?}", outcome.simulated);
     });
@@ -106,17 +100,8 @@ fn last_server(seed: u64) -> usize {
     servers[2]
 }
 
-fn play(plan: Plan) -> Outcome {
-    world::run(&plan, true)
-}
-
-const fn item(millis: u64, what: Fault) -> Item {
-    Item { at: SimTime(millis * 1_000_000), what }
-}
-
 fn for_each_seed(run: impl Fn(u64)) {
     (0..depth::seeds(SEEDS)).for_each(run);
 }
 
-const SECONDS: Duration = Duration::from_secs(1);
 const SEEDS: u64 = 20;

@@ -1,12 +1,14 @@
-//! Scenarios with a cluster of servers. The oracles check the invariants in each.
+//! Scenarios with a cluster of servers.
 
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::oracle::Outcome::{Done, Refused};
-use tribune_sim::plan::{Direction, Fault, Item, Plan, Target};
+use tribune_sim::plan::{Direction, Fault, Plan, Target};
 use tribune_sim::time::SimTime;
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
-use tribune_sim::world::{self, Outcome};
+use tribune_sim::world::Outcome;
+
+use super::{SECONDS, item, run};
 
 #[test]
 fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
@@ -188,8 +190,7 @@ fn a_leader_is_replaced_early_after_a_crash_or_a_partition_but_not_during_a_paus
 /// Runs a plan, and checks that no invariant broke and that clients got writes acknowledged.
 #[track_caller]
 fn play(plan: Plan) -> Outcome {
-    let outcome = world::run(&plan, true);
-    assert_eq!(outcome.violation, None, "seed {}", plan.seed);
+    let outcome = run(&plan);
     assert!(20 <= outcome.acknowledged, "seed {}", plan.seed);
     outcome
 }
@@ -201,7 +202,7 @@ fn count(outcome: &Outcome, wanted: impl Fn(&str) -> bool) -> usize {
 
 /// Whether `server` is the first leader of the fault-free cluster with this seed.
 fn leads_first(seed: u64, server: usize) -> bool {
-    let outcome = world::run(&Plan::calm(seed, 5, SECONDS * 3), true);
+    let outcome = run(&Plan::calm(seed, 5, SECONDS * 3));
     let leads = outcome.lines.iter().find(|it| it.kind == "role" && it.text.starts_with('L'));
     leads.is_some_and(|it| it.place == tribune_sim::trace::Place::Host(server))
 }
@@ -211,12 +212,6 @@ fn may_disconnect(action: Action) -> bool {
     action.wait_time().is_some_and(|it| it.disconnects.is_some())
 }
 
-fn item(millis: u64, what: Fault) -> Item {
-    Item { at: SimTime::default() + Duration::from_millis(millis), what }
-}
-
 fn for_each_seed(run: impl Fn(u64)) {
     (0..depth::seeds(10)).for_each(run);
 }
-
-const SECONDS: Duration = Duration::from_secs(1);

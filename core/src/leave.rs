@@ -63,7 +63,7 @@ impl Leave {
             must_stop: false,
             clients: Vec::new(),
             step: Step::Consensus { check_at: now },
-            deadline: now + CONSENSUS_MAX * if bug!(M19) { 12 } else { 1 },
+            deadline: now + CONSENSUS_MAX,
         }
     }
 
@@ -141,7 +141,8 @@ impl Leave {
             }
             let has_callers = cx.config().server && 1 < membership.lan().live_count();
             self.step = Step::Drain { check_at: now, was_idle: false };
-            self.deadline = if has_callers && !self.is_permanent() { now + DRAIN_MAX } else { now };
+            let drain_max = DRAIN_MAX * if bug!(M19) { 4 } else { 1 };
+            self.deadline = if has_callers && !self.is_permanent() { now + drain_max } else { now };
         }
         if let Step::Drain { check_at, was_idle } = &mut self.step {
             if now < self.deadline && !is_drained(cx, check_at, was_idle) {
@@ -234,7 +235,7 @@ fn is_drained(cx: &Cx, check_at: &mut Instant, was_idle: &mut bool) -> bool {
         return false;
     }
     *check_at = cx.now() + DRAIN_INTERVAL;
-    let is_idle = !cx.is_busy();
+    let is_idle = !cx.is_busy() && !bug!(M19);
     std::mem::replace(was_idle, is_idle) && is_idle
 }
 

@@ -10,6 +10,7 @@ use tribune_api::error::Error;
 use tribune_api::http::{FILTERED, Response};
 use tribune_api::page;
 use tribune_api::plan::{Consistency, Evaluation, Query};
+use tribune_base::bug;
 use tribune_base::hash::{FNV1A_START, fnv1a_from};
 use tribune_base::id::Index;
 use tribune_base::time::Instant;
@@ -107,7 +108,8 @@ pub(crate) fn answer(
     consistency: Consistency,
 ) -> Answer {
     let (query, visibility, _) = question;
-    let mut meta = view.meta(now, evaluation.index, consistency);
+    let index = if bug!(K18) { evaluation.index.next() } else { evaluation.index };
+    let mut meta = view.meta(now, index, consistency);
     if !query.is_discovery() {
         meta.effective = None;
     }

@@ -8,8 +8,8 @@
 //! # Adding a bug
 //!
 //! Add it to the catalogue in `core/base/src/bug.rs`, and use `bug!` in the code. A test in `tests/swarm.rs` then
-//! searches for it, and fails unless a seed breaks an invariant. It searches in level A: with tokens if it is about
-//! access, and else in open clusters. With `E`, it searches in the runs of containers, and a bug between datacenters in
+//! searches for it, and fails unless a seed breaks an invariant. It searches in level A, in the first mode that
+//! can show the bug. With `E`, it searches in the runs of containers, and a bug between datacenters in
 //! the `scenarios` that this file lists for it.
 //!
 //! If no simulation can show the bug, write a test with `planted` in its name and the bug, such as `Bug::L21`, in
@@ -33,6 +33,7 @@ use crate::plan::{Mode, Plan};
 use crate::swarm::thread_time;
 use crate::turmoil::tap::Tap;
 use crate::turmoil::wan::{Size, WanScenario};
+use crate::workload::Action;
 use crate::world;
 
 pub use self::own_tests::own_tests;
@@ -133,15 +134,27 @@ pub fn try_seed(bug: Bug, seed: u64) -> Option<Found> {
         let (id, _) = with_planted(bug, || crate::containers::run(seed).violation)?;
         return Some(Found { place: "containers", by: id.to_owned(), seed: Some(seed) });
     }
-    let needs_tokens = bug.id().starts_with('A') || matches!(bug, Bug::V04 | Bug::V05);
-    let plan =
-        Plan::in_mode(if needs_tokens { Mode::Tokens } else { Mode::Open }, seed, None, None);
-    let violation = with_planted(bug, || world::run(&plan, false).violation)?;
-    Some(Found {
-        place: if needs_tokens { TOKENS } else { LEVEL_A },
-        by: violation.id,
-        seed: Some(seed),
-    })
+    let (mode, place) = match bug.id() {
+        "S08" | "S09" | "S10" | "S11" | "S12" => (Mode::Secure, "--mode secure"),
+        id if id.starts_with('A') || ["D08", "M16", "V04", "V05"].contains(&id) => {
+            (Mode::Tokens, "--mode tokens")
+        }
+        _ => (Mode::Open, LEVEL_A),
+    };
+    let plan = Plan::in_mode(mode, seed, None, None);
+    let violation =
+        with_planted(bug, || may_show(bug, &plan).then(|| world::run(&plan, false))?.violation)?;
+    Some(Found { place, by: violation.id, seed: Some(seed) })
+}
+
+/// Whether a plan has what a bug needs. The search skips the others.
+fn may_show(bug: Bug, plan: &Plan) -> bool {
+    let mut actions = plan.scripts.iter().flat_map(|it| &it.ops).map(|it| it.action);
+    match bug.id().as_bytes()[0] {
+        b'L' | b'T' | b'H' => actions.any(|it| matches!(it, Action::Coordination(_))),
+        b'C' | b'V' => plan.agents != 0,
+        _ => bug != Bug::R39 || plan.knobs.rate_max == 1_300,
+    }
 }
 
 /// Runs a scenario of several datacenters with `bug` planted. Returns the first violation.
@@ -302,11 +315,8 @@ impl fmt::Display for Score {
     }
 }
 
-/// The place of bugs that level A notices.
+/// The place of bugs that level A notices in open clusters.
 const LEVEL_A: &str = "world";
-
-/// The place of bugs that level A notices only with access control.
-const TOKENS: &str = "--mode tokens";
 
 /// The place of bugs that scenarios of several datacenters notice.
 const DATACENTERS: &str = "datacenters";

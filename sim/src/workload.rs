@@ -238,10 +238,25 @@ pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<S
             Action::WatchKeys(rng.below(PREFIXES.len() as u64) as Key, mode, wait_time)
         };
         scripts.push(script(rng, length, gap / 2, false, &mut draw));
-        scripts.push(bursts(length));
+        // The first write changes no names. The second one may, and arrives while servers still compare the names.
+        let pair = |n: u32| {
+            [
+                Action::Set(0),
+                if n.is_multiple_of(2) { Action::Create(3) } else { Action::Delete(3) },
+            ]
+        };
+        scripts.push(bursts(length, None, pair));
     }
     if agents != 0 {
         scripts.extend(catalog::draw(seed, length, servers, agents));
+        let rng = &mut Rng::stream(seed, "own writes");
+        if rng.chance(1, 3) {
+            // The last server, or a client agent.
+            let agent = servers - 1 + rng.below(agents as u64 + 1) as usize;
+            let [stale, default] = [Mode::Stale, Mode::Default].map(|it| Action::Get(0, it));
+            let round = |_| [Action::Set(0), stale, default, stale, default, stale];
+            scripts.push(bursts(length, Some(agent as u32), round));
+        }
     }
     scripts.extend(coordination::draw(seed, length, agents != 0));
     scripts
@@ -272,20 +287,18 @@ fn script(
     Script { ops, ..Script::default() }
 }
 
-/// Returns a script of pairs of writes, with pauses between the pairs. The first write of a pair
-/// changes no names. The second one may, and arrives while servers still compare the names after
-/// the first.
-fn bursts(length: Duration) -> Script {
-    let pair = |n: u32| {
-        [Action::Set(0), if n.is_multiple_of(2) { Action::Create(3) } else { Action::Delete(3) }]
-    };
+/// Returns a script for one agent, with pauses between its rounds and none within them.
+fn bursts<const N: usize>(
+    length: Duration,
+    server: Option<u32>,
+    round: impl Fn(u32) -> [Action; N],
+) -> Script {
     let count = u32::try_from(length.as_millis() / BURST_GAP.as_millis()).unwrap_or(u32::MAX);
-    let actions = (0..count).flat_map(pair).enumerate();
     let op = |(n, action): (usize, Action)| {
-        let gap = if n.is_multiple_of(2) { BURST_GAP } else { Duration::ZERO };
-        Op { serial: n as u32, gap, server: None, action }
+        let gap = if n.is_multiple_of(N) { BURST_GAP } else { Duration::ZERO };
+        Op { serial: n as u32, gap, server, action }
     };
-    Script { ops: actions.map(op).collect(), ..Script::default() }
+    Script { ops: (0..count).flat_map(round).enumerate().map(op).collect(), ..Script::default() }
 }
 
 fn draw_write(rng: &mut Rng, keys: u64) -> Action {
@@ -327,7 +340,7 @@ fn draw_watch(rng: &mut Rng, keys: u64) -> Action {
     }
 }
 
-/// The pause between two pairs of writes.
+/// The pause between two bursts of requests.
 const BURST_GAP: Duration = Duration::from_millis(1_500);
 
 /// The maximum number of requests in a script.

@@ -210,7 +210,7 @@ catalogue! {
     M16 "a server that leaves asks for its removal without a token, and ignores the refusal" Planted;
     M17 "autopilot gives no server a vote" Planted;
     M18 "a recovery keeps only the server that has read peers.json" Planted;
-    M19 "a server that stops tries for a minute to hand its leadership over" Planted;
+    M19 "a server that stops waits twelve seconds for its last requests, even if there are none" Planted;
 
     S01 "an older snapshot is installed over newer state" Planted;
     S02 "a log that disagrees with an installed snapshot is kept" Planted;
@@ -279,7 +279,7 @@ catalogue! {
     );
     K16 "a cached response outlives the state from which it was rendered" Planted;
     K17 "the wait of a blocking query begins again at its next server" Planted;
-    K18 "a list of keys has the index of the next entry" Planted;
+    K18 "an answer has the index of the next entry" Planted;
 
     L01 "a renewal does not restart the timer of its session" Planted;
     L02 "a late renewal is acknowledged without a log entry" Planted;

@@ -18,6 +18,7 @@ use crate::workload::{Action, Mode};
 #[derive(Debug)]
 pub(crate) struct Promises {
     has_tokens: bool,
+    has_one_server: bool,
     /// How much longer than by the slowest clock a time may really be.
     stretch: u32,
     /// What each agent has shown, by its number and its incarnation.
@@ -40,7 +41,8 @@ impl Promises {
     pub(super) fn new(plan: &Plan) -> Self {
         let (shown, before, paused) = Default::default();
         let stretch = if plan.knobs.rate_max == 1_000 { 1 } else { 2 };
-        Self { has_tokens: plan.setup.mode != plan::Mode::Open, stretch, shown, before, paused }
+        let (has_tokens, has_one_server) = (plan.setup.mode != plan::Mode::Open, plan.servers == 1);
+        Self { has_tokens, has_one_server, stretch, shown, before, paused }
     }
 
     pub(super) fn on_request(&mut self, request: &ClientRequest) {
@@ -77,11 +79,12 @@ impl Oracle {
         }
         // After a fault, a client agent may forward a read to another server, or be cut off.
         let is_from_view = response.headers.iter().any(|it| it.0 == "X-Cache");
-        let is_promised = !request.forwarded || is_calm || is_from_view && meta.known_leader;
+        let keeps_server = is_calm || promises.has_one_server && meta.known_leader;
+        let is_promised = !request.forwarded || keeps_server || is_from_view && meta.known_leader;
         let Shown { written, read } = promises.before[&request.client];
         let end = self.truth.last().index;
         for (applies, floor, id) in
-            [(is_promised, written, "OW-1"), (request.forwarded && is_calm, read, "OW-2")]
+            [(is_promised, written, "OW-1"), (request.forwarded && keeps_server, read, "OW-2")]
         {
             let holds =
                 !applies || self.kv.find_position(request.action, floor, end, response).is_some();

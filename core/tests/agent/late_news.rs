@@ -132,6 +132,8 @@ fn new_servers_begin_no_second_cluster_beside_one_without_a_leader() {
     world.stop("n2");
     world.stop("n3");
     world.run(Duration::from_millis(3_100));
+    // An exchange lists the members by name.
+    new.iter().zip(["a", "b", "c"]).for_each(|(it, node)| world.rename(it, node));
     new.iter().for_each(|it| world.start(it));
     for (name, other) in [("n5", "n6"), ("n5", "n1"), ("n6", "n1")] {
         world.join(name, other);
@@ -149,6 +151,7 @@ fn a_server_catches_up_soon_after_the_others_have_exchanged_their_addresses_with
         in_both_modes(3, |mut world| {
             world.run(secs(5));
             let [old, one, other] = roles(&world);
+            world.end_retry_joins();
             world.set_cut_off(&old, true);
             world.stop(&one);
             world.stop(&other);
@@ -208,7 +211,10 @@ fn a_server_that_is_removed_during_its_first_copy_after_a_recovery_is_added_agai
         let id = world.id("n2");
         assert!(world.configuration("n1").is_member(id) && !has_key(world.agent("n2"), "4"));
         world.stop("n2");
+        // The leader would add a member again at once that it takes for alive.
+        world.run(secs(12));
         world.change_configuration("n1", Change::Remove(id));
+        assert!(!world.configuration("n1").is_member(id));
         world.losses.messages = None;
         world.start("n2");
         world.run(secs(25));

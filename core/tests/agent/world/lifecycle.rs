@@ -143,7 +143,7 @@ impl World {
 
     /// Restarts all agents with empty disks, and with `name` as the only server to join.
     pub fn reset_and_join(&mut self, name: &str) {
-        self.join_target = name.to_owned();
+        self.join_target = Some(name.to_owned());
         for name in self.names() {
             self.stop(&name);
             self.wipe(&name);

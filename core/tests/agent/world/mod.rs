@@ -48,8 +48,8 @@ pub struct World {
     next_request: u64,
     snapshot_entries_min: u64,
     expect: u64,
-    /// The only server that the others of `dc1` join until there is a leader.
-    join_target: String,
+    /// The only server that the others of `dc1` join until there is a leader. `None`: no server joins by itself.
+    join_target: Option<String>,
     pub losses: Losses,
     /// How agents use TLS. A change takes effect when an agent starts.
     pub tls: Option<TlsStatus>,
@@ -140,7 +140,7 @@ impl World {
             next_request: 0,
             snapshot_entries_min: 10_000,
             expect,
-            join_target: "n1".to_owned(),
+            join_target: Some("n1".to_owned()),
             losses: Losses::default(),
             tls: None,
             misrouting: false,

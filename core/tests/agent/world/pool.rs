@@ -66,8 +66,16 @@ impl World {
         rows.as_array().unwrap().iter().map(row).collect()
     }
 
+    /// From now on, the servers run as without `retry_join`.
+    pub fn end_retry_joins(&mut self) {
+        self.join_target = None;
+    }
+
     /// Makes the servers join the LAN pool that need to, as the shell's `retry_join` does.
     pub(super) fn retry_joins(&mut self) {
+        if self.join_target.is_none() {
+            return;
+        }
         for name in self.names() {
             let host = &self.hosts[&name];
             let is_up = host.agent.is_some() && host.backlog.is_none() && !host.stopped;
@@ -84,7 +92,7 @@ impl World {
         let only_target = host.datacenter == 1 && self.leader().is_none();
         let is_peer = |it: &Host| it.datacenter == host.datacenter && !it.is_client;
         let peers = self.hosts.iter().filter(|(_, it)| is_peer(it));
-        let seeds = peers.filter(|(it, _)| !only_target || **it == self.join_target);
+        let seeds = peers.filter(|(it, _)| !only_target || Some(*it) == self.join_target.as_ref());
         seeds.map(|(_, it)| SocketAddr::new(it.ip().parse().unwrap(), 8_301)).collect()
     }
 }

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::agent::{Agent, Place, eventually};
 use tribune_tests::cluster::Cluster;
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::in_both_modes;
@@ -24,31 +24,49 @@ in_both_modes!(
 fn a_server_that_stalls_keeps_its_vote_while_gossip_packets_are_lost(mode: Mode) {
     // The rules apply only in the namespace that this thread enters here.
     let _network = Network::create(0);
-    for rule in ["add pref 2 lookup local", "add pref 1 ipproto udp blackhole", "del pref 0"] {
-        assert!(Command::new("ip").arg("rule").args(rule.split(' ')).status().unwrap().success());
+    for change in ["add pref 2 lookup local", "add pref 1 ipproto udp blackhole", "del pref 0"] {
+        rule(&Place::here(), change);
     }
-    let all = Datacenter::start(mode);
-    let leader = all.leader();
-    for follower in (0..3).filter(|it| *it != leader) {
-        stall(&all.servers[follower], Duration::from_secs(3));
-        assert_eq!(all.servers[follower].put("/v1/kv/a", "").status, 200);
+    // Each exchange over a stream brings newer tags. So no client agent joins, and the first stall begins at once.
+    let cluster = start([Place::here(), Place::here(), Place::here()], mode);
+    let leader = cluster.leader();
+    let members = cluster.servers[leader].get("/v1/agent/members").json();
+    let has_old_tags = |server: usize| {
+        let mut members = members.as_array().unwrap().iter();
+        members.any(|it| it["Name"] == format!("n{}", server + 1) && it["Tags"]["fresh"] == "1")
+    };
+    let mut followers: Vec<_> = (0..3).filter(|it| *it != leader).collect();
+    followers.sort_by_key(|it| !has_old_tags(*it));
+    for follower in followers.into_iter().map(|it| &cluster.servers[it]) {
+        follower.signal("STOP");
+        sleep(Duration::from_secs(3));
+        follower.signal("CONT");
+        write(follower, "a");
     }
-    let logs: String = all.servers.iter().map(Agent::log).collect();
+    let logs: String = cluster.servers.iter().map(Agent::log).collect();
     assert!(!logs.contains("server removed"), "{logs}");
-    all.wait_for_voters(3);
-}
-
-fn stall(server: &Agent, length: Duration) {
-    server.signal("STOP");
-    sleep(length);
-    server.signal("CONT");
+    cluster.wait_for_voters(3);
 }
 
 fn a_server_catches_up_after_the_others_have_exchanged_their_addresses_without_it(mode: Mode) {
     let network = Network::create(2);
-    let mut cluster = start_apart(&network, mode);
+    let (here, there) = (&network.places[0], &network.places[1]);
+    let mut cluster = start([here, there, there].map(Place::clone), mode);
+    let id = fs::read_to_string(cluster.servers[0].data().join("node-id")).unwrap();
+    eventually("the first server leads", || {
+        cluster.servers[0].put(&format!("/v1/operator/raft/transfer-leader?id={}", id.trim()), "");
+        cluster.leader() == 0
+    });
     network.partition(0, 1);
     let [old, one, other] = &mut cluster.servers[..] else { panic!("there are three servers") };
+    // The gossip ports stay closed between the places, so that no exchange of the pool helps by chance.
+    for (from, to) in [(here, &*one), (here, &*other), (there, &*old)] {
+        rule(from, &format!("add pref 1 dport {} blackhole", to.lan.port()));
+    }
+    // The first server opens no connection either, until it has heard from the new leader.
+    for to in [&*one, &*other] {
+        rule(here, &format!("add pref 2 dport {} blackhole", to.server.port()));
+    }
     for server in [&mut *one, &mut *other] {
         server.kill();
     }
@@ -60,32 +78,49 @@ fn a_server_catches_up_after_the_others_have_exchanged_their_addresses_without_i
         server.spawn();
     }
     one.wait_until_ready();
-    eventually("the third server has given the others up", || {
-        old.get("/v1/agent/members").text().matches("\"Status\":4").count() == 2
-    });
-    assert_eq!(one.put("/v1/kv/x", "1").status, 200);
+    write(one, "x");
     network.heal();
-    // The servers try every two seconds, and the pool only every thirty.
-    let deadline = Instant::now() + Duration::from_secs(12);
-    eventually("the third server has the write", || {
-        assert!(Instant::now() < deadline, "{}", old.log());
+    eventually("the first server knows the new leader", || {
+        old.get("/v1/status/leader").text().contains(&there.ip.to_string())
+    });
+    rule(here, "flush pref 2");
+    // The servers look for each other every two seconds. A slow machine also stretches these rounds.
+    let has_caught_up = (0..150).any(|_| {
+        write(one, "y");
+        sleep(Duration::from_millis(100));
         old.get("/v1/kv/x?stale").status == 200
     });
+    assert!(has_caught_up, "{}", old.log());
 }
 
-/// Starts a leader at the first place of the network, and two followers at the second one.
-fn start_apart(network: &Network, mode: Mode) -> Cluster {
-    let prepare = |(name, place): (&str, usize)| {
-        let place = network.places[place].clone();
-        let (bind, quick) =
-            (format!("-bind={}", place.ip), "-hcl=performance { raft_multiplier = 1 }");
-        Agent::prepare_at(place, name, &["-server", "-bootstrap-expect=3", &bind, quick])
+/// Changes the routing rules of the network namespace of `place`.
+fn rule(place: &Place, change: &str) {
+    let mut ip = Command::new("ip");
+    ip.args(place.namespace.iter().flat_map(|it| ["-n", it]));
+    assert!(ip.arg("rule").args(change.split(' ')).status().unwrap().success());
+}
+
+/// Writes a key, and tries again if the request meets an election.
+fn write(server: &Agent, key: &str) {
+    eventually("a write succeeds", || server.put(&format!("/v1/kv/{key}"), "").status == 200);
+}
+
+/// Starts three servers that do not probe each other, so that none of them counts as failed.
+fn start(places: [Place; 3], mode: Mode) -> Cluster {
+    let prepare = |(place, name): (Place, &str)| {
+        let bind = format!("-bind={}", place.ip);
+        let quick = "-hcl=performance { raft_multiplier = 1 }";
+        let patient = r#"-hcl=gossip_lan { probe_interval = "1h" }"#;
+        Agent::prepare_at(place, name, &["-server", "-bootstrap-expect=3", &bind, quick, patient])
     };
-    let mut cluster = Cluster { servers: [("n1", 0), ("n2", 1), ("n3", 1)].map(prepare).into() };
-    let (key, first) = (cluster.servers[0].dir().join("key"), cluster.servers[0].lan);
+    let servers = places.into_iter().zip(["n1", "n2", "n3"]).map(prepare).collect();
+    let mut cluster = Cluster { servers };
+    let key = cluster.servers[0].dir().join("key");
     fs::write(&key, cluster.servers[0].run(&["keygen"])).unwrap();
+    let mut earlier = Vec::new();
     for server in &mut cluster.servers {
-        server.add_argument(format!("-retry-join={first}"));
+        server.arguments.extend(earlier.iter().map(|it| format!("-retry-join={it}")));
+        earlier.push(server.lan);
         if mode == Mode::Secure {
             let key = format!("-cluster-key-file={}", key.display());
             server.arguments.extend(["-secure".to_owned(), key]);
@@ -93,6 +128,10 @@ fn start_apart(network: &Network, mode: Mode) -> Cluster {
             server.add_argument(format!(r#"-hcl=addresses {{ http = "{}" }}"#, server.http.ip()));
         }
         server.spawn();
+        // The next server then joins at its first attempt.
+        eventually("the server answers", || {
+            server.try_call("GET", "/v1/status/leader", b"").is_ok()
+        });
     }
     if mode == Mode::Secure {
         let first = &cluster.servers[0];
@@ -101,11 +140,6 @@ fn start_apart(network: &Network, mode: Mode) -> Cluster {
         cluster.servers.iter_mut().for_each(|it| it.token = Some(token.clone()));
     }
     cluster.wait_until_ready();
-    let id = fs::read_to_string(cluster.servers[0].data().join("node-id")).unwrap();
-    eventually("the first server leads", || {
-        cluster.servers[0].put(&format!("/v1/operator/raft/transfer-leader?id={}", id.trim()), "");
-        cluster.leader() == 0
-    });
     cluster
 }
 

@@ -9,10 +9,12 @@ mod health;
 mod kv_replication;
 mod tombstone;
 
+use std::collections::BTreeMap;
+
 use tribune_api::http::Response;
 use tribune_api::replication;
 use tribune_base::id::{Index, ServerId};
-use tribune_base::time::Instant;
+use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change as MemberChange, Member, Status};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{Change, ProposeError};
@@ -50,6 +52,8 @@ pub(crate) struct Leadership {
     configuration: ServerChanges,
     catalog: CatalogSync,
     replication: KvReplication,
+    /// When each server that leaves has first asked for its removal, and when last.
+    leaving: BTreeMap<ServerId, (Instant, Instant)>,
 }
 
 /// The components that the duties use.
@@ -103,6 +107,7 @@ impl Leadership {
             configuration: ServerChanges::new(now),
             catalog: CatalogSync::default(),
             replication: KvReplication::new(cx.config().kv_replication.as_ref(), now),
+            leaving: BTreeMap::new(),
         }
     }
 
@@ -176,6 +181,14 @@ impl Leadership {
     /// Compares the servers in the pool with the Raft configuration.
     pub(super) fn update_configuration(&mut self, leader: &mut LeaderContext<'_>) {
         self.configuration.update(leader);
+    }
+
+    /// A server asks for its removal. Returns since when it has been doing so without a pause.
+    pub(super) fn on_leave(&mut self, now: Instant, server: ServerId) -> Instant {
+        self.leaving.retain(|_, (_, last)| now < *last + Duration::from_secs(1));
+        let (first, last) = self.leaving.entry(server).or_insert((now, now));
+        *last = now;
+        *first
     }
 
     /// A member that may have lost its log has described itself.

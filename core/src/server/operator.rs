@@ -221,11 +221,13 @@ impl Server {
     ) -> Result<rpc::Reply, RpcError> {
         let raft = self.consensus.raft();
         let configuration = raft.configuration();
-        if !self.consensus.leads()
-            || cluster.is_some_and(|it| !configuration.clusters.contains(&it))
-        {
+        let is_own = cluster.is_none_or(|it| configuration.clusters.contains(&it));
+        let Some(leadership) =
+            self.leadership.as_mut().filter(|_| is_own && self.consensus.leads())
+        else {
             return Err(RpcError::NotLeader);
-        }
+        };
+        let asked_at = leadership.on_leave(cx.now(), server);
         let is_caller = match cx.directory.own_server(server) {
             Some(known) => peer.is_in(&Group::Node(known.name())),
             None => peer.node.is_none() && server != raft.id(),
@@ -238,7 +240,7 @@ impl Server {
             _ if !is_caller => {
                 Error::Membership("the leader does not know this server by the name in its certificate").into()
             }
-            _ if !has_quorum_without(cx, &self.consensus, server) => Error::Membership(
+            _ if !has_quorum_without(cx, &self.consensus, server, asked_at) => Error::Membership(
                 "too few of the other servers answer, so they would have no quorum; start or remove the failed ones first",
             )
             .into(),
@@ -311,10 +313,11 @@ impl Server {
     }
 }
 
-/// Whether most of the other voters answer this leader. Otherwise the removal of `server` would end all commits.
-fn has_quorum_without(cx: &Cx, consensus: &Consensus, server: ServerId) -> bool {
-    // The limit is short, because a voter may have just failed. The server that leaves asks again.
-    let silence_max = consensus.raft().config().heartbeat_interval * 2;
+/// Whether most of the other voters have answered this leader since `asked_at`. Otherwise the removal of `server` would
+/// end all commits. That server asks again, so the leader need not wait for the answers.
+fn has_quorum_without(cx: &Cx, consensus: &Consensus, server: ServerId, asked_at: Instant) -> bool {
+    // The last answer of a voter that has just failed may still be on its way.
+    let silence_max = cx.now().since(asked_at + consensus.raft().config().heartbeat_interval);
     let mut voters = observe_servers(cx, consensus);
     voters.retain(|it| it.voter && it.id != server);
     let answering = voters.iter().filter(|it| it.last_contact.is_some_and(|it| it < silence_max));

@@ -75,6 +75,17 @@ fn a_server_whose_vote_is_needed_refuses_to_leave_and_keeps_running() {
 }
 
 #[test]
+fn a_voter_that_has_failed_just_before_a_leave_does_not_count() {
+    let mut world = cluster();
+    let (leader, dead) = (world.leader().unwrap(), world.follower());
+    let other = ["n1", "n2", "n3"].into_iter().find(|it| *it != leader && *it != dead).unwrap();
+    world.stop(&dead);
+    let refused = world.send(other, ROOT, Put, LEAVE, "");
+    assert!(text(&refused).contains("would have no quorum"), "{}", text(&refused));
+    assert_eq!(world.send("c9", ROOT, Put, "kv/a", "1").status, 200);
+}
+
+#[test]
 fn without_a_leader_a_leave_fails_but_a_stop_does_not() {
     let mut world = cluster();
     ["n2", "n3"].into_iter().for_each(|it| world.stop(it));
@@ -105,11 +116,13 @@ fn a_server_removes_no_other_one() {
     let mut world = cluster();
     let (leader, follower) = (world.leader().unwrap(), world.follower());
     let mut leave_as = |node: &str| {
-        let call = Call::Leave { server: world.id(&follower), cluster: None };
-        let id = IncomingId { connection: 0, call: CallId(u64::MAX) };
-        let peer = Peer { role: Role::Server, node: Some(node.into()) };
-        world.input(&leader, Input::Call { id, peer, call });
-        world.run(secs(1));
+        for _ in 0..10 {
+            let call = Call::Leave { server: world.id(&follower), cluster: None };
+            let id = IncomingId { connection: 0, call: CallId(u64::MAX) };
+            let peer = Peer { role: Role::Server, node: Some(node.into()) };
+            world.input(&leader, Input::Call { id, peer, call });
+            world.run(secs(1) / 10);
+        }
         world.has_server(&follower)
     };
     assert!(leave_as("n4"));

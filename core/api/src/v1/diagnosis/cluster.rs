@@ -246,9 +246,9 @@ impl Servers<'_> {
 
     fn split(&self) -> Option<Finding> {
         let mut clusters = BTreeMap::<_, Vec<_>>::new();
-        for server in
-            self.all.iter().map(|it| &it.server).filter(|it| it.is_alive && it.cluster.is_some())
-        {
+        // Gossip lists a lost server as alive for a while, also after a recovery has begun another cluster.
+        let reached = self.all.iter().filter(|it| it.report.is_some()).map(|it| &it.server);
+        for server in reached.filter(|it| it.is_alive && it.cluster.is_some()) {
             clusters.entry(server.cluster).or_default().push(&server.name);
         }
         let groups: Vec<_> = clusters.values().map(|it| format!("({})", list(it))).collect();

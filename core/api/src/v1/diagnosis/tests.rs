@@ -117,6 +117,14 @@ fn stopped_servers_are_named_before_and_after_the_loss_of_the_quorum() {
 }
 
 #[test]
+fn a_lost_server_from_before_a_recovery_is_no_second_cluster() {
+    let mut world = World::new();
+    world.others[1].report = None;
+    world.others[1].server.cluster = Some(tribune_base::id::ClusterId(7));
+    world.finds(&["server_down n3"]);
+}
+
+#[test]
 fn voters_are_asked_even_if_gossip_does_not_know_them() {
     let mut world = World::new();
     world.stats.lan_members.servers.truncate(1);

@@ -6,11 +6,11 @@ mod forward;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
-use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
@@ -333,9 +333,7 @@ impl Agent {
                 cx.context_mut().acquire_ignores_wait = ignores;
                 return cx.reply(id, ());
             }
-            Call::Agent(AgentCall::Leave, caller) => {
-                return self.leave(id, caller.secret.as_deref().cloned());
-            }
+            Call::Agent(AgentCall::Leave, caller) => return self.leave(id, &caller),
             Call::Agent(call, caller) => {
                 let server = server.as_deref();
                 return local
@@ -541,10 +539,10 @@ impl Agent {
     }
 
     /// Leaves the datacenter, and then stops.
-    fn leave(&mut self, id: RequestId, token: Option<Secret>) {
+    fn leave(&mut self, id: RequestId, caller: &Caller) {
         let now = self.cx.now();
         let leave = self.leave.get_or_insert_with(|| Leave::new(now));
-        leave.leave_permanently(&mut self.cx, id, token);
+        leave.leave_permanently(&mut self.cx, id, caller.secret.as_deref().cloned());
         self.advance_leave();
     }
 

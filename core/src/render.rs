@@ -49,6 +49,7 @@ pub struct RenderJob {
 
 /// The result of a [`RenderJob`].
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // A result exists only for a moment.
 pub enum Rendered {
     /// The answer equals the one that the clients have. Report this as
     /// [`Input::Unchanged`](crate::Input::Unchanged) with this index.

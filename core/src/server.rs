@@ -370,7 +370,7 @@ impl Server {
             Origin::LostLog(asked_at) => {
                 if let Ok(rpc::Reply::Identity(server)) = result {
                     self.lead(cx, membership, |it, leader| {
-                        it.on_identity(leader, asked_at, &server)
+                        it.on_identity(leader, asked_at, &server);
                     });
                 }
             }

@@ -108,7 +108,7 @@ impl Swarm {
 
     /// Like [`Swarm::run`]. `mode` replaces those of the seeds.
     pub fn run_in(&self, mode: Option<Mode>, progress: impl Fn(u64)) -> Summary {
-        let mode = |seed| mode.unwrap_or(Mode::of(seed));
+        let mode = |seed| mode.unwrap_or_else(|| Mode::of(seed));
         let (start, cpu) = (Instant::now(), cpu_time());
         let mut summary = Summary::default();
         let take = |seed, (outcome, searched)| {

@@ -333,7 +333,7 @@ fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArgum
 }
 
 fn plan(seed: u64, size: Size) -> Plan {
-    Plan::in_mode(size.mode.unwrap_or(Mode::of(seed)), seed, size.servers, size.agents)
+    Plan::in_mode(size.mode.unwrap_or_else(|| Mode::of(seed)), seed, size.servers, size.agents)
 }
 
 /// Prints a run of level A, and draws it if `html` is given.
@@ -361,7 +361,7 @@ fn swarm(swarm: Swarm, mode: Option<Mode>) -> Verdict {
     print_summary(&summary);
     for (seed, it) in &summary.failures {
         eprintln!("seed {seed}: {} at {}: {}", it.id, it.at, it.text);
-        let options = format!("--mode {} --seed {seed}", mode.unwrap_or(Mode::of(*seed)));
+        let options = format!("--mode {} --seed {seed}", mode.unwrap_or_else(|| Mode::of(*seed)));
         eprintln!("    sim run {options}; sim shrink {options}");
     }
     Ok(summary.failures.is_empty())

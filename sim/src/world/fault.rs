@@ -30,10 +30,10 @@ impl World {
         let what = self.plan.items[item].what;
         self.note(Place::World, "fault", item as u64, || format!("#{item} {what:?}"));
         // Setting a clock is no reason to miss a time limit, unless certificates depend on it.
-        self.access.is_calm &= match what {
-            Fault::Errand(Errand::Age(_) | Errand::CutForGood) => false,
-            Fault::Step { .. } => self.secure.is_none(),
-            _ => matches!(what, Fault::Errand(_)),
+        self.access.is_calm &= if let Fault::Errand(errand) = what {
+            !matches!(errand, Errand::Age(_) | Errand::CutForGood)
+        } else {
+            matches!(what, Fault::Step { .. }) && self.secure.is_none()
         };
         match what {
             Fault::Errand(errand) => self.run_errand(errand),

@@ -21,7 +21,7 @@ in_both_modes!(
 fn start(mode: Mode) -> Datacenter {
     // A busy machine must not cause an election.
     let all = Datacenter::start_with(mode, |it| {
-        it.add_argument("-hcl=performance { raft_multiplier = 3 }")
+        it.add_argument("-hcl=performance { raft_multiplier = 3 }");
     });
     all.client.run(&["kv", "put", "colour", "blue"]);
     all.client.run(&["services", "register", "-name=web"]);

@@ -12,7 +12,7 @@ use super::{item, run};
 #[test]
 fn the_history_of_a_key_begins_with_a_ttl_that_restores_have_renewed() {
     let mut plan = Plan::calm(0, 3, Duration::from_secs(10));
-    plan.knobs.raft.uncommitted_entries_max = 2;
+    plan.knobs.raft.uncommitted_entries_max = 3;
     let age_max = Duration::from_secs(600);
     plan.knobs.history = Some(Rule { prefix: "x".into(), versions_max: 10, age_max });
     plan.items = vec![restore(4_000), restore(5_000), item(6_000, Fault::Transfer { to: None })];

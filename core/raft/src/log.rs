@@ -220,6 +220,24 @@ impl Log {
         &self.configurations[later.saturating_sub(1)].1
     }
 
+    /// The last index up to `commit` at which the group has removed `peer`, or was recovered. Zero, if there is none.
+    ///
+    /// If `peer` has an empty log, it must begin with a snapshot from there on. The configurations before could give it
+    /// a vote that it has lost with its disk, or make it a server of the former cluster.
+    pub(crate) fn start_for(&self, peer: ServerId, commit: Index) -> Index {
+        let ends = |before: &Configuration, after: &Configuration| {
+            before.is_member(peer) && !after.is_member(peer)
+                || before.clusters.len().max(1) < after.clusters.len()
+        };
+        let mut changes = self.configurations.windows(2).filter(|it| it[1].0 <= commit);
+        changes.rfind(|it| ends(&it[0].1, &it[1].1)).map_or(Index(0), |it| it[1].0)
+    }
+
+    /// Whether `peer`, which needs the entry `next`, gets a snapshot instead.
+    pub(crate) fn needs_snapshot(&self, peer: ServerId, next: Index, commit: Index) -> bool {
+        next <= self.base.index || next == Index(1) && self.start_for(peer, commit) != Index(0)
+    }
+
     fn latest(&self) -> &(Index, Configuration) {
         self.configurations.last().expect("a log always has a first configuration")
     }

@@ -96,11 +96,12 @@ impl Node {
 
     /// Sends each peer as many entries as its window allows.
     pub(crate) fn replicate(&mut self) {
-        let only_in_snapshot = self.only_in_snapshot();
         let RoleState::Leader(leader) = &mut self.role else { return };
         let (term, leader_commit) = (self.hard_state.term, self.commit);
-        for (&to, progress) in leader.progress.iter_mut().filter(|it| only_in_snapshot < it.1.next)
-        {
+        for (&to, progress) in &mut leader.progress {
+            if self.log.needs_snapshot(to, progress.next, leader_commit) {
+                continue;
+            }
             while let Some(append) =
                 progress.next_append(&self.log, &self.config, leader.round.serial)
             {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tribune_base::bug;
-use tribune_base::id::{Index, LogId, ServerId};
+use tribune_base::id::{LogId, ServerId};
 use tribune_base::time::Instant;
 
 use crate::message::Message;
@@ -70,25 +70,17 @@ impl OutgoingSnapshot {
 
 /// The leader's side.
 impl Node {
-    /// The last entry that followers get only in a snapshot. After a recovery, an empty log must not begin with the
-    /// entries from before it: a server that restarted with only those would be one of the former cluster.
-    pub(crate) fn only_in_snapshot(&self) -> Index {
-        let is_recovered = 1 < self.log.configuration_at(self.commit).clusters.len();
-        self.log.base().index.max(Index(is_recovered.into()))
-    }
-
     /// Asks the caller for the next pieces for each follower, as far as the windows have room.
     pub(crate) fn replicate_snapshots(&mut self) {
-        let (base, timeout) = (self.only_in_snapshot(), self.config.election_timeout);
-        // The log in memory may start after the last snapshot, and a recovery may have followed it.
-        let clusters = &self.log.configuration_at(self.commit).clusters;
-        let is_outdated = self.snapshot.last.index < base
-            || self.snapshot.configuration.clusters.len() < clusters.len();
+        let (base, timeout) = (self.log.base().index, self.config.election_timeout);
         let RoleState::Leader(leader) = &mut self.role else { return };
         let mut needs_newer = false;
         for (&to, progress) in &mut leader.progress {
-            if progress.next <= base && !matches!(progress.state, State::Snapshot(_)) {
-                if is_outdated {
+            if self.log.needs_snapshot(to, progress.next, self.commit)
+                && !matches!(progress.state, State::Snapshot(_))
+            {
+                // The log in memory may start after the last snapshot.
+                if self.snapshot.last.index < base.max(self.log.start_for(to, self.commit)) {
                     needs_newer |= progress.responded_within(timeout, self.now);
                     continue;
                 }

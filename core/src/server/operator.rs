@@ -317,7 +317,7 @@ impl Server {
 /// end all commits. That server asks again, so the leader need not wait for the answers.
 fn has_quorum_without(cx: &Cx, consensus: &Consensus, server: ServerId, asked_at: Instant) -> bool {
     // The last answer of a voter that has just failed may still be on its way.
-    let silence_max = cx.now().since(asked_at + consensus.raft().config().heartbeat_interval);
+    let silence_max = cx.now().since(asked_at + consensus.raft().config().heartbeat_interval / 4);
     let mut voters = observe_servers(cx, consensus);
     voters.retain(|it| it.voter && it.id != server);
     let answering = voters.iter().filter(|it| it.last_contact.is_some_and(|it| it < silence_max));

@@ -36,6 +36,8 @@ pub(crate) struct ServerDirectory {
     voters: Arc<[String]>,
     /// The cluster whose servers are called, if the pool of this datacenter has several.
     cluster: Option<ClusterId>,
+    /// The cluster to which one of its servers has changed, as in a recovery.
+    successor: Option<ClusterId>,
     /// How many calls have failed. Later failures come later in the order.
     failures: u64,
     /// When the order of equally near servers is drawn again.
@@ -113,6 +115,7 @@ impl ServerDirectory {
             members: BTreeMap::new(),
             voters: Arc::default(),
             cluster: None,
+            successor: None,
             failures: 0,
             rebalance_at: next_rebalance(now, rng),
         }
@@ -191,6 +194,11 @@ impl ServerDirectory {
         self.displaced.extend(replaced);
         self.displaced.retain(|other, it| *other != id && it.name != *name && it.is_alive());
         let before = self.servers.get(&id);
+        if before.and_then(|it| it.tags.cluster).is_some_and(|it| Some(it) == self.cluster)
+            && tags.cluster != self.cluster
+        {
+            self.successor = tags.cluster;
+        }
         let server = KnownServer {
             name: Arc::clone(name),
             datacenter: datacenter.into(),
@@ -238,9 +246,12 @@ impl ServerDirectory {
     }
 
     /// Stays with the servers of one cluster as long as one of them is alive. The answers of two clusters
-    /// have nothing to do with each other.
+    /// have nothing to do with each other. After a recovery, gossip lists the lost servers as alive for a while, so
+    /// their silence is enough to follow the survivor.
     fn choose_cluster(&mut self) {
         let alive = self.servers.values().filter(|it| it.is_alive());
+        let is_lost = alive.clone().all(|it| it.tags.cluster != self.cluster || it.is_silent);
+        self.cluster = self.successor.take_if(|_| is_lost).or(self.cluster);
         let clusters: BTreeSet<_> = alive.filter_map(|it| it.tags.cluster).collect();
         if self.cluster.is_none_or(|it| !clusters.contains(&it)) {
             self.cluster = clusters.first().copied().or(self.cluster);
@@ -269,6 +280,7 @@ impl ServerDirectory {
         if let Some(server) = self.servers.get_mut(&id) {
             server.is_silent = is_silent;
         }
+        self.choose_cluster();
     }
 
     /// This agent has joined the pool, so it knows the current addresses.

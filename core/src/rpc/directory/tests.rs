@@ -155,6 +155,21 @@ fn a_client_agent_stays_with_one_of_two_clusters_while_a_server_of_it_is_alive()
 }
 
 #[test]
+fn a_client_agent_follows_the_survivor_of_a_recovery_once_the_others_are_silent() {
+    let mut rng = Rng::new(1);
+    let mut directory = ServerDirectory::new("dc1", Instant::START, &mut rng);
+    for (id, cluster) in [(1, 7), (2, 7), (3, 7), (4, 5), (1, 9)] {
+        let tags =
+            ServerTags { cluster: Some(ClusterId(cluster)), ..at(&format!("10.0.0.{id}:8300")) };
+        directory.insert(ServerId(id), (&format!("n{id}").into(), "dc2"), tags, &mut rng);
+    }
+    directory.set_silent(ServerId(2), true);
+    assert_eq!(BTreeSet::from_iter(order(&directory, Instant::START)), BTreeSet::from([2, 3]));
+    directory.set_silent(ServerId(3), true);
+    assert_eq!(order(&directory, Instant::START), [1]);
+}
+
+#[test]
 fn a_server_that_no_pool_knows_has_the_address_of_the_raft_configuration() {
     let mut directory = directory(1);
     let member = |id: u128| (ServerId(id), format!("10.1.0.{id}:8300"));

@@ -252,4 +252,4 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(250);
 const POOLS_MAX: Duration = Duration::from_secs(15);
 
 /// The time between two attempts to leave consensus.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY: Duration = Duration::from_millis(50);

@@ -64,7 +64,7 @@ impl Removal {
             Call::Leave { server: consensus.raft().id(), cluster: consensus.cluster() }
         };
         self.state = State::Requested;
-        cx.call(call, target, Origin::Removal, deadline.min(cx.now() + RETRY * 20));
+        cx.call(call, target, Origin::Removal, deadline.min(cx.now() + RETRY * 40));
     }
 
     fn remove_peer(&self, cx: &Cx) -> Request {

@@ -12,11 +12,16 @@ use tribune_tests::secure::{Founder, prepare, secret, spawn};
 
 use crate::tls::text;
 
+/// Whether the output of `catalog nodes` has this node. A name such as `c2` may also be part of a random id.
+fn lists(nodes: &str, name: &str) -> bool {
+    nodes.lines().any(|it| it.split_whitespace().next() == Some(name))
+}
+
 #[test]
 fn the_printed_line_joins_a_machine_and_other_machines_get_in_at_no_port() {
     let mut founder = Founder::start();
     let mut client = founder.join_client("c1");
-    eventually("c1 is in the catalog", || founder.cli("catalog nodes", &[]).contains("c1"));
+    eventually("c1 is in the catalog", || lists(&founder.cli("catalog nodes", &[]), "c1"));
     let files = [
         (&founder.server, "cluster.key"),
         (&founder.server, "management.token"),

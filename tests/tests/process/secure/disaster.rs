@@ -28,7 +28,7 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
     founder.token = secret(&founder.server, "management.token");
     eventually("both clients are back", || {
         let nodes = founder.cli("catalog nodes", &[]);
-        nodes.contains("c1") && nodes.contains("c2") && kept.log().contains("ACL not found")
+        lists(&nodes, "c1") && lists(&nodes, "c2") && kept.log().contains("ACL not found")
     });
 
     let preview = founder.cli("snapshot restore", &["-dry-run", &backup]);
@@ -43,7 +43,7 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
         "{restored}"
     );
     let nodes = founder.cli("catalog nodes", &[]);
-    assert!(nodes.contains("c1") && !nodes.contains("c2"), "{nodes}");
+    assert!(lists(&nodes, "c1") && !lists(&nodes, "c2"), "{nodes}");
     // Without a reason, an agent compares its rows with the catalog after a minute or more.
     let is_back = |_| {
         std::thread::sleep(std::time::Duration::from_millis(100));
@@ -59,7 +59,7 @@ fn a_restore_on_new_servers_brings_back_services_and_evictions_and_keeps_the_tok
 fn a_client_agent_that_restarts_at_once_with_an_empty_disk_waits_for_its_name() {
     let founder = Founder::start();
     let mut client = founder.join_client("c1");
-    eventually("c1 is alive", || founder.cli("catalog nodes", &[]).contains("c1"));
+    eventually("c1 is alive", || lists(&founder.cli("catalog nodes", &[]), "c1"));
     let exact = founder.cli("join-token create", &["-node=c1", "-uses=1"]);
     // A token for all names never takes a name, so its agent does not wait.
     let mut twin = spawn("c1", &[&founder.join[0], &founder.join[1]]);

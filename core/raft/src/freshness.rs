@@ -19,7 +19,7 @@ use crate::repair::ASKS_FOR_END;
 
 /// What a follower knows about the delay of its leader's heartbeats.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Delay {
+enum Delay {
     /// It has first sent the request with this number at this time.
     Asked { batch: u64, at: Instant },
     /// The leader has answered the request of this time.
@@ -53,13 +53,13 @@ impl Node {
         if self.config.heartbeat_interval * LATE_INTERVALS < now.since(at) {
             return self.begin_round_trip(leader);
         }
-        self.delay = Some((term, Delay::Known { at, sent }));
+        self.commit_freshness.delay = Some((term, Delay::Known { at, sent }));
         self.commit_freshness.on_leader_commit(now, horizon, self.commit);
     }
 
     fn begin_round_trip(&mut self, leader: ServerId) {
         let batch = self.reads.unique_number(self.now) | ASKS_FOR_END | MEASURES_DELAY;
-        self.delay = Some((self.hard_state.term, Delay::Asked { batch, at: self.now }));
+        self.commit_freshness.delay = Some((self.hard_state.term, Delay::Asked { batch, at: self.now }));
         self.ask_for_round_trip(leader, batch);
     }
 
@@ -73,13 +73,13 @@ impl Node {
         if let (Some(Delay::Asked { batch, at }), Some(end)) = (self.delay_in(term), end)
             && batch == answered
         {
-            self.delay = Some((term, Delay::Answered(at)));
+            self.commit_freshness.delay = Some((term, Delay::Answered(at)));
             self.commit_freshness.on_leader_commit(at, end, self.commit);
         }
     }
 
     fn delay_in(&self, term: Term) -> Option<Delay> {
-        self.delay.filter(|it| it.0 == term).map(|it| it.1)
+        self.commit_freshness.delay.filter(|it| it.0 == term).map(|it| it.1)
     }
 }
 
@@ -90,6 +90,8 @@ pub(crate) struct CommitFreshness {
     /// A limit for the leader's commit index, and when this server received it. When this server has
     /// committed up to there, it is current as of that time.
     awaited: Option<(Instant, Index)>,
+    /// The delay of the heartbeats in a term.
+    delay: Option<(Term, Delay)>,
 }
 
 impl CommitFreshness {

@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::election::LeaderContact;
 use crate::entry::{Entry, Payload};
 use crate::error::{BootstrapError, ProposeError};
-use crate::freshness::{CommitFreshness, Delay};
+use crate::freshness::CommitFreshness;
 use crate::log::Log;
 use crate::message::Message;
 use crate::output::{HardState, Output, PersistSeq, Role, SnapshotMeta};
@@ -52,8 +52,6 @@ pub struct Node {
     pub(crate) probing: Probing,
     pub(crate) last_probe: ProbeId,
     pub(crate) commit_freshness: CommitFreshness,
-    /// The delay of the heartbeats in a term.
-    pub(crate) delay: Option<(Term, Delay)>,
     /// The log in memory agrees with the leader's up to here.
     pub(crate) agreed: Index,
     /// The last entry that this server has appended as a leader since its start.
@@ -139,7 +137,6 @@ impl Node {
             probing: Probing::Due(Instant::NEVER),
             last_probe: ProbeId::default(),
             commit_freshness: CommitFreshness::default(),
-            delay: None,
             agreed: Index(0),
             last_created: None,
             repair: None,

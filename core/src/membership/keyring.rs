@@ -144,7 +144,7 @@ impl KeyringQueries {
                         operation,
                         keys,
                         remote: true,
-                        awaited: BTreeSet::new(),
+                        awaited: BTreeSet::from([server]),
                     },
                 );
                 None
@@ -250,6 +250,7 @@ impl KeyringQueries {
             let answer: PoolKeys = cbor::decode(payload).ok()?;
             let datacenter = std::mem::take(&mut pending.keys.datacenter);
             pending.keys = PoolKeys { datacenter, ..answer };
+            pending.awaited.clear();
         } else {
             pending.keys.add_response(from, cbor::decode(payload).ok()?);
             // The answer of a member that has just joined or returned does not replace a missing one.
@@ -261,9 +262,12 @@ impl KeyringQueries {
         self.end(query)
     }
 
-    /// Ends a query, and returns the answers so far.
+    /// Ends a query. Returns the answers so far, and the names of some members that have not answered.
     pub(super) fn end(&mut self, query: QueryId) -> Option<Outcome> {
-        self.pending.remove(&query).map(|it| (it.request, it.keys))
+        let PendingKeyringQuery { request, mut keys, awaited, .. } = self.pending.remove(&query)?;
+        let silent = awaited.iter().take(SILENT_MAX);
+        keys.failures.extend(silent.map(|it| (it.to_string(), "did not answer".to_owned())));
+        Some((request, keys))
     }
 }
 
@@ -456,6 +460,9 @@ const REMOTE_MAX: Duration = Duration::from_secs(20);
 
 /// How many failures the answer to another datacenter describes.
 const FAILURES_MAX: usize = 4;
+
+/// How many of the members that have not answered an error names, for each pool.
+const SILENT_MAX: usize = 20;
 
 /// How many queries of other members this agent executes at the same time.
 const QUERIES_MAX: usize = 64;

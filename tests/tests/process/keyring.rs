@@ -114,6 +114,15 @@ fn an_invalid_change_is_reported_and_has_no_effect() {
 }
 
 #[test]
+fn a_failed_change_names_the_member_that_did_not_answer() {
+    let (server, client) = start();
+    client.signal("STOP");
+    let want = "2 errors occurred:\n\t* dc1 (LAN) error: 1/2 nodes reported success\n\t* c1: did not \
+                answer\n\n";
+    assert_eq!(change(&server, "POST", NEW), (500, want.to_owned()));
+}
+
+#[test]
 fn a_pool_without_encryption_reports_an_error() {
     let agent = Agent::dev();
     let listed = agent.get("/v1/operator/keyring?local-only=1");

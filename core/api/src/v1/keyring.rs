@@ -69,7 +69,7 @@ pub struct PoolKeys {
     /// How many members failed.
     #[n(7)]
     pub failed: usize,
-    /// The reasons of some failures, by the name of the member.
+    /// The reasons of some failures and missing responses, by the name of the member.
     #[n(8)]
     pub failures: BTreeMap<String, String>,
 }
@@ -153,15 +153,15 @@ impl PoolKeys {
     fn errors(&self) -> Vec<String> {
         let Self { members, answered, failed, .. } = self;
         let name = self.name();
-        if *failed != 0 {
-            let head = format!("{name} error: {failed}/{members} nodes reported failure");
-            let failures = self.failures.iter().map(|(node, reason)| format!("{node}: {reason}"));
-            return std::iter::once(head).chain(failures).collect();
-        }
-        if answered < members {
-            return vec![format!("{name} error: {answered}/{members} nodes reported success")];
-        }
-        Vec::new()
+        let head = if *failed != 0 {
+            format!("{name} error: {failed}/{members} nodes reported failure")
+        } else if answered < members {
+            format!("{name} error: {answered}/{members} nodes reported success")
+        } else {
+            return Vec::new();
+        };
+        let failures = self.failures.iter().map(|(node, reason)| format!("{node}: {reason}"));
+        std::iter::once(head).chain(failures).collect()
     }
 }
 

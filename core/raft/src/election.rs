@@ -96,6 +96,11 @@ impl Node {
         (self.configuration().is_voter(self.id) || had_vote) && !self.is_installing()
     }
 
+    /// Whether this server forgets its leader after an election timeout of silence, also if it has no vote.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        self.leader().is_some() && !self.is_installing()
+    }
+
     /// Whether this server may start an election as soon as it has restarted. True for a server that was
     /// the only voter before, because no other server can hold a lease:
     ///

@@ -59,7 +59,8 @@ impl Node {
 
     fn begin_round_trip(&mut self, leader: ServerId) {
         let batch = self.reads.unique_number(self.now) | ASKS_FOR_END | MEASURES_DELAY;
-        self.commit_freshness.delay = Some((self.hard_state.term, Delay::Asked { batch, at: self.now }));
+        self.commit_freshness.delay =
+            Some((self.hard_state.term, Delay::Asked { batch, at: self.now }));
         self.ask_for_round_trip(leader, batch);
     }
 

@@ -317,6 +317,8 @@ impl Node {
             | RoleState::Candidate { .. } => {
                 if self.election_deadline <= now && self.can_start_election() {
                     self.on_election_timeout();
+                } else if self.election_deadline <= now && self.awaits_leader() {
+                    self.become_follower(self.hard_state.term, None);
                 }
                 self.probe_if_due();
             }
@@ -332,7 +334,7 @@ impl Node {
             RoleState::Follower { .. }
             | RoleState::PreCandidate { .. }
             | RoleState::Candidate { .. } => {
-                if self.can_start_election() {
+                if self.can_start_election() || self.awaits_leader() {
                     self.election_deadline
                 } else {
                     Instant::NEVER

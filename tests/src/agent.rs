@@ -547,6 +547,7 @@ fn program(variable: &str, name: &str) -> PathBuf {
     // compiles no package twice.
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--quiet", "--workspace", "--test", "tidy", "--bin", name]);
+    build.args(cfg!(feature = "planted-bugs").then_some("--all-features"));
     let status = build.current_dir(root()).status().expect("Cargo can be started");
     assert!(status.success(), "{name} does not build");
     let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());

@@ -1,5 +1,5 @@
-//! How many seeds the tests search. `SIM_SEEDS` sets the number for the main search of the simulator, and all other
-//! searches grow in proportion. The default suits an unoptimised build.
+//! How many seeds the tests search. All searches grow in proportion to
+//! `SIM_SEEDS`. The default suits an unoptimised build.
 
 use std::env;
 

@@ -1,7 +1,7 @@
 //! Checks that the random clusters find each planted bug.
 //!
-//! `cargo test -p tribune-raft --features planted-bugs --test random bugs -- --nocapture` prints
-//! which seed finds which bug. `RAFT_BUG=R01,R02` selects bugs.
+//! `SIM_SEEDS=5000 cargo test --profile sim -p tribune-raft --all-features --test random bugs -- --nocapture` prints
+//! which seed finds which bug. `RAFT_BUG=R01,R02` selects bugs. A shallow search has time for only the first ones.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::{env, thread};
 
 use tribune_base::bug::{self, Bug};
+use tribune_golden::depth;
 
 use crate::world::Faults;
 use crate::{
@@ -70,7 +71,13 @@ fn planted_bugs_are_caught() {
 
 /// Runs the bugs in parallel. A bug is planted in one thread only.
 fn find_all(bugs: &[Bug]) -> Vec<(Bug, Option<Found>)> {
-    let bugs: Vec<_> = bugs.iter().copied().filter(|it| is_chosen(*it)).collect();
+    let count = depth::seeds(bugs.len() as u64) as usize;
+    let bugs: Vec<_> = match env::var("RAFT_BUG") {
+        Ok(ids) => {
+            bugs.iter().copied().filter(|bug| ids.split(',').any(|it| it == bug.id())).collect()
+        }
+        Err(_) => bugs.iter().copied().take(count).collect(),
+    };
     let threads = thread::available_parallelism().map_or(1, Into::into);
     let (next, (sender, results)) = (AtomicUsize::new(0), mpsc::channel());
     thread::scope(|scope| {
@@ -85,10 +92,6 @@ fn find_all(bugs: &[Bug]) -> Vec<(Bug, Option<Found>)> {
     });
     drop(sender);
     results.into_iter().collect()
-}
-
-fn is_chosen(bug: Bug) -> bool {
-    env::var("RAFT_BUG").ok().is_none_or(|it| it.split(',').any(|it| it == bug.id()))
 }
 
 /// Finds the first run that fails with `bug`.

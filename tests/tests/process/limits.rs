@@ -125,7 +125,8 @@ fn repeat_operations(leader: &Agent, follower: &Agent) {
     });
 }
 
-const KEYS: usize = 150_000;
+/// Reading this many keys 127 times gives an answer that is larger than [`MEMORY`].
+const KEYS: usize = 48_000;
 
 fn multiply_tags_and_checks(agent: &Agent) {
     let tags = |count| Value::from_iter((0..count).map(|it| format!("t{it}")));

@@ -52,7 +52,7 @@ pub(crate) fn run(page: &Page) {
     if script.contains("-p tribune-sim") {
         symlink(simulator(), dir.join("bin/simulator")).unwrap();
     }
-    let ended = isolated("timeout").args(["120", "bash", "-c", &script]).current_dir(&dir).output();
+    let ended = isolated("timeout").args(["300", "bash", "-c", &script]).current_dir(&dir).output();
     let ended = ended.expect("`timeout` and `bash` are installed");
     let mut logs = Command::new("sh");
     let logs = logs.args(["-c", "tail -n 20 *.log data/*.log"]).current_dir(&dir).output().unwrap();

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use tribune_api::http::Response;
 use tribune_base::id::ServerId;
-use tribune_base::time::Duration;
+use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::IncomingId;
 use tribune_core::{Event, Input, Output, PoolKind, Rendered, Reply, Uncached};
 
@@ -12,14 +12,15 @@ use super::net::Net;
 use super::{Arrival, Host, Sent, World};
 
 impl World {
-    /// Advances time in steps of one millisecond.
+    /// Advances time in steps of one millisecond, and skips those in which nothing is due.
     pub fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while self.now < end {
             if self.now.since_start().subsec_millis() == 0 {
                 self.retry_joins();
             }
-            self.now = self.now + Duration::from_millis(1);
+            let idle = self.next_event().min(end).since(self.now).as_nanos().div_ceil(1_000_000);
+            self.now = self.now + Duration::from_millis(idle.max(1) as u64);
             for name in self.names() {
                 let Host { agent: Some(agent), backlog: None, .. } = &self.hosts[&name] else {
                     continue;
@@ -48,6 +49,16 @@ impl World {
                 }
             }
         }
+    }
+
+    /// The time of the next timeout, delivery or round of joins.
+    fn next_event(&self) -> Instant {
+        let running = self.hosts.values().filter(|it| it.backlog.is_none());
+        let timeouts = running.filter_map(|it| Some(it.agent.as_ref()?.poll_timeout()));
+        let deliveries =
+            [self.messages.front().map(|it| it.0), self.packets.front().map(|it| it.0)];
+        let second = Instant::from_start(Duration::from_secs(self.now.since_start().as_secs() + 1));
+        timeouts.chain(deliveries.into_iter().flatten()).fold(second, Instant::min)
     }
 
     /// Whether the host at `address` or the sender is cut off.

@@ -700,11 +700,14 @@ fn on_member_of_client(cx: &mut Cx, local: &mut LocalSync, event: &MemberEvent) 
     };
     let datacenter = cx.config().datacenter.clone();
     let has_moved = cx.directory.address(id).is_some_and(|it| **it != *tags.address);
+    // A recovery changes the id of the cluster, and may have lost rows of this agent.
+    let former = cx.directory.get(id).and_then(|it| it.tags().cluster);
+    let has_recovered = former.is_some_and(|it| Some(it) != tags.cluster);
     let mut replaced = cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);
     replaced.extend(has_moved.then_some(id));
     replaced.iter().for_each(|it| cx.on_server_failed(*it));
     local.retry_sync(cx.now());
-    if *change == Change::Join || !replaced.is_empty() {
+    if *change == Change::Join || !replaced.is_empty() || has_recovered {
         local.compare_with_server(cx.now());
     }
     cx.on_server_joined();

@@ -93,8 +93,10 @@ impl Pending {
             Self::Commit { .. }
             | Self::Renewal { .. }
             | Self::ForwardedWrite(..)
-            | Self::ConfigurationChange
-            | Self::LeaderTransfer { .. } => Err(Error::Timeout),
+            | Self::ConfigurationChange => Err(Error::Timeout),
+            Self::LeaderTransfer { .. } => Err(Error::Membership(
+                "leadership transfer timeout: the chosen server has not become the leader; it may be down or far behind",
+            )),
             Self::Change(_)
             | Self::Lock
             | Self::Rendering(_)

@@ -84,7 +84,7 @@ impl Server {
         Self {
             consensus: Consensus::new(cx, log, recover, seed),
             replica: Replica::new(store, applied),
-            reads: Reads::default(),
+            reads: Reads::new(cx.config()),
             publisher: Publisher::default(),
             writes: Writes::default(),
             locks: LockWaits::default(),
@@ -186,7 +186,7 @@ impl Server {
         membership: &mut Membership,
         is_leaving: bool,
     ) {
-        self.reads.handle_timeout(cx, &self.replica);
+        self.reads.handle_timeout(cx, &self.consensus, &self.replica);
         self.writes.release(cx, &self.replica);
         if self.consensus.is_retry_due(cx.now()) {
             self.release(cx, membership);
@@ -201,7 +201,7 @@ impl Server {
     pub(crate) fn poll_timeout(&self) -> Instant {
         let leadership = self.leadership.as_ref().map_or(Instant::NEVER, Leadership::poll_timeout);
         let discovery = self.discovery.poll_timeout();
-        let clients = self.reads.poll_timeout().min(self.locks.poll_timeout());
+        let clients = self.reads.poll_timeout(&self.consensus).min(self.locks.poll_timeout());
         let clients = clients.min(self.publisher.poll_timeout()).min(self.writes.poll_timeout());
         self.consensus.poll_timeout().min(clients).min(leadership).min(discovery)
     }

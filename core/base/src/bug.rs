@@ -7,7 +7,7 @@
 //!
 //! The planted bug is a thread-local variable, although the crates under `core/` have no other global
 //! state. A bug can be anywhere, from a checksum to an election, and an argument for it would remain in
-//! release builds. Simulations run on one thread, and the server does not compile with the feature.
+//! release builds. Simulations run on one thread, and a release of the server does not compile with the feature.
 
 #[cfg(feature = "planted-bugs")]
 use std::cell::Cell;
@@ -280,6 +280,7 @@ catalogue! {
     K16 "a cached response outlives the state from which it was rendered" Planted;
     K17 "the wait of a blocking query begins again at its next server" Planted;
     K18 "an answer has the index of the next entry" Planted;
+    K19 "a blocking query keeps waiting at a server that no leader reaches" Planted;
 
     L01 "a renewal does not restart the timer of its session" Planted;
     L02 "a late renewal is acknowledged without a log entry" Planted;

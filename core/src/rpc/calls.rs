@@ -14,7 +14,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::ExchangeId;
 use tribune_local::SyncId;
 
-use super::directory::ServerDirectory;
+use super::directory::{LAG_MAX, ServerDirectory};
 use super::{Call, CallId, Channel, Forward, Reply, Request, RpcError};
 use crate::output::Output;
 use crate::pending::{Proposer, RequestId};
@@ -169,7 +169,15 @@ impl Calls {
         let server = pending.sent_to.as_ref().map(|(server, _)| *server);
         match result {
             Ok(reply) => {
-                server.inspect(|it| servers.mark_reachable(*it));
+                match server {
+                    // The next query of a watcher would miss changes there, too.
+                    Some(it) if pending.wait.is_some() && lags(&reply) => {
+                        servers.set_silent(it, false);
+                        servers.mark_unreachable(now, it);
+                    }
+                    Some(it) => servers.mark_reachable(it),
+                    None => {}
+                }
                 self.finish(pending, Ok(reply));
             }
             Err(error) => {
@@ -385,6 +393,11 @@ impl Calls {
         }
         Some(pending)
     }
+}
+
+/// Whether a server says in its answer that it may be cut off from the others.
+fn lags(reply: &Reply) -> bool {
+    matches!(reply, Reply::Response(it) if it.meta.is_some_and(|it| LAG_MAX < it.last_contact))
 }
 
 /// The best server for a call that is not among those `tried`, and its address.

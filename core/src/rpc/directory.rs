@@ -429,6 +429,9 @@ fn distance_bucket(distance: Duration) -> u32 {
 /// Random tie breakers are smaller. Servers that have failed come after them.
 const TIE_BREAKER_MAX: u64 = 1 << 32;
 
+/// A server that has been without a leader for longer has probably not just seen an election.
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(5);
+
 /// How long other servers are preferred after a call could not be delivered.
 const UNREACHABLE: Duration = Duration::from_secs(10);
 

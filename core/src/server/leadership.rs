@@ -52,7 +52,7 @@ pub(crate) struct Leadership {
     configuration: ServerChanges,
     catalog: CatalogSync,
     replication: KvReplication,
-    /// When each server that leaves has first asked for its removal, and when last.
+    /// When the removal of each server was first asked for, and when last.
     leaving: BTreeMap<ServerId, (Instant, Instant)>,
 }
 
@@ -183,8 +183,8 @@ impl Leadership {
         self.configuration.update(leader);
     }
 
-    /// A server asks for its removal. Returns since when it has been doing so without a pause.
-    pub(super) fn on_leave(&mut self, now: Instant, server: ServerId) -> Instant {
+    /// A server or an operator asks for a removal. Returns since when that request is repeated without a pause.
+    pub(super) fn on_removal_asked(&mut self, now: Instant, server: ServerId) -> Instant {
         self.leaving.retain(|_, (_, last)| now < *last + Duration::from_secs(1));
         let (first, last) = self.leaving.entry(server).or_insert((now, now));
         *last = now;

@@ -7,7 +7,7 @@ use tribune_api::agent::ServerStats;
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::operator::{
-    Health, OperatorCall, OperatorReply, PeerName, SerfStatus, Server as ShownServer, ServerHealth,
+    Health, OperatorCall, OperatorReply, SerfStatus, Server as ShownServer, ServerHealth,
 };
 use tribune_api::session::unknown;
 use tribune_api::ui::{LeaderPage, LeaderView, RaftLog};
@@ -65,7 +65,7 @@ impl Server {
         if call.call.needs_lease() && self.consensus.is_transferring() {
             self.consensus.hold(cx, id, ServerRequest::OperatorCall(call));
         } else {
-            self.execute(cx, membership, id, call.call, call.pretty);
+            self.execute(cx, membership, id, call);
         }
     }
 
@@ -74,11 +74,10 @@ impl Server {
         cx: &mut Cx,
         membership: &mut Membership,
         id: RequestId,
-        call: OperatorCall,
-        pretty: bool,
+        call: PendingOperatorCall,
     ) {
-        let now = cx.now();
-        let reply = match call {
+        let (now, pretty) = (cx.now(), call.pretty);
+        let reply = match call.call {
             OperatorCall::RaftConfiguration { .. } => OperatorReply::Servers(self.servers(cx)),
             OperatorCall::AutopilotHealth => OperatorReply::Health(self.health(cx)),
             OperatorCall::AutopilotState => OperatorReply::State(self.health(cx)),
@@ -98,7 +97,13 @@ impl Server {
                     leadership.expiry_mut().renew(leader, id, session, pretty);
                 });
             }
-            OperatorCall::RemovePeer(name) => return self.remove_server(cx, id, &name),
+            OperatorCall::RemovePeer(ref name) => {
+                let servers = self.servers(cx);
+                return match servers.iter().find(|it| name.is(it.id, &it.address)) {
+                    Some(server) => self.remove_server(cx, id, server.id, call),
+                    None => cx.fail(id, name.unknown()),
+                };
+            }
             OperatorCall::TransferLeader { to } => return self.transfer(cx, id, to, pretty),
         };
         cx.reply(id, Reply::Operator { reply, pretty });
@@ -188,12 +193,27 @@ impl Server {
         Health { healthy: autopilot.is_some_and(|it| it.is_healthy()), failure_tolerance, servers }
     }
 
-    fn remove_server(&mut self, cx: &mut Cx, id: RequestId, name: &PeerName) {
-        let servers = self.servers(cx);
-        let Some(server) = servers.iter().find(|it| name.is(it.id, &it.address)) else {
-            return cx.fail(id, name.unknown());
-        };
-        match self.propose_removal(cx, server.id) {
+    /// Removes a server for an operator. The call waits until the other voters have shown that they are a quorum.
+    fn remove_server(
+        &mut self,
+        cx: &mut Cx,
+        id: RequestId,
+        server: ServerId,
+        call: PendingOperatorCall,
+    ) {
+        let (now, raft) = (cx.now(), self.consensus.raft());
+        let asked_at = self.leadership.as_mut().map_or(now, |it| it.on_removal_asked(now, server));
+        // Raft itself refuses to remove the last voter.
+        if !raft.configuration().is_lone_voter(server)
+            && !has_quorum_without(cx, &self.consensus, server, asked_at)
+        {
+            let is_late = call.leader_deadline <= now + REFUSAL_MARGIN;
+            if is_late || asked_at + raft.config().election_timeout <= now {
+                return cx.fail(id, NO_QUORUM);
+            }
+            return self.consensus.hold(cx, id, ServerRequest::OperatorCall(call));
+        }
+        match self.propose_removal(cx, server) {
             Ok(at) => {
                 self.writes.add(at, Proposer::Client(id));
                 let deadline = cx.now() + cx.config().write_max;
@@ -227,7 +247,7 @@ impl Server {
         else {
             return Err(RpcError::NotLeader);
         };
-        let asked_at = leadership.on_leave(cx.now(), server);
+        let asked_at = leadership.on_removal_asked(cx.now(), server);
         let is_caller = match cx.directory.own_server(server) {
             Some(known) => peer.is_in(&Group::Node(known.name())),
             None => peer.node.is_none() && server != raft.id(),
@@ -237,13 +257,11 @@ impl Server {
         let response = match (configuration.is_member(server), raft.is_configuration_settled()) {
             (false, true) => Response::empty(200),
             (_, false) => unfinished.into(),
-            _ if !is_caller => {
-                Error::Membership("the leader does not know this server by the name in its certificate").into()
-            }
-            _ if !has_quorum_without(cx, &self.consensus, server, asked_at) => Error::Membership(
-                "too few of the other servers answer, so they would have no quorum; start or remove the failed ones first",
+            _ if !is_caller => Error::Membership(
+                "the leader does not know this server by the name in its certificate",
             )
             .into(),
+            _ if !has_quorum_without(cx, &self.consensus, server, asked_at) => NO_QUORUM.into(),
             _ => self.propose_removal(cx, server).map_or_else(Error::from, |_| unfinished).into(),
         };
         Ok(rpc::Reply::Response(Box::new(response)))
@@ -314,7 +332,7 @@ impl Server {
 }
 
 /// Whether most of the other voters have answered this leader since `asked_at`. Otherwise the removal of `server` would
-/// end all commits. That server asks again, so the leader need not wait for the answers.
+/// end all commits. The request is repeated until the answers are there.
 fn has_quorum_without(cx: &Cx, consensus: &Consensus, server: ServerId, asked_at: Instant) -> bool {
     // The last answer of a voter that has just failed may still be on its way.
     let silence_max = cx.now().since(asked_at + consensus.raft().config().heartbeat_interval / 4);
@@ -377,6 +395,13 @@ fn wall_at(cx: &Cx, at: Instant) -> WallTime {
     let ago = u64::try_from(cx.now().since(at).as_millis()).unwrap_or(u64::MAX);
     WallTime(cx.wall().0.saturating_sub(ago))
 }
+
+const NO_QUORUM: Error = Error::Membership(
+    "too few of the other servers answer, so they would have no quorum; start or remove the failed ones first",
+);
+
+/// How long before its deadline a removal is refused. A call that reaches its deadline would not learn the reason.
+const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
 
 /// How long a server that the pool does not see may be silent before it counts as missing.
 const SILENCE_MAX: Duration = Duration::from_secs(5);

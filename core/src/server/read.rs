@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tribune_acl::{Caller, Visibility};
+use tribune_api::error::Error;
 use tribune_api::plan::{Consistency, Query, Read};
 use tribune_api::{acl, kv};
 use tribune_base::bug;
@@ -18,6 +19,7 @@ use self::pace::Pace;
 use super::consensus::Consensus;
 use super::failover;
 use super::replica::Replica;
+use crate::config::Config;
 use crate::cx::{Cx, TRAVEL_MAX};
 use crate::output::Output;
 use crate::pending::{Pending, PendingRead, RequestId, ServerRequest};
@@ -25,12 +27,16 @@ use crate::render::RenderJob;
 use crate::reply::Restart;
 
 /// The clients that wait for a change of the state.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Reads {
     /// Invariant: the requests that are [`Pending::Change`].
     watches: Watches,
     versions: Versions,
     pace: Pace,
+    /// For how long the state may miss commits before the reads fail that need a leader. An election takes less.
+    age_max: Duration,
+    /// The earliest time at which to look for such reads again.
+    next_sweep: Instant,
 }
 
 /// Why parked reads are examined.
@@ -91,6 +97,16 @@ impl PendingRead {
 }
 
 impl Reads {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            watches: Watches::default(),
+            versions: Versions::default(),
+            pace: Pace::default(),
+            age_max: config.hold_max.max(config.raft.election_timeout * 2),
+            next_sweep: Instant::START,
+        }
+    }
+
     /// Answers a read from the state of this server, once that is known to be fresh enough.
     pub(crate) fn start(
         &mut self,
@@ -205,14 +221,38 @@ impl Reads {
         }
     }
 
-    /// Answers the clients whose wait time has passed.
-    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, replica: &Replica) {
+    /// Answers the clients whose wait time has passed, or who would miss a change at this server.
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx, consensus: &Consensus, replica: &Replica) {
+        if self.sweep_at(consensus) <= cx.now() {
+            self.fail_without_leader(cx, consensus);
+        }
         let expired = self.watches.expire(cx.now());
         self.wake(cx, replica, expired, Cause::Timeout);
     }
 
-    pub(crate) fn poll_timeout(&self) -> Instant {
-        self.watches.poll_timeout().unwrap_or(Instant::NEVER)
+    pub(crate) fn poll_timeout(&self, consensus: &Consensus) -> Instant {
+        self.watches.poll_timeout().unwrap_or(Instant::NEVER).min(self.sweep_at(consensus))
+    }
+
+    /// When the state becomes too old for parked reads. A leader steps down before that.
+    fn sweep_at(&self, consensus: &Consensus) -> Instant {
+        if self.parked_count() == 0 || consensus.leads() || bug!(K19) {
+            return Instant::NEVER;
+        }
+        (consensus.raft().current_as_of().unwrap_or_default() + self.age_max).max(self.next_sweep)
+    }
+
+    /// Fails the parked reads that this server could not start now. An agent that has forwarded one asks another server.
+    fn fail_without_leader(&mut self, cx: &mut Cx, consensus: &Consensus) {
+        let (now, freshness) = (cx.now(), consensus.freshness());
+        self.next_sweep = now + SWEEP_PAUSE;
+        let is_too_old = |it: &Read| !freshness.satisfies(now, it.consistency, it.max_stale);
+        for id in cx.pending.waiting(|it| matches!(it, Pending::Change(it) if is_too_old(&it.read)))
+        {
+            self.cancel(id);
+            cx.pending.take(id);
+            cx.fail(id, Error::NoClusterLeader);
+        }
     }
 
     /// The number of clients that wait for a change.
@@ -367,6 +407,9 @@ impl Versions {
             && *version.or_insert_with(|| read.query.index(state)) <= read.min_index
     }
 }
+
+/// The pause between two searches for parked reads that need a fresher state.
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// The maximum number of lists in [`Versions`].
 const LISTS_MAX: usize = 64;

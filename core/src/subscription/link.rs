@@ -11,6 +11,7 @@ use super::{HOLD, LEASE, Poll, Updates};
 use crate::cx::Cx;
 use crate::rpc::Call;
 use crate::rpc::calls::{Origin, Target};
+use crate::rpc::directory::LAG_MAX;
 
 /// The connection of an agent's views with the servers.
 #[derive(Debug, Default)]
@@ -180,9 +181,6 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// 10,000 agents return within ten seconds.
 const SPREAD_PER_MEMBER: Duration = Duration::from_millis(1);
-
-/// A server that has been without a leader for longer has probably not just seen an election.
-const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// If no server has a leader, an agent tries another one so often.
 const MOVE_PAUSE: Duration = Duration::from_secs(10);

@@ -444,6 +444,36 @@ fn every_server_accepts_a_request_to_transfer_leadership() {
 }
 
 #[test]
+fn a_transfer_to_a_dead_server_says_why_it_fails() {
+    let mut world = World::of(3);
+    world.run(Duration::from_secs(4));
+    let (leader, dead) = (world.leader().unwrap(), world.follower());
+    world.stop(&dead);
+    let path = format!("/v1/operator/raft/transfer-leader?id={}", NodeId::from(world.id(&dead)));
+    let answer = world.exchange(&leader, Method::Put, &path, "");
+    assert!(String::from_utf8_lossy(&answer.body).contains("may be down"), "{answer:?}");
+}
+
+#[test]
+fn a_client_agent_soon_restores_the_service_that_a_recovery_has_lost() {
+    let mut world = crate::own_writes::cluster();
+    let survivor = world.follower();
+    world.losses.entries_for = Some(world.address(&survivor));
+    world.register("c1", r#"{"Name":"web"}"#);
+    world.run(Duration::from_secs(10));
+    let has_service = |world: &World, at: &str| {
+        let snapshot = world.agent(at).view().snapshot;
+        snapshot.all().node_services("c1").1.is_some_and(|it| !it.services.is_empty())
+    };
+    assert!(has_service(&world, &world.leader().unwrap()) && !has_service(&world, &survivor));
+    ["n1", "n2", "n3"].into_iter().filter(|it| *it != survivor).for_each(|it| world.stop(it));
+    world.losses.entries_for = None;
+    world.recover(&[&survivor]);
+    world.run(Duration::from_secs(8));
+    assert!(has_service(&world, &survivor));
+}
+
+#[test]
 fn the_state_of_an_isolated_leader_also_ages_during_a_transfer() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));

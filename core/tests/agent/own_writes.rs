@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Makes sure that `c1` calls a follower, and returns that.
-    fn follower_of_client(&mut self) -> String {
+    pub fn follower_of_client(&mut self) -> String {
         let server = self.server_of_client();
         if self.leader().unwrap() == server {
             self.exchange(&server, Put, "/v1/operator/raft/transfer-leader", "");

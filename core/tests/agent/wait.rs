@@ -88,3 +88,57 @@ fn the_wait_for_a_view_counts_against_the_wait_of_its_query() {
     world.run(Duration::from_millis(800));
     assert_eq!(world.reply(sent).status, 404);
 }
+
+/// Whether queries at a client agent see a write, although the leader no longer sends entries to their server.
+fn see_a_write_that_their_server_lacks() -> bool {
+    let mut world = cluster();
+    world.exchange("c1", Put, "/v1/kv/k", "1");
+    let server = world.follower_of_client();
+    let index = world.exchange("c1", Get, "/v1/kv/k", "").meta.unwrap().index;
+    let sent = ["", "&consistent"]
+        .map(|it| world.ask("c1", Get, &format!("/v1/kv/k?raw&index={index}{it}"), ""));
+    world.run(secs(1));
+    world.losses.entries_for = Some(world.address(&server));
+    world.exchange(&world.leader().unwrap(), Put, "/v1/kv/k", "2");
+    world.run(secs(8));
+    sent.into_iter().all(|it| world.is_answered(&it) && world.reply(it).body == "2")
+}
+
+#[test]
+fn a_query_leaves_a_server_that_stays_behind() {
+    assert!(see_a_write_that_their_server_lacks());
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_waits_at_a_server_that_stays_behind_is_detected() {
+    use tribune_base::bug::{Bug, with};
+    assert!(!with(Bug::K19, see_a_write_that_their_server_lacks));
+}
+
+#[test]
+fn without_a_leader_only_stale_queries_keep_waiting() {
+    let mut world = cluster();
+    let [default, stale] = ["", "&stale"].map(|it| world.block("n1", it));
+    world.run(secs(1));
+    ["n2", "n3"].into_iter().for_each(|it| world.stop(it));
+    world.run(secs(6));
+    assert!(!world.is_answered(&default), "an election may take this long");
+    world.run(secs(2));
+    assert_eq!(world.reply(default).status, 500);
+    assert!(!world.is_answered(&stale));
+}
+
+#[test]
+fn the_next_stale_query_of_a_watcher_goes_to_a_server_that_is_not_behind() {
+    let mut world = cluster();
+    let server = world.follower_of_client();
+    world.losses.entries_for = Some(world.address(&server));
+    let node = r#"{"Node":"new","Address":"::1"}"#;
+    world.exchange(&world.leader().unwrap(), Put, "/v1/catalog/register", node);
+    let has_node = [(); 2].map(|()| {
+        let answer = world.exchange("c1", Get, "/v1/catalog/nodes?stale&index=999999&wait=6s", "");
+        String::from_utf8_lossy(&answer.body).contains(r#""Node":"new""#)
+    });
+    assert_eq!(has_node, [false, true]);
+}

@@ -1,17 +1,20 @@
 //! What the book promises a client, with three servers and a client agent at a follower.
 
+use std::process::Output;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tribune_tests::agent::{Response, eventually};
+use tribune_tests::agent::{Agent, Response, eventually};
 use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::{dns, in_both_modes};
 
 in_both_modes!(
     a_server_that_has_left_has_no_vote,
     a_server_that_cannot_leave_says_why_and_keeps_running,
+    a_server_whose_vote_is_needed_cannot_be_removed,
     a_program_sees_its_own_writes,
+    a_blocking_query_sees_a_change_after_its_server_was_removed,
     a_blocking_query_ends_within_its_wait_when_its_server_restarts,
 );
 
@@ -49,6 +52,40 @@ fn a_server_that_cannot_leave_says_why_and_keeps_running(mode: Mode) {
     server.spawn();
     all.wait_until_ready();
     assert_eq!(all.voters(needed), 3);
+}
+
+fn remove_peer(all: &Datacenter, server: usize) -> Output {
+    let address = format!("-address={}", all.servers[server].server);
+    all.servers[all.leader()].cli(&["operator", "raft", "remove-peer", &address])
+}
+
+fn a_server_whose_vote_is_needed_cannot_be_removed(mode: Mode) {
+    let mut all = Datacenter::start_with(mode, make_patient);
+    let dead = all.follower();
+    all.servers[dead].kill();
+    let refused = remove_peer(&all, all.follower());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("no quorum"), "{refused:?}");
+    all.client.run(&["kv", "put", "a", "1"]);
+}
+
+fn a_blocking_query_sees_a_change_after_its_server_was_removed(mode: Mode) {
+    let all = Datacenter::start_with(mode, make_patient);
+    let server = all.put_client_at_follower();
+    all.client.run(&["kv", "put", "k", "old"]);
+    let path = format!("/v1/kv/k?raw&index={}&wait=30s", all.client.get("/v1/kv/k").index());
+    let client = all.client.caller();
+    let query = thread::spawn(move || client.call("GET", &path, b"").unwrap());
+    eventually("the query waits", || {
+        all.servers.iter().any(|it| 0.0 < it.gauge("rpc.queries_blocking"))
+    });
+    assert!(remove_peer(&all, server).status.success());
+    all.servers[all.leader()].run(&["kv", "put", "k", "new"]);
+    assert_eq!(query.join().unwrap().text(), "new");
+}
+
+/// With this setting, a busy machine causes no election.
+fn make_patient(agent: &mut Agent) {
+    agent.add_argument("-hcl=performance { raft_multiplier = 3 }");
 }
 
 /// Checks that a read after a write sees it. The promise ends where a server lags, or a lookup has waited too long.

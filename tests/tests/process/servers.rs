@@ -125,6 +125,14 @@ fn one_survivor_recovers_with_peers_json_and_gets_new_peers(mode: Mode) {
     // With two servers left, an acknowledged write is on the disks of both.
     all.servers[used].kill();
     all.client.wait_until_ready();
+    let backup = all.client.dir().join("before-recovery.snap").display().to_string();
+    all.servers[3 - used - leader].run(&["snapshot", "save", "-stale", &backup]);
+    // The survivor lacks the last writes.
+    all.servers[3 - used - leader].kill();
+    all.servers[used].spawn();
+    all.client.wait_until_ready();
+    (0..50).for_each(|it| _ = all.client.put("/v1/kv/later", it.to_string()));
+    let token = lock(&all.client, "lock?");
     all.servers.iter_mut().for_each(Agent::kill);
 
     let survivor = &mut all.servers[3 - used - leader];
@@ -135,6 +143,8 @@ fn one_survivor_recovers_with_peers_json_and_gets_new_peers(mode: Mode) {
     survivor.spawn();
     check_serves(&mut all);
     eventually("the server has deleted peers.json", || !file.exists());
+    all.client.run(&["snapshot", "restore", "-only=autopilot", &backup]);
+    assert!(token < lock(&all.client, "lock?"));
 
     add_servers(&mut all, 2);
     all.servers[3 - used - leader].kill();

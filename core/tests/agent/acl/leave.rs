@@ -3,6 +3,7 @@
 use tribune_api::http::Method::{Delete, Put};
 use tribune_core::Input;
 use tribune_core::rpc::{Call, CallId, IncomingId, Peer, Role};
+use tribune_raft::Change;
 
 use super::{ROOT, cluster, text};
 use crate::world::{World, secs};
@@ -83,6 +84,39 @@ fn a_voter_that_has_failed_just_before_a_leave_does_not_count() {
     let refused = world.send(other, ROOT, Put, LEAVE, "");
     assert!(text(&refused).contains("would have no quorum"), "{}", text(&refused));
     assert_eq!(world.send("c9", ROOT, Put, "kv/a", "1").status, 200);
+}
+
+#[test]
+fn an_operator_can_remove_a_dead_server_but_not_one_whose_vote_is_needed() {
+    for pause in [0, 6] {
+        let mut world = cluster();
+        let dead = world.follower();
+        world.stop(&dead);
+        world.run(secs(pause));
+        let mut remove = |server: &str| {
+            let peer = format!("operator/raft/peer?address={}", world.address(server));
+            world.send("c9", ROOT, Delete, &peer, "")
+        };
+        for server in ["n1", "n2", "n3"].into_iter().filter(|it| *it != dead) {
+            let refused = remove(server);
+            assert!(text(&refused).contains("would have no quorum"), "{}", text(&refused));
+        }
+        assert_eq!(remove(&dead).status, 200);
+        assert_eq!(world.send("c9", ROOT, Put, "kv/a", "1").status, 200);
+    }
+}
+
+#[test]
+fn a_server_without_a_vote_forgets_a_silent_leader() {
+    let mut world = cluster();
+    let (leader, follower) = (world.leader().unwrap(), world.follower());
+    world.change_configuration(&leader, Change::Demote(world.id(&follower)));
+    world.run(secs(1) / 2);
+    assert!(!world.configuration(&follower).is_voter(world.id(&follower)));
+    assert!(world.agent(&follower).view().leader_addr.is_some());
+    world.stop(&leader);
+    world.run(secs(2));
+    assert_eq!(world.agent(&follower).view().leader_addr, None);
 }
 
 #[test]

@@ -4,12 +4,12 @@
 //! the old bytes, has the new ones, or is torn (invariants WA-3 and WA-4). Synced writes stay. The
 //! disk survives crashes, because the function that restarts the host owns it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tribune_base::cbor;
 use tribune_base::id::{Index, LogId};
 use tribune_base::rng::Rng;
@@ -63,8 +63,7 @@ struct Segment {
 pub struct SimWal {
     disk: Disk,
     life: u64,
-    queue: Arc<Mutex<VecDeque<Batch>>>,
-    ready: Arc<Notify>,
+    queue: mpsc::UnboundedSender<Batch>,
 }
 
 /// Snapshots and other files on a simulated disk.
@@ -109,16 +108,10 @@ impl Disk {
         };
         let life = state.life;
         drop(state);
-        let (queue, ready) = (Arc::default(), Arc::new(Notify::new()));
-        let wal = SimWal {
-            disk: self.clone(),
-            life,
-            queue: Arc::clone(&queue),
-            ready: Arc::clone(&ready),
-        };
-        let writer =
-            Writer { disk: self.clone(), life, queue, ready, events, tail: recovered.tail };
-        tokio::spawn(writer.run());
+        let (queue, batches) = mpsc::unbounded_channel();
+        let wal = SimWal { disk: self.clone(), life, queue };
+        let writer = Writer { disk: self.clone(), life, events, tail: recovered.tail };
+        tokio::spawn(writer.run(batches));
         (wal, SimStorage { disk: self.clone(), life }, found)
     }
 
@@ -130,6 +123,12 @@ impl Disk {
     /// Returns how many snapshots from other servers were installed.
     pub fn installed(&self) -> u32 {
         self.lock().installed
+    }
+
+    /// Waits for the time that an operation takes.
+    async fn delay(&self) {
+        let latency = self.lock().rng.up_to(LATENCY_MAX);
+        tokio::time::sleep(latency).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -229,30 +228,23 @@ impl State {
 struct Writer {
     disk: Disk,
     life: u64,
-    queue: Arc<Mutex<VecDeque<Batch>>>,
-    ready: Arc<Notify>,
     events: mpsc::UnboundedSender<Event>,
     tail: Tail,
 }
 
 impl Writer {
-    async fn run(mut self) {
-        loop {
-            let batches =
-                std::mem::take(&mut *self.queue.lock().expect("a simulation has one thread"));
-            let Some(last) = batches.back().map(|it| it.seq) else {
-                self.ready.notified().await;
-                continue;
-            };
-            for batch in batches {
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Batch>) {
+        let mut batches = Vec::new();
+        while queue.recv_many(&mut batches, usize::MAX).await != 0 {
+            let last = batches[batches.len() - 1].seq;
+            for batch in batches.drain(..) {
                 self.write(batch);
             }
             let confirms_early = self.disk.lock().confirms_early;
             if confirms_early && self.events.send(Event::Persisted(last)).is_err() {
                 return;
             }
-            let latency = self.disk.lock().rng.up_to(LATENCY_MAX);
-            tokio::time::sleep(latency).await;
+            self.disk.delay().await;
             if self.disk.lock().life != self.life {
                 return;
             }
@@ -290,8 +282,8 @@ impl Writer {
 
 impl Wal for SimWal {
     fn submit(&mut self, batch: Batch) {
-        self.queue.lock().expect("a simulation has one thread").push_back(batch);
-        self.ready.notify_one();
+        // The writer is gone only if its host has crashed.
+        _ = self.queue.send(batch);
     }
 
     fn forget(&mut self, through: Index) {
@@ -304,7 +296,7 @@ impl Wal for SimWal {
 
 impl Storage for SimStorage {
     async fn save(&self, writes: Vec<(String, Option<Bytes>)>) -> io::Result<()> {
-        self.delay().await;
+        self.disk.delay().await;
         let mut state = self.disk.lock();
         if state.life == self.life {
             for (name, content) in writes {
@@ -318,7 +310,7 @@ impl Storage for SimStorage {
     }
 
     async fn save_snapshot(&self, meta: SnapshotMeta, snapshot: Snapshot) -> io::Result<u64> {
-        self.delay().await;
+        self.disk.delay().await;
         let mut state = self.disk.lock();
         let chunks = snapshot.to_chunks();
         let len = chunks.iter().map(|it| it.len() as u64).sum();
@@ -334,7 +326,7 @@ impl Storage for SimStorage {
         offset: u64,
         len: u64,
     ) -> io::Result<Option<(Bytes, bool)>> {
-        self.delay().await;
+        self.disk.delay().await;
         let state = self.disk.lock();
         let saved = state.snapshot.as_ref().filter(|(meta, _)| meta.last == last);
         Ok(saved.map(|(meta, chunks)| {
@@ -347,7 +339,7 @@ impl Storage for SimStorage {
     }
 
     async fn write_snapshot_piece(&self, _: LogId, offset: u64, data: Bytes) -> io::Result<()> {
-        self.delay().await;
+        self.disk.delay().await;
         let mut state = self.disk.lock();
         if state.life == self.life {
             state.received.truncate(offset as usize);
@@ -357,7 +349,7 @@ impl Storage for SimStorage {
     }
 
     async fn install_snapshot(&self, meta: SnapshotMeta) -> io::Result<Store> {
-        self.delay().await;
+        self.disk.delay().await;
         let mut state = self.disk.lock();
         let bytes = Bytes::from(std::mem::take(&mut state.received));
         let (_, chunks) = snapshot::from_bytes(bytes, meta.last)?;
@@ -367,13 +359,6 @@ impl Storage for SimStorage {
             state.installed += 1;
         }
         Ok(store)
-    }
-}
-
-impl SimStorage {
-    async fn delay(&self) {
-        let latency = self.disk.lock().rng.up_to(LATENCY_MAX);
-        tokio::time::sleep(latency).await;
     }
 }
 

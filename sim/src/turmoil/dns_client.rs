@@ -18,8 +18,7 @@ pub async fn ports(host: &str, name: &str, wait_max: Duration) -> io::Result<Vec
     let socket = UdpSocket::bind(("0.0.0.0", 0)).await?;
     socket.send_to(&question(name), (host, DNS_PORT)).await?;
     let mut answer = [0; 4_096];
-    let received = tokio::time::timeout(wait_max, socket.recv_from(&mut answer)).await;
-    let (len, _) = received.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let (len, _) = tokio::time::timeout(wait_max, socket.recv_from(&mut answer)).await??;
     read(&answer[..len]).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 

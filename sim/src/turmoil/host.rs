@@ -308,12 +308,6 @@ fn restored(found: Found) -> turmoil::Result<Restored> {
         bytes,
         age: Duration::ZERO,
     });
-    Ok(Restored {
-        store,
-        raft: raft_log::restored(&found.log, meta, len)?,
-        recover: None,
-        files: files.collect(),
-        services: Vec::new(),
-        checks: Vec::new(),
-    })
+    let raft = raft_log::restored(&found.log, meta, len)?;
+    Ok(Restored { store, raft, files: files.collect(), ..Restored::default() })
 }

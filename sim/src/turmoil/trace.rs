@@ -9,32 +9,24 @@ use tribune_base::time::Duration;
 
 /// The trace of a run. Clones write to the same one.
 #[derive(Clone, Debug, Default)]
-pub struct Trace(Arc<Mutex<State>>);
-
-#[derive(Debug, Default)]
-struct State {
-    lines: Vec<String>,
-    hash: u64,
-}
+pub struct Trace(Arc<Mutex<Vec<String>>>);
 
 impl Trace {
     /// Adds an event at the simulated time `at`. The line has the time, the actor and the text in fixed
     /// columns.
     pub fn note(&self, at: Duration, actor: &str, what: fmt::Arguments<'_>) {
         let line = format!("{:>12.6} {actor:<10} {what}", at.as_secs_f64());
-        let mut state = self.0.lock().expect("a simulation has one thread");
-        state.hash = fnv1a_from(state.hash ^ FNV1A_START, line.as_bytes());
-        state.lines.push(line);
+        self.0.lock().expect("a simulation has one thread").push(line);
     }
 
     /// Returns the hash of all events so far.
     pub fn hash(&self) -> u64 {
-        self.0.lock().expect("a simulation has one thread").hash
+        self.lines().iter().fold(0, |hash, line| fnv1a_from(hash ^ FNV1A_START, line.as_bytes()))
     }
 
     /// Returns the lines of all events so far.
     pub fn lines(&self) -> Vec<String> {
-        self.0.lock().expect("a simulation has one thread").lines.clone()
+        self.0.lock().expect("a simulation has one thread").clone()
     }
 }
 

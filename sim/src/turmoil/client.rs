@@ -36,11 +36,7 @@ pub async fn call(
     body: impl Into<Bytes>,
     wait_max: Duration,
 ) -> io::Result<Answer> {
-    let exchange = exchange(host, method, path, body.into());
-    match tokio::time::timeout(wait_max, exchange).await {
-        Ok(answer) => answer,
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
-    }
+    tokio::time::timeout(wait_max, exchange(host, method, path, body.into())).await?
 }
 
 async fn exchange(host: &str, method: &str, path: &str, body: Bytes) -> io::Result<Answer> {
@@ -58,4 +54,17 @@ async fn exchange(host: &str, method: &str, path: &str, body: Bytes) -> io::Resu
     let index = index.and_then(|it| it.to_str().ok()?.parse().ok());
     let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
     Ok(Answer { status, index, body })
+}
+
+/// Returns the body that registers an instance of the service `web`, with a check.
+pub(super) fn registration(id: &str, port: u16) -> String {
+    format!(
+        r#"{{"ID":"{id}","Name":"web","Port":{port},"Check":{{"CheckID":"up","Name":"up","TCP":"127.0.0.1:1","Interval":"1s","Timeout":"500ms"}}}}"#
+    )
+}
+
+/// Returns the ports in a list of instances.
+pub(super) fn ports(body: &str) -> Vec<u16> {
+    let digits = |it: &str| it.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
+    body.split("\"Port\":").skip(1).filter_map(digits).collect()
 }

@@ -3,19 +3,14 @@
 //! acknowledged before it began, and all servers must serve again after the last fault. Every
 //! second seed has access control.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
-
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
 use super::disk::Disk;
 use super::fault::{Fault, Kind, LATENCY_MAX, name};
 use super::host::{Host, access};
-use super::oracle::Oracle;
-use super::scenario::{Outcome, network, step_until};
+use super::scenario::{Outcome, Writers, network, run_for};
 use super::trace::Trace;
-use super::writer::Writer;
 
 /// A scenario with one cluster.
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +63,6 @@ impl Scenario {
     /// As [`run`](Self::run).
     pub fn run_on(&self, seed: u64, prepare: impl Fn(&Disk)) -> Outcome {
         let mut rng = Rng::stream(seed, "scenario");
-        let (trace, oracle) = (Trace::default(), Rc::new(RefCell::new(Oracle::default())));
-        let healed = Rc::new(Cell::new(false));
         let mut sim =
             network(seed, Duration::from_secs(600), LATENCY_MAX).tick_duration(TICK).build();
         let mut hosts = Vec::new();
@@ -79,26 +72,9 @@ impl Scenario {
             hosts.push(host.clone());
             sim.host(name(server), move || host.clone().run_with(access(seed)));
         }
-        for number in 0..WRITERS {
-            let writer = Writer {
-                number,
-                count: WRITERS,
-                servers: self.servers,
-                seed,
-                healed: Rc::clone(&healed),
-                oracle: Rc::clone(&oracle),
-                trace: trace.clone(),
-            };
-            sim.client(format!("c{number}"), writer.run());
-        }
-        let crashes = self.inject_faults(&mut sim, &hosts, &mut rng, &trace);
-        healed.set(true);
-        trace.note(sim.elapsed(), "all", format_args!("healed"));
-        sim.run().unwrap_or_else(|error| panic!("{} {seed}: {error}", self.name));
-        let acknowledged = oracle.borrow().acknowledged();
-        let (hash, lines, elapsed) = (trace.hash(), trace.lines(), sim.elapsed());
-        let installed = hosts.iter().map(|it| it.disk.installed()).sum();
-        Outcome { hash, lines, acknowledged, crashes, installed, elapsed }
+        let writers = Writers::start(&mut sim, seed, WRITERS, self.servers);
+        let crashes = self.inject_faults(&mut sim, &hosts, &mut rng, &writers.trace);
+        writers.finish(&mut sim, &hosts, crashes, &format!("{} {seed}", self.name))
     }
 
     /// Causes random faults one after the other, and ends each. Returns the number of crashes.
@@ -111,8 +87,7 @@ impl Scenario {
     ) -> u32 {
         let mut crashes = 0;
         // The cluster needs time to form.
-        let start = sim.elapsed() + Duration::from_secs(8);
-        step_until(sim, start);
+        run_for(sim, Duration::from_secs(8));
         for _ in 0..4 + rng.below(4) {
             let fault =
                 (!self.kinds.is_empty()).then(|| Fault::draw(rng, self.kinds, self.servers));
@@ -121,14 +96,12 @@ impl Scenario {
                 fault.begin(sim, hosts);
                 crashes += u32::from(matches!(fault, Fault::Crash(_)));
             }
-            let until = sim.elapsed() + rng.up_to(Duration::from_secs(8));
-            step_until(sim, until);
+            run_for(sim, rng.up_to(Duration::from_secs(8)));
             if let Some(fault) = &fault {
                 trace.note(sim.elapsed(), "all", format_args!("over: {fault}"));
                 fault.heal(sim);
             }
-            let until = sim.elapsed() + rng.up_to(Duration::from_secs(5));
-            step_until(sim, until);
+            run_for(sim, rng.up_to(Duration::from_secs(5)));
         }
         crashes
     }

@@ -3,8 +3,8 @@
 //! healthy services, over HTTP and DNS. The responses must be correct after a time for detecting each
 //! fault, and until the next one. Every second seed has access control.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use tribune_base::rng::Rng;
@@ -14,7 +14,7 @@ use super::client;
 use super::dns_client;
 use super::fault::{LATENCY_MAX, name};
 use super::host::{Host, RPC_PORT, access};
-use super::scenario::{Outcome, network, step_until};
+use super::scenario::{Outcome, network, run_for};
 use super::trace::Trace;
 
 /// A fault in the datacenter.
@@ -38,8 +38,8 @@ struct Expected {
     /// Whether the service of each client agent is healthy, by agent. Services whose state is uncertain
     /// are missing.
     healthy: BTreeMap<usize, bool>,
-    /// Agents to which clients do not send requests now.
-    excluded: BTreeSet<String>,
+    /// The host that is down. Clients send no requests to it.
+    down: Option<usize>,
     /// A client agent that reaches no server. Its DNS omits the machines that it cannot reach.
     cut_off: Option<usize>,
     /// The number of the leader, as clients last saw it.
@@ -54,6 +54,42 @@ impl Expected {
         self.epoch += 1;
         &mut self.healthy
     }
+
+    /// Checks a response, unless the expected services have changed since the request. `viewer` is the client agent
+    /// whose view may have answered.
+    fn check_ports(&mut self, epoch: u64, viewer: Option<usize>, request: &str, ports: &[u16]) {
+        if self.epoch != epoch {
+            return;
+        }
+        self.answers += 1;
+        let is_listed = |agent: usize| ports.contains(&(PORT + agent as u16));
+        if let Some(agent) = viewer.filter(|it| Some(*it) == self.cut_off) {
+            // Only a server can tell the agent that the others have given it up.
+            let is_isolated = self.healthy.get(&agent) == Some(&false);
+            let has_own = is_listed(agent);
+            return assert!(
+                has_own || !is_isolated,
+                "{request}: its own service is not in {ports:?}"
+            );
+        }
+        for (agent, healthy) in &self.healthy {
+            assert_eq!(
+                is_listed(*agent),
+                *healthy,
+                "{request}: agent {agent} in {ports:?}, expected {:?}",
+                self.healthy
+            );
+        }
+    }
+}
+
+/// A running datacenter.
+struct World<'a> {
+    sim: turmoil::Sim<'a>,
+    /// The servers, and then the client agents.
+    hosts: Vec<Host>,
+    expected: Rc<RefCell<Expected>>,
+    crashes: u32,
 }
 
 /// Runs the scenario.
@@ -74,25 +110,22 @@ pub fn run(seed: u64) -> Outcome {
         let client_task = check_services(number, seed, Rc::clone(&expected), trace.clone());
         sim.client(format!("c{number}"), client_task);
     }
-    let registered = Rc::new(RefCell::new(0));
+    let registered = Rc::new(Cell::new(0));
     sim.client("owner", register_all(Rc::clone(&registered)));
-    while sim.elapsed() < START_MAX && *registered.borrow() < AGENTS {
+    while sim.elapsed() < START_MAX && registered.get() < AGENTS {
         sim.step().expect("hosts do not fail by themselves");
     }
-    assert_eq!(*registered.borrow(), AGENTS, "seed {seed}: not all services were registered");
-    let note = |sim: &turmoil::Sim<'_>, what: &str| {
-        trace.note(sim.elapsed(), "all", format_args!("{what}"));
-    };
-    let mut crashes = 0;
-    wait_and_expect(&mut sim, &expected, UPDATE_MAX, &[]);
+    assert_eq!(registered.get(), AGENTS, "seed {seed}: not all services were registered");
+    let mut world = World { sim, hosts, expected, crashes: 0 };
+    world.wait_and_expect(UPDATE_MAX, &[]);
     for fault in draw_faults(&mut rng) {
-        note(&sim, &format!("{fault:?}"));
-        crashes += run_fault(&mut sim, &hosts, &expected, fault);
-        note(&sim, "over");
+        trace.note(world.sim.elapsed(), "all", format_args!("{fault:?}"));
+        world.run_fault(fault);
+        trace.note(world.sim.elapsed(), "all", format_args!("over"));
     }
-    let answers = expected.borrow().answers;
+    let (answers, crashes) = (world.expected.borrow().answers, world.crashes);
     assert!(100 < answers, "seed {seed}: only {answers} responses were checked");
-    let (hash, lines, elapsed) = (trace.hash(), trace.lines(), sim.elapsed());
+    let (hash, lines, elapsed) = (trace.hash(), trace.lines(), world.sim.elapsed());
     Outcome { hash, lines, acknowledged: answers, crashes, installed: 0, elapsed }
 }
 
@@ -110,95 +143,70 @@ fn draw_faults(rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
-/// Causes a fault and ends it. After each of the two changes, there is time to detect it, and then a
-/// time in which all responses must be correct. Returns the number of crashes.
-fn run_fault(
-    sim: &mut turmoil::Sim<'_>,
-    hosts: &[Host],
-    expected: &Rc<RefCell<Expected>>,
-    fault: Fault,
-) -> u32 {
-    match fault {
-        Fault::Crash(agent) => {
-            let host = &hosts[SERVERS + agent];
-            exclude(expected, Some(&host.name));
-            host.crash(sim);
-            wait_and_expect(sim, expected, DETECT_MAX, &[agent]);
-            sim.bounce(host.name.as_str());
-            exclude(expected, None);
-            wait_and_expect(sim, expected, REJOIN_MAX, &[]);
-            1
+impl World<'_> {
+    /// Causes a fault and ends it. After each of the two changes, there is time to detect it, and then a
+    /// time in which all responses must be correct.
+    fn run_fault(&mut self, fault: Fault) {
+        match fault {
+            Fault::Crash(agent) => {
+                self.crash(SERVERS + agent, DETECT_MAX, &[agent]);
+                self.wait_and_expect(REJOIN_MAX, &[]);
+            }
+            Fault::Isolate(agent) => {
+                let own = agent_name(agent);
+                let others = || (0..SERVERS + AGENTS).map(place_name).filter(|it| *it != own);
+                self.expected.borrow_mut().cut_off = Some(agent);
+                others().for_each(|it| self.sim.partition(own.as_str(), it));
+                self.wait_and_expect(DETECT_MAX, &[agent]);
+                others().for_each(|it| self.sim.repair(own.as_str(), it));
+                self.wait(RETURN_MAX, &[]);
+                self.expected.borrow_mut().cut_off = None;
+                self.wait_and_expect(REJOIN_MAX - RETURN_MAX, &[]);
+            }
+            Fault::FailCheck(agent) => {
+                self.hosts[SERVERS + agent].checks.set_broken(true);
+                self.wait_and_expect(UPDATE_MAX, &[agent]);
+                self.hosts[SERVERS + agent].checks.set_broken(false);
+                self.wait_and_expect(UPDATE_MAX, &[]);
+            }
+            Fault::CrashLeader => {
+                let leader = self.expected.borrow().leader.unwrap_or(0);
+                self.crash(leader, UPDATE_MAX, &[]);
+                self.wait_and_expect(UPDATE_MAX, &[]);
+            }
         }
-        Fault::Isolate(agent) => {
-            let host = &hosts[SERVERS + agent];
-            let others = || hosts.iter().filter(|it| it.name != host.name);
-            expected.borrow_mut().cut_off = Some(agent);
-            others().for_each(|it| sim.partition(host.name.as_str(), it.name.as_str()));
-            wait_and_expect(sim, expected, DETECT_MAX, &[agent]);
-            others().for_each(|it| sim.repair(host.name.as_str(), it.name.as_str()));
-            wait(sim, expected, RETURN_MAX, &[]);
-            expected.borrow_mut().cut_off = None;
-            wait_and_expect(sim, expected, REJOIN_MAX - RETURN_MAX, &[]);
-            0
-        }
-        Fault::FailCheck(agent) => {
-            hosts[SERVERS + agent].checks.set_broken(true);
-            wait_and_expect(sim, expected, UPDATE_MAX, &[agent]);
-            hosts[SERVERS + agent].checks.set_broken(false);
-            wait_and_expect(sim, expected, UPDATE_MAX, &[]);
-            0
-        }
-        Fault::CrashLeader => {
-            let leader = expected.borrow().leader.unwrap_or(0);
-            exclude(expected, Some(&hosts[leader].name));
-            hosts[leader].crash(sim);
-            wait_and_expect(sim, expected, UPDATE_MAX, &[]);
-            sim.bounce(hosts[leader].name.as_str());
-            exclude(expected, None);
-            wait_and_expect(sim, expected, UPDATE_MAX, &[]);
-            1
-        }
+    }
+
+    /// Crashes a host, and starts it again after [`wait_and_expect`](Self::wait_and_expect).
+    fn crash(&mut self, place: usize, wait_max: Duration, failed: &[usize]) {
+        self.expected.borrow_mut().down = Some(place);
+        self.hosts[place].crash(&mut self.sim);
+        self.crashes += 1;
+        self.wait_and_expect(wait_max, failed);
+        self.sim.bounce(place_name(place));
+        self.expected.borrow_mut().down = None;
+    }
+
+    /// Excludes the services that change from the checks for `wait_max`. Then expects the services of all
+    /// client agents but `failed` to be healthy, and waits while clients check that.
+    fn wait_and_expect(&mut self, wait_max: Duration, failed: &[usize]) {
+        self.wait(wait_max, failed);
+        let healthy = (0..AGENTS).map(|it| (it, !failed.contains(&it)));
+        *self.expected.borrow_mut().change() = healthy.collect();
+        run_for(&mut self.sim, CHECK_TIME);
+    }
+
+    /// Waits while clients check only the services that have the same state before and after a change.
+    fn wait(&mut self, time: Duration, failed: &[usize]) {
+        self.expected.borrow_mut().change().retain(|it, healthy| *healthy != failed.contains(it));
+        run_for(&mut self.sim, time);
     }
 }
 
-/// Excludes the services that change from the checks for `wait_max`. Then expects the services of all
-/// client agents but `failed` to be healthy, and waits while clients check that.
-fn wait_and_expect(
-    sim: &mut turmoil::Sim<'_>,
-    expected: &Rc<RefCell<Expected>>,
-    wait_max: Duration,
-    failed: &[usize],
-) {
-    wait(sim, expected, wait_max, failed);
-    *expected.borrow_mut().change() = (0..AGENTS).map(|it| (it, !failed.contains(&it))).collect();
-    let until = sim.elapsed() + CHECK_TIME;
-    step_until(sim, until);
-}
-
-/// Waits while clients check only the services that have the same state before and after a change.
-fn wait(
-    sim: &mut turmoil::Sim<'_>,
-    expected: &Rc<RefCell<Expected>>,
-    time: Duration,
-    failed: &[usize],
-) {
-    expected.borrow_mut().change().retain(|agent, healthy| *healthy != failed.contains(agent));
-    let until = sim.elapsed() + time;
-    step_until(sim, until);
-}
-
-/// Keeps clients from sending requests to `host`, or ends this restriction.
-fn exclude(expected: &Rc<RefCell<Expected>>, host: Option<&str>) {
-    expected.borrow_mut().excluded = host.map(str::to_owned).into_iter().collect();
-}
-
 /// Registers a service at each client agent.
-async fn register_all(registered: Rc<RefCell<usize>>) -> turmoil::Result {
+async fn register_all(registered: Rc<Cell<usize>>) -> turmoil::Result {
     for agent in 0..AGENTS {
-        let body = format!(
-            r#"{{"ID":"web-{agent}","Name":"web","Port":{},"Check":{{"CheckID":"up","Name":"up","TCP":"127.0.0.1:1","Interval":"1s","Timeout":"500ms"}}}}"#,
-            PORT + agent as u16
-        );
+        let body = client::registration(&format!("web-{agent}"), PORT + agent as u16);
         let path = "/v1/agent/service/register";
         while !client::call(&agent_name(agent), "PUT", path, body.clone(), WAIT_MAX)
             .await
@@ -206,7 +214,7 @@ async fn register_all(registered: Rc<RefCell<usize>>) -> turmoil::Result {
         {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
-        *registered.borrow_mut() += 1;
+        registered.set(agent + 1);
     }
     Ok(())
 }
@@ -223,12 +231,8 @@ async fn check_services(
     loop {
         tokio::time::sleep(Duration::from_millis(50) + rng.up_to(Duration::from_millis(400))).await;
         let place = rng.below((SERVERS + AGENTS) as u64) as usize;
-        let host = place_name(place);
-        let (epoch, excluded) = {
-            let expected = expected.borrow();
-            (expected.epoch, expected.excluded.contains(&host))
-        };
-        if excluded {
+        let (host, epoch) = (place_name(place), expected.borrow().epoch);
+        if expected.borrow().down == Some(place) {
             continue;
         }
         let dns = rng.chance(1, 2);
@@ -237,18 +241,13 @@ async fn check_services(
         } else {
             passing(&host).await
         };
-        let at = turmoil::sim_elapsed().unwrap_or_default();
+        let at = super::now();
         let by = if dns { "dns" } else { "http" };
         trace.note(at, &own, format_args!("{by} at {host}: {ports:?}"));
         if let Some(ports) = ports {
             let request = format!("{by} at {host} after {at:?}");
-            check_ports(
-                &expected,
-                epoch,
-                place.checked_sub(SERVERS).filter(|_| dns),
-                &request,
-                &ports,
-            );
+            let viewer = place.checked_sub(SERVERS).filter(|_| dns);
+            expected.borrow_mut().check_ports(epoch, viewer, &request, &ports);
         }
         if rng.chance(1, 8) {
             find_leader(&host, &expected).await;
@@ -256,47 +255,11 @@ async fn check_services(
     }
 }
 
-/// Checks a response, unless the expected services have changed since the request. `viewer` is the client agent
-/// whose view may have answered.
-fn check_ports(
-    expected: &Rc<RefCell<Expected>>,
-    epoch: u64,
-    viewer: Option<usize>,
-    request: &str,
-    ports: &[u16],
-) {
-    let mut expected = expected.borrow_mut();
-    if expected.epoch != epoch {
-        return;
-    }
-    expected.answers += 1;
-    if let Some(agent) = viewer.filter(|it| Some(*it) == expected.cut_off) {
-        // Only a server can tell the agent that the others have given it up.
-        let is_isolated = expected.healthy.get(&agent) == Some(&false);
-        let has_own = ports.contains(&(PORT + agent as u16));
-        return assert!(has_own || !is_isolated, "{request}: its own service is not in {ports:?}");
-    }
-    for (agent, healthy) in &expected.healthy {
-        let listed = ports.contains(&(PORT + *agent as u16));
-        assert_eq!(
-            listed, *healthy,
-            "{request}: agent {agent} in {ports:?}, expected {:?}",
-            expected.healthy
-        );
-    }
-}
-
 /// Returns the ports of the healthy instances, over HTTP.
 async fn passing(host: &str) -> Option<Vec<u16>> {
     let path = "/v1/health/service/web?passing";
     let answer = client::call(host, "GET", path, "", WAIT_MAX).await.ok()?;
-    if answer.status != 200 {
-        return None;
-    }
-    let body = String::from_utf8_lossy(&answer.body);
-    let ports = body.split("\"Port\":").skip(1);
-    let digits = |it: &str| it.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
-    Some(ports.filter_map(digits).collect())
+    (answer.status == 200).then(|| client::ports(&String::from_utf8_lossy(&answer.body)))
 }
 
 async fn find_leader(host: &str, expected: &Rc<RefCell<Expected>>) {

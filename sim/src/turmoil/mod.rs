@@ -23,3 +23,8 @@ pub mod tap;
 pub mod trace;
 pub mod wan;
 pub mod writer;
+
+/// Returns the simulated time, as a host or a client sees it.
+fn now() -> tribune_base::time::Duration {
+    turmoil::sim_elapsed().unwrap_or_default()
+}

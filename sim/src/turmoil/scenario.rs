@@ -1,16 +1,17 @@
-//! A scenario with a single server that crashes repeatedly.
+//! A scenario with a single server that crashes repeatedly. Every second seed has access control.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
+use turmoil::Sim;
 
-use super::client::{self, Answer};
 use super::disk::Disk;
-use super::host::Host;
+use super::host::{Host, access};
 use super::oracle::Oracle;
 use super::trace::Trace;
+use super::writer::Writer;
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -30,7 +31,7 @@ pub struct Outcome {
 }
 
 /// The number of clients. Each writes its own key.
-const WRITERS: u64 = 3;
+const WRITERS: u64 = 4;
 
 /// Crashes a server repeatedly during concurrent writes. No acknowledged write may be lost, no value
 /// may appear that was never written, and no value may go back. After the last crash, the server must
@@ -50,8 +51,6 @@ pub fn crash_restart(seed: u64) -> Outcome {
 /// As [`crash_restart`].
 pub fn crash_restart_on(seed: u64, disk: Disk) -> Outcome {
     let mut rng = Rng::stream(seed, "scenario");
-    let trace = Trace::default();
-    let oracle = Rc::new(RefCell::new(Oracle::default()));
     let latency_max = Duration::from_millis(1 + rng.below(40));
     let mut sim = network(seed, Duration::from_secs(600), latency_max).build();
     let host = Host {
@@ -62,33 +61,58 @@ pub fn crash_restart_on(seed: u64, disk: Disk) -> Outcome {
         ..Host::new("n1".into(), seed)
     };
     let running = host.clone();
-    sim.host("n1", move || running.clone().run());
-    for writer in 0..WRITERS {
-        let (oracle, trace) = (Rc::clone(&oracle), trace.clone());
-        sim.client(format!("c{writer}"), write_and_read(writer, seed, oracle, trace));
-    }
+    sim.host("n1", move || running.clone().run_with(access(seed)));
+    let writers = Writers::start(&mut sim, seed, WRITERS, 1);
 
     let crashes = 2 + rng.below(6) as u32;
     for _ in 0..crashes {
-        let at = sim.elapsed() + Duration::from_millis(200) + rng.up_to(Duration::from_secs(4));
-        step_until(&mut sim, at);
-        trace.note(sim.elapsed(), "n1", format_args!("crash"));
+        run_for(&mut sim, Duration::from_millis(200) + rng.up_to(Duration::from_secs(4)));
+        writers.trace.note(sim.elapsed(), "n1", format_args!("crash"));
         host.crash(&mut sim);
-        let down = sim.elapsed() + rng.up_to(Duration::from_secs(1));
-        step_until(&mut sim, down);
-        trace.note(sim.elapsed(), "n1", format_args!("restart"));
+        run_for(&mut sim, rng.up_to(Duration::from_secs(1)));
+        writers.trace.note(sim.elapsed(), "n1", format_args!("restart"));
         sim.bounce("n1");
     }
-    sim.run().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-    let acknowledged = oracle.borrow().acknowledged();
-    assert!(0 < acknowledged, "seed {seed}: nothing was ever acknowledged");
-    Outcome {
-        hash: trace.hash(),
-        lines: trace.lines(),
-        acknowledged,
-        crashes,
-        installed: 0,
-        elapsed: sim.elapsed(),
+    let outcome = writers.finish(&mut sim, &[host], crashes, &format!("seed {seed}"));
+    assert!(0 < outcome.acknowledged, "seed {seed}: nothing was ever acknowledged");
+    outcome
+}
+
+/// What all [`Writer`]s of a run share.
+#[derive(Default)]
+pub(super) struct Writers {
+    pub(super) trace: Trace,
+    healed: Rc<Cell<bool>>,
+    oracle: Rc<RefCell<Oracle>>,
+}
+
+impl Writers {
+    /// Adds `count` clients for this number of servers to the simulation.
+    pub(super) fn start(sim: &mut Sim<'_>, seed: u64, count: u64, servers: usize) -> Self {
+        let Self { trace, healed, oracle } = Self::default();
+        for number in 0..count {
+            let (trace, healed, oracle) = (trace.clone(), Rc::clone(&healed), Rc::clone(&oracle));
+            let writer = Writer { number, count, servers, seed, healed, oracle, trace };
+            sim.client(format!("c{number}"), writer.run());
+        }
+        Self { trace, healed, oracle }
+    }
+
+    /// Runs the checks that follow the last fault. `run` names the run if one of them fails.
+    pub(super) fn finish(
+        self,
+        sim: &mut Sim<'_>,
+        hosts: &[Host],
+        crashes: u32,
+        run: &str,
+    ) -> Outcome {
+        self.healed.set(true);
+        self.trace.note(sim.elapsed(), "all", format_args!("healed"));
+        sim.run().unwrap_or_else(|error| panic!("{run}: {error}"));
+        let acknowledged = self.oracle.borrow().acknowledged();
+        let (hash, lines, elapsed) = (self.trace.hash(), self.trace.lines(), sim.elapsed());
+        let installed = hosts.iter().map(|it| it.disk.installed()).sum();
+        Outcome { hash, lines, acknowledged, crashes, installed, elapsed }
     }
 }
 
@@ -106,64 +130,10 @@ pub(super) fn network(seed: u64, longest: Duration, latency_max: Duration) -> tu
     network
 }
 
-pub(super) fn step_until(sim: &mut turmoil::Sim<'_>, at: Duration) {
-    while sim.elapsed() < at {
+/// Advances the simulation by this time.
+pub(super) fn run_for(sim: &mut Sim<'_>, time: Duration) {
+    let end = sim.elapsed() + time;
+    while sim.elapsed() < end {
         sim.step().expect("hosts do not fail by themselves");
     }
 }
-
-/// Runs a client that increments a counter and reads it back. It stops after half a minute, once its
-/// last write was acknowledged and read.
-async fn write_and_read(
-    writer: u64,
-    seed: u64,
-    oracle: Rc<RefCell<Oracle>>,
-    trace: Trace,
-) -> turmoil::Result {
-    let name = format!("c{writer}");
-    let key = format!("counter/{writer}");
-    let mut rng = Rng::stream(seed, &name);
-    let start = tokio::time::Instant::now();
-    let mut value = 0;
-    loop {
-        value += 1;
-        oracle.borrow_mut().attempt(&key, value);
-        let path = format!("/v1/kv/{key}");
-        let written = client::call("n1", "PUT", &path, value.to_string(), WAIT_MAX).await;
-        let ok = written.as_ref().is_ok_and(|it| it.status == 200 && &it.body[..] == b"true");
-        trace.note(
-            turmoil::sim_elapsed().unwrap_or_default(),
-            &name,
-            format_args!("put {value} {ok}"),
-        );
-        if ok {
-            oracle.borrow_mut().acknowledge(&key, value);
-        }
-        let seen = read(&name, &key, &oracle, &trace).await;
-        if LAST_WRITE <= start.elapsed() && ok && seen == Some(value) {
-            return Ok(());
-        }
-        tokio::time::sleep(rng.up_to(Duration::from_millis(300))).await;
-    }
-}
-
-/// Reads a counter and checks the response, if there is one.
-async fn read(name: &str, key: &str, oracle: &Rc<RefCell<Oracle>>, trace: &Trace) -> Option<u64> {
-    let path = format!("/v1/kv/{key}?raw&consistent");
-    let answer = client::call("n1", "GET", &path, "", WAIT_MAX).await.ok()?;
-    let Answer { status, index, body } = answer;
-    let value = match status {
-        200 => str::from_utf8(&body).ok()?.parse().ok()?,
-        404 => 0,
-        _ => return None,
-    };
-    trace.note(turmoil::sim_elapsed().unwrap_or_default(), name, format_args!("get {value}"));
-    oracle.borrow_mut().read(key, value, index.unwrap_or_default());
-    Some(value)
-}
-
-/// How long a client waits for a response.
-const WAIT_MAX: Duration = Duration::from_secs(2);
-
-/// How long clients write.
-const LAST_WRITE: Duration = Duration::from_secs(30);

@@ -11,6 +11,7 @@ use tribune_base::hash::fnv1a;
 use tribune_base::time::Duration;
 
 use super::host::{GOSSIP_PORT, RPC_PORT, WAN_PORT};
+use super::now;
 
 /// Records messages, or nothing if it is closed. Clones share the record.
 #[derive(Clone, Debug, Default)]
@@ -110,10 +111,6 @@ impl Tap {
     fn lock(&self) -> Option<MutexGuard<'_, State>> {
         self.0.as_ref().map(|it| it.lock().expect("a simulation has one thread"))
     }
-}
-
-fn now() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
 }
 
 /// The ports for messages between agents.

@@ -133,8 +133,7 @@ impl Writer {
     }
 
     fn note(&self, what: std::fmt::Arguments<'_>) {
-        let at = turmoil::sim_elapsed().unwrap_or_default();
-        self.trace.note(at, &self.own_name(), what);
+        self.trace.note(super::now(), &self.own_name(), what);
     }
 
     fn own_name(&self) -> String {

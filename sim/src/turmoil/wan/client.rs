@@ -2,7 +2,6 @@
 //! datacenters, through the agents of their own one, and check the responses.
 
 use std::cell::{Cell, RefCell};
-use std::future::Future;
 use std::rc::Rc;
 
 use tokio::task::spawn_local;
@@ -15,9 +14,10 @@ use super::journal::Journal;
 use super::key_oracle::KeyOracle;
 use super::local_latency::LocalLatency;
 use super::verdict::Verdicts;
-use super::{DATACENTERS, Size, agent_name, dc_name, port, server_name};
+use super::{DATACENTERS, Size, agent_name, clients_name, dc_name, port, server_name};
+use crate::oracle::Outcome;
 use crate::turmoil::client::{self, Answer};
-use crate::turmoil::dns_client;
+use crate::turmoil::{dns_client, now};
 
 /// The data that all clients of a datacenter share.
 #[derive(Clone, Debug)]
@@ -38,36 +38,24 @@ pub(super) struct SimClients {
 
 /// A client.
 #[derive(Debug)]
-pub(super) struct SimClient {
-    pub(super) all: SimClients,
-    pub(super) rng: Rng,
+struct SimClient {
+    all: SimClients,
+    rng: Rng,
 }
 
 /// A request with its response.
 #[derive(Debug)]
-pub(super) struct Exchange {
-    pub(super) begin: Duration,
+struct Exchange {
+    begin: Duration,
     took: Duration,
     host: String,
     what: String,
-    /// `None` if the client gave up waiting.
-    pub(super) answer: Option<Answer>,
-}
-
-/// What a request does, from which its deadline and its valid errors follow.
-#[derive(Clone, Copy, Debug)]
-struct Expected {
-    target: Dc,
+    /// Whether the request is a write.
     changes: bool,
+    /// How long the request waits for a change.
     wait: Duration,
-}
-
-/// The result of a write.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum WriteOutcome {
-    Acknowledged,
-    Conflict,
-    Unknown,
+    /// `None` if the client gave up waiting.
+    answer: Option<Answer>,
 }
 
 impl SimClients {
@@ -102,11 +90,7 @@ impl SimClients {
         Ok(())
     }
 
-    fn spawn<F: Future<Output = ()> + 'static>(
-        &self,
-        name: &str,
-        run: impl FnOnce(SimClient) -> F,
-    ) {
+    fn spawn<F: Future + 'static>(&self, name: &str, run: impl FnOnce(SimClient) -> F) {
         spawn_local(run(self.client(name)));
     }
 
@@ -115,17 +99,9 @@ impl SimClients {
         SimClient { all: self.clone(), rng }
     }
 
-    pub(super) fn hosts(&self) -> Vec<String> {
+    fn hosts(&self) -> Vec<String> {
         let servers = (0..self.size.servers).map(|it| server_name(self.dc, it));
         servers.chain((0..self.size.agents).map(|it| agent_name(self.dc, it))).collect()
-    }
-
-    fn own_name(&self) -> String {
-        format!("{}-c", dc_name(self.dc))
-    }
-
-    fn is_over(&self) -> bool {
-        self.forecast.healed().is_some()
     }
 }
 
@@ -141,10 +117,8 @@ impl SimClient {
                 known = self.read(&host, &key, target, "consistent").await;
                 continue;
             };
-            known = match self.write(&host, &key, target, index).await {
-                WriteOutcome::Acknowledged | WriteOutcome::Conflict => None,
-                WriteOutcome::Unknown => Some(index),
-            };
+            let outcome = self.write(&host, &key, target, index).await;
+            known = (outcome == Outcome::Unknown).then_some(index);
         }
     }
 
@@ -191,17 +165,20 @@ impl SimClient {
     async fn list(mut self) {
         while self.pause(300, 900).await {
             let Some(host) = self.host() else { continue };
-            let exchange = self.get("list", &host, "/v1/catalog/datacenters", WAIT_MAX).await;
+            let exchange = self.get("list", &host, "/v1/catalog/datacenters").await;
             if !self.all.forecast.is_working_since(self.all.dc, exchange.begin) {
                 continue;
             }
             let whole = exchange.body().is_some_and(|body| {
                 (0..DATACENTERS).all(|it| body.contains(&format!("\"{}\"", dc_name(it))))
             });
-            self.check("MD-6", whole, || format!("{exchange}: a datacenter is missing"));
-            self.check("MD-6", exchange.took <= LOCAL_MAX, || {
-                format!("{exchange}: the response took too long")
-            });
+            self.expect("MD-6", whole, &exchange, "a datacenter is missing");
+            self.expect(
+                "MD-6",
+                exchange.took <= LOCAL_MAX,
+                &exchange,
+                "the response took too long",
+            );
         }
     }
 
@@ -210,30 +187,17 @@ impl SimClient {
     async fn inspect(mut self) {
         while self.pause(500, 1_500).await {
             let Some(host) = self.host() else { continue };
-            let own = format!("{}-", dc_name(self.all.dc));
-            let exchange = self.get("list", &host, "/v1/agent/members", WAIT_MAX).await;
-            for name in exchange.fields("Name") {
-                self.check("MD-4", name.starts_with(&own), || {
-                    format!("{exchange}: {name} is of another datacenter")
-                });
-            }
+            let exchange = self.get("list", &host, "/v1/agent/members").await;
+            self.check_names("MD-4", &exchange, "Name", self.all.dc);
             let target = self.dc();
             let path = format!("/v1/catalog/nodes?dc={}", dc_name(target));
-            let exchange = self.get("list", &host, &path, WAIT_MAX).await;
-            self.check_exchange(
-                &exchange,
-                Expected { target, changes: false, wait: Duration::ZERO },
-            );
-            let prefix = format!("{}-", dc_name(target));
-            for name in exchange.fields("Node") {
-                self.check("MD-4", name.starts_with(&prefix), || {
-                    format!("{exchange}: {name} is of another datacenter")
-                });
-            }
+            let exchange = self.get("list", &host, &path).await;
+            self.check_exchange(&exchange, target);
+            self.check_names("MD-4", &exchange, "Node", target);
             let server = self.rng.below(self.all.size.servers as u64) as usize;
             let server = server_name(self.all.dc, server);
             if self.all.forecast.is_available(&server) {
-                let exchange = self.get("list", &server, "/v1/agent/members?wan=1", WAIT_MAX).await;
+                let exchange = self.get("list", &server, "/v1/agent/members?wan=1").await;
                 for name in exchange.fields("Name") {
                     self.check("MD-5", self.is_server(&name), || {
                         format!("{exchange}: {name} is no server")
@@ -248,30 +212,30 @@ impl SimClient {
         let target = self.dc();
         let Some(host) = self.host() else { return };
         let path = format!("/v1/kv/{}?raw&dc={}", key(target, target), dc_name(target));
-        let exchange = self.get("storm", &host, &path, WAIT_MAX).await;
+        let exchange = self.get("storm", &host, &path).await;
         let answered = exchange.is_success() && exchange.took <= BURST_MAX;
-        self.check("LV-3", answered, || {
-            format!("{exchange}: failed or too slow, with many clients at once")
-        });
+        self.expect("LV-3", answered, &exchange, "failed or too slow, with many clients at once");
     }
 
     async fn ask_health(&self, host: &str, target: Dc) {
-        let path = format!("/v1/health/service/web?passing&dc={}", dc_name(target));
-        let exchange = self.get("health", host, &path, WAIT_MAX).await;
-        self.check_exchange(&exchange, Expected { target, changes: false, wait: Duration::ZERO });
+        let exchange = self.get_passing(host, target).await;
+        self.check_exchange(&exchange, target);
         if !exchange.is_success() {
             return;
         }
-        let prefix = format!("{}-", dc_name(target));
-        for name in exchange.fields("Node") {
-            self.check("MD-1", name.starts_with(&prefix), || {
+        self.check_names("MD-1", &exchange, "Node", target);
+        let ports = client::ports(exchange.body().unwrap_or_default());
+        self.check_ports(target, exchange.begin, &exchange.to_string(), ports);
+    }
+
+    /// Checks that all names in this field of a response are those of agents in `dc`.
+    fn check_names(&self, id: &'static str, exchange: &Exchange, field: &str, dc: Dc) {
+        let prefix = format!("{}-", dc_name(dc));
+        for name in exchange.fields(field) {
+            self.check(id, name.starts_with(&prefix), || {
                 format!("{exchange}: {name} is of another datacenter")
             });
         }
-        let ports = exchange.body().unwrap_or_default();
-        let ports = ports.split("\"Port\":").skip(1);
-        let digits = |it: &str| it.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
-        self.check_ports(target, exchange.begin, &exchange.to_string(), ports.filter_map(digits));
     }
 
     async fn ask_dns(&self, host: &str, target: Dc) {
@@ -294,19 +258,13 @@ impl SimClient {
             });
         }
         if let Ok(ports) = response {
-            self.check_ports(target, begin, &what, ports.into_iter());
+            self.check_ports(target, begin, &what, ports);
         }
     }
 
     /// Checks the ports in a response. They must be those of the healthy instances in `target`.
-    fn check_ports(
-        &self,
-        target: Dc,
-        begin: Duration,
-        what: &str,
-        ports: impl Iterator<Item = u16>,
-    ) {
-        let listed: Vec<_> = ports.filter(|it| *it != 0).collect();
+    fn check_ports(&self, target: Dc, begin: Duration, what: &str, mut listed: Vec<u16>) {
+        listed.retain(|it| *it != 0);
         let target_ports = port(target, 0)..port(target, self.all.size.agents);
         for port in &listed {
             self.check("MD-1", target_ports.contains(port), || {
@@ -329,28 +287,20 @@ impl SimClient {
     }
 
     /// Writes the next value of `key`, unless the key has changed since `index`.
-    async fn write(&self, host: &str, key: &str, target: Dc, index: u64) -> WriteOutcome {
+    async fn write(&self, host: &str, key: &str, target: Dc, index: u64) -> Outcome {
         let (count, value) = self.all.key_oracle.attempt(key);
         let path = format!("/v1/kv/{key}?cas={index}{}", self.dc_parameter(target));
-        let exchange = self.ask(("put", "PUT"), host, &path, value, WAIT_MAX).await;
-        self.check_exchange(&exchange, Expected { target, changes: true, wait: Duration::ZERO });
-        let Some(answer) = &exchange.answer else { return WriteOutcome::Unknown };
-        match (answer.status, &answer.body[..]) {
-            (200, b"true") => {
-                self.all.key_oracle.acknowledge(key, count);
-                WriteOutcome::Acknowledged
-            }
-            (200, _) => {
-                self.all.key_oracle.refuse(key, count);
-                WriteOutcome::Conflict
-            }
-            (_, body) => {
-                if NO_EFFECT.iter().any(|it| it.as_bytes() == body.trim_ascii()) {
-                    self.all.key_oracle.refuse(key, count);
-                }
-                WriteOutcome::Unknown
-            }
+        let exchange = self.ask("put", host, &path, Some(value), Duration::ZERO).await;
+        self.check_exchange(&exchange, target);
+        let Some(Answer { status, body, .. }) = &exchange.answer else { return Outcome::Unknown };
+        let outcome =
+            if *status == 200 { Outcome::Done(&body[..] == b"true") } else { Outcome::Unknown };
+        if outcome == Outcome::Done(true) {
+            self.all.key_oracle.acknowledge(key, count);
+        } else if *status == 200 || NO_EFFECT.iter().any(|it| it.as_bytes() == body.trim_ascii()) {
+            self.all.key_oracle.refuse(key, count);
         }
+        outcome
     }
 
     /// Reads `key` and returns its index, if there was a response. The index is zero if the key does
@@ -369,8 +319,8 @@ impl SimClient {
         let path = format!("/v1/kv/{key}?raw&{mode}{}", self.dc_parameter(target));
         let floor = self.all.key_oracle.floor(key);
         let kind = if wait.is_zero() { "get" } else { "wait" };
-        let exchange = self.get(kind, host, &path, WAIT_MAX + wait).await;
-        self.check_exchange(&exchange, Expected { target, changes: false, wait });
+        let exchange = self.ask(kind, host, &path, None, wait).await;
+        self.check_exchange(&exchange, target);
         let answer = exchange.answer.as_ref()?;
         let index = answer.index.unwrap_or_default();
         let text = match answer.status {
@@ -382,63 +332,60 @@ impl SimClient {
         Some(if text.is_some() { index } else { 0 })
     }
 
-    async fn get(
+    /// Asks for the healthy instances in `target`.
+    async fn get_passing(&self, host: &str, target: Dc) -> Exchange {
+        let path = format!("/v1/health/service/web?passing&dc={}", dc_name(target));
+        self.get("health", host, &path).await
+    }
+
+    async fn get(&self, kind: &'static str, host: &str, path: &str) -> Exchange {
+        self.ask(kind, host, path, None, Duration::ZERO).await
+    }
+
+    /// Sends a write with this body, or a read that waits for a change for up to `wait`.
+    async fn ask(
         &self,
         kind: &'static str,
         host: &str,
         path: &str,
-        wait_max: Duration,
+        body: Option<String>,
+        wait: Duration,
     ) -> Exchange {
-        self.ask((kind, "GET"), host, path, String::new(), wait_max).await
-    }
-
-    async fn ask(
-        &self,
-        (kind, method): (&'static str, &str),
-        host: &str,
-        path: &str,
-        body: String,
-        wait_max: Duration,
-    ) -> Exchange {
-        let begin = now();
-        let what = if body.is_empty() { path.to_owned() } else { format!("{path} {body:?}") };
-        let answer = client::call(host, method, path, body, wait_max).await.ok();
-        let exchange = Exchange { begin, took: now() - begin, host: host.to_owned(), what, answer };
+        let (begin, changes) = (now(), body.is_some());
+        let what = body.as_ref().map_or_else(|| path.to_owned(), |it| format!("{path} {it:?}"));
+        let (method, body) = (if changes { "PUT" } else { "GET" }, body.unwrap_or_default());
+        let answer = client::call(host, method, path, body, WAIT_MAX + wait).await.ok();
+        let (took, host) = (now() - begin, host.to_owned());
+        let exchange = Exchange { begin, took, host, what, changes, wait, answer };
         self.note(kind, begin, exchange.to_string());
         exchange
     }
 
     /// Checks the result and the duration of a request for `target` against the current faults.
-    fn check_exchange(&self, exchange: &Exchange, expected: Expected) {
-        let Expected { target, changes, wait } = expected;
+    fn check_exchange(&self, exchange: &Exchange, target: Dc) {
+        let Exchange { changes, wait, took, .. } = *exchange;
         let (dc, forecast) = (self.all.dc, &self.all.forecast);
         let deadline = wait + wait / 16 + if changes { WRITE_MAX } else { READ_MAX };
         if forecast.is_working_since(dc, exchange.begin) {
-            self.check("BQ-4", exchange.answer.is_some(), || format!("{exchange}: no response"));
-            self.check("MD-2", exchange.took <= deadline, || {
-                format!("{exchange}: later than the deadline")
-            });
+            self.expect("BQ-4", exchange.answer.is_some(), exchange, "no response");
+            self.expect("MD-2", took <= deadline, exchange, "later than the deadline");
         }
         if forecast.is_reachable_since(dc, target, exchange.begin) {
             let limit = wait + wait / 16 + if target == dc { LOCAL_MAX } else { REMOTE_MAX };
             let id = if target == dc { "MD-2" } else { "MD-5" };
-            self.check(id, exchange.is_success(), || {
-                format!("{exchange}: failed, although the datacenter is reachable")
-            });
-            self.check(id, exchange.took <= limit, || {
-                format!("{exchange}: too slow for a reachable datacenter")
-            });
+            let is_success = exchange.is_success();
+            self.expect(id, is_success, exchange, "failed, although the datacenter is reachable");
+            self.expect(id, took <= limit, exchange, "too slow for a reachable datacenter");
             if target == dc && wait.is_zero() {
-                self.all.local_latency.borrow_mut().record(exchange.took, forecast.is_faulty());
+                self.all.local_latency.borrow_mut().record(took, forecast.is_faulty());
             }
         } else if forecast.is_unreachable_since(dc, target, exchange.begin)
             && let Some(answer) = &exchange.answer
         {
             let error = str::from_utf8(&answer.body).unwrap_or_default().trim();
             let expected = error == UNREACHABLE || changes && UNKNOWN.contains(&error);
-            self.check("MD-2", answer.status == 500 && expected, || {
-                format!("{exchange}: not the error for an unreachable datacenter")
-            });
+            let holds = answer.status == 500 && expected;
+            self.expect("MD-2", holds, exchange, "not the error for an unreachable datacenter");
         }
     }
 
@@ -450,11 +397,16 @@ impl SimClient {
     }
 
     fn note(&self, kind: &'static str, begin: Duration, text: String) {
-        self.all.journal.note(now(), Some(begin), &self.all.own_name(), kind, text);
+        self.all.journal.note(now(), Some(begin), &clients_name(self.all.dc), kind, text);
     }
 
-    pub(super) fn check(&self, id: &'static str, holds: bool, text: impl FnOnce() -> String) {
+    fn check(&self, id: &'static str, holds: bool, text: impl FnOnce() -> String) {
         self.all.verdicts.check(id, holds, text);
+    }
+
+    /// Checks an invariant for one exchange. `wrong` says what is wrong with it if the invariant is broken.
+    fn expect(&self, id: &'static str, holds: bool, exchange: &Exchange, wrong: &str) {
+        self.check(id, holds, || format!("{exchange}: {wrong}"));
     }
 
     fn is_server(&self, name: &str) -> bool {
@@ -483,7 +435,7 @@ impl SimClient {
     /// Sleeps for a random time. Returns false if the run is over.
     async fn pause(&mut self, min: u64, max: u64) -> bool {
         sleep(Duration::from_millis(min) + self.rng.up_to(Duration::from_millis(max - min))).await;
-        !self.all.is_over()
+        self.all.forecast.healed().is_none()
     }
 }
 
@@ -491,49 +443,37 @@ impl SimClient {
 impl SimClient {
     /// Registers the services, and waits until each agent of this datacenter finds those of all
     /// datacenters.
-    async fn start(&mut self) {
-        for agent in 0..self.all.size.agents {
-            let host = agent_name(self.all.dc, agent);
-            let body = format!(
-                r#"{{"ID":"web","Name":"web","Port":{},"Check":{{"CheckID":"up","Name":"up","TCP":"127.0.0.1:1","Interval":"1s","Timeout":"500ms"}}}}"#,
-                port(self.all.dc, agent)
-            );
-            let path = "/v1/agent/service/register";
-            self.until(|it| {
-                let (host, body) = (host.clone(), body.clone());
-                async move {
-                    let exchange = it.ask(("list", "PUT"), &host, path, body, WAIT_MAX).await;
-                    exchange.answer.is_some_and(|it| it.status == 200)
-                }
-            })
-            .await;
+    async fn start(&self) {
+        let (dc, agents) = (self.all.dc, self.all.size.agents);
+        for agent in 0..agents {
+            let register = async || {
+                let (host, path) = (agent_name(dc, agent), "/v1/agent/service/register");
+                let body = client::registration("web", port(dc, agent));
+                self.ask("list", &host, path, Some(body), Duration::ZERO).await.body().is_some()
+            };
+            retry_until(Duration::MAX, register).await;
         }
         for host in self.all.hosts() {
             for target in 0..DATACENTERS {
-                self.until(|it| {
-                    let (host, agents) = (host.clone(), it.all.size.agents);
-                    async move {
-                        let dc = dc_name(target);
-                        let path = format!("/v1/health/service/web?passing&dc={dc}");
-                        let exchange = it.get("health", &host, &path, WAIT_MAX).await;
-                        let body = exchange.body().unwrap_or_default();
-                        exchange.is_success() && body.matches("\"Service\":{").count() == agents
-                    }
-                })
-                .await;
+                let finds_all = async || {
+                    let exchange = self.get_passing(&host, target).await;
+                    let body = exchange.body().unwrap_or_default();
+                    exchange.is_success() && body.matches("\"Service\":{").count() == agents
+                };
+                retry_until(Duration::MAX, finds_all).await;
             }
         }
     }
 
     /// Checks that the datacenter has recovered: all its agents agree on a leader and accept writes for
     /// all datacenters, and each of its servers sees all servers in the WAN pool.
-    async fn end(&mut self) {
+    async fn end(&self) {
         let (servers, deadline) = (self.all.size.servers, now() + RECOVERY_MAX);
         for target in 0..DATACENTERS {
             let key = key(target, self.all.dc);
             for host in self.all.hosts() {
                 let served =
-                    self.until_or(deadline, |it| it.write_through(&host, &key, target)).await;
+                    retry_until(deadline, || self.write_through(&host, &key, target)).await;
                 self.check("LV-2", served, || {
                     format!("{host} does not serve requests for {}", dc_name(target))
                 });
@@ -541,7 +481,7 @@ impl SimClient {
         }
         let mut leaders = Vec::new();
         for host in self.all.hosts() {
-            let exchange = self.get("list", &host, "/v1/status/leader", WAIT_MAX).await;
+            let exchange = self.get("list", &host, "/v1/status/leader").await;
             leaders.extend(exchange.body().map(|it| it.trim().to_owned()));
             let known =
                 leaders.last().is_some_and(|it| it.len() > 2 && Some(it) == leaders.first());
@@ -551,7 +491,7 @@ impl SimClient {
         }
         let deadline = now() + WAN_POOL_MAX;
         for server in (0..servers).map(|it| server_name(self.all.dc, it)) {
-            let whole = self.until_or(deadline, |it| it.sees_all(&server)).await;
+            let whole = retry_until(deadline, || self.sees_all(&server)).await;
             self.check("MD-5", whole, || {
                 format!("{server} does not see all servers in the WAN pool")
             });
@@ -560,40 +500,27 @@ impl SimClient {
 
     async fn write_through(&self, host: &str, key: &str, target: Dc) -> bool {
         let Some(index) = self.read(host, key, target, "consistent").await else { return false };
-        self.write(host, key, target, index).await == WriteOutcome::Acknowledged
+        self.write(host, key, target, index).await == Outcome::Done(true)
             && self.read(host, key, target, "").await.is_some()
     }
 
     /// Whether `server` sees all servers of all datacenters as alive in the WAN pool.
     async fn sees_all(&self, server: &str) -> bool {
-        let exchange = self.get("list", server, "/v1/agent/members?wan=1", WAIT_MAX).await;
+        let exchange = self.get("list", server, "/v1/agent/members?wan=1").await;
         let alive = exchange.body().unwrap_or_default().matches("\"Status\":1,").count();
         alive == DATACENTERS * self.all.size.servers
     }
+}
 
-    /// Repeats `attempt` until it succeeds.
-    async fn until<F: Future<Output = bool>>(&self, attempt: impl Fn(Self) -> F) {
-        while !attempt(self.all.client("again")).await {
-            sleep(RETRY_DELAY).await;
+/// Repeats `attempt` until it succeeds or `deadline` has passed. Returns whether it succeeded.
+async fn retry_until(deadline: Duration, attempt: impl AsyncFn() -> bool) -> bool {
+    while !attempt().await {
+        if deadline <= now() {
+            return false;
         }
+        sleep(RETRY_DELAY).await;
     }
-
-    /// Repeats `attempt` until it succeeds or `deadline` has passed. Returns whether it succeeded.
-    async fn until_or<'a, F: Future<Output = bool>>(
-        &'a self,
-        deadline: Duration,
-        attempt: impl Fn(&'a Self) -> F,
-    ) -> bool {
-        loop {
-            if attempt(self).await {
-                return true;
-            }
-            if deadline <= now() {
-                return false;
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
+    true
 }
 
 impl Exchange {
@@ -641,11 +568,6 @@ impl std::fmt::Display for Exchange {
 /// Returns the key in `target` that the clients of `owner` write.
 fn key(target: Dc, owner: Dc) -> String {
     format!("{}/{}", dc_name(target), dc_name(owner))
-}
-
-/// Returns the simulated time.
-pub(super) fn now() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
 }
 
 /// The error for a datacenter that is known but unreachable.

@@ -109,6 +109,11 @@ fn agent_name(dc: Dc, agent: usize) -> String {
     format!("{}-a{}", dc_name(dc), agent + 1)
 }
 
+/// Returns the name of the host that runs the clients of a datacenter.
+fn clients_name(dc: Dc) -> String {
+    format!("{}-c", dc_name(dc))
+}
+
 /// Returns the port of the service of a client agent.
 const fn port(dc: Dc, agent: usize) -> u16 {
     (1_000 * (dc + 1) + agent) as u16

@@ -12,13 +12,14 @@ use tribune_base::time::Duration;
 use super::agent_log::AgentLog;
 use super::client::SimClients;
 use super::forecast::{Dc, FaultForecast};
-use super::journal::{Event, Journal};
+use super::journal::Journal;
 use super::key_oracle::KeyOracle;
 use super::local_latency::LocalLatency;
 use super::scenario::{Fault, Step};
 use super::verdict::{Verdicts, Violation};
 use super::{
-    AgentMessage, DATACENTERS, Progress, Run, Size, agent_name, dc_name, port, server_name,
+    AgentMessage, DATACENTERS, Progress, Run, Size, agent_name, clients_name, dc_name, port,
+    server_name,
 };
 use crate::turmoil::host::{Host, RPC_PORT, WAN_PORT};
 use crate::turmoil::net::TurmoilNet;
@@ -33,6 +34,7 @@ struct World<'a> {
     size: Size,
     forecast: FaultForecast,
     verdicts: Verdicts,
+    key_oracle: KeyOracle,
     journal: Journal,
     rng: Rng,
     ready: Rc<Cell<usize>>,
@@ -43,6 +45,7 @@ struct World<'a> {
     steps: u64,
     /// The number of events that were reported to the caller.
     reported: usize,
+    progress: &'a mut dyn FnMut(Progress<'_>),
 }
 
 /// Runs `plan`. All violations are in the verdicts, and so are panics.
@@ -53,38 +56,29 @@ pub(super) fn run(
     tap: &Tap,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Run {
-    let (verdicts, journal) = (Verdicts::default(), Journal::default());
-    let key_oracle = KeyOracle::new(verdicts.clone());
-    let (elapsed, addresses) = (Cell::new(Duration::ZERO), RefCell::default());
-    let agent_log = AgentLog::dispatch(journal.clone());
-    let simulate = AssertUnwindSafe(|| {
-        tracing::dispatcher::with_default(&agent_log, || {
-            let mut world = World::build(seed, size, rng, (&verdicts, &journal, &key_oracle, tap));
-            *addresses.borrow_mut() = world.addresses();
-            world.expected = START_MAX / 4 + END_MAX / 2;
-            world.expected += plan.iter().map(|it| it.length + CALM_AFTER_FAULT).sum::<Duration>();
-            let ended = world.run_plan(plan, progress, &elapsed);
-            if let Err(error) = ended {
-                verdicts.check("panic", false, || error.text);
-            }
-        });
-    });
-    if let Err(panicked) = panic::catch_unwind(simulate) {
+    let journal = Journal::default();
+    let _agent_log = tracing::dispatcher::set_default(&AgentLog::dispatch(journal.clone()));
+    let mut world = World::build(seed, size, rng, (journal, tap), progress);
+    world.expected += plan.iter().map(|it| it.length + CALM_AFTER_FAULT).sum::<Duration>();
+    if let Err(panicked) = panic::catch_unwind(AssertUnwindSafe(|| world.run_plan(plan))) {
         let text = panicked.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panicked.downcast_ref::<&str>().map(|it| (*it).to_owned()));
-        verdicts.check("panic", false, || text.unwrap_or_default());
+        world.verdicts.check("panic", false, || text.unwrap_or_default());
     }
+    let World { sim, hosts, verdicts, key_oracle, journal, .. } = world;
     verdicts.check("panic", true, String::new);
-    let place = |dc| {
-        let servers = (0..size.servers).map(|it| server_name(dc, it));
-        let agents = (0..size.agents).map(|it| agent_name(dc, it));
-        let clients = [format!("{}-c", dc_name(dc))];
-        (dc_name(dc), servers.chain(agents).chain(clients).collect())
+    for Violation { id, at, text } in verdicts.violations() {
+        journal.note(at, None, WORLD, "violated", format!("{id}: {text}"));
+    }
+    let place = |dc: Dc| {
+        let agents = hosts[dc].iter().map(|it| it.name.clone());
+        (dc_name(dc), agents.chain([clients_name(dc)]).collect())
     };
-    let places = (0..DATACENTERS).map(place).collect();
-    let messages = agent_messages(&tap.messages(), &addresses.into_inner(), size);
+    let places: Vec<(_, Vec<_>)> = (0..DATACENTERS).map(place).collect();
+    let addresses = places.iter().flat_map(|it| &it.1).map(|it| sim.lookup(it.as_str()));
+    let messages = agent_messages(&tap.messages(), &addresses.zip(0..).collect(), size);
     let acknowledged = key_oracle.acknowledged();
-    Run { verdicts, journal, places, messages, elapsed: elapsed.get(), acknowledged }
+    Run { verdicts, journal, places, messages, elapsed: sim.elapsed(), acknowledged }
 }
 
 /// Converts recorded messages from addresses to the numbers of agents.
@@ -107,12 +101,13 @@ fn agent_messages(
     messages.iter().filter_map(convert).collect()
 }
 
-impl World<'_> {
+impl<'a> World<'a> {
     fn build(
         seed: u64,
         size: Size,
         mut rng: Rng,
-        (verdicts, journal, key_oracle, tap): (&Verdicts, &Journal, &KeyOracle, &Tap),
+        (journal, tap): (Journal, &Tap),
+        progress: &'a mut dyn FnMut(Progress<'_>),
     ) -> Self {
         let mut sim = network(seed, RUN_MAX, LAN_LATENCY_MAX).tick_duration(TICK).build();
         let hosts: Vec<Vec<_>> = (0..DATACENTERS).map(|dc| hosts(dc, size, (seed, tap))).collect();
@@ -122,6 +117,8 @@ impl World<'_> {
         }
         let (forecast, ready, local_latency) =
             (FaultForecast::default(), Rc::default(), Rc::default());
+        let verdicts = Verdicts::default();
+        let key_oracle = KeyOracle::new(verdicts.clone());
         for dc in 0..DATACENTERS {
             let clients = SimClients {
                 dc,
@@ -134,7 +131,7 @@ impl World<'_> {
                 ready: Rc::clone(&ready),
                 local_latency: Rc::clone(&local_latency),
             };
-            sim.client(format!("{}-c", dc_name(dc)), clients.run());
+            sim.client(clients_name(dc), clients.run());
         }
         let pairs =
             (0..DATACENTERS).flat_map(|one| (one + 1..DATACENTERS).map(move |it| (one, it)));
@@ -145,50 +142,27 @@ impl World<'_> {
             hosts,
             size,
             forecast,
-            verdicts: verdicts.clone(),
-            journal: journal.clone(),
+            verdicts,
+            key_oracle,
+            journal,
             rng,
             ready,
             local_latency,
             latencies,
-            expected: Duration::ZERO,
+            expected: START_MAX / 4 + END_MAX / 2,
             steps: 0,
             reported: 0,
+            progress,
         };
         world.restore_latencies();
         world
     }
 
-    /// Returns the number of each agent, by address.
-    fn addresses(&self) -> BTreeMap<IpAddr, usize> {
-        let places = |dc: Dc| self.hosts[dc].iter().map(Some).chain([None]);
-        let all = (0..DATACENTERS).flat_map(places).enumerate();
-        let at = |(place, host): (usize, Option<&Host>)| {
-            host.map(|it| (self.sim.lookup(it.name.as_str()), place))
-        };
-        all.filter_map(at).collect()
-    }
-
-    /// Starts the datacenters, runs `plan`, and waits for the final checks of the clients.
-    fn run_plan(
-        &mut self,
-        plan: &[Step],
-        progress: &mut dyn FnMut(Progress<'_>),
-        elapsed: &Cell<Duration>,
-    ) -> Result<(), Violation> {
-        let mut until = |world: &mut Self, at: Duration| -> Result<bool, Violation> {
-            while world.sim.elapsed() < at {
-                let over = world.step(progress)?;
-                elapsed.set(world.sim.elapsed());
-                if over || world.verdicts.are_broken() {
-                    return Ok(false);
-                }
-            }
-            Ok(true)
-        };
+    /// Starts the datacenters, runs `plan`, and waits for the final checks of the clients. Returns `None` as soon as
+    /// the run is over.
+    fn run_plan(&mut self, plan: &[Step]) -> Option<()> {
         while self.ready.get() < DATACENTERS && self.sim.elapsed() < START_MAX {
-            let at = self.sim.elapsed() + Duration::from_millis(100);
-            until(self, at)?;
+            self.run_for(Duration::from_millis(100))?;
         }
         let ready = self.ready.get();
         self.verdicts.check("LV-2", ready == DATACENTERS, || {
@@ -201,55 +175,44 @@ impl World<'_> {
             }
         }
         self.note("ready", "all datacenters reach each other".into());
-        let at = self.sim.elapsed() + CALM_AT_START;
-        let mut running = until(self, at)?;
-        for step in plan {
-            if !running {
-                break;
-            }
-            running = self.run_fault(step, &mut until)?;
-        }
-        if running {
-            self.local_latency.borrow_mut().check(&self.verdicts);
-            self.note("healed", "all faults have ended".into());
-            self.forecast.set_healed(self.sim.elapsed());
-            let end = self.sim.elapsed() + END_MAX;
-            if until(self, end)? {
-                self.verdicts
-                    .check("BQ-4", false, || "the final checks of the clients do not end".into());
-            }
-        }
-        for Violation { id, at, text } in self.verdicts.violations() {
-            self.journal.note(at, None, WORLD, "violated", format!("{id}: {text}"));
-        }
-        Ok(())
+        self.run_for(CALM_AT_START)?;
+        plan.iter().try_for_each(|it| self.run_fault(it))?;
+        self.local_latency.borrow_mut().check(&self.verdicts);
+        self.note("healed", "all faults have ended".into());
+        self.forecast.set_healed(self.sim.elapsed());
+        self.run_for(END_MAX)?;
+        self.verdicts.check("BQ-4", false, || "the final checks of the clients do not end".into());
+        None
     }
 
-    /// Runs one step of simulated time. Returns whether all clients have finished.
-    fn step(&mut self, progress: &mut dyn FnMut(Progress<'_>)) -> Result<bool, Violation> {
-        let over = self.sim.step().map_err(|error| Violation {
-            id: "panic",
-            at: self.sim.elapsed(),
-            text: error.to_string(),
-        })?;
-        self.verdicts.at(self.sim.elapsed());
-        self.steps += 1;
-        if self.steps.is_multiple_of(REPORT_INTERVAL) || over {
-            let events: Vec<Event> = self.journal.events(self.reported);
-            self.reported += events.len();
-            let (elapsed, expected) = (self.sim.elapsed(), self.expected);
-            progress(Progress { elapsed, expected, events: &events });
-        }
-        Ok(over)
+    fn run_for(&mut self, time: Duration) -> Option<()> {
+        self.run_until(self.sim.elapsed() + time)
     }
 
-    /// Runs one step of the plan, and leaves time to recover. Returns false if the run is over.
-    fn run_fault(
-        &mut self,
-        step: &Step,
-        until: &mut impl FnMut(&mut Self, Duration) -> Result<bool, Violation>,
-    ) -> Result<bool, Violation> {
-        let Step { fault, length } = step;
+    /// Runs the simulation until `end`. Returns `None` if the run is over: all clients have finished, or there is a
+    /// violation.
+    fn run_until(&mut self, end: Duration) -> Option<()> {
+        while self.sim.elapsed() < end {
+            let step = self.sim.step();
+            let over =
+                step.map_err(|it| self.verdicts.check("panic", false, || it.to_string())).ok()?;
+            self.verdicts.at(self.sim.elapsed());
+            self.steps += 1;
+            if self.steps.is_multiple_of(REPORT_INTERVAL) || over {
+                let events = self.journal.events(self.reported);
+                self.reported += events.len();
+                let (elapsed, expected) = (self.sim.elapsed(), self.expected);
+                (self.progress)(Progress { elapsed, expected, events: &events });
+            }
+            if over || self.verdicts.are_broken() {
+                return None;
+            }
+        }
+        Some(())
+    }
+
+    /// Runs one step of the plan, and leaves time to recover. Returns `None` if the run is over.
+    fn run_fault(&mut self, Step { fault, length }: &Step) -> Option<()> {
         let end = self.sim.elapsed() + *length;
         self.note("inject", fault.to_string());
         self.forecast.set_faulty(!matches!(fault, Fault::Calm | Fault::Burst));
@@ -261,124 +224,84 @@ impl World<'_> {
                 self.note("flap", (if up { "up" } else { "down" }).to_owned());
                 self.link(*one, *other, up);
                 let at = self.sim.elapsed() + self.rng.up_to(Duration::from_secs(5));
-                if !until(self, at.min(end))? {
-                    return Ok(false);
-                }
+                self.run_until(at.min(end))?;
             }
         } else if matches!(fault, Fault::Restart(_)) {
-            let at = self.sim.elapsed() + self.rng.up_to(Duration::from_secs(2));
-            if !until(self, at)? {
-                return Ok(false);
-            }
+            let down = self.rng.up_to(Duration::from_secs(2));
+            self.run_for(down)?;
+            self.end_fault(fault, &affected);
+            return self.run_until(end);
         } else {
-            let half = self.sim.elapsed() + self.rng.up_to(*length / 2);
-            if !until(self, half)? {
-                return Ok(false);
-            }
+            let half = self.rng.up_to(*length / 2);
+            self.run_for(half)?;
             self.toggle_service();
+            self.run_until(end)?;
         }
-        if !matches!(fault, Fault::Restart(_)) && !until(self, end)? {
-            return Ok(false);
-        }
-        self.note("heal", fault.to_string());
         self.end_fault(fault, &affected);
-        if matches!(fault, Fault::Restart(_)) {
-            return until(self, end);
-        }
         self.toggle_service();
-        let at = self.sim.elapsed() + CALM_AFTER_FAULT;
-        let running = until(self, at)?;
+        self.run_for(CALM_AFTER_FAULT)?;
         self.forecast.set_faulty(false);
-        Ok(running)
+        Some(())
     }
 
-    /// Begins a fault. Returns the affected hosts, if they are not determined by `fault`.
+    /// Begins a fault. Returns the hosts that it has switched off or isolated.
     fn begin_fault(&mut self, fault: &Fault) -> Vec<Host> {
-        let now = self.sim.elapsed();
         match fault {
             Fault::Calm => {}
             Fault::Flap(one, other) => {
                 self.forecast.set_uncertain(*one, *other);
                 self.forecast.set_uncertain(*other, *one);
             }
-            Fault::Burst => self.forecast.set_burst(now),
+            Fault::Burst => self.forecast.set_burst(self.sim.elapsed()),
             Fault::Isolate(dc) => {
-                others(*dc).for_each(|it| {
-                    self.link(*dc, it, false);
-                    self.set_pair_unreachable(*dc, it);
-                });
+                others(*dc).for_each(|it| self.link(*dc, it, false));
+                self.set_dc_unreachable(*dc);
             }
             Fault::OneWay { dc, outgoing } => {
-                for it in others(*dc) {
-                    let (from, to) = if *outgoing { (*dc, it) } else { (it, *dc) };
-                    for (from, to) in self.servers(from, to) {
-                        self.sim.partition_oneway(from, to);
-                    }
-                    self.set_pair_unreachable(*dc, it);
-                }
+                self.one_way(*dc, *outgoing)
+                    .for_each(|(from, to)| self.sim.partition_oneway(from, to));
+                self.set_dc_unreachable(*dc);
             }
             Fault::PowerOff(dc) => {
                 self.forecast.set_down(*dc, true);
                 self.forecast.set_impaired(*dc);
-                others(*dc).for_each(|it| self.set_pair_unreachable(*dc, it));
-                for host in self.hosts[*dc].clone() {
-                    self.note_at(&host, "off");
-                    host.crash(&mut self.sim);
-                }
+                self.set_dc_unreachable(*dc);
+                return self.power_off(self.hosts[*dc].clone());
             }
             Fault::IsolateLeaders => {
                 let leaders = self.hosts.iter().flatten().filter(|it| it.agent.leads());
                 let leaders: Vec<Host> = leaders.cloned().collect();
                 self.set_all_uncertain();
-                for leader in &leaders {
-                    self.note_at(leader, "isolated");
-                    self.forecast.set_excluded(&leader.name, true);
-                    self.isolate(leader, true);
-                }
+                self.set_excluded(&leaders, true);
+                self.isolate(&leaders, &self.hosts.concat(), true);
                 return leaders;
             }
             Fault::Slow(latency) => {
-                for (one, other, _) in self.latencies.clone() {
-                    self.set_latency(one, other, *latency);
+                for (one, other, _) in &self.latencies {
+                    self.set_latency(*one, *other, *latency);
                 }
             }
-            Fault::Split(dc) => return self.split(*dc),
+            Fault::Split(dc) => {
+                let mut minority = self.servers(*dc).to_vec();
+                self.rng.shuffle(&mut minority);
+                minority.truncate((self.size.servers - 1) / 2);
+                self.set_dc_uncertain(*dc);
+                self.split(*dc, &minority, true);
+                return minority;
+            }
             Fault::Restart(server) => {
                 self.set_all_uncertain();
                 let affected: Vec<_> = self.hosts.iter().map(|it| it[*server].clone()).collect();
-                for host in &affected {
-                    self.forecast.set_excluded(&host.name, true);
-                    self.note_at(host, "off");
-                    host.crash(&mut self.sim);
-                }
-                return affected;
+                self.set_excluded(&affected, true);
+                return self.power_off(affected);
             }
         }
         Vec::new()
     }
 
-    /// Isolates a minority of the servers of `dc` from its other agents.
-    fn split(&mut self, dc: Dc) -> Vec<Host> {
-        let mut servers: Vec<_> = self.hosts[dc][..self.size.servers].to_vec();
-        self.rng.shuffle(&mut servers);
-        servers.truncate((self.size.servers - 1) / 2);
-        self.set_dc_uncertain(dc);
-        for host in &servers {
-            self.note_at(host, "isolated");
-            self.set_split(dc, host, &servers, false);
-        }
-        servers
-    }
-
-    fn set_split(&self, dc: Dc, host: &Host, minority: &[Host], connected: bool) {
-        let in_minority = |it: &&Host| minority.iter().any(|own| own.name == it.name);
-        for other in self.hosts[dc].iter().filter(|it| !in_minority(it)) {
-            self.set_connected(&host.name, &other.name, connected);
-        }
-    }
-
     /// Ends a fault.
     fn end_fault(&mut self, fault: &Fault, affected: &[Host]) {
+        self.note("heal", fault.to_string());
         let now = self.sim.elapsed();
         match fault {
             Fault::Calm | Fault::Burst => {}
@@ -388,12 +311,8 @@ impl World<'_> {
                 self.set_dc_reachable(*dc, now + RECONNECT_MAX);
             }
             Fault::OneWay { dc, outgoing } => {
-                for it in others(*dc) {
-                    let (from, to) = if *outgoing { (*dc, it) } else { (it, *dc) };
-                    for (from, to) in self.servers(from, to) {
-                        self.sim.repair_oneway(from, to);
-                    }
-                }
+                self.one_way(*dc, *outgoing)
+                    .for_each(|(from, to)| self.sim.repair_oneway(from, to));
                 self.set_dc_reachable(*dc, now + RECONNECT_MAX);
             }
             Fault::Flap(one, other) => {
@@ -402,10 +321,7 @@ impl World<'_> {
                 self.forecast.set_reachable(*other, *one, now + RECONNECT_MAX);
             }
             Fault::PowerOff(dc) => {
-                for host in &self.hosts[*dc] {
-                    self.note_at(host, "on");
-                    self.sim.bounce(host.name.as_str());
-                }
+                self.power_on(affected);
                 self.forecast.set_down(*dc, false);
                 self.forecast.set_working(*dc, now + RESTART_MAX);
                 self.set_dc_reachable(*dc, now + RESTART_MAX);
@@ -415,27 +331,18 @@ impl World<'_> {
                 }
             }
             Fault::IsolateLeaders => {
-                for leader in affected {
-                    self.note_at(leader, "heard");
-                    self.isolate(leader, false);
-                    self.forecast.set_excluded(&leader.name, false);
-                }
+                self.isolate(affected, &self.hosts.concat(), false);
+                self.set_excluded(affected, false);
                 self.set_all_working(RECONNECT_MAX);
             }
             Fault::Split(dc) => {
-                for host in affected {
-                    self.note_at(host, "heard");
-                    self.set_split(*dc, host, affected, true);
-                }
+                self.split(*dc, affected, false);
                 self.forecast.set_working(*dc, now + RECONNECT_MAX);
                 self.set_dc_reachable(*dc, now + RECONNECT_MAX);
             }
             Fault::Restart(_) => {
-                for host in affected {
-                    self.note_at(host, "on");
-                    self.sim.bounce(host.name.as_str());
-                    self.forecast.set_excluded(&host.name, false);
-                }
+                self.power_on(affected);
+                self.set_excluded(affected, false);
                 self.set_all_working(RESTART_MAX);
             }
         }
@@ -459,33 +366,58 @@ impl World<'_> {
         self.note("check", text);
     }
 
+    /// Crashes these hosts, and returns them.
+    fn power_off(&mut self, hosts: Vec<Host>) -> Vec<Host> {
+        for host in &hosts {
+            self.note_at(host, "off");
+            host.crash(&mut self.sim);
+        }
+        hosts
+    }
+
+    fn power_on(&mut self, hosts: &[Host]) {
+        for host in hosts {
+            self.note_at(host, "on");
+            self.sim.bounce(host.name.as_str());
+        }
+    }
+
     /// Connects the servers of two datacenters, or disconnects them.
     fn link(&self, one: Dc, other: Dc, connected: bool) {
-        for (one, other) in self.servers(one, other) {
-            self.set_connected(one, other, connected);
+        self.set_connected(self.servers(one), self.servers(other), connected);
+    }
+
+    /// Isolates a minority of the servers of `dc` from its other agents, or ends that.
+    fn split(&self, dc: Dc, minority: &[Host], isolated: bool) {
+        let mut others = self.hosts[dc].clone();
+        others.retain(|it| minority.iter().all(|own| own.name != it.name));
+        self.isolate(minority, &others, isolated);
+    }
+
+    fn isolate(&self, hosts: &[Host], others: &[Host], isolated: bool) {
+        hosts.iter().for_each(|it| self.note_at(it, if isolated { "isolated" } else { "heard" }));
+        self.set_connected(hosts, others, !isolated);
+    }
+
+    fn set_connected(&self, some: &[Host], others: &[Host], connected: bool) {
+        for (one, other) in pairs(some, others) {
+            if connected {
+                self.sim.repair(one, other);
+            } else {
+                self.sim.partition(one, other);
+            }
         }
     }
 
-    fn isolate(&self, host: &Host, isolated: bool) {
-        for other in self.hosts.iter().flatten().filter(|it| it.name != host.name) {
-            self.set_connected(&host.name, &other.name, !isolated);
-        }
+    /// Returns the servers of a datacenter. Client agents do not communicate with other datacenters.
+    fn servers(&self, dc: Dc) -> &[Host] {
+        &self.hosts[dc][..self.size.servers]
     }
 
-    fn set_connected(&self, one: &str, other: &str, connected: bool) {
-        if connected {
-            self.sim.repair(one, other);
-        } else {
-            self.sim.partition(one, other);
-        }
-    }
-
-    /// Returns all pairs of servers of two datacenters. Client agents do not communicate with other
-    /// datacenters.
-    fn servers(&self, one: Dc, other: Dc) -> Vec<(&str, &str)> {
-        let servers = |dc: Dc| self.hosts[dc][..self.size.servers].iter();
-        let pairs = servers(one).flat_map(|it| servers(other).map(move |other| (it, other)));
-        pairs.map(|(one, other)| (one.name.as_str(), other.name.as_str())).collect()
+    /// Returns the sender and the receiver of each link from `dc` to the other datacenters, or of each link to it.
+    fn one_way(&self, dc: Dc, outgoing: bool) -> impl Iterator<Item = (&str, &str)> {
+        let links = others(dc).flat_map(move |it| pairs(self.servers(dc), self.servers(it)));
+        links.map(move |(own, other)| if outgoing { (own, other) } else { (other, own) })
     }
 
     fn restore_latencies(&self) {
@@ -495,16 +427,21 @@ impl World<'_> {
     }
 
     fn set_latency(&self, one: Dc, other: Dc, latency: Duration) {
-        for (one, other) in self.servers(one, other) {
+        for (one, other) in pairs(self.servers(one), self.servers(other)) {
             self.sim.set_link_latency(one, other, latency);
         }
     }
 
-    /// Records that two datacenters cannot get responses from each other.
-    fn set_pair_unreachable(&self, one: Dc, other: Dc) {
-        let now = self.sim.elapsed();
-        self.forecast.set_unreachable(one, other, now);
-        self.forecast.set_unreachable(other, one, now);
+    fn set_excluded(&self, hosts: &[Host], excluded: bool) {
+        hosts.iter().for_each(|it| self.forecast.set_excluded(&it.name, excluded));
+    }
+
+    /// Records that `dc` and the other datacenters cannot get responses from each other.
+    fn set_dc_unreachable(&self, dc: Dc) {
+        for it in others(dc) {
+            self.forecast.set_unreachable(dc, it, self.sim.elapsed());
+            self.forecast.set_unreachable(it, dc, self.sim.elapsed());
+        }
     }
 
     fn set_dc_reachable(&self, dc: Dc, since: Duration) {
@@ -558,6 +495,13 @@ fn hosts(dc: Dc, size: Size, (seed, tap): (u64, &Tap)) -> Vec<Host> {
         ..Host::new(name, seed)
     };
     all.map(host).collect()
+}
+
+/// Returns the names of all pairs of different hosts from two groups.
+fn pairs<'a>(some: &'a [Host], others: &'a [Host]) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let all =
+        some.iter().flat_map(move |one| others.iter().map(|other| (&*one.name, &*other.name)));
+    all.filter(|(one, other)| one != other)
 }
 
 fn others(dc: Dc) -> impl Iterator<Item = Dc> {

@@ -22,15 +22,12 @@ use std::fmt;
 use std::fmt::Write as _;
 use std::io;
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
-use std::thread;
 
 use tribune_base::bug::{Bug, BugStatus};
 use tribune_base::time::Duration;
 
 use crate::plan::{Mode, Plan};
-use crate::swarm::thread_time;
+use crate::swarm::{each_seed, processors, thread_time};
 use crate::turmoil::tap::Tap;
 use crate::turmoil::wan::{Size, WanScenario};
 use crate::workload::Action;
@@ -91,26 +88,12 @@ pub fn score(
     progress: impl Fn(&Score),
 ) -> Vec<Score> {
     let budget = move |bug| if tests.iter().any(|it| it.bug == bug) { budget / 20 } else { budget };
-    let next = AtomicUsize::new(0);
-    let (sender, results) = mpsc::channel();
-    let threads = thread::available_parallelism().map_or(1, Into::into);
+    let search = |n: u64| search(bugs[n as usize], budget(bugs[n as usize]));
     let mut scores = Vec::new();
-    thread::scope(|scope| {
-        for _ in 0..threads {
-            let (sender, next) = (sender.clone(), &next);
-            scope.spawn(move || {
-                while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if sender.send(search(*bug, budget(*bug))).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        for score in results {
-            progress(&score);
-            scores.push(score);
-        }
+    each_seed((0, bugs.len() as u64), processors(), search, |_, score| {
+        progress(&score);
+        scores.push(score);
+        false
     });
     scores.sort_by_key(|it| it.bug);
     scores

@@ -210,6 +210,11 @@ impl Summary {
     }
 }
 
+/// Returns the number of threads that can run at once.
+pub fn processors() -> usize {
+    thread::available_parallelism().map_or(1, Into::into)
+}
+
 /// Returns the CPU time of this process.
 pub fn cpu_time() -> Duration {
     // Fields 14 and 15 of `proc(5)`, in hundredths of a second. They are counted from the end of

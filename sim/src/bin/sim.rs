@@ -12,7 +12,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::thread;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -24,7 +23,7 @@ use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::pool;
 use tribune_sim::pool::measure::{self, Setting};
 use tribune_sim::shrink::{self, ReducedPlan};
-use tribune_sim::swarm::{Summary, Swarm, cpu_time, thread_time};
+use tribune_sim::swarm::{Summary, Swarm, cpu_time, processors, thread_time};
 use tribune_sim::turmoil::scenarios;
 use tribune_sim::turmoil::tap::Tap;
 use tribune_sim::turmoil::wan::{self, Progress};
@@ -55,12 +54,8 @@ enum Task {
         hash: bool,
         #[command(flatten)]
         size: Size,
-        /// Print only this number of lines, from the end.
-        #[arg(long)]
-        tail: Option<usize>,
-        /// Write a drawing of the run to this HTML file.
-        #[arg(long)]
-        html: Option<PathBuf>,
+        #[command(flatten)]
+        output: Output,
         /// Print every request, too. Only for scenarios that print events as they happen.
         #[arg(long)]
         all: bool,
@@ -81,8 +76,8 @@ enum Task {
         #[command(flatten)]
         size: Size,
         /// The number of threads. The default is the number of processors.
-        #[arg(long)]
-        threads: Option<usize>,
+        #[arg(long, default_value_t = processors(), hide_default_value = true)]
+        threads: usize,
         #[command(flatten)]
         level: LevelArgument,
     },
@@ -106,12 +101,8 @@ enum Task {
     Replay {
         /// The file with the plan.
         file: PathBuf,
-        /// Print only this number of lines, from the end.
-        #[arg(long)]
-        tail: Option<usize>,
-        /// Write a drawing of the run to this HTML file.
-        #[arg(long)]
-        html: Option<PathBuf>,
+        #[command(flatten)]
+        output: Output,
     },
     /// Plant the bugs of the catalogue, one at a time, and measure how soon each is noticed.
     Bugs {
@@ -153,6 +144,16 @@ struct Size {
     /// The mode of the cluster, at level A. By default it depends on the seed.
     #[arg(long, value_enum)]
     mode: Option<Mode>,
+}
+
+#[derive(clap::Args, Default)]
+struct Output {
+    /// Print only this number of lines, from the end.
+    #[arg(long)]
+    tail: Option<usize>,
+    /// Write a drawing of the run to this HTML file.
+    #[arg(long)]
+    html: Option<PathBuf>,
 }
 
 #[derive(clap::Args)]
@@ -273,23 +274,21 @@ fn execute(task: Task) -> Verdict {
             }
             Ok(true)
         }
-        Task::Run { seed, hash, size, html, all, level, .. } if level.scenario().is_some() => {
-            let scenario = level.scenario().unwrap_or_default();
-            run_scenario(scenario, seed, size, (hash, all), html)
-        }
-        Task::Run { seed, hash, size, tail, html, .. } => {
+        Task::Run { seed, hash, size, output, all, level } => {
+            if let Some(scenario) = level.scenario() {
+                return run_scenario(scenario, seed, size, (hash, all), output.html);
+            }
             let outcome = world::run(&plan(seed, size), !hash);
             if hash {
                 println!("{:016x}", outcome.hash);
                 return Ok(true);
             }
-            print_run(&outcome, tail, html, &format!("seed {seed}"))
+            print_run(&outcome, output, &format!("seed {seed}"))
         }
         Task::Swarm { seeds, minutes, first, size, threads, level } => {
             let seeds =
                 seeds.unwrap_or_else(|| if minutes.is_some() { u64::MAX - first } else { 1_000 });
             let longest = minutes.map(|it| Duration::from_secs(60 * it));
-            let threads = threads.unwrap_or_else(processors);
             if let Some(scenario) = level.scenario() {
                 let size = size.of_each();
                 return scenario_swarm(&scenarios::Swarm {
@@ -306,7 +305,7 @@ fn execute(task: Task) -> Verdict {
             swarm(Swarm { first, seeds, servers, agents, threads, failures_max, longest }, mode)
         }
         Task::Shrink { seed, size, runs, out } => shrink(&plan(seed, size), runs, out),
-        Task::Replay { file, tail, html } => replay(&file, tail, html),
+        Task::Replay { file, output } => replay(&file, output),
         Task::Bugs { only, budget, all, write } => {
             bugs(only.as_deref(), Duration::from_secs(budget), all, write)
         }
@@ -314,10 +313,6 @@ fn execute(task: Task) -> Verdict {
         Task::Meta { seeds, print } => meta(seeds, print),
         Task::Gossip(arguments) => gossip(&arguments),
     }
-}
-
-fn processors() -> usize {
-    thread::available_parallelism().map_or(1, Into::into)
 }
 
 fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArguments) -> Verdict {
@@ -329,7 +324,7 @@ fn access(&AccessArguments { secure, seed, seeds, first, threads }: &AccessArgum
             mode,
         );
     };
-    print_run(&world::run(&plan(seed, Size { servers, agents, mode }), true), None, None, "")
+    print_run(&world::run(&plan(seed, Size { servers, agents, mode }), true), Output::default(), "")
 }
 
 fn plan(seed: u64, size: Size) -> Plan {
@@ -337,12 +332,7 @@ fn plan(seed: u64, size: Size) -> Plan {
 }
 
 /// Prints a run of level A, and draws it if `html` is given.
-fn print_run(
-    outcome: &Outcome,
-    tail: Option<usize>,
-    html: Option<PathBuf>,
-    title: &str,
-) -> Verdict {
+fn print_run(outcome: &Outcome, Output { tail, html }: Output, title: &str) -> Verdict {
     save(html.as_deref(), || chart::draw(outcome, title))?;
     let lines = &outcome.lines;
     let from = lines.len().saturating_sub(tail.unwrap_or(usize::MAX));
@@ -479,25 +469,12 @@ fn gossip(arguments: &GossipArguments) -> Verdict {
     if let Some(seeds) = arguments.swarm {
         return gossip_swarm(seeds);
     }
-    let settings = match &arguments.write {
+    let GossipArguments { loss, slow, seeds, crashes, .. } = *arguments;
+    let (quiet, lifeguard) = (Duration::from_secs(arguments.quiet), !arguments.no_lifeguard);
+    let setting = |&nodes| Setting { nodes, loss, slow, lifeguard, quiet, crashes, seeds };
+    let settings = match arguments.write {
         Some(_) => measure::settings(),
-        None => {
-            let GossipArguments { loss, slow, seeds, crashes, no_lifeguard, .. } = *arguments;
-            let quiet = Duration::from_secs(arguments.quiet);
-            let lifeguard = !no_lifeguard;
-            let nodes = arguments.nodes.iter();
-            nodes
-                .map(|nodes| Setting {
-                    nodes: *nodes,
-                    loss,
-                    slow,
-                    lifeguard,
-                    quiet,
-                    crashes,
-                    seeds,
-                })
-                .collect()
-        }
+        None => arguments.nodes.iter().map(setting).collect(),
     };
     let bar = bar(settings.len() as u64);
     let mut rows = Vec::new();
@@ -563,11 +540,11 @@ fn shrink(plan: &Plan, runs: u32, out: Option<PathBuf>) -> Verdict {
     Ok(true)
 }
 
-fn replay(file: &Path, tail: Option<usize>, html: Option<PathBuf>) -> Verdict {
+fn replay(file: &Path, output: Output) -> Verdict {
     let reduced = load(file)?.parse::<ReducedPlan>();
     let reduced = reduced.map_err(|it| format!("{}: invalid line: {}", file.display(), it.0))?;
     let title = format!("seed {}, reduced", reduced.seed);
-    print_run(&world::run(&reduced.plan(), true), tail, html, &title)
+    print_run(&world::run(&reduced.plan(), true), output, &title)
 }
 
 fn bugs(only: Option<&str>, budget: Duration, all: bool, write: Option<PathBuf>) -> Verdict {

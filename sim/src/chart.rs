@@ -4,10 +4,10 @@
 //! columns. In a run of several datacenters, faults are bands, and requests are drawn at their
 //! clients from beginning to end.
 
-use std::fmt::Write as _;
-
+use tribune_base::json;
 use tribune_base::time::Duration;
 
+use crate::time::SimTime;
 use crate::trace::{Line, Place};
 use crate::turmoil::wan::{AgentMessage, CHANNELS, Event, Run};
 use crate::world::Outcome;
@@ -16,90 +16,56 @@ use crate::world::Outcome;
 pub fn draw(outcome: &Outcome, title: &str) -> String {
     let (servers, clients) = outcome.slots;
     let from = outcome.lines.len().saturating_sub(LINES_MAX);
-    let mut data = String::from("{\"columns\":[\"world\"");
-    for server in 0..servers {
-        let _ = write!(data, ",\"{}\"", Place::Host(server));
-    }
-    for client in 0..clients {
-        let _ = write!(data, ",\"{}\"", Place::Client(client));
-    }
-    data.push_str("],\"events\":[");
+    let places = (0..servers).map(Place::Host).chain((0..clients).map(Place::Client));
+    let places: Vec<_> = places.map(|it| it.to_string()).collect();
     let column = |it: Place| match it {
         Place::World => 0,
         Place::Host(n) => 1 + n,
         Place::Client(n) => 1 + servers + n,
     };
-    for (n, line) in outcome.lines[from..].iter().enumerate() {
-        data.push_str(if n == 0 { "" } else { "," });
-        write_event(&mut data, line, column);
-    }
-    data.push_str("],\"violation\":");
-    match &outcome.violation {
-        None => data.push_str("null"),
-        Some(it) => {
-            let _ = write!(data, "[{},", it.at.0 / 1_000);
-            write_string(&mut data, &format!("{}: {}", it.id, it.text));
-            data.push(']');
-        }
-    }
-    data.push('}');
-    PAGE.replace("{{title}}", &escape(title)).replace("{{data}}", &data)
+    let time = |it: SimTime| it.since(SimTime(0));
+    let events = list(&outcome.lines[from..], |Line { at, place, kind, from, text }| {
+        let from = from.map(|(from, sent)| (column(from), time(sent)));
+        event(time(*at), column(*place), kind, text, from)
+    });
+    let violation = outcome.violation.as_ref().map(|it| violation(time(it.at), &it.id, &it.text));
+    page(title, &places, &format!(r#""events":{events}"#), violation)
 }
 
 /// Draws a run of several datacenters, with a column for each agent and for the clients of each datacenter.
 pub fn draw_run(run: &Run, title: &str) -> String {
-    let places: Vec<_> = run.places.iter().flat_map(|it| &it.1).collect();
+    let places: Vec<_> = run.places.iter().flat_map(|it| it.1.clone()).collect();
     let events = run.journal.events(0);
-    let mut data = String::from("{\"columns\":[\"world\"");
-    for place in &places {
-        let _ = write!(data, ",\"{place}\"");
-    }
-    data.push_str("],\"groups\":[");
-    let mut first = 1;
-    write_list(&mut data, &run.places, |data, (dc, places)| {
-        let _ = write!(data, "[\"{dc}\",{first},{}]", places.len());
-        first += places.len();
+    let mut end = 1;
+    let groups = list(&run.places, |(dc, places)| {
+        end += places.len();
+        format!("[{},{},{}]", string(dc), end - places.len(), places.len())
     });
-    data.push_str("],\"bands\":[");
-    write_list(&mut data, &bands(&events, run.elapsed), |data, (begin, end, text)| {
+    let bands = list(&bands(&events, run.elapsed), |(begin, end, text)| {
         let named = |it: &(usize, &(String, Vec<String>))| text.contains(&it.1.0);
         let affected: Vec<_> = run.places.iter().enumerate().filter(named).map(|it| it.0).collect();
-        let _ = write!(data, "[{},{},", begin.as_micros(), end.as_micros());
-        write_string(data, text);
-        let _ = write!(data, ",{affected:?}]");
+        format!("[{},{},{},{affected:?}]", begin.as_micros(), end.as_micros(), string(text))
     });
-    let _ = write!(data, "],\"channels\":{CHANNELS:?},\"messages\":[");
-    write_list(
-        &mut data,
-        &run.messages,
-        |data, AgentMessage { from, to, sent, arrived, channel }| {
-            let arrived = arrived.map_or(-1, |it| it.as_micros() as i64);
-            let _ =
-                write!(data, "{},{},{},{arrived},{channel}", from + 1, to + 1, sent.as_micros());
-        },
+    let messages = list(&run.messages, |AgentMessage { from, to, sent, arrived, channel }| {
+        let arrived = arrived.map_or(-1, |it| it.as_micros() as i64);
+        format!("{},{},{},{arrived},{channel}", from + 1, to + 1, sent.as_micros())
+    });
+    let events = list(&events, |Event { at, since, place, kind, text }| {
+        let column = places.iter().position(|it| **it == **place).map_or(0, |n| n + 1);
+        event(*at, column, kind, text, since.map(|it| (column, it)))
+    });
+    let fields = format!(
+        r#""groups":{groups},"bands":{bands},"channels":{CHANNELS:?},"messages":{messages},"events":{events}"#
     );
-    data.push_str("],\"events\":[");
-    let column = |it: &str| places.iter().position(|own| *own == it).map_or(0, |n| n + 1);
-    write_list(&mut data, &events, |data, Event { at, since, place, kind, text }| {
-        let _ = write!(data, "[{},{},", at.as_micros(), column(place));
-        write_string(data, kind);
-        data.push(',');
-        write_string(data, text);
-        if let Some(since) = since {
-            let _ = write!(data, ",{},{}", column(place), since.as_micros());
-        }
-        data.push(']');
-    });
-    data.push_str("],\"violation\":");
-    match run.verdicts.violations().first() {
-        None => data.push_str("null"),
-        Some(it) => {
-            let _ = write!(data, "[{},", it.at.as_micros());
-            write_string(&mut data, &format!("{}: {}", it.id, it.text));
-            data.push(']');
-        }
-    }
-    data.push('}');
+    let violation = run.verdicts.violations().first().map(|it| violation(it.at, it.id, &it.text));
+    page(title, &places, &fields, violation)
+}
+
+/// Returns the page with a column for the world and for each of `places`. `fields` are the other members of its data.
+fn page(title: &str, places: &[String], fields: &str, violation: Option<String>) -> String {
+    let columns = list(&[&["world".to_owned()], places].concat(), |it| string(it));
+    let violation = violation.as_deref().unwrap_or("null");
+    let data = format!(r#"{{"columns":{columns},{fields},"violation":{violation}}}"#);
     PAGE.replace("{{title}}", &escape(title)).replace("{{data}}", &data)
 }
 
@@ -114,40 +80,30 @@ fn bands(events: &[Event], end: Duration) -> Vec<(Duration, Duration, &str)> {
     faults.map(|(n, it)| (it.at, healed_at(n, it), it.text.as_str())).collect()
 }
 
-/// Writes each element of `all` with `each`, separated by commas.
-fn write_list<T>(data: &mut String, all: &[T], mut each: impl FnMut(&mut String, &T)) {
-    for (n, it) in all.iter().enumerate() {
-        data.push_str(if n == 0 { "" } else { "," });
-        each(data, it);
-    }
+/// Returns a JSON array with the text that `each` returns for each element of `all`.
+fn list<T>(all: &[T], each: impl FnMut(&T) -> String) -> String {
+    format!("[{}]", all.iter().map(each).collect::<Vec<_>>().join(","))
 }
 
-/// Writes an event as `[time, column, kind, text]`. An event with a sender also has the sender's
+/// Returns an event as `[time, column, kind, text]`. An event with a sender also has the sender's
 /// column and the time of sending.
-fn write_event(data: &mut String, line: &Line, column: impl Fn(Place) -> usize) {
-    let _ = write!(data, "[{},{},", line.at.0 / 1_000, column(line.place));
-    write_string(data, line.kind);
-    data.push(',');
-    write_string(data, &line.text);
-    if let Some((from, sent)) = line.from {
-        let _ = write!(data, ",{},{}", column(from), sent.0 / 1_000);
-    }
-    data.push(']');
+fn event(at: Duration, column: usize, kind: &str, text: &str, from: Option<Sender>) -> String {
+    let from = from.map_or_else(String::new, |(from, at)| format!(",{from},{}", at.as_micros()));
+    format!("[{},{column},{},{}{from}]", at.as_micros(), string(kind), string(text))
 }
 
-/// Writes a JSON string that is safe inside a `<script>` element.
-fn write_string(data: &mut String, text: &str) {
-    data.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => data.push_str("\\\""),
-            '\\' => data.push_str("\\\\"),
-            '<' => data.push_str("\\u003c"),
-            c if c < ' ' => _ = write!(data, "\\u{:04x}", u32::from(c)),
-            c => data.push(c),
-        }
-    }
-    data.push('"');
+/// A column and a time.
+type Sender = (usize, Duration);
+
+fn violation(at: Duration, id: &str, text: &str) -> String {
+    format!("[{},{}]", at.as_micros(), string(&format!("{id}: {text}")))
+}
+
+/// Returns a JSON string that is safe inside a `<script>` element.
+fn string(text: &str) -> String {
+    let mut bytes = Vec::new();
+    json::string_into(text, &mut bytes);
+    String::from_utf8(bytes).expect("escaped text is text")
 }
 
 fn escape(text: &str) -> String {
@@ -163,7 +119,6 @@ const PAGE: &str = include_str!("chart.html");
 #[test]
 fn a_drawing_has_all_columns_and_escapes_its_title() {
     use crate::plan::Plan;
-    use tribune_base::time::Duration;
 
     let plan = Plan::calm(1, 3, Duration::from_secs(2));
     let page = draw(&crate::world::run(&plan, true), "a <title>");

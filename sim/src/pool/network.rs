@@ -85,34 +85,23 @@ pub struct Slow {
     pub gap_max: Duration,
 }
 
-/// An event in the queue.
+/// An event at a host.
 #[derive(Debug)]
 enum Event {
-    Timer {
-        host: usize,
-    },
+    Timer,
     Packet {
-        to: usize,
         from: usize,
         bytes: Bytes,
     },
     /// Boxed to keep the other events small. Requests are rare.
-    Request {
-        to: usize,
-        request: Box<Request>,
-    },
+    Request(Box<Request>),
     Answer {
-        to: usize,
         life: u64,
         id: ExchangeId,
         answer: Option<Bytes>,
     },
-    Stall {
-        host: usize,
-    },
-    Resume {
-        host: usize,
-    },
+    Stall,
+    Resume,
 }
 
 /// A request over a stream.
@@ -138,7 +127,8 @@ pub struct Network {
     pub oracle: Oracle,
     /// Broken one-way links, as pairs of sender and receiver.
     pub blocked: BTreeSet<(usize, usize)>,
-    heap: Heap<Event>,
+    /// The events, each with the number of its host.
+    heap: Heap<(usize, Event)>,
     now: Instant,
     rng: Rng,
     seed: u64,
@@ -257,7 +247,7 @@ impl Network {
         let until = self.now + duration;
         if self.timings[host].stalled_until < until {
             self.timings[host].stalled_until = until;
-            self.push(until, Event::Resume { host });
+            self.push(until, host, Event::Resume);
         }
         self.oracle.stalled(host, until);
     }
@@ -266,7 +256,7 @@ impl Network {
     pub fn slow_down(&mut self, host: usize, slow: Slow) {
         self.hosts[host].slow = Some(slow);
         let at = self.now + self.rng.up_to(slow.gap_max);
-        self.push(at, Event::Stall { host });
+        self.push(at, host, Event::Stall);
     }
 
     /// Runs the simulation for `duration`.
@@ -283,53 +273,34 @@ impl Network {
             if done(self) {
                 return true;
             }
-            let Some((at, event)) = self.heap.pop_until(sim_time(end)) else { break };
+            let Some((at, (host, event))) = self.heap.pop_until(sim_time(end)) else { break };
             self.now = Instant::from_start(Duration::from_nanos(at.0));
             self.events += 1;
-            self.dispatch(event);
+            self.dispatch(host, event);
         }
         self.now = self.now.max(end);
         false
     }
 
-    fn dispatch(&mut self, event: Event) {
-        let (Event::Timer { host }
-        | Event::Packet { to: host, .. }
-        | Event::Request { to: host, .. }
-        | Event::Answer { to: host, .. }
-        | Event::Stall { host }
-        | Event::Resume { host }) = event;
-        let now = self.now;
+    fn dispatch(&mut self, host: usize, event: Event) {
+        let is_stalled = self.now < self.timings[host].stalled_until;
         match event {
-            Event::Stall { .. } => return self.begin_stall(host),
-            Event::Resume { .. } => return self.resume(host),
-            Event::Timer { .. }
-            | Event::Packet { .. }
-            | Event::Request { .. }
-            | Event::Answer { .. } => {}
-        }
-        if now < self.timings[host].stalled_until {
-            match event {
-                // Timeouts are handled when the member resumes.
-                Event::Timer { .. } => self.timings[host].armed = Instant::NEVER,
-                Event::Packet { .. }
-                | Event::Request { .. }
-                | Event::Answer { .. }
-                | Event::Stall { .. }
-                | Event::Resume { .. } => {
-                    if self.hosts[host].inbox.len() < INBOX_MAX {
-                        self.hosts[host].inbox.push(event);
-                    }
+            Event::Stall => self.begin_stall(host),
+            Event::Resume => self.resume(host),
+            _ if !is_stalled => self.deliver(host, event),
+            // Timeouts are handled when the member resumes.
+            Event::Timer => self.timings[host].armed = Instant::NEVER,
+            Event::Packet { .. } | Event::Request(_) | Event::Answer { .. } => {
+                if self.hosts[host].inbox.len() < INBOX_MAX {
+                    self.hosts[host].inbox.push(event);
                 }
             }
-            return;
         }
-        self.deliver(host, event);
     }
 
     fn deliver(&mut self, host: usize, event: Event) {
         let now = self.now;
-        if let Event::Timer { .. } = event {
+        if let Event::Timer = event {
             let timing = &mut self.timings[host];
             if timing.armed <= now {
                 timing.armed = Instant::NEVER;
@@ -342,29 +313,29 @@ impl Network {
         let it = &mut self.hosts[host];
         let life = it.life;
         match event {
-            Event::Timer { .. } => {
+            Event::Timer => {
                 if let Some(pool) = &mut it.pool {
                     pool.handle_timeout(now);
                 }
             }
-            Event::Packet { from, bytes, .. } => {
+            Event::Packet { from, bytes } => {
                 if let Some(pool) = &mut it.pool {
                     pool.handle_packet(now, addr(from), bytes);
                 }
             }
-            Event::Request { request, .. } => {
+            Event::Request(request) => {
                 let Request { from, life, id, bytes, until } = *request;
                 let pool = it.pool.as_mut().filter(|_| now < until);
                 let answer = pool.and_then(|it| it.handle_exchange(now, addr(from), bytes));
                 let at = now + self.delay();
-                self.push(at, Event::Answer { to: from, life, id, answer });
+                self.push(at, from, Event::Answer { life, id, answer });
             }
-            Event::Answer { life: caller_life, id, answer, .. } => {
+            Event::Answer { life: caller_life, id, answer } => {
                 if let Some(pool) = it.pool.as_mut().filter(|_| caller_life == life) {
                     pool.exchanged(now, id, answer);
                 }
             }
-            Event::Stall { .. } | Event::Resume { .. } => {}
+            Event::Stall | Event::Resume => {}
         }
         self.drain_outputs(host);
     }
@@ -374,7 +345,7 @@ impl Network {
         let stall = self.rng.up_to(slow.stall_max);
         self.stall(host, stall);
         let next = self.now + stall + self.rng.up_to(slow.gap_max);
-        self.push(next, Event::Stall { host });
+        self.push(next, host, Event::Stall);
     }
 
     /// Continues after a stall: first the timeouts, as in the production driver, and then the queued
@@ -383,7 +354,7 @@ impl Network {
         if self.now < self.timings[host].stalled_until || self.hosts[host].pool.is_none() {
             return;
         }
-        self.deliver(host, Event::Timer { host });
+        self.deliver(host, Event::Timer);
         for event in std::mem::take(&mut self.hosts[host].inbox) {
             self.deliver(host, event);
         }
@@ -430,7 +401,7 @@ impl Network {
         if it.due < it.armed {
             it.armed = it.due;
             let at = it.due;
-            self.push(at, Event::Timer { host });
+            self.push(at, host, Event::Timer);
         }
     }
 
@@ -446,10 +417,10 @@ impl Network {
         }
         if self.faults.duplication != 0 && self.rng.chance(self.faults.duplication, 1_000) {
             let at = self.now + self.delay() + self.rng.up_to(DUPLICATE_DELAY_MAX);
-            self.push(at, Event::Packet { to, from, bytes: bytes.clone() });
+            self.push(at, to, Event::Packet { from, bytes: bytes.clone() });
         }
         let at = self.now + self.delay();
-        self.push(at, Event::Packet { to, from, bytes });
+        self.push(at, to, Event::Packet { from, bytes });
     }
 
     fn exchange(
@@ -465,17 +436,17 @@ impl Network {
         let reached = target.filter(|it| self.reachable(from, *it) && self.reachable(*it, from));
         // Three one-way delays: two for connecting, and one for the request.
         let request_delay = self.delay() + self.delay() + self.delay();
-        let (at, event) = match reached {
+        let (at, host, event) = match reached {
             Some(to) if self.hosts[to].pool.is_some() => {
                 let until = self.now + timeout;
                 let request = Request { from, life, id, bytes: request, until };
-                (request_delay, Event::Request { to, request: Box::new(request) })
+                (request_delay, to, Event::Request(Box::new(request)))
             }
             // The host is reachable, but refuses the connection.
-            Some(_) => (request_delay, Event::Answer { to: from, life, id, answer: None }),
-            None => (timeout, Event::Answer { to: from, life, id, answer: None }),
+            Some(_) => (request_delay, from, Event::Answer { life, id, answer: None }),
+            None => (timeout, from, Event::Answer { life, id, answer: None }),
         };
-        self.push(self.now + at, event);
+        self.push(self.now + at, host, event);
     }
 
     fn reachable(&self, from: usize, to: usize) -> bool {
@@ -487,8 +458,8 @@ impl Network {
         self.faults.latency + self.rng.up_to(self.faults.jitter)
     }
 
-    fn push(&mut self, at: Instant, event: Event) {
-        self.heap.push(sim_time(at), event);
+    fn push(&mut self, at: Instant, host: usize, event: Event) {
+        self.heap.push(sim_time(at), (host, event));
     }
 
     /// Returns the number of the member with this address.

@@ -292,26 +292,20 @@ impl Oracle {
                 format!("member {host} has more than {bound} queued broadcasts"),
             );
         }
-        let mut wrong = None;
         for member in pool.members() {
             // The member table may list members that have not started yet.
             let Some(of) = self.by_name.get(&member.name).copied() else { continue };
             if self.find(host, &member.name).is_none() {
-                wrong = Some(format!(
-                    "member {host} lists {}, which belongs to another pool",
-                    member.name
-                ));
-                break;
-            }
-            if self.truths[of].incarnation < member.incarnation {
-                wrong = Some(format!(
+                let text =
+                    format!("member {host} lists {}, which belongs to another pool", member.name);
+                self.violate("GO-4", now, text);
+            } else if self.truths[of].incarnation < member.incarnation {
+                let text = format!(
                     "member {host} has incarnation {} of member {of}, which never used it",
                     member.incarnation
-                ));
+                );
+                self.violate("GO-4", now, text);
             }
-        }
-        if let Some(text) = wrong {
-            self.violate("GO-4", now, text);
         }
     }
 

@@ -7,6 +7,7 @@ use tribune_gossip::{Config, MemberTable, QueryOptions, Status, Tags};
 
 use super::network::{Network, PacketFaults, identity};
 use super::oracle::Violation;
+use crate::plan::pick;
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -52,16 +53,13 @@ impl World {
     fn new(seed: u64) -> Self {
         let mut network = Network::new(seed);
         network.oracle.thorough = true;
-        let draw = |network: &mut Network, values: &[u64]| {
-            values[network.rng().below(values.len() as u64) as usize]
-        };
-        let calm = draw(&mut network, &[0, 1]) == 1;
+        let calm = pick(network.rng(), &[false, true]);
         network.oracle.calm = calm;
         network.faults = PacketFaults {
             latency: Duration::from_micros(500),
-            jitter: Duration::from_millis(draw(&mut network, &[1, 20, 100])),
-            loss: draw(&mut network, if calm { &[0, 20, 50] } else { &[0, 50, 200] }),
-            duplication: draw(&mut network, &[0, 10, 100]),
+            jitter: Duration::from_millis(pick(network.rng(), &[1, 20, 100])),
+            loss: pick(network.rng(), if calm { &[0, 20, 50] } else { &[0, 50, 200] }),
+            duplication: pick(network.rng(), &[0, 10, 100]),
             misrouting: 0,
         };
         let count = 3 + network.rng().below(8) as usize;

@@ -152,10 +152,10 @@ pub fn shrink_with(
     search.heal_earlier(&violation);
     search.drop_classes();
     search.drop_clients();
-    search.drop_items();
-    search.drop_ops();
+    search.minimise(|it| &mut it.items);
+    search.minimise(|it| &mut it.ops);
     search.reset_knobs();
-    search.drop_items();
+    search.minimise(|it| &mut it.items);
     Some(search.best)
 }
 
@@ -170,9 +170,11 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Runs `reduced`, and keeps it as the best plan so far if it still breaks the same invariant.
+    /// Changes the best plan so far with `reduce`, and keeps the result if it still breaks the same invariant.
     /// Returns whether it does.
-    fn accept(&mut self, reduced: ReducedPlan) -> bool {
+    fn attempt(&mut self, reduce: impl FnOnce(&mut ReducedPlan)) -> bool {
+        let mut reduced = self.best.clone();
+        reduce(&mut reduced);
         if self.runs_max <= self.runs || reduced == self.best {
             return false;
         }
@@ -190,66 +192,42 @@ impl Search<'_> {
     /// as long as the same invariant breaks.
     fn heal_earlier(&mut self, violation: &Violation) {
         let items = self.best.unreduced().items;
-        let mut reduced = self.best.clone();
-        reduced.items.retain(|it| items[*it].at <= violation.at);
-        self.accept(reduced);
-        while 1_000_000_000 < self.best.heal_at {
-            let heal_at = self.best.heal_at / 2;
-            let mut reduced = ReducedPlan { heal_at, ..self.best.clone() };
-            reduced.items.retain(|it| items[*it].at.0 <= heal_at);
-            if !self.accept(reduced) {
-                return;
-            }
-        }
+        self.attempt(|plan| plan.items.retain(|it| items[*it].at <= violation.at));
+        let halve = |plan: &mut ReducedPlan| {
+            plan.heal_at /= 2;
+            plan.items.retain(|it| items[*it].at.0 <= plan.heal_at);
+        };
+        while 1_000_000_000 < self.best.heal_at && self.attempt(halve) {}
     }
 
     /// Tries to leave out all faults of a kind, for each kind.
     fn drop_classes(&mut self) {
         let items = self.best.unreduced().items;
         let mut seen = Vec::new();
-        for item in &items {
-            let class = discriminant(&item.what);
-            if seen.contains(&class) {
-                continue;
+        for class in items.iter().map(|it| discriminant(&it.what)) {
+            if !seen.contains(&class) {
+                seen.push(class);
+                self.attempt(|plan| {
+                    plan.items.retain(|it| discriminant(&items[*it].what) != class)
+                });
             }
-            seen.push(class);
-            let mut reduced = self.best.clone();
-            reduced.items.retain(|it| discriminant(&items[*it].what) != class);
-            self.accept(reduced);
         }
     }
 
     fn drop_clients(&mut self) {
         let clients: BTreeSet<usize> = self.best.ops.iter().map(|(client, _)| *client).collect();
         for client in clients {
-            let mut reduced = self.best.clone();
-            reduced.ops.retain(|(it, _)| *it != client);
-            self.accept(reduced);
+            self.attempt(|plan| plan.ops.retain(|(it, _)| *it != client));
         }
     }
 
-    fn drop_items(&mut self) {
-        let items: Vec<_> = self.best.items.iter().copied().collect();
-        self.minimise(&items, |reduced, dropped| {
-            dropped.iter().for_each(|it| _ = reduced.items.remove(it));
-        });
-    }
-
-    fn drop_ops(&mut self) {
-        let ops: Vec<_> = self.best.ops.iter().copied().collect();
-        self.minimise(&ops, |reduced, dropped| {
-            dropped.iter().for_each(|it| _ = reduced.ops.remove(it));
-        });
-    }
-
-    /// Tries to leave out groups of `parts`, and halves the size of the groups until it is one.
-    fn minimise<T>(&mut self, parts: &[T], leave_out: impl Fn(&mut ReducedPlan, &[T])) {
-        let mut size = parts.len();
+    /// Tries to leave out groups of the set that `parts` selects, and halves the size of the groups until it is one.
+    fn minimise<T: Copy + Ord>(&mut self, parts: fn(&mut ReducedPlan) -> &mut BTreeSet<T>) {
+        let all: Vec<T> = parts(&mut self.best).iter().copied().collect();
+        let mut size = all.len();
         while 0 < size {
-            for group in parts.chunks(size) {
-                let mut reduced = self.best.clone();
-                leave_out(&mut reduced, group);
-                self.accept(reduced);
+            for group in all.chunks(size) {
+                self.attempt(|plan| group.iter().for_each(|it| _ = parts(plan).remove(it)));
             }
             size /= 2;
         }
@@ -258,9 +236,7 @@ impl Search<'_> {
     /// Tries to give each setting its usual value.
     fn reset_knobs(&mut self) {
         for knob in KNOBS {
-            let mut reduced = self.best.clone();
-            reduced.without.insert(knob.to_owned());
-            self.accept(reduced);
+            self.attempt(|plan| _ = plan.without.insert(knob.to_owned()));
         }
     }
 }

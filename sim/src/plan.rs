@@ -433,6 +433,11 @@ impl Knobs {
         }
     }
 
+    /// Returns how much longer than by the slowest clock a time may really be.
+    pub(crate) const fn stretch(&self) -> u32 {
+        if self.rate_max == 1_000 { 1 } else { 2 }
+    }
+
     /// Draws settings under which a cluster elects a leader within a second, and answers each request.
     fn gentle(rng: &mut Rng, servers: usize) -> Self {
         let raft = Config {

@@ -40,7 +40,7 @@ struct Shown {
 impl Promises {
     pub(super) fn new(plan: &Plan) -> Self {
         let (shown, before, paused) = Default::default();
-        let stretch = if plan.knobs.rate_max == 1_000 { 1 } else { 2 };
+        let stretch = plan.knobs.stretch();
         let (has_tokens, has_one_server) = (plan.setup.mode != plan::Mode::Open, plan.servers == 1);
         Self { has_tokens, has_one_server, stretch, shown, before, paused }
     }

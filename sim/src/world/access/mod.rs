@@ -145,7 +145,7 @@ impl Access {
             has_authors: knobs.history.is_some(),
             drift_exceeded: knobs.drift_exceeded,
             held_max: held.sum::<Duration>() + latency + repetition,
-            stretch: if knobs.rate_max == 1_000 { 1 } else { 2 },
+            stretch: knobs.stretch(),
             choice: SeededChoice::about(plan.seed, &[Subject::Access as u64]),
             logs: Default::default(),
             requests: Vec::new(),

@@ -36,7 +36,7 @@ pub struct Record {
 }
 
 /// A client and its position in its script.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Client {
     pub(crate) script: Script,
     next: usize,
@@ -70,16 +70,7 @@ impl Ticket {
 
 impl Client {
     pub(crate) fn new(script: Script) -> Self {
-        Self {
-            script,
-            next: 0,
-            generation: 0,
-            pending: None,
-            known: BTreeMap::new(),
-            seen: BTreeMap::new(),
-            session: None,
-            history: Vec::new(),
-        }
+        Self { script, ..Self::default() }
     }
 
     /// Returns the next request of the script. Its `gap` is the time to wait before.

@@ -12,6 +12,7 @@ pub use self::catalog::{
 use self::coordination::SHARED_KEYS;
 pub(crate) use self::coordination::SHARED_PREFIX;
 pub use self::coordination::{Coordination, SessionOptions};
+use crate::plan::{millis, pick};
 
 /// The requests of one client.
 #[derive(Clone, Debug, Default)]
@@ -214,30 +215,25 @@ impl Action {
 pub fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<Script> {
     let rng = &mut Rng::stream(seed, "workload");
     let clients = 1 + rng.below(4);
-    let gap = Duration::from_millis([30, 200, 600, 2_000][rng.below(4) as usize]);
+    let gap = millis(rng, &[30, 200, 600, 2_000]);
     let quiet = rng.chance(1, 4);
-    let keys = [1, 3, 8][rng.below(3) as usize];
-    let writes = [20, 50, 80][rng.below(3) as usize];
-    let mut scripts: Vec<_> = (0..clients)
-        .map(|_| {
-            let mut draw = |rng: &mut Rng| {
-                if rng.chance(writes, 100) { draw_write(rng, keys) } else { draw_read(rng, keys) }
-            };
-            script(rng, length, gap, quiet, &mut draw)
-        })
-        .collect();
+    let keys = pick(rng, &[1, 3, 8]);
+    let writes = pick(rng, &[20, 50, 80]);
+    let draw = |rng: &mut Rng| {
+        if rng.chance(writes, 100) { draw_write(rng, keys) } else { draw_read(rng, keys) }
+    };
+    let mut scripts: Vec<_> = (0..clients).map(|_| script(rng, length, gap, quiet, draw)).collect();
     for _ in 0..rng.below(3) {
-        let mut draw = |rng: &mut Rng| draw_watch(rng, keys);
-        scripts.push(script(rng, length, gap / 2, false, &mut draw));
+        scripts.push(script(rng, length, gap / 2, false, |rng| draw_watch(rng, keys)));
     }
     // Most writes do not change the names, so they must not end a blocking query for names.
     let rng = &mut Rng::stream(seed, "watchers of names");
     if rng.chance(1, 4) {
-        let mut draw = |rng: &mut Rng| {
+        let draw = |rng: &mut Rng| {
             let (mode, wait_time) = draw_wait_time(rng);
             Action::WatchKeys(rng.below(PREFIXES.len() as u64) as Key, mode, wait_time)
         };
-        scripts.push(script(rng, length, gap / 2, false, &mut draw));
+        scripts.push(script(rng, length, gap / 2, false, draw));
         // The first write changes no names. The second one may, and arrives while servers still compare the names.
         let pair = |n: u32| {
             [
@@ -269,7 +265,7 @@ fn script(
     length: Duration,
     gap: Duration,
     quiet: bool,
-    draw: &mut dyn FnMut(&mut Rng) -> Action,
+    mut draw: impl FnMut(&mut Rng) -> Action,
 ) -> Script {
     let mut ops = Vec::new();
     let mut at = Duration::ZERO;
@@ -315,7 +311,7 @@ fn draw_write(rng: &mut Rng, keys: u64) -> Action {
 }
 
 fn draw_read(rng: &mut Rng, keys: u64) -> Action {
-    let mode = [Mode::Default, Mode::Consistent, Mode::Stale][rng.below(3) as usize];
+    let mode = pick(rng, &[Mode::Default, Mode::Consistent, Mode::Stale]);
     let prefix = rng.below(PREFIXES.len() as u64) as Key;
     match rng.below(6) {
         0 => Action::List(prefix, mode),
@@ -325,8 +321,8 @@ fn draw_read(rng: &mut Rng, keys: u64) -> Action {
 }
 
 fn draw_wait_time(rng: &mut Rng) -> (Mode, WaitTime) {
-    let mode = [Mode::Default, Mode::Consistent, Mode::Stale][rng.below(3) as usize];
-    let wait = Duration::from_millis([500, 3_000, 10_000][rng.below(3) as usize]);
+    let mode = pick(rng, &[Mode::Default, Mode::Consistent, Mode::Stale]);
+    let wait = millis(rng, &[500, 3_000, 10_000]);
     let disconnects = rng.chance(1, 5).then(|| rng.up_to(wait));
     (mode, WaitTime { wait, disconnects })
 }

@@ -21,7 +21,7 @@ use crate::time::SimTime;
 use crate::workload::{Action, Mode};
 
 /// The responses that clients received, compared with the committed writes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Kv {
     pub(crate) model: Model,
     /// The lower bound for reads that start from now on.
@@ -121,17 +121,7 @@ pub enum Outcome {
 
 impl Kv {
     pub(crate) fn new(drift_exceeded: bool) -> Self {
-        Self {
-            model: Model::default(),
-            floor: Index(0),
-            stale: BTreeMap::new(),
-            refused: BTreeSet::new(),
-            indexes: BTreeMap::new(),
-            drift_exceeded,
-            has_copies: false,
-            acknowledged: 0,
-            read: 0,
-        }
+        Self { drift_exceeded, ..Self::default() }
     }
 
     /// The lower bound for reads that start now.
@@ -305,11 +295,11 @@ impl Kv {
         let Some(at) = self.find_position(request.action, floor, end, response) else {
             report.require(false, "KV-1", || {
                 let body = String::from_utf8_lossy(&response.body);
+                let (status, expected) = answer(&self.model, request.action, end);
                 format!(
                     "{request:?} was answered {} {body}, which matches no state from {floor} to \
-                     {end}; expected at {end}: {}",
-                    response.status,
-                    expected(&self.model, request.action, end)
+                     {end}; expected at {end}: {status} {expected}",
+                    response.status
                 )
             });
             return Observation::default();
@@ -388,11 +378,6 @@ fn deletion(request: &ClientRequest) -> Option<kv::Command> {
 /// Whether a read is about one key, not about all keys under a prefix.
 const fn is_about_one(action: Action) -> bool {
     matches!(action, Action::Get(..) | Action::Watch(..))
-}
-
-fn expected(model: &Model, action: Action, at: Index) -> String {
-    let (status, body) = answer(model, action, at);
-    format!("{status} {body}")
 }
 
 /// Returns the expected response about keys in the state after `at`, computed from the API's

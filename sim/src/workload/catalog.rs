@@ -6,6 +6,7 @@ use tribune_base::time::Duration;
 use tribune_state::Status;
 
 use super::{Action, Script, draw_wait_time, script};
+use crate::plan::{millis, pick};
 
 /// The position of a service in [`SERVICES`], of a node in [`NODES`], or of a state in [`STATES`].
 pub type Name = u8;
@@ -196,7 +197,7 @@ impl Lookup {
 pub(super) fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -> Vec<Script> {
     let rng = &mut Rng::stream(seed, "catalog workload");
     let count = (servers + agents) as u64;
-    let gap = Duration::from_millis([100, 400, 1_500][rng.below(3) as usize]);
+    let gap = millis(rng, &[100, 400, 1_500]);
     let quiet = rng.chance(1, 3);
     let leaves = rng.chance(1, 4);
     let registering = 1 + rng.below(3);
@@ -208,20 +209,17 @@ pub(super) fn draw(seed: u64, length: Duration, servers: usize, agents: usize) -
         } else {
             servers as u64 + rng.below(agents as u64)
         };
-        let mut draw = |rng: &mut Rng| draw_local(rng, leaves);
-        let mut script = script(rng, length, gap, quiet, &mut draw);
+        let mut script = script(rng, length, gap, quiet, |rng| draw_local(rng, leaves));
         for op in &mut script.ops {
             op.server = Some(if rng.chance(1, 8) { rng.below(count) } else { agent } as u32);
         }
         scripts.push(script);
     }
     for _ in 0..1 + rng.below(2) {
-        let mut draw = |rng: &mut Rng| draw_catalog_read(rng, false);
-        scripts.push(script(rng, length, gap, false, &mut draw));
+        scripts.push(script(rng, length, gap, false, |rng| draw_catalog_read(rng, false)));
     }
     if rng.chance(1, 2) {
-        let mut draw = |rng: &mut Rng| draw_catalog_read(rng, true);
-        scripts.push(script(rng, length, gap / 2, false, &mut draw));
+        scripts.push(script(rng, length, gap / 2, false, |rng| draw_catalog_read(rng, true)));
     }
     scripts.into_iter().map(|it| to_any_agent(rng, count, it)).collect()
 }
@@ -249,12 +247,11 @@ fn draw_local(rng: &mut Rng, leaves: bool) -> Action {
                 ServiceChecks::Probe,
                 ServiceChecks::Both,
             ];
-            Local::Register(name, checks[rng.below(4) as usize])
+            Local::Register(name, pick(rng, &checks))
         }
         10..14 => Local::Deregister(name),
         14..24 => {
-            let status = [Status::Passing, Status::Warning, Status::Critical];
-            Local::Report(name, status[rng.below(3) as usize])
+            Local::Report(name, pick(rng, &[Status::Passing, Status::Warning, Status::Critical]))
         }
         24..27 => Local::AddCheck(name),
         27..29 => Local::DropCheck(name),

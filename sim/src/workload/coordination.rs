@@ -163,19 +163,19 @@ pub(super) fn draw(seed: u64, length: Duration, has_outside: bool) -> Vec<Script
     for _ in 0..2 + rng.below(3) {
         let (session, quiet) = (SessionOptions::draw(rng, has_outside), rng.chance(1, 2));
         let mut round = Vec::new();
-        let mut draw = |rng: &mut Rng| {
+        let draw = |rng: &mut Rng| {
             if round.is_empty() {
                 round = draw_round(rng, lock_count, session);
             }
             Action::Coordination(round.remove(0))
         };
-        scripts.push(Script { session, ..script(rng, length, gap, quiet, &mut draw) });
+        scripts.push(Script { session, ..script(rng, length, gap, quiet, draw) });
     }
     if rng.chance(2, 3) {
-        scripts.push(script(rng, length, gap, true, &mut draw_write));
+        scripts.push(script(rng, length, gap, true, draw_write));
     }
     if rng.chance(1, 2) {
-        scripts.push(script(rng, length, gap, false, &mut draw_watch));
+        scripts.push(script(rng, length, gap, false, draw_watch));
     }
     scripts
 }

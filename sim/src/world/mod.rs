@@ -341,10 +341,7 @@ fn catch_panic<T>(act: impl FnOnce() -> T) -> Result<T, (String, String)> {
                         it.file().rsplit_once("/core/").map_or_else(|| it.file(), |(_, it)| it);
                     format!("{file}:{}", it.line())
                 });
-                let payload = info.payload();
-                let text = payload.downcast_ref::<&str>().map(|it| (*it).to_owned());
-                let text = text.or_else(|| payload.downcast_ref::<String>().cloned());
-                *slot = Some((location, text.unwrap_or_default()));
+                *slot = Some((location, info.payload_as_str().unwrap_or_default().to_owned()));
                 true
             });
             if !is_caught {

@@ -88,17 +88,13 @@ mod planted {
         ];
         let mut missed = Vec::new();
         for planted in bugs {
-            match bug::with(planted, find) {
+            match bug::with(planted, || find_in(150)) {
                 Some(found) => eprintln!("{:4} {found:40} {}", planted.id(), planted.title()),
                 None => missed.push(planted.id()),
             }
         }
         assert!(missed.is_empty(), "not detected: {missed:?}");
         assert_eq!(find_in(10), None, "a violation without a planted bug");
-    }
-
-    fn find() -> Option<String> {
-        find_in(150)
     }
 
     fn find_in(seeds: u64) -> Option<String> {

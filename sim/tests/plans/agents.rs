@@ -7,7 +7,7 @@ use tribune_sim::oracle::Outcome as RequestOutcome;
 use tribune_sim::plan::{Direction, Fault, Plan, Target};
 use tribune_sim::workload::Action;
 
-use super::{SECONDS, item, run};
+use super::{SECONDS, for_each_seed, item, run};
 
 #[test]
 fn services_of_client_agents_are_registered_and_found() {
@@ -28,7 +28,7 @@ fn services_of_client_agents_are_registered_and_found() {
 
 #[test]
 fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 20);
         let crash = |at: u64, agent: usize| {
             let (target, down) = (Target::Host(3 + agent), Duration::from_millis(700));
@@ -42,7 +42,7 @@ fn a_killed_client_agent_keeps_its_acknowledged_registrations() {
 
 #[test]
 fn an_isolated_client_agent_becomes_critical_and_recovers() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 60);
         let (target, direction) = (Target::Host(3), Direction::Both);
         plan.items = vec![item(5_000, Fault::Isolate { target, direction, length: SECONDS * 40 })];
@@ -54,7 +54,7 @@ fn an_isolated_client_agent_becomes_critical_and_recovers() {
 /// permanently, and the other servers do not know the agent.
 #[test]
 fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 1, SECONDS * 50);
         plan.quorum_only = true;
         let crash = |at: u64, host: usize, down: Duration| {
@@ -74,7 +74,7 @@ fn a_client_agent_joins_again_after_its_only_known_server_is_gone() {
 
 #[test]
 fn two_agents_with_the_same_name_do_not_replace_each_other_repeatedly() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 3, 3, SECONDS * 30);
         plan.duplicate_name = true;
         run(&plan);
@@ -84,7 +84,7 @@ fn two_agents_with_the_same_name_do_not_replace_each_other_repeatedly() {
 /// A new leader registers all members at once, but its limit of uncommitted entries is lower.
 #[test]
 fn registrations_that_exceed_the_log_limit_are_retried_soon() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm_with(seed, 5, 5, SECONDS * 5);
         plan.knobs.raft.uncommitted_entries_max = 2;
         let outcome = run(&plan);
@@ -98,10 +98,6 @@ fn last_server(seed: u64) -> usize {
     let mut servers = [0, 1, 2];
     Rng::stream(seed, "core").shuffle(&mut servers);
     servers[2]
-}
-
-fn for_each_seed(run: impl Fn(u64)) {
-    (0..depth::seeds(SEEDS)).for_each(run);
 }
 
 const SEEDS: u64 = 20;

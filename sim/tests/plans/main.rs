@@ -6,6 +6,7 @@ mod rare;
 mod servers;
 
 use tribune_base::time::Duration;
+use tribune_sim::depth;
 use tribune_sim::plan::{Fault, Item, Plan};
 use tribune_sim::time::SimTime;
 use tribune_sim::world::{self, Outcome};
@@ -16,6 +17,11 @@ fn run(plan: &Plan) -> Outcome {
     let outcome = world::run(plan, true);
     assert_eq!(outcome.violation, None, "seed {}", plan.seed);
     outcome
+}
+
+/// Runs this number of seeds at full depth.
+fn for_each_seed(count: u64, run: impl Fn(u64)) {
+    (0..depth::seeds(count)).for_each(run);
 }
 
 const fn item(millis: u64, what: Fault) -> Item {

@@ -5,14 +5,15 @@ use tribune_sim::depth;
 use tribune_sim::oracle::Outcome::{Done, Refused};
 use tribune_sim::plan::{Direction, Fault, Plan, Target};
 use tribune_sim::time::SimTime;
+use tribune_sim::trace::{Line, Place};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_sim::world::Outcome;
 
-use super::{SECONDS, item, run};
+use super::{SECONDS, for_each_seed, item, run};
 
 #[test]
 fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let outcome = play(Plan::calm(seed, 5, SECONDS * 10));
         assert_eq!(outcome.crashes, 0);
         assert!(
@@ -21,14 +22,13 @@ fn a_cluster_without_faults_elects_one_leader_and_answers_all_requests() {
                 .iter()
                 .all(|it| it.returned.is_some() || may_disconnect(it.request.action))
         );
-        let leaders = count(&outcome, |it| it.starts_with('L'));
-        assert_eq!(leaders, 1, "there was an unnecessary election");
+        assert_eq!(elections(&outcome).len(), 1, "there was an unnecessary election");
     });
 }
 
 #[test]
 fn a_single_server_recovers_from_repeated_crashes() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 1, SECONDS * 10);
         let crash = Fault::Crash { target: Target::Host(0), down: Duration::from_millis(200) };
         plan.items = (1..10).map(|at| item(at * 1_000, crash)).collect();
@@ -38,21 +38,21 @@ fn a_single_server_recovers_from_repeated_crashes() {
 
 #[test]
 fn an_isolated_leader_is_replaced_and_its_acknowledged_writes_remain() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 5, SECONDS * 12);
         let target = Target::Leader(0);
         let length = SECONDS * 4;
         let isolate = Fault::Isolate { target, direction: Direction::Both, length };
         plan.items = vec![item(3_000, isolate)];
         let outcome = play(plan);
-        assert!(2 <= count(&outcome, |it| it.starts_with('L')), "no other server became leader");
+        assert!(2 <= elections(&outcome).len(), "no other server became leader");
     });
 }
 
 #[test]
 fn a_one_way_partition_of_the_leader_breaks_no_invariant() {
     for direction in [Direction::From, Direction::To] {
-        for_each_seed(|seed| {
+        for_each_seed(SEEDS, |seed| {
             let mut plan = Plan::calm(seed, 3, SECONDS * 12);
             let (target, length) = (Target::Leader(0), SECONDS * 5);
             plan.items = vec![item(3_000, Fault::Isolate { target, direction, length })];
@@ -63,25 +63,22 @@ fn a_one_way_partition_of_the_leader_breaks_no_invariant() {
 
 #[test]
 fn a_follower_that_returns_from_a_partition_causes_no_election() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 5, SECONDS * 20);
-        let leader = (0..5).find(|it| leads_first(seed, *it)).unwrap_or(0);
+        let first = elections(&run(&Plan::calm(seed, 5, SECONDS * 3))).first().map(|it| it.place);
+        let leader = (0..5).find(|it| first == Some(Place::Host(*it))).unwrap_or(0);
         let target = Target::Host((leader + 1) % 5);
         let length = SECONDS * 10;
         let isolate = Fault::Isolate { target, direction: Direction::Both, length };
         plan.items = vec![item(4_000, isolate)];
         let outcome = play(plan);
-        assert_eq!(
-            count(&outcome, |it| it.starts_with('L')),
-            1,
-            "the returning follower caused an election"
-        );
+        assert_eq!(elections(&outcome).len(), 1, "the returning follower caused an election");
     });
 }
 
 #[test]
 fn acknowledged_writes_survive_a_crash_of_all_servers() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 3, SECONDS * 10);
         let crash = |server| {
             let target = Target::Host(server);
@@ -94,7 +91,7 @@ fn acknowledged_writes_survive_a_crash_of_all_servers() {
 
 #[test]
 fn a_leader_with_a_full_disk_refuses_writes_and_recovers() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let [group, mut alone] = [3, 1].map(|servers| {
             let full = Fault::Full { target: Target::Leader(0), length: SECONDS * 3 };
             Plan { items: vec![item(4_000, full)], ..Plan::calm(seed, servers, SECONDS * 12) }
@@ -118,7 +115,7 @@ fn a_leader_with_a_full_disk_refuses_writes_and_recovers() {
 
 #[test]
 fn a_leader_that_was_paused_serves_no_stale_reads() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 3, SECONDS * 15);
         let pause = Fault::Pause { target: Target::Leader(0), length: SECONDS * 5 };
         plan.items = vec![item(4_000, pause)];
@@ -128,12 +125,12 @@ fn a_leader_that_was_paused_serves_no_stale_reads() {
 
 #[test]
 fn leadership_can_be_transferred_repeatedly() {
-    for_each_seed(|seed| {
+    for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 5, SECONDS * 15);
         let transfer = |n: u64| Fault::Transfer { to: Some(n as usize % 5) };
         plan.items = (3..12).map(|it| item(it * 1_000, transfer(it))).collect();
         let outcome = play(plan);
-        assert!(5 < count(&outcome, |it| it.starts_with('L')), "too few transfers succeeded");
+        assert!(5 < elections(&outcome).len(), "too few transfers succeeded");
     });
 }
 
@@ -175,10 +172,8 @@ fn a_leader_is_replaced_early_after_a_crash_or_a_partition_but_not_during_a_paus
             let mut plan = Plan::calm(seed, [3, 5][seed as usize % 2], SECONDS * 5);
             plan.knobs.raft = plan.knobs.raft.with_fast_failover();
             plan.items = vec![item(3_000, fault)];
-            let (failed, lines) = (plan.items[0].at, play(plan).lines);
-            let next =
-                lines.iter().filter(|it| it.kind == "role" && it.text.starts_with('L')).nth(1);
-            let took = next.map(|it| it.at.since(failed).as_millis());
+            let failed = plan.items[0].at;
+            let took = elections(&play(plan)).get(1).map(|it| it.at.since(failed).as_millis());
             assert!(
                 took.is_some() == limit.is_some() && took <= limit,
                 "{fault:?}, seed {seed}: {took:?}"
@@ -195,16 +190,9 @@ fn play(plan: Plan) -> Outcome {
     outcome
 }
 
-/// Counts the role changes in the trace whose text satisfies `wanted`.
-fn count(outcome: &Outcome, wanted: impl Fn(&str) -> bool) -> usize {
-    outcome.lines.iter().filter(|it| it.kind == "role" && wanted(&it.text)).count()
-}
-
-/// Whether `server` is the first leader of the fault-free cluster with this seed.
-fn leads_first(seed: u64, server: usize) -> bool {
-    let outcome = run(&Plan::calm(seed, 5, SECONDS * 3));
-    let leads = outcome.lines.iter().find(|it| it.kind == "role" && it.text.starts_with('L'));
-    leads.is_some_and(|it| it.place == tribune_sim::trace::Place::Host(server))
+/// Returns the lines of the trace in which a server becomes the leader.
+fn elections(outcome: &Outcome) -> Vec<&Line> {
+    outcome.lines.iter().filter(|it| it.kind == "role" && it.text.starts_with('L')).collect()
 }
 
 /// Whether the client may disconnect before it gets a response.
@@ -212,6 +200,4 @@ fn may_disconnect(action: Action) -> bool {
     action.wait_time().is_some_and(|it| it.disconnects.is_some())
 }
 
-fn for_each_seed(run: impl Fn(u64)) {
-    (0..depth::seeds(10)).for_each(run);
-}
+const SEEDS: u64 = 10;

@@ -26,6 +26,7 @@ use std::process::Command;
 use tribune_base::bug::{Bug, BugStatus};
 use tribune_base::time::Duration;
 
+use crate::depth;
 use crate::plan::{Mode, Plan};
 use crate::swarm::{each_seed, processors, thread_time};
 use crate::turmoil::tap::Tap;
@@ -182,16 +183,26 @@ fn with_planted<T>(_: Bug, run: impl FnOnce() -> T) -> T {
 pub fn run_package_tests(progress: impl Fn(&str)) -> io::Result<Vec<Score>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut scores = Vec::new();
-    for &place in PACKAGES {
-        progress(place);
-        let test = ["test", "--profile", "sim", "-p", place, "--features", "planted-bugs"];
-        let options = ["planted_bugs_are_caught", "--", "--nocapture", "--test-threads=1"];
-        let output = Command::new(&cargo).args(test).args(options).output()?;
+    // These are the two builds of `.ci/run`. Any other choice of packages would compile them again.
+    for build in ["--workspace --lib", "--profile sim -p tribune-sim -p tribune-raft --test random"]
+    {
+        // Cargo names each test program on the standard error, before the output of that program.
+        let test = format!(
+            "SIM_SEEDS={} \"$0\" test --all-features {build} planted_bugs_are_caught -- \
+             --nocapture --test-threads=1 2>&1",
+            depth::FULL
+        );
+        let output = Command::new("sh").args(["-c", &test]).arg(&cargo).output()?;
         let text = String::from_utf8_lossy(&output.stdout);
-        scores.extend(text.lines().filter_map(|it| parse(place, it)));
         if !output.status.success() {
-            let text = String::from_utf8_lossy(&output.stderr);
-            return Err(io::Error::other(format!("the tests of {place} fail: {text}")));
+            return Err(io::Error::other(format!("the tests of `{build}` fail: {text}")));
+        }
+        for (program, place) in PACKAGES {
+            let Some(lines) = text.split(" Running ").find(|it| it.contains(program)) else {
+                continue;
+            };
+            progress(place);
+            scores.extend(lines.lines().filter_map(|it| parse(place, it)));
         }
     }
     for (bug, file) in own_tests()? {
@@ -304,8 +315,13 @@ const LEVEL_A: &str = "world";
 /// The place of bugs that scenarios of several datacenters notice.
 const DATACENTERS: &str = "datacenters";
 
-/// The packages whose tests look for planted bugs.
-const PACKAGES: &[&str] = &["tribune-wal", "tribune-io", "tribune-raft", "tribune-state"];
+/// The test programs that look for planted bugs, and their packages.
+const PACKAGES: [(&str, &str); 4] = [
+    ("/tribune_wal-", "tribune-wal"),
+    ("/tribune_io-", "tribune-io"),
+    ("/random-", "tribune-raft"),
+    ("/tribune_state-", "tribune-state"),
+];
 
 /// The marks around the generated tables in a document.
 const BEGIN: &str = "<!-- sim bugs -->";

@@ -73,6 +73,7 @@ mod planted {
     use tribune_sim::pool::{Network, identity, swarm};
 
     #[test]
+    #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
     fn planted_bugs_are_caught() {
         let bugs = [
             Bug::G01,

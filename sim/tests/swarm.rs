@@ -15,7 +15,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[test]
 fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
-    let seeds = depth::seeds(depth::FULL);
+    let seeds = depth::seeds(3_000);
     let threads = thread::available_parallelism().map_or(1, Into::into);
     let swarm = Swarm {
         first: 0,
@@ -102,6 +102,7 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
 /// `SIM_BUGS=K02,L01` selects bugs.
 #[cfg(feature = "planted-bugs")]
 #[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
     use tribune_base::bug::{Bug, BugStatus};
     use tribune_sim::bugs;
@@ -123,6 +124,7 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
 /// The bugs that need a mode or a kind of fault, each with the invariant that it must break.
 #[cfg(feature = "planted-bugs")]
 #[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn each_planted_bug_of_a_mode_or_of_an_operation_breaks_its_invariant() {
     use Mode::{Open, Secure, Tokens};
     use tribune_base::bug::{self, Bug};

@@ -21,20 +21,14 @@ pub fn own_tests() -> io::Result<BTreeMap<Bug, String>> {
                 pending.push(format!("{path}/{}", entry?.file_name().display()));
             }
             pending.sort();
-        } else if path.ends_with(".rs") && runs_with_bugs(&path) {
+        } else if path.ends_with(".rs")
+            && !["core/base/", "sim/src/bugs"].iter().any(|it| path.starts_with(it))
+        {
             let source = fs::read_to_string(root.join(&path))?;
             found.extend(planted_by(&source).into_iter().map(|bug| (bug, path.clone())));
         }
     }
     Ok(found)
-}
-
-/// Whether `.ci/run` builds the tests in this file with the feature `planted-bugs`.
-fn runs_with_bugs(path: &str) -> bool {
-    let targets =
-        ["core/tests/agent/", "core/gossip/tests/machine", "core/raft/tests/random/", "sim/tests/"];
-    let is_own = path.starts_with("core/base/") || path.starts_with("sim/src/bugs");
-    !is_own && (path.contains("/src/") || targets.iter().any(|it| path.starts_with(it)))
 }
 
 /// The bugs that are named in tests with the word `planted` in their own name.

@@ -3,6 +3,7 @@
 //!
 //! OW-1: a stale read has the writes that the same agent has acknowledged. OW-2: a lookup at a client agent shows
 //! nothing older than an earlier answer there. BQ-5: a blocking query ends within its wait, also when its server changes.
+//! BQ-6: unless it is stale, it fails before its server is too far behind.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +22,8 @@ pub(crate) struct Promises {
     has_one_server: bool,
     /// How much longer than by the slowest clock a time may really be.
     stretch: u32,
+    /// How far behind a server may be that answers a blocking query.
+    lag_max: Duration,
     /// What each agent has shown, by its number and its incarnation.
     shown: BTreeMap<(usize, u32), Shown>,
     /// By client: what its agent had shown when it sent its last request.
@@ -42,7 +45,10 @@ impl Promises {
         let (shown, before, paused) = Default::default();
         let stretch = plan.knobs.stretch();
         let (has_tokens, has_one_server) = (plan.setup.mode != plan::Mode::Open, plan.servers == 1);
-        Self { has_tokens, has_one_server, stretch, shown, before, paused }
+        let lag_max = VERIFY_MAX.max(plan.knobs.raft.election_timeout * 2)
+            + plan.knobs.render_max
+            + SWEEP_MAX;
+        Self { has_tokens, has_one_server, stretch, lag_max, shown, before, paused }
     }
 
     pub(super) fn on_request(&mut self, request: &ClientRequest) {
@@ -75,7 +81,11 @@ impl Oracle {
         let Some(meta) = response.meta.filter(|_| is_read) else { return };
         shown.read = shown.read.max(meta.index);
         if request.action.mode() != Some(Mode::Stale) {
-            return;
+            // The client of a client agent cannot know whether the server was paused.
+            let was_paused =
+                promises.paused.get(&request.server).is_some_and(|it| request.sent <= *it);
+            let holds = request.forwarded || was_paused || meta.last_contact <= promises.lag_max;
+            return self.report.require(holds, "BQ-6", || format!("{request:?} got {meta:?}"));
         }
         // After a fault, a client agent may forward a read to another server, or be cut off.
         let is_from_view = response.headers.iter().any(|it| it.0 == "X-Cache");
@@ -120,6 +130,9 @@ impl Oracle {
 
 /// A follower that lags answers a write after this time, although it has not applied it.
 const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// How much later a server may notice that it is too far behind for a query.
+const SWEEP_MAX: Duration = Duration::from_millis(1_300);
 
 /// How long a token waits for a leader that verifies it.
 const VERIFY_MAX: Duration = Duration::from_secs(7);

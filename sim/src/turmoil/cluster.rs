@@ -62,6 +62,11 @@ impl Scenario {
     ///
     /// As [`run`](Self::run).
     pub fn run_on(&self, seed: u64, prepare: impl Fn(&Disk)) -> Outcome {
+        self.play(seed, &prepare)
+    }
+
+    /// This function is not generic, so that its callers do not compile the whole shell again.
+    fn play(&self, seed: u64, prepare: &dyn Fn(&Disk)) -> Outcome {
         let mut rng = Rng::stream(seed, "scenario");
         let mut sim =
             network(seed, Duration::from_secs(600), LATENCY_MAX).tick_duration(TICK).build();

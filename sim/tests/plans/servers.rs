@@ -123,6 +123,24 @@ fn a_leader_that_was_paused_serves_no_stale_reads() {
     });
 }
 
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_keeps_a_query_at_an_isolated_server_is_detected() {
+    use tribune_base::bug::{self, Bug};
+    use tribune_sim::workload::{Mode, WaitTime};
+
+    let mut plan = Plan::calm(0, 3, SECONDS * 16);
+    let (target, direction) = (Target::Host(0), Direction::Both);
+    plan.items = vec![item(3_500, Fault::Isolate { target, direction, length: SECONDS * 12 })];
+    let watch = Action::Watch(0, Mode::Default, WaitTime { wait: SECONDS * 10, disconnects: None });
+    let ops = [(0, 3, Action::Get(0, Mode::Default)), (1, 0, watch)]
+        .map(|(serial, gap, action)| Op { serial, gap: SECONDS * gap, server: Some(0), action });
+    plan.scripts = vec![Script { ops: ops.into(), session: SessionOptions::default() }];
+    run(&plan);
+    let violation = bug::with(Bug::K19, || tribune_sim::world::run(&plan, false).violation);
+    assert_eq!(violation.map(|it| it.id).as_deref(), Some("BQ-6"));
+}
+
 #[test]
 fn leadership_can_be_transferred_repeatedly() {
     for_each_seed(SEEDS, |seed| {

@@ -60,6 +60,7 @@ fn many_clients_that_arrive_at_once_get_responses() {
 
 #[cfg(feature = "planted-bugs")]
 #[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
 fn planted_bugs_between_datacenters_are_caught() {
     use tribune_base::bug::Bug;
     use tribune_base::time::Duration;

@@ -208,7 +208,7 @@ impl Search<'_> {
             if !seen.contains(&class) {
                 seen.push(class);
                 self.attempt(|plan| {
-                    plan.items.retain(|it| discriminant(&items[*it].what) != class)
+                    plan.items.retain(|it| discriminant(&items[*it].what) != class);
                 });
             }
         }

@@ -2,12 +2,10 @@
 
 #![allow(clippy::print_stderr)] // Failed tests print their seeds.
 
-use std::thread;
-
 use tribune_sim::depth;
 use tribune_sim::plan::{Mode, Plan};
 use tribune_sim::shrink::{self, ReducedPlan};
-use tribune_sim::swarm::Swarm;
+use tribune_sim::swarm::{Swarm, processors};
 use tribune_sim::world;
 
 #[global_allocator]
@@ -16,7 +14,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[test]
 fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
     let seeds = depth::seeds(3_000);
-    let threads = thread::available_parallelism().map_or(1, Into::into);
+    let threads = processors();
     let swarm = Swarm {
         first: 0,
         seeds,

@@ -459,7 +459,7 @@ fn a_client_agent_soon_restores_the_service_that_a_recovery_has_lost() {
     let mut world = crate::own_writes::cluster();
     let survivor = world.follower();
     world.losses.entries_for = Some(world.address(&survivor));
-    world.register("c1", r#"{"Name":"web"}"#);
+    world.register("c1", "web");
     world.run(Duration::from_secs(10));
     let has_service = |world: &World, at: &str| {
         let snapshot = world.agent(at).view().snapshot;

@@ -6,7 +6,7 @@ use tribune_sim::plan::{Errand, Fault, Item, Plan};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_state::kv_history::Rule;
 
-use super::{item, run};
+use super::{SECONDS, item, run};
 
 /// The first leader has no room in its log for the rule, so the history begins after the restores.
 #[test]
@@ -39,7 +39,8 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
 fn dns_is_current_although_the_last_entry_is_that_of_a_new_leader() {
     let mut plan = Plan::calm(0, 3, Duration::from_secs(14));
     (plan.setup.has_users, plan.scripts) = (true, Vec::new());
-    // Requests arrive right after each transfer.
+    // With a history, each entry names its author, by which the oracles recognise users.
+    plan.knobs.history = Some(Rule { prefix: "x".into(), versions_max: 1, age_max: SECONDS });
     plan.items = (0..40)
         .flat_map(|n| {
             let request = move |it| item(2_000 + n * 300 + it, Fault::Errand(Errand::Request));

@@ -2,11 +2,11 @@
 
 use tribune_base::time::Duration;
 use tribune_sim::oracle::Outcome::Done;
-use tribune_sim::plan::{Errand, Fault, Item, Plan};
+use tribune_sim::plan::{Fault, Item, Plan};
 use tribune_sim::workload::{Action, Coordination, Op, Script, SessionOptions};
 use tribune_state::kv_history::Rule;
 
-use super::{SECONDS, item, run};
+use super::{item, run};
 
 /// The first leader has no room in its log for the rule, so the history begins after the restores.
 #[test]
@@ -32,24 +32,6 @@ fn writes_may_wait_behind_restores_while_the_log_takes_one_entry_in_each_round_t
     plan.knobs.quantum = Duration::from_millis(10);
     plan.items = vec![restore(3_990); 200];
     run(&plan);
-}
-
-/// The first entry of a leader has an index that no state has.
-#[test]
-fn dns_is_current_although_the_last_entry_is_that_of_a_new_leader() {
-    let mut plan = Plan::calm(0, 3, Duration::from_secs(14));
-    (plan.setup.has_users, plan.scripts) = (true, Vec::new());
-    // With a history, each entry names its author, by which the oracles recognise users.
-    plan.knobs.history = Some(Rule { prefix: "x".into(), versions_max: 1, age_max: SECONDS });
-    plan.items = (0..40)
-        .flat_map(|n| {
-            let request = move |it| item(2_000 + n * 300 + it, Fault::Errand(Errand::Request));
-            [item(2_000 + n * 300, Fault::Transfer { to: None })]
-                .into_iter()
-                .chain((0..8).map(request))
-        })
-        .collect();
-    assert!(run(&plan).counts.contains_key(&("DN-1", "answers without `allow_stale`")));
 }
 
 fn restore(millis: u64) -> Item {

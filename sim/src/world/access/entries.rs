@@ -268,3 +268,14 @@ const COPY_MAX: Duration = Duration::from_secs(10);
 
 /// The time for a broken call of the replication to fail, and for the longest pause before the next one.
 const REPLICA_MAX: Duration = Duration::from_secs(20);
+
+/// DN-1 once asked for an answer at the index of a new leader's first entry.
+#[test]
+fn an_entry_without_commands_has_the_index_of_the_state_before_it() {
+    let mut store = tribune_state::Store::default();
+    let delete = tribune_state::kv::Command::Delete { key: "a".into() };
+    store.apply(Index(2), &Command::Kv(delete).into());
+    let mut log = Log::default();
+    log.states.extend([2, 3].map(|it| (Index(it), SimTime(it), store.snapshot())));
+    assert_eq!(log.index_before(SimTime(9), Duration::ZERO), Index(2));
+}

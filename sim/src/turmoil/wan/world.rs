@@ -21,7 +21,7 @@ use super::{
     AgentMessage, DATACENTERS, Progress, Run, Size, agent_name, clients_name, dc_name, port,
     server_name,
 };
-use crate::turmoil::host::{Host, RPC_PORT, WAN_PORT};
+use crate::turmoil::host::{Host, RPC_PORT, WAN_PORT, access};
 use crate::turmoil::net::TurmoilNet;
 use crate::turmoil::scenario::network;
 use crate::turmoil::tap::{Message, Tap};
@@ -113,7 +113,7 @@ impl<'a> World<'a> {
         let hosts: Vec<Vec<_>> = (0..DATACENTERS).map(|dc| hosts(dc, size, (seed, tap))).collect();
         for host in hosts.iter().flatten() {
             let running = host.clone();
-            sim.host(host.name.as_str(), move || running.clone().run());
+            sim.host(host.name.as_str(), move || running.clone().run_with(access(seed)));
         }
         let (forecast, ready, local_latency) =
             (FaultForecast::default(), Rc::default(), Rc::default());

@@ -84,7 +84,9 @@ impl Oracle {
             // The client of a client agent cannot know whether the server was paused.
             let was_paused =
                 promises.paused.get(&request.server).is_some_and(|it| request.sent <= *it);
-            let holds = request.forwarded || was_paused || meta.last_contact <= promises.lag_max;
+            // The answer has all writes from before the request, also if its server has only just caught up.
+            let age = meta.last_contact.min(self.report.now.since(request.sent));
+            let holds = request.forwarded || was_paused || age <= promises.lag_max;
             return self.report.require(holds, "BQ-6", || format!("{request:?} got {meta:?}"));
         }
         // After a fault, a client agent may forward a read to another server, or be cut off.

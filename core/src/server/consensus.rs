@@ -284,7 +284,9 @@ impl Consensus {
 
     /// The state was replaced by a snapshot of the leader.
     pub(crate) fn on_snapshot_installed(&mut self, cx: &mut Cx, last: LogId) {
-        self.snapshots = (last.index, last.index);
+        // The old log may be truncated on the disk only after it is shortened. After a crash in between, its entry at
+        // `last` shows that the later ones do not belong to this snapshot.
+        self.snapshots = (last.index.prev(), last.index);
         self.update(cx, |raft, now| raft.snapshot_installed(now, last));
         cx.event(Event::SnapshotInstalled { index: last.index });
         self.update_directory(cx);

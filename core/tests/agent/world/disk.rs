@@ -34,6 +34,11 @@ impl Disk {
 
     /// Removes the beginning of the log.
     pub fn forget(&mut self, through: Index) {
+        let covered = self.snapshot.as_ref().map(|it| it.0.last.index);
+        assert!(
+            Some(through) < covered,
+            "a restart needs the last entry of the snapshot to compare the log"
+        );
         self.raft.entries.retain(|it| through < it.id.index);
     }
 

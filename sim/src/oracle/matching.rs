@@ -52,6 +52,11 @@ impl Matching {
         disk: &Disk,
     ) {
         self.logs[server] = Chain::default();
+        // A server discards the log that a crash has left beside an installed snapshot, if the two disagree.
+        let end = truth.get(disk.covered()).map(|it| it.id);
+        if disk.entries().iter().any(|it| it.id.index == disk.covered() && Some(it.id) != end) {
+            return;
+        }
         for entry in disk.entries() {
             self.append(report, truth, server, entry);
         }

@@ -200,9 +200,8 @@ impl State {
 
     fn put(&mut self, key: &Bytes, mut row: Row) {
         let old = self.rows.get(key);
-        if old.is_none_or(|it| {
-            (&it.value, it.flags, it.session()) != (&row.value, row.flags, row.session())
-        }) {
+        let shown = |it: &Row| (it.value.clone(), it.flags, it.session(), it.lock_index);
+        if old.is_none_or(|it| shown(it) != shown(&row)) {
             (row.create, row.modify) =
                 (old.map_or(self.effects.at, |it| it.create), self.effects.at);
             self.effects.keys.insert(key.clone());

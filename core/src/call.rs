@@ -64,7 +64,7 @@ pub enum Call {
         /// The pool.
         pool: PoolKind,
     },
-    /// List the servers of this datacenter that are alive.
+    /// List the servers of this datacenter that are alive, unless none of them answers the probes of this agent.
     Servers,
     /// Get the cluster keys of the server at this address.
     ClusterKeys(SocketAddr),

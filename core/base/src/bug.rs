@@ -226,6 +226,7 @@ catalogue! {
     S10 "a client agent asks only one server to renew its certificate" Planted;
     S11 "a renewal confirms keys that the agent has not stored yet" Planted;
     S12 "an agent that has missed a new gossip key goes on sending with the old one" Planted;
+    S13 "an agent that reaches the servers only through other members does not ask for new gossip keys" Planted;
 
     W01 "frames are accepted without comparing their checksums" Planted;
     W02 "checksums cover the body only" Planted;

@@ -9,6 +9,7 @@ use tribune_base::cbor::{self, Malformed};
 use tribune_base::time::Instant;
 
 use crate::codec::{self, VERSION};
+use crate::member_table::Slot;
 use crate::output::{ExchangeId, JoinError, Output, Refusal};
 use crate::pool::Pool;
 use crate::stream::StreamMessage;
@@ -23,7 +24,7 @@ pub(crate) enum Purpose {
     /// To send what the other member lacked in a comparison.
     Push,
     /// To probe a member that does not answer packets.
-    Ping { seq: u64 },
+    Ping { seq: u64, slot: Slot },
 }
 
 impl Pool {
@@ -109,6 +110,10 @@ impl Pool {
                 let result = response.and_then(|it| self.on_sync_response(addr, it, true));
                 if result.is_ok() {
                     self.declare_presence();
+                    let joined = self.members.iter().find(|it| it.1.member.addr == addr);
+                    if let Some(slot) = joined.map(|it| it.0) {
+                        self.set_silent(slot, false);
+                    }
                 }
                 self.outputs.push_back(Output::Joined { addr, result });
             }
@@ -117,8 +122,11 @@ impl Pool {
                 self.counters.malformed += u64::from(result == Err(JoinError::Malformed));
             }
             Purpose::Push => {}
-            Purpose::Ping { seq } => {
+            Purpose::Ping { seq, slot } => {
                 let acked = response == Ok(StreamMessage::Ack { seq });
+                if acked {
+                    self.set_silent(slot, false);
+                }
                 if acked && self.probe.as_ref().is_some_and(|it| it.seq == seq) {
                     self.end_probe();
                 }

@@ -98,6 +98,8 @@ pub(crate) struct Record {
     pub(crate) leaving: bool,
     /// Whether it is forgotten as soon as it has left.
     pub(crate) pruned: bool,
+    /// See [`Pool::is_silent`](crate::Pool::is_silent).
+    pub(crate) silent: bool,
 }
 
 impl Identity {

@@ -63,6 +63,7 @@ impl FromIterator<Identity> for MemberTable {
                 since: Instant::START,
                 leaving: false,
                 pruned: false,
+                silent: false,
             });
         }
         members

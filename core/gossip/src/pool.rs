@@ -113,6 +113,7 @@ impl Pool {
                 since: now,
                 leaving: false,
                 pruned: false,
+                silent: false,
             })
         });
         let mut rng = Rng::stream(seed, "gossip");
@@ -274,6 +275,12 @@ impl Pool {
     /// The number of members that are alive or suspect.
     pub const fn live(&self) -> usize {
         self.members.live()
+    }
+
+    /// Whether the member of this name has not itself answered the last probe of this member, nor a join since then.
+    /// It stays alive as long as other members pass on its answers.
+    pub fn is_silent(&self, name: &str) -> bool {
+        self.members.find(name).is_some_and(|it| self.members.get(it).silent)
     }
 
     /// Whether the member of this name is suspected.

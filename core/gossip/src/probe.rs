@@ -146,7 +146,7 @@ impl Pool {
         }
         // The network may lose or block packets, but not streams.
         let ping = StreamMessage::Ping { seq, target };
-        self.begin_exchange(addr, Purpose::Ping { seq }, &ping);
+        self.begin_exchange(addr, Purpose::Ping { seq, slot }, &ping);
     }
 
     fn fail_probe(&mut self) {
@@ -157,9 +157,17 @@ impl Pool {
         self.awareness.apply(if probe.nacks_wanted == 0 { 1 } else { missed as i32 });
         let same = self.members.at(probe.slot).is_some_and(|it| it.member.name == probe.name);
         if same {
+            self.set_silent(probe.slot, true);
             let incarnation = self.members.get(probe.slot).member.incarnation;
             let me = self.name.clone();
             self.on_suspect(&probe.name, incarnation, &me, None);
+        }
+    }
+
+    pub(crate) fn set_silent(&mut self, slot: Slot, silent: bool) {
+        // A change copies a record that is shared.
+        if self.members.at(slot).is_some_and(|it| it.silent != silent) {
+            self.members.edit(slot, |it| it.silent = silent);
         }
     }
 
@@ -275,10 +283,12 @@ impl Pool {
             && (probe.seq == seq || bug!(G05) && seq < probe.seq)
         {
             // Only a direct response to a ping that was sent once measures a round trip.
+            let (slot, is_relayed) = (probe.slot, probe.indirect && probe.addr != from);
             let direct = probe.addr == from && !probe.repeated;
             if let (true, Some(coordinate)) = (direct, coordinate) {
-                self.on_distance(probe.slot, coordinate, self.now.since(probe.sent_at));
+                self.on_distance(slot, coordinate, self.now.since(probe.sent_at));
             }
+            self.set_silent(slot, is_relayed);
             return self.end_probe();
         }
         let Some(at) = self.relays.iter().position(|it| it.seq == seq) else { return };

@@ -256,6 +256,7 @@ impl Pool {
             since,
             leaving: entry.leaving,
             pruned: false,
+            silent: false,
         });
         self.gone.insert(slot);
         let change = if status == Status::Left { Change::Leave } else { Change::Failed };

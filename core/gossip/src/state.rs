@@ -153,7 +153,7 @@ impl Pool {
         member.status_ltime = ltime;
         let (leaving, pruned) = (intent != Intent::Stay, intent == Intent::Prune);
         let (state, since) = (State::Alive, self.now);
-        let mut record = Record { member, state, since, leaving, pruned };
+        let mut record = Record { member, state, since, leaving, pruned, silent: false };
         record.update_status();
         let slot = self.members.insert(record);
         self.report(Change::Join, slot);

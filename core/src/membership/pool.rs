@@ -12,6 +12,7 @@ use tribune_api::agent::{Counter, Member as ShownMember, MemberStatus, PoolStats
 use tribune_api::coordinate::NodeCoordinate;
 use tribune_api::error::Error;
 use tribune_api::keyring::{KeyringCall, KeyringOperation, KeyringResult, PoolKeys};
+use tribune_base::bug;
 use tribune_base::coordinate::Coordinate;
 use tribune_base::id::ClusterId;
 use tribune_base::time::{Duration, Instant};
@@ -204,12 +205,16 @@ impl Gossip {
         self.set_tags(now, &others);
     }
 
-    /// The address of each server that is alive, and the version of its cluster keys.
+    /// The address of each server that is alive, and the version of its cluster keys. The list is empty if none of
+    /// them answers this agent: a member with an old gossip key can keep them alive for it, by passing on its probes.
     pub(crate) fn key_versions(&self) -> Vec<(SocketAddr, u64)> {
         let version = |it: &Member| it.tags.get(KEY_VERSION_TAG)?.parse().ok();
         let alive = self.members().filter(|it| it.status == Status::Alive);
-        let servers = alive.filter(|it| ServerTags::of(it).is_some());
-        servers.map(|it| (it.addr, version(it).unwrap_or(0))).collect()
+        let servers: Vec<_> = alive.filter(|it| ServerTags::of(it).is_some()).collect();
+        if servers.iter().all(|it| self.pool.is_silent(&it.name)) && !bug!(S13) {
+            return Vec::new();
+        }
+        servers.iter().map(|it| (it.addr, version(it).unwrap_or(0))).collect()
     }
 
     /// Leaves the pool. [`PoolEvent::Left`] follows.

@@ -193,8 +193,8 @@ pub struct Renewal {
 pub enum Due {
     /// Those of its pool, in this order.
     Pool(Vec<SocketAddr>),
-    /// [Those that it knows](Standing::servers_after). Its pool has none, so it may have missed a change of the gossip
-    /// key. After the grant, it [takes the keys](gossip_changes) and joins these servers.
+    /// [Those that it knows](Standing::servers_after). No server in its pool answers it, so it may have missed a
+    /// change of the gossip key. After the grant, it [takes the keys](gossip_changes) and joins these servers.
     Alone,
 }
 

@@ -4,7 +4,8 @@ use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_sim::depth;
 use tribune_sim::oracle::Outcome as RequestOutcome;
-use tribune_sim::plan::{Direction, Fault, Plan, Target};
+use tribune_sim::plan::{Direction, Errand, Fault, Mode, Plan, Target};
+use tribune_sim::trace::Place;
 use tribune_sim::workload::Action;
 
 use super::{SECONDS, for_each_seed, item, run};
@@ -91,6 +92,41 @@ fn registrations_that_exceed_the_log_limit_are_retried_soon() {
         // The next full comparison of members and catalog would come a minute later.
         assert!(outcome.simulated < SECONDS * 60, "seed {seed}: {:?}", outcome.simulated);
     });
+}
+
+/// The first agent has the new gossip key but sends with the old one. The second one keeps the old key too, so it
+/// passes on the probes of the first, to which the servers look alive.
+fn plan_with_two_missed_commands(seed: u64) -> Plan {
+    let mut plan = Plan::calm_with(seed, 3, 2, SECONDS * 30);
+    (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
+    plan.items = vec![item(10_000, Fault::Errand(Errand::ReplaceGossipKey))];
+    let lines = run(&plan).lines;
+    let mut commands = lines.iter().filter(|it| it.kind == "keyring" && it.place == Place::Host(3));
+    let installed = commands.next().expect("the agent installs the key").at.0 / 1_000_000;
+    let isolate = |after: u64, host: usize| {
+        let (target, direction) = (Target::Host(host), Direction::Both);
+        let length = Duration::from_millis(18_000 - after);
+        item(installed + after, Fault::Isolate { target, direction, length })
+    };
+    plan.items.extend([isolate(10, 3), isolate(3_000, 4)]);
+    plan
+}
+
+#[test]
+fn a_client_agent_asks_for_the_gossip_keys_if_only_other_members_reach_the_servers() {
+    for_each_seed(SEEDS, |seed| _ = run(&plan_with_two_missed_commands(seed)));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn with_a_planted_bug_that_agent_keeps_the_old_gossip_key() {
+    use tribune_base::bug::{self, Bug};
+
+    let breaks = |plan: Plan| {
+        let outcome = bug::with(Bug::S13, || tribune_sim::world::run(&plan, false));
+        outcome.violation.is_some_and(|it| it.id == "SE-7")
+    };
+    assert!((0..SEEDS).map(plan_with_two_missed_commands).any(breaks));
 }
 
 /// Returns the one of three servers that is not healed at the end.

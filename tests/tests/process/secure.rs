@@ -7,6 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns;
 use tribune_tests::secure::{Founder, prepare, secret, spawn};
 
@@ -75,6 +76,34 @@ fn an_evicted_agent_neither_reaches_the_servers_nor_learns_the_next_gossip_key()
     assert_eq!([&founder.server, &kept, &evicted].map(has_key), [true, true, false], "{installed}");
     assert!(!installed.contains("rror"), "{installed}");
     eventually("the server refuses c2", || founder.server.log().contains("the peer was evicted"));
+}
+
+/// `c2` keeps the old key too. So it reads `c1`, and passes on its probes of the servers.
+#[test]
+fn a_client_agent_that_has_missed_the_use_of_a_gossip_key_gets_it_beside_one_with_both_keys() {
+    let all = Datacenter::start(Mode::Secure);
+    let (server, first, second) = (&all.servers[0], &all.client, all.add_client("c2"));
+    let keys = |it: &Agent| -> Vec<String> {
+        serde_json::from_slice(&fs::read(it.data().join("serf/local.keyring")).unwrap()).unwrap()
+    };
+    let is = |name: &str, status: &str| {
+        lists(&text(server.cli(&["members", &format!("-status={status}")])), name)
+    };
+    let change = |flag: &str, key: &str| {
+        eventually(flag, || server.cli(&["keyring", flag, key]).status.success());
+    };
+    let (old, new) = (keys(first).remove(0), server.run(&["keygen"]).trim().to_owned());
+    eventually("both are members", || is("c1", "alive") && is("c2", "alive"));
+    change("-install", &new);
+    for (agent, name, flag, key) in [(first, "c1", "-use", &new), (&second, "c2", "-remove", &old)]
+    {
+        agent.signal("STOP");
+        eventually("the agent has failed", || is(name, "failed"));
+        change(flag, key);
+    }
+    assert_eq!([keys(first), keys(&second)], [[&*old, &new], [&*new, &old]]);
+    [&second, first].iter().for_each(|it| it.signal("CONT"));
+    eventually("c1 has only the new key", || keys(first) == [&*new]);
 }
 
 #[test]

@@ -41,6 +41,10 @@ const TURNOVER: u64 = 10;
 fn the_memory_for_a_request_to_any_endpoint_is_proportional_to_its_length() {
     let mut trial = Trial::new("endpoints");
     let mut server = Server::with_instances(1);
+    // Only the first request of a process builds the description of the API, and another test may send that one.
+    let description = matrix().find(|it| it.to_string().contains("/v1/openapi")).unwrap();
+    let request = server.request(&description, ROOT);
+    server.answer(&request);
     for sample in matrix() {
         let changes = sample.method != Method::Get;
         trial.grow(&mut server, sample, 2);

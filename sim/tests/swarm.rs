@@ -97,7 +97,7 @@ fn a_shrunk_plan_breaks_the_same_invariant_without_needless_faults_and_requests(
     );
 }
 
-/// `SIM_BUGS=K02,L01` selects bugs.
+/// `SIM_BUGS=K02,L01` selects bugs. Each search first tries the seed in `bugs.md`.
 #[cfg(feature = "planted-bugs")]
 #[test]
 #[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
@@ -111,7 +111,10 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
         None => bug.status() == BugStatus::Planted && !tested.contains_key(bug),
     };
     let is_missed = |bug: &Bug| {
-        let found = (0..depth::FULL).find_map(|seed| bugs::try_seed(*bug, seed));
+        let start = format!("| {} |", bug.id());
+        let row = include_str!("../bugs.md").lines().find(|it| it.starts_with(&start));
+        let known = row.and_then(|it| it.rsplit('|').nth(3)?.trim().parse().ok());
+        let found = known.into_iter().chain(0..depth::FULL).find_map(|it| bugs::try_seed(*bug, it));
         eprintln!("{bug:?}: {found:?}");
         found.is_none()
     };

@@ -37,7 +37,7 @@ const SCENARIOS: &[Scenario] = &[
     ("missing entries", |_| missing_entries()),
 ];
 
-const SEEDS_MAX: u64 = 200;
+const RUNS_MAX: u64 = 2_800;
 
 #[test]
 #[allow(clippy::print_stdout, reason = "the table is the result of a long run")]
@@ -94,11 +94,21 @@ fn find_all(bugs: &[Bug]) -> Vec<(Bug, Option<Found>)> {
     results.into_iter().collect()
 }
 
+/// A bug that needs many seeds is searched only in the scenario that shows it.
+fn suits(scenario: &str, bug: Bug) -> bool {
+    match bug.id() {
+        "R10" => scenario == "contested",
+        "R11" | "R32" | "M02" | "M03" | "M04" => scenario == "swarm",
+        _ => true,
+    }
+}
+
 /// Finds the first run that fails with `bug`.
 fn find(bug: Bug) -> Option<Found> {
     let start = thread_time();
-    for seed in crate::chosen_seeds(SEEDS_MAX) {
-        for (scenario, run) in SCENARIOS {
+    let scenarios: Vec<_> = SCENARIOS.iter().filter(|it| suits(it.0, bug)).collect();
+    for seed in crate::chosen_seeds(RUNS_MAX / scenarios.len() as u64) {
+        for (scenario, run) in &scenarios {
             let failed = panic::catch_unwind(AssertUnwindSafe(|| bug::with(bug, || run(seed))));
             let Err(payload) = failed else { continue };
             let failure = payload.downcast_ref::<String>().map(String::as_str);

@@ -50,6 +50,20 @@ fn a_server_gets_its_vote_again_after_a_leave_and_with_an_empty_disk() {
     }
 }
 
+/// The first server learns the new id of the second by gossip, but cannot call it to confirm that id.
+#[test]
+fn a_new_leader_does_not_replace_a_server_by_its_predecessor() {
+    let mut plan = Plan::calm(0, 3, Duration::from_secs(20));
+    (plan.setup.mode, plan.scripts) = (Mode::Secure, Vec::new());
+    plan.items = vec![
+        super::item(3_000, Fault::Transfer { to: Some(2) }),
+        super::item(4_000, Fault::Bridge { middle: 2, length: Duration::from_secs(15) }),
+        super::item(4_100, Fault::Wipe { target: Target::Host(1), keeps_id: false, down: DOWN }),
+        super::item(14_000, Fault::Transfer { to: Some(0) }),
+    ];
+    assert_eq!(count(&super::run(&plan), "wipe"), 1);
+}
+
 #[test]
 fn a_client_agent_calls_servers_that_have_all_moved_within_seconds() {
     for seed in 0..3 {

@@ -70,6 +70,11 @@ impl ServerChanges {
         if server.tags().leaving || is_removed || consensus.is_foreign(id, server.tags()) {
             return None;
         }
+        // The directory keeps a server until it has reached the one that has taken over its name.
+        let namesake = leader.membership.lan().member(server.name());
+        if namesake.is_some_and(|it| ServerId::from(it.id) != id) {
+            return None;
+        }
         if server.tags().format < leader.replica.view().format() {
             return None;
         }

@@ -30,6 +30,8 @@ pub(crate) struct Promises {
     before: BTreeMap<usize, Shown>,
     /// When each agent was last paused or resumed.
     paused: BTreeMap<usize, SimTime>,
+    /// When a server last changed its mode of access control. It then verifies the tokens of waiting queries again.
+    switched: SimTime,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,13 +44,13 @@ struct Shown {
 
 impl Promises {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (shown, before, paused) = Default::default();
+        let (shown, before, paused, switched) = Default::default();
         let stretch = plan.knobs.stretch();
         let (has_tokens, has_one_server) = (plan.setup.mode != plan::Mode::Open, plan.servers == 1);
         let lag_max = VERIFY_MAX.max(plan.knobs.raft.election_timeout * 2)
             + plan.knobs.render_max
             + SWEEP_MAX;
-        Self { has_tokens, has_one_server, stretch, lag_max, shown, before, paused }
+        Self { has_tokens, has_one_server, stretch, lag_max, shown, before, paused, switched }
     }
 
     pub(super) fn on_request(&mut self, request: &ClientRequest) {
@@ -108,9 +110,13 @@ impl Oracle {
         }
     }
 
+    pub(crate) const fn on_mode_switch(&mut self) {
+        self.promises.switched = self.report.now;
+    }
+
     /// Checks the duration of a request that gets a response now, or whose client stops waiting.
     pub(crate) fn check_wait(&mut self, request: &ClientRequest, is_calm: bool) {
-        let Promises { has_tokens, stretch, ref paused, .. } = self.promises;
+        let Promises { has_tokens, stretch, ref paused, switched, .. } = self.promises;
         let is_lock = matches!(request.action, Action::Coordination(_));
         let Some(time) = request.action.wait_time().filter(|_| !is_lock && request.known != 0)
         else {
@@ -119,7 +125,8 @@ impl Oracle {
         let mut max = time.wait + time.wait / 16;
         if !is_calm {
             let may_use_view = request.forwarded && request.action.mode() == Some(Mode::Stale);
-            max = max.max(VERIFY_MAX * u32::from(has_tokens))
+            let verified = switched.max(request.sent).since(request.sent).min(max) + VERIFY_MAX;
+            max = max.max(verified * u32::from(has_tokens))
                 + FAIL_MAX * (1 + u32::from(may_use_view));
         }
         let took = self.report.now.since(request.sent);

@@ -291,6 +291,7 @@ impl World {
         let call = Call::ReloadAcl(access.settings(n).into());
         self.note(Place::Host(n), "mode", mode as u64, || format!("{mode:?}"));
         self.oracles.of(n).wakeup.forget(n);
+        self.oracles.of(n).on_mode_switch();
         self.step(n, |world| world.hosts[n].submit(Sender::Reload, call));
         self.count(Operation::SwitchMode);
     }

@@ -186,6 +186,8 @@ impl World {
                     (None, self.secure().operator.token_of(n).iter().map(|it| it.1).collect())
                 };
                 let server = self.resolve(&server.to_string());
+                let is_in_vain = server.is_none() && self.is_healed();
+                self.secure().operator.has_asked_in_vain |= is_in_vain;
                 let owner = Some(self.process(n));
                 self.request_certificate((n, server), request, handshake, move |world, answer| {
                     let next = move |world: &mut Self| {

@@ -129,10 +129,12 @@ impl World {
     }
 
     /// How much later than otherwise client agents may find the servers. One that has missed the new gossip key first
-    /// has to notice that no server answers it.
+    /// has to notice that no server answers it. One that applies for a certificate while the servers move first waits
+    /// for each former address.
     pub(in crate::world) fn key_delay(&self) -> Duration {
-        RECOVERY_MAX
-            * u32::from(self.secure.as_ref().is_some_and(|it| !it.operator.missed.is_empty()))
+        let operator = self.secure.as_ref().map(|it| &it.operator);
+        let is_delayed = operator.is_some_and(|it| !it.missed.is_empty() || it.has_asked_in_vain);
+        RECOVERY_MAX * u32::from(is_delayed)
     }
 
     /// Finds a host that does not run with a certificate for more than a day, of which the servers know.

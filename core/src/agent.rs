@@ -358,7 +358,7 @@ impl Agent {
                 membership.is_alone(pool).map(|it| Reply::NeedsRejoin(it || misses_servers))
             }
             Call::Members { pool } => membership.shown_members(pool).map(Reply::Members),
-            Call::Servers => Ok(Reply::Servers(membership.lan().key_versions())),
+            Call::Servers => Ok(Reply::Servers(membership.lan().answering_servers())),
             Call::ClusterKeys(address) => {
                 let (target, origin) = (Target::Address(address), Origin::ClusterKeys(id));
                 return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);

@@ -274,6 +274,12 @@ pub fn table(scores: &BTreeMap<Bug, Vec<Score>>) -> String {
     text
 }
 
+/// Returns the seed of a bug in a document with a [`table`].
+pub fn seed_in(document: &str, bug: Bug) -> Option<u64> {
+    let start = format!("| {} |", bug.id());
+    document.lines().find(|it| it.starts_with(&start))?.rsplit('|').nth(3)?.trim().parse().ok()
+}
+
 /// Formats the bugs that are not planted, and the reasons, as a Markdown table.
 pub fn unplanted() -> String {
     let mut text = "| Bug | What would be wrong | Why not |\n| --- | --- | --- |\n".to_owned();

@@ -111,9 +111,7 @@ fn every_planted_bug_without_a_test_of_its_own_breaks_an_invariant() {
         None => bug.status() == BugStatus::Planted && !tested.contains_key(bug),
     };
     let is_missed = |bug: &Bug| {
-        let start = format!("| {} |", bug.id());
-        let row = include_str!("../bugs.md").lines().find(|it| it.starts_with(&start));
-        let known = row.and_then(|it| it.rsplit('|').nth(3)?.trim().parse().ok());
+        let known = bugs::seed_in(include_str!("../bugs.md"), *bug);
         let found = known.into_iter().chain(0..depth::FULL).find_map(|it| bugs::try_seed(*bug, it));
         eprintln!("{bug:?}: {found:?}");
         found.is_none()

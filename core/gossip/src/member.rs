@@ -146,6 +146,11 @@ impl StateVersion {
 }
 
 impl Record {
+    /// The record of a member that is alive, and has not announced that it leaves.
+    pub(crate) const fn alive(member: Member, since: Instant) -> Self {
+        Self { member, state: State::Alive, since, leaving: false, pruned: false, silent: false }
+    }
+
     pub(crate) const fn version(&self) -> StateVersion {
         StateVersion { incarnation: self.member.incarnation, state: self.state }
     }

@@ -57,14 +57,7 @@ impl FromIterator<Identity> for MemberTable {
     fn from_iter<T: IntoIterator<Item = Identity>>(identities: T) -> Self {
         let mut members = Self::default();
         for identity in identities {
-            members.insert(Record {
-                member: Member::new(identity, 1),
-                state: State::Alive,
-                since: Instant::START,
-                leaving: false,
-                pruned: false,
-                silent: false,
-            });
+            members.insert(Record::alive(Member::new(identity, 1), Instant::START));
         }
         members
     }

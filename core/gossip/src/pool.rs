@@ -105,17 +105,9 @@ impl Pool {
     ) -> Self {
         let config = config.into();
         let name = me.name.clone();
-        let slot = members.find(&name).unwrap_or_else(|| {
-            let member = Member::new(me, 1);
-            members.insert(Record {
-                member,
-                state: State::Alive,
-                since: now,
-                leaving: false,
-                pruned: false,
-                silent: false,
-            })
-        });
+        let slot = members
+            .find(&name)
+            .unwrap_or_else(|| members.insert(Record::alive(Member::new(me, 1), now)));
         let mut rng = Rng::stream(seed, "gossip");
         let awareness = Awareness::new(if config.lifeguard { config.awareness_max } else { 1 });
         let timers = Timers::new(&config, &mut rng, now);

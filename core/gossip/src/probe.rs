@@ -282,8 +282,8 @@ impl Pool {
         if let Some(probe) = &self.probe
             && (probe.seq == seq || bug!(G05) && seq < probe.seq)
         {
-            // Only a direct response to a ping that was sent once measures a round trip.
             let (slot, is_relayed) = (probe.slot, probe.indirect && probe.addr != from);
+            // Only a direct response to a ping that was sent once measures a round trip.
             let direct = probe.addr == from && !probe.repeated;
             if let (true, Some(coordinate)) = (direct, coordinate) {
                 self.on_distance(slot, coordinate, self.now.since(probe.sent_at));

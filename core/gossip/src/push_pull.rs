@@ -249,15 +249,9 @@ impl Pool {
         let mut member = Member::new(identity, entry.alive.incarnation);
         member.status = status;
         member.status_ltime = entry.status_ltime;
-        let (state, since) = (entry.state, self.now - age);
-        let slot = self.members.insert(Record {
-            member,
-            state,
-            since,
-            leaving: entry.leaving,
-            pruned: false,
-            silent: false,
-        });
+        let record = Record::alive(member, self.now - age);
+        let slot =
+            self.members.insert(Record { state: entry.state, leaving: entry.leaving, ..record });
         self.gone.insert(slot);
         let change = if status == Status::Left { Change::Leave } else { Change::Failed };
         self.report(change, slot);

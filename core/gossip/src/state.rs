@@ -152,8 +152,7 @@ impl Pool {
         let (ltime, intent) = update.and_then(|it| it.intent).unwrap_or((LTime(0), Intent::Stay));
         member.status_ltime = ltime;
         let (leaving, pruned) = (intent != Intent::Stay, intent == Intent::Prune);
-        let (state, since) = (State::Alive, self.now);
-        let mut record = Record { member, state, since, leaving, pruned, silent: false };
+        let mut record = Record { leaving, pruned, ..Record::alive(member, self.now) };
         record.update_status();
         let slot = self.members.insert(record);
         self.report(Change::Join, slot);

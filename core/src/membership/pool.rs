@@ -207,7 +207,7 @@ impl Gossip {
 
     /// The address of each server that is alive, and the version of its cluster keys. The list is empty if none of
     /// them answers this agent: a member with an old gossip key can keep them alive for it, by passing on its probes.
-    pub(crate) fn key_versions(&self) -> Vec<(SocketAddr, u64)> {
+    pub(crate) fn answering_servers(&self) -> Vec<(SocketAddr, u64)> {
         let version = |it: &Member| it.tags.get(KEY_VERSION_TAG)?.parse().ok();
         let alive = self.members().filter(|it| it.status == Status::Alive);
         let servers: Vec<_> = alive.filter(|it| ServerTags::of(it).is_some()).collect();

@@ -83,7 +83,8 @@ impl World {
         }
         if liveness.agreed.is_some() && liveness.synced.is_none() {
             let problem = self.group_problem().or_else(|| self.catalog_problem());
-            let is_late = liveness.is_late(self.now.before(self.key_delay()), self.plan.knobs.sync);
+            let is_late =
+                liveness.is_late(self.now.before(self.discovery_delay()), self.plan.knobs.sync);
             let copy = self.access.copy_problem(liveness.served);
             match problem.or_else(|| self.lock_problem()).or(copy) {
                 None => liveness.synced = Some(self.now),

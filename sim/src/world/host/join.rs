@@ -126,7 +126,7 @@ impl World {
     /// JN-1: soon after the faults are healed, each client agent knows a server at its current address.
     pub(in crate::world) fn check_joined(&mut self) {
         let Some(healed) = self.oracles.primary.liveness.healed else { return };
-        if self.now < healed + FIND_MAX + self.key_delay() || self.plan.duplicate_name {
+        if self.now < healed + FIND_MAX + self.discovery_delay() || self.plan.duplicate_name {
             return;
         }
         let servers = self.healed.iter().filter_map(|it| self.hosts[..self.plan.servers].get(*it));

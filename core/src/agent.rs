@@ -18,6 +18,9 @@ use tribune_raft as raft;
 use tribune_state::Store;
 
 use crate::call::Call;
+use crate::client::lookups::Lookups;
+use crate::client::shared_query::SharedQueries;
+use crate::client::tokens::Tokens;
 use crate::config::Config;
 use crate::cx::{Cx, TRAVEL_MAX};
 use crate::event::Event;
@@ -35,10 +38,7 @@ use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
 use crate::rpc::{self, IncomingId, Peer, RpcError};
 use crate::server::Server;
-use crate::shared_query::SharedQueries;
 use crate::stats;
-use crate::subscription::follower::Follower;
-use crate::tokens::Tokens;
 use crate::view::{View, ViewVersion};
 
 /// One agent of a datacenter: a server, or a client agent. See the [crate documentation](crate) for the
@@ -54,7 +54,7 @@ pub struct Agent {
     tokens: Tokens,
     news: News,
     /// The local views of a client agent.
-    follower: Follower,
+    lookups: Lookups,
     shared_queries: SharedQueries,
     /// The services and checks of this agent.
     local: LocalSync,
@@ -99,7 +99,7 @@ impl Agent {
             events: UserEvents::default(),
             tokens: Tokens::default(),
             news: News::new(&cx, &store, &raft),
-            follower: Follower::default(),
+            lookups: Lookups::default(),
             shared_queries: SharedQueries::default(),
             local: LocalSync::new(cx.config(), registered, seed, now),
             leave: None,
@@ -203,7 +203,7 @@ impl Agent {
         if let Some(server) = server {
             server.handle_timeout(cx, membership, leave.is_some());
         } else {
-            self.follower.handle_timeout(cx);
+            self.lookups.handle_timeout(cx);
             self.shared_queries.handle_timeout(cx);
         }
         self.advance_leave();
@@ -214,7 +214,7 @@ impl Agent {
         let leave = self.leave.as_ref().map_or(Instant::NEVER, Leave::poll_timeout);
         let role = match &self.server {
             Some(server) => server.poll_timeout(),
-            None => self.follower.poll_timeout().min(self.shared_queries.poll_timeout()),
+            None => self.lookups.poll_timeout().min(self.shared_queries.poll_timeout()),
         };
         let pools = self.membership.poll_timeout().min(self.events.poll_timeout());
         let pools = pools.min(self.claims.poll_timeout());
@@ -278,7 +278,7 @@ impl Agent {
             self.on_call_result(result);
         }
         if self.server.is_none() {
-            self.follower.advance(&mut self.cx, &self.membership);
+            self.lookups.advance(&mut self.cx, &self.membership);
             any |= self.cx.has_call_result();
         }
         any
@@ -344,7 +344,7 @@ impl Agent {
             Call::Events(list) => return events.list(cx, id, list),
             Call::Forward { forward, wait } => return self.forward(id, forward, wait),
             Call::LookUp(_) if server.is_some() => Err(Error::NotReady),
-            Call::LookUp(lookup) => return self.follower.look_up(cx, id, *lookup),
+            Call::LookUp(lookup) => return self.lookups.look_up(cx, id, *lookup),
             Call::Keyring(call) if let Some(server) = server => {
                 return membership.query_keyring(cx, server.store().view(), id, call);
             }
@@ -364,7 +364,7 @@ impl Agent {
                 return cx.call(rpc::Call::ClusterKey, target, origin, cx.now() + TRAVEL_MAX);
             }
             Call::Stats => {
-                let (server, views) = (server.as_deref(), self.follower.stats(cx.now()));
+                let (server, views) = (server.as_deref(), self.lookups.stats(cx.now()));
                 Ok(stats::with_members(cx, membership, server, local.services(), (news, views)))
             }
             Call::Report(address) => return cx.request_report(id, address, rpc::Request::Report),
@@ -392,7 +392,7 @@ impl Agent {
     fn cancel(&mut self, id: RequestId) {
         self.cx.pending.take(id);
         self.shared_queries.cancel(&mut self.cx, id);
-        self.follower.cancel(id);
+        self.lookups.cancel(id);
         self.events.cancel(id);
         self.membership.cancel(id);
         if let Some(server) = &mut self.server {
@@ -448,13 +448,13 @@ impl Agent {
             (Origin::Sync(id), _) => {
                 match &result {
                     Ok(rpc::Reply::Committed(all)) if let [Ok(it)] = &all[..] => {
-                        self.follower.on_write(cx.now(), it.index);
+                        self.lookups.on_write(cx.now(), it.index);
                     }
-                    Ok(_) | Err(_) => self.follower.on_answer(None),
+                    Ok(_) | Err(_) => self.lookups.on_answer(None),
                 }
                 local.on_sync_result(cx, id, result);
             }
-            (Origin::Poll(it), _) => self.follower.on_result(cx, membership, it, result),
+            (Origin::Poll(it), _) => self.lookups.on_result(cx, membership, it, result),
             (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
             (Origin::Removal, _) => {
                 if let Some(leave) = leave {
@@ -525,7 +525,7 @@ impl Agent {
             Some(server) => server.on_member(cx, membership, event),
             None => {
                 let is_server = on_member_of_client(cx, local, event);
-                self.follower.on_member(cx, membership, &event.member.name, is_server);
+                self.lookups.on_member(cx, membership, &event.member.name, is_server);
             }
         }
     }
@@ -566,7 +566,7 @@ impl Agent {
         let version = self.server.as_ref().map(|it| it.version()).unwrap_or_default();
         let coordinates = self.cx.directory.coordinates_version();
         let security = self.cx.security_version();
-        let (local_views, is_leaving) = (self.follower.version(), self.leave.is_some());
+        let (local_views, is_leaving) = (self.lookups.version(), self.leave.is_some());
         ViewVersion { coordinates, security, local_views, is_leaving, ..version }
     }
 
@@ -576,7 +576,7 @@ impl Agent {
         let view = match &self.server {
             Some(server) => server.view(&self.cx),
             None => View {
-                local_views: self.follower.shown(&self.cx),
+                local_views: self.lookups.shown(&self.cx),
                 ..View::new(Arc::clone(&config.context))
             },
         };

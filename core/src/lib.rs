@@ -41,14 +41,15 @@
 //! # Where to start reading
 //!
 //! [`Agent::handle`] dispatches all inputs. Each component owns its fields: `membership` has the gossip
-//! pools, `local` the services and checks of this agent, and `server` consensus and the replicated state.
-//! What all of them use, such as the clients that wait for a reply, is in `cx`. [`rpc`] has the calls
-//! between agents.
+//! pools, `local` the services and checks of this agent, `server` consensus and the replicated state, and
+//! `client` the views of a client agent. What all of them use, such as the clients that wait for a reply, is
+//! in `cx`. [`rpc`] has the calls between agents.
 
 #![forbid(unsafe_code)]
 
 mod agent;
 mod call;
+mod client;
 pub mod config;
 mod cx;
 pub mod event;
@@ -67,10 +68,8 @@ pub mod request;
 pub mod rpc;
 pub mod security;
 mod server;
-mod shared_query;
 mod stats;
 pub mod subscription;
-mod tokens;
 mod tolerated;
 pub mod view;
 

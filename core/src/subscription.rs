@@ -20,13 +20,7 @@
 //! * An agent that reaches no server is *cut off*. Its views then answer with their age, as far as `max_stale` and
 //!   the down policy allow. While no leader can record failures, the agent applies those that gossip reports.
 //!
-//! At the agent, `follower` has the waiting lookups, `link` the polls, `table` the views, and `shown` what other
-//! threads read. The server's side is `server/publisher`.
-
-pub(crate) mod follower;
-mod link;
-mod shown;
-mod table;
+//! The agent's side is in `client`, and the server's in `server/publisher`.
 
 use minicbor::{Decode, Encode};
 use tribune_api::plan::Read;
@@ -35,8 +29,7 @@ use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
 use tribune_state::excerpt::{Subject, Update};
 
-pub(crate) use self::shown::{Found, Terms};
-pub use self::shown::{LocalView, LocalViews};
+pub use crate::client::shown::{LocalView, LocalViews};
 
 /// A lookup that waits for its view.
 #[derive(Clone, Debug)]

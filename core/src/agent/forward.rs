@@ -11,9 +11,9 @@ use crate::rpc::{Call, Forward, Reply, Request, RpcError};
 impl Agent {
     /// Forwards a request that may block for `wait`.
     pub(super) fn forward(&mut self, id: RequestId, forward: Forward, wait: Duration) {
-        let Self { cx, membership, server, shared_queries, follower, .. } = self;
+        let Self { cx, membership, server, shared_queries, lookups, .. } = self;
         // The client of a question that no view answers learns at once that the servers are gone.
-        if follower.is_cut_off()
+        if lookups.is_cut_off()
             && matches!(forward.request, Request::Dns(_))
             && cx.directory.knows_own_server()
         {
@@ -48,8 +48,8 @@ impl Agent {
             response.committed = None;
         }
         match result.as_ref().map_or((None, None), |it| (it.committed, it.meta)) {
-            (Some(index), _) => self.follower.on_write(self.cx.now(), index),
-            (None, meta) => self.follower.on_answer(meta.map(|it| it.index)),
+            (Some(index), _) => self.lookups.on_write(self.cx.now(), index),
+            (None, meta) => self.lookups.on_answer(meta.map(|it| it.index)),
         }
         let Some(mut batch) = self.shared_queries.on_result(&mut self.cx, id) else {
             return self.pass_on(id, target, result);

@@ -23,8 +23,9 @@ use tribune_state::Snapshot;
 use tribune_state::acl::ANONYMOUS_SECRET;
 
 use crate::call::Call;
+use crate::client::shown::{Found, Terms};
 use crate::rpc::{Forward, Recipient, Request};
-use crate::subscription::{Found, Lookup, Terms};
+use crate::subscription::Lookup;
 use crate::view::View;
 
 /// What an agent knows about a question besides its packet.

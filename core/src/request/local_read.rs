@@ -8,9 +8,10 @@ use tribune_base::time::Duration;
 
 use super::{Arrival, Attempt, Step, forward};
 use crate::call::Call;
+use crate::client::shown::{Found, Terms};
 use crate::render::{self, Answer, Answers};
 use crate::rpc::{self, Recipient};
-use crate::subscription::{Found, LocalView, LocalViews, Lookup, Terms};
+use crate::subscription::{LocalView, LocalViews, Lookup};
 use crate::view::View;
 
 impl<A: Answers> Arrival<'_, A> {

@@ -16,10 +16,10 @@ use tribune_local::SyncId;
 
 use super::directory::{LAG_MAX, ServerDirectory};
 use super::{Call, CallId, Channel, Forward, Reply, Request, RpcError};
+use crate::client::tokens;
 use crate::output::Output;
 use crate::pending::{Proposer, RequestId};
 use crate::pool_kind::PoolKind;
-use crate::tokens;
 
 /// Calls to other agents. Each ends with exactly one [`CallResult`], unless it is cancelled.
 #[derive(Debug)]

@@ -7,11 +7,11 @@ use tribune_base::time::{Duration, Instant};
 
 use super::shown::Contact;
 use super::table::Table;
-use super::{HOLD, LEASE, Poll, Updates};
 use crate::cx::Cx;
 use crate::rpc::Call;
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::directory::LAG_MAX;
+use crate::subscription::{HOLD, LEASE, Poll, Updates};
 
 /// The connection of an agent's views with the servers.
 #[derive(Debug, Default)]

@@ -16,16 +16,16 @@ use tribune_gossip::Status;
 use super::link::Link;
 use super::shown::Contact;
 use super::table::Table;
-use super::{Delivery, LEASE, LocalViews, Lookup, Updates, ViewId};
 use crate::cx::Cx;
 use crate::membership::Membership;
 use crate::pending::{Pending, RequestId};
 use crate::reply::Restart;
 use crate::rpc::{Reply, RpcError};
+use crate::subscription::{Delivery, LEASE, LocalViews, Lookup, Updates, ViewId};
 
 /// The views of a client agent, and the lookups that wait for them.
 #[derive(Debug, Default)]
-pub(crate) struct Follower {
+pub(crate) struct Lookups {
     table: Table,
     link: Link,
     /// The lookups that wait for a confirmation.
@@ -54,7 +54,7 @@ struct Asking {
     is_new: bool,
 }
 
-impl Follower {
+impl Lookups {
     /// Restarts a lookup when its view is confirmed or has changed, or when no server answers.
     pub(crate) fn look_up(&mut self, cx: &mut Cx, id: RequestId, lookup: Lookup) {
         let (Lookup { subject, token, read }, now) = (lookup, cx.now());

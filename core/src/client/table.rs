@@ -10,8 +10,8 @@ use tribune_base::tree::Tree;
 use tribune_state::excerpt::{Excerpt, Subject};
 
 use super::shown::{LocalView, Shown};
-use super::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
 use crate::server::AGENT_FAILED;
+use crate::subscription::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
 
 /// All views of an agent.
 #[derive(Debug, Default)]

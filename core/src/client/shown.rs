@@ -11,7 +11,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_base::tree::Tree;
 use tribune_state::excerpt::Excerpt;
 
-use super::{Grant, NAME_LEN_MAX, ViewKey};
+use crate::subscription::{Grant, NAME_LEN_MAX, ViewKey};
 use crate::view::View;
 
 /// All local views of a client agent at one moment, and how fresh they are.

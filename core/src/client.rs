@@ -1,0 +1,12 @@
+//! The components that only a client agent has.
+//!
+//! `lookups` keeps the [local views](crate::subscription) current, and has the lookups that wait for them. `link` sends
+//! its polls, `table` stores its views, and `shown` is what other threads read of them. `shared_query` lets equal blocking
+//! queries share a call, and `tokens` knows what tokens permit.
+
+mod link;
+pub(crate) mod lookups;
+pub(crate) mod shared_query;
+pub(crate) mod shown;
+mod table;
+pub(crate) mod tokens;

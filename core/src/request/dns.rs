@@ -1,14 +1,15 @@
-//! The steps of a DNS question: whether the view may answer it, and which token it takes to another agent.
+//! The steps of a DNS question: who answers it, and which token it takes to another agent.
 //!
 //! ```text
-//!   question ──> [ caller ] ─┬─> the answer from the view ──> perhaps [ forward ] to another datacenter
-//!       ^                    └─> [ unavailable ] ──> [ confirmation ] ─┐
-//!       └──────────────────────────── [ confirmed ] <──────────────────┘
+//!   question ──> [ step ] ─┬─> the answer from the view
+//!       ^                  ├─> [ forward ] to a server or to another datacenter
+//!       │                  └─> [ confirmation_for ] ─┐
+//!       └─────────────────────── [ confirmed ] <─────┘
 //! ```
-//!
-//! A client agent has no caller. It answers [from its local views](Attempt::answer_locally), or forwards.
 
-use tribune_acl::Caller;
+use std::cell::Cell;
+
+use tribune_acl::{Caller, Resource};
 use tribune_api::acl::Credential;
 use tribune_api::dns::{
     self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode, Source,
@@ -39,7 +40,36 @@ pub struct Attempt {
     is_confirmed: bool,
 }
 
+/// The result of an [attempt](Attempt::step).
+#[derive(Debug)]
+pub struct Step {
+    /// The answer. If it says that the question goes on [elsewhere](Answer::elsewhere), it is for the case that this fails.
+    pub answer: Answer,
+    /// What the answer would lack if the rules were enforced. The shell reports this as
+    /// [`Input::Tolerated`](crate::Input::Tolerated).
+    pub tolerated: Option<String>,
+}
+
 impl Attempt {
+    /// Answers a question from the view of an agent: at a server from its state, at a client agent from its local views.
+    pub fn step(
+        &self,
+        (view, now): (&View, Instant),
+        question: &Question<'_>,
+        config: &Config,
+        rng: &mut Rng,
+    ) -> Step {
+        let answer = if !view.is_server {
+            self.answer_locally((view, now), question, config, rng)
+        } else if let Some(caller) = self.caller(view, now, config.allow_stale, || config.max_stale)
+        {
+            return answer_for(&caller, (view, view.wall(now).0 / 1_000), question, config, rng);
+        } else {
+            unavailable(question, config, Some(view))
+        };
+        Step { answer, tolerated: None }
+    }
+
     /// The first attempt for a client of this agent.
     pub const FIRST: Self = Self { token: None, is_remote: false, is_confirmed: false };
 
@@ -150,6 +180,27 @@ impl Attempt {
         let forward = Forward { request: Request::Dns(Box::new(question)), recipient };
         Call::Forward { forward, wait: Duration::ZERO }
     }
+}
+
+/// Answers a question from the state of a server. `now_unix` is the time in seconds since 1970.
+pub fn answer_for(
+    caller: &Caller,
+    (view, now_unix): (&View, u64),
+    question: &Question<'_>,
+    config: &Config,
+    rng: &mut Rng,
+) -> Step {
+    let hidden = Cell::new(None);
+    let mut answer = |caller: &Caller| {
+        let visibility = caller.visibility_of(&[Resource::Node, Resource::Service]);
+        let rows = view.snapshot.reader(&visibility).reporting(&hidden);
+        dns::answer(question, rows, &view.coordinates, config, now_unix, rng)
+    };
+    let tolerated = caller.strict().and_then(|strict| {
+        answer(&strict);
+        Some(strict.misses_rows(hidden.get()?, question.name))
+    });
+    Step { answer: answer(caller), tolerated }
 }
 
 /// The answer if there is no [caller](Attempt::caller). With a leader, a [`confirmation`] may help.

@@ -31,12 +31,12 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tribune_acl::Caller;
 use tribune_api::acl::Credential;
-use tribune_api::dns::{Config, Elsewhere, ForwardedQuestion, Rcode};
+use tribune_api::dns::{self, Config, Elsewhere, ForwardedQuestion, Question, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::query::{Execution, QuerySource, Rows};
 use tribune_base::rng::Rng;
-use tribune_core::request::dns::Attempt;
+use tribune_core::request::dns::{Attempt, answer_for};
 use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Call, View};
 
@@ -56,6 +56,14 @@ pub trait Source: Send + Sync + 'static {
 
     /// Returns the current settings.
     fn config(&self) -> Arc<Config>;
+
+    /// Answers a question from the newest data.
+    fn answer(&self, question: &Question<'_>, config: &Config, rng: &mut Rng) -> dns::Answer {
+        let Some(DnsView { view, caller, now_unix }) = self.view(config.allow_stale) else {
+            return dns::unavailable(question, config);
+        };
+        answer_for(&caller, (&view, now_unix), question, config, rng).answer
+    }
 
     /// Returns the agent that this source belongs to. It forwards questions to other agents.
     fn agent(&self) -> Option<&AgentHandle> {
@@ -164,6 +172,12 @@ impl Source for Catalog {
         Some(DnsView { view: Arc::clone(&view), caller, now_unix: view.wall(now).0 / 1_000 })
     }
 
+    fn answer(&self, question: &Question<'_>, config: &Config, rng: &mut Rng) -> dns::Answer {
+        let step = self.attempt.step((&self.agent.view(), self.agent.now()), question, config, rng);
+        step.tolerated.into_iter().for_each(|it| self.agent.tolerate(it));
+        step.answer
+    }
+
     fn attempt(&self) -> &Attempt {
         &self.attempt
     }
@@ -203,8 +217,8 @@ async fn confirmed(source: &impl Source, elsewhere: &Elsewhere) -> Option<Arc<Ca
     let agent = source.agent()?;
     let call = source.attempt().confirmation_for(elsewhere, &agent.view())?;
     agent.submit(call).await.ok()?;
-    let config = Config::clone(&source.config());
-    let catalog = Catalog::new(agent.clone(), Settings::new(config), source.recursion().cloned());
+    let settings = Settings(Arc::new(ArcSwap::new(source.config())));
+    let catalog = Catalog::new(agent.clone(), settings, source.recursion().cloned());
     Some(Arc::new(Catalog { attempt: source.attempt().confirmed(&agent.view()), ..catalog }))
 }
 

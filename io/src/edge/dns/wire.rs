@@ -1,23 +1,20 @@
 //! Decodes questions, and encodes answers within the length that the client accepts.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::Name;
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
-use tribune_acl::{Caller, Resource};
 use tribune_api::dns::{
     self, Answer, Config, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
 };
 use tribune_api::query::{QuerySource, Rows};
 use tribune_base::rng::Rng;
-use tribune_core::request::dns::unavailable;
 
+use super::Source;
 use super::encode::{Header, Names, Section, Writer};
-use super::{DnsView, Source};
 
 /// The transport of a question and its response.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -124,27 +121,7 @@ impl<S: Source> Responder<S> {
         let answers_max = client.answers_max(kind, config);
         let query_source = &client.caller(caller);
         let question = Question { name: &self.name, kind, answers_max, query_source, found };
-        let Some(DnsView { view, caller, now_unix }) = self.source.view(config.allow_stale) else {
-            let view = self.source.agent().map(|it| Arc::clone(&it.view()));
-            return match view.as_deref().zip(self.source.agent()).filter(|it| !it.0.is_server) {
-                Some((view, agent)) => {
-                    let (attempt, rng) = (self.source.attempt(), &mut self.rng);
-                    attempt.answer_locally((view, agent.now()), &question, config, rng)
-                }
-                None => unavailable(&question, config, view.as_deref()),
-            };
-        };
-        let hidden = Cell::new(None);
-        let mut answer_for = |caller: &Caller| {
-            let visibility = caller.visibility_of(&[Resource::Node, Resource::Service]);
-            let rows = view.snapshot.reader(&visibility).reporting(&hidden);
-            dns::answer(&question, rows, &view.coordinates, config, now_unix, &mut self.rng)
-        };
-        if let (Some(strict), Some(agent)) = (caller.strict(), self.source.agent()) {
-            answer_for(&strict);
-            hidden.get().inspect(|it| agent.tolerate(strict.misses_rows(*it, question.name)));
-        }
-        answer_for(&caller)
+        self.source.answer(&question, config, &mut self.rng)
     }
 }
 

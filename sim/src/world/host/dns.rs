@@ -10,7 +10,7 @@ use tribune_api::http::Response;
 use tribune_api::query::QuerySource;
 use tribune_base::rng::Rng;
 use tribune_core::RequestId;
-use tribune_core::request::dns::{Attempt, unavailable};
+use tribune_core::request::dns::Attempt;
 use tribune_core::rpc::Recipient;
 use tribune_state::excerpt::Subject;
 
@@ -57,21 +57,7 @@ impl World {
         let own = dns::Config::new(&view.context.datacenter);
         let zone = dns::Config { udp_answer_limit: 0, ..attempt.config(&asked, &own) };
         let rng = &mut Rng::new(self.now.0 ^ n as u64);
-        let answer = match attempt.caller(&view, now, zone.allow_stale, || zone.max_stale) {
-            Some(caller) => {
-                let visibility = caller.visibility();
-                dns::answer(
-                    &question,
-                    view.snapshot.reader(&visibility),
-                    &view.coordinates,
-                    &zone,
-                    0,
-                    rng,
-                )
-            }
-            None if !view.is_server => attempt.answer_locally((&view, now), &question, &zone, rng),
-            None => unavailable(&question, &zone, Some(&view)),
-        };
+        let answer = attempt.step((&view, now), &question, &zone, rng).answer;
         match answer.elsewhere.filter(|it| attempt.follows(it)) {
             Some(it @ (Elsewhere::Leader | Elsewhere::View(_))) => {
                 let call = attempt.confirmation_for(&it, &view).expect("both are at this agent");

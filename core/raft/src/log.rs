@@ -78,6 +78,14 @@ impl Log {
         assert_eq!(entry.id.index, last.index.next(), "the log has a gap");
         assert!(last.term <= entry.id.term, "{} has an older term than {last}", entry.id);
         if let Payload::Configuration(configuration) = &entry.payload {
+            // A leader changes the members only after the configuration before is committed. With them in the log, the
+            // next start would take a repeated recovery for a new one.
+            let (at, before) = self.latest();
+            if before.clusters == configuration.clusters
+                && before.members().ne(configuration.members())
+            {
+                self.on_committed(*at);
+            }
             self.configurations.push((entry.id.index, Configuration::clone(configuration)));
         }
         let end = self.end(last.index) + entry.cost() as u64;
@@ -283,6 +291,25 @@ mod tests {
             log.append(Entry { id, payload: Payload::Command(Bytes::from_static(b"x")) });
         }
         log
+    }
+
+    #[test]
+    fn a_recovery_ends_when_its_leader_adds_a_member_even_if_the_commit_is_unknown() {
+        let of = |ids: &[u128]| {
+            Configuration::of_voters(ids.iter().map(|it| (ServerId(*it), String::new())))
+        };
+        let old = of(&[1, 2, 3]);
+        let recovered =
+            Configuration { clusters: old.clusters_after_recovery(&of(&[1, 2])), ..of(&[1, 2]) };
+        let grown = Configuration { non_voters: of(&[4]).voters, ..recovered.clone() };
+        let mut log = log(&[1]);
+        log.force(recovered.clone());
+        let is_forced = [old, recovered.clone(), recovered, grown].map(|it| {
+            let id = LogId::new(Term(2), log.last().index.next());
+            log.append(Entry { id, payload: Payload::Configuration(it.into()) });
+            log.forced().is_some()
+        });
+        assert_eq!(is_forced, [true, true, true, false]);
     }
 
     #[test]

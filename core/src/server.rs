@@ -6,6 +6,7 @@
 //!                                     └─> other servers
 //! ```
 
+mod anti_entropy;
 pub mod bootstrap;
 pub(crate) mod consensus;
 mod discovery;
@@ -28,14 +29,14 @@ use tribune_base::bug;
 use tribune_base::id::{Index, LogId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, MemberEvent};
-use tribune_local::{CheckOutcome, RunId, SyncFailed};
+use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
-use tribune_state::{Outcome, Registration, Store};
+use tribune_state::{Outcome, Store};
 
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::input::Input;
-use crate::local::{LocalSync, SyncRequest};
+use crate::local::LocalSync;
 use crate::membership::{Membership, ServerTags};
 use crate::message::ServerMessage;
 use crate::output::Output;
@@ -67,6 +68,8 @@ pub(crate) struct Server {
     bootstrap: Bootstrap,
     /// Whether [`Self::compare_servers`] is due.
     is_comparison_due: bool,
+    /// Whether this server has compared its services with a state that was far behind.
+    has_compared_early: bool,
     /// The duties of the leader. Invariant: `Some` exactly while this server is an established leader.
     leadership: Option<Leadership>,
 }
@@ -91,6 +94,7 @@ impl Server {
             discovery: Discovery::new(cx.now()),
             bootstrap: Bootstrap::default(),
             is_comparison_due: false,
+            has_compared_early: false,
             leadership: None,
         }
     }
@@ -316,8 +320,12 @@ impl Server {
                 let is_own = peer.node.is_some()
                     || caller.permissions.access(Resource::Node, name.as_bytes()) == Access::Write;
                 let visibility = if is_own { Visibility::All } else { caller.visibility() };
-                let result =
-                    self.read_node(&name, &visibility).map(|it| rpc::Reply::Node(Box::new(it)));
+                let result = match self.is_recent(cx) {
+                    true => {
+                        self.read_node(&name, &visibility).map(|it| rpc::Reply::Node(Box::new(it)))
+                    }
+                    false => Err(RpcError::NotLeader),
+                };
                 cx.push(Output::Respond { to: id, result });
             }
             Call::Leave { server, cluster } => {
@@ -391,44 +399,6 @@ impl Server {
             | Origin::Claim(_)
             | Origin::Removal => unreachable!("all agents make the call of {origin:?}"),
         }
-    }
-
-    /// Executes a request of this agent's services and checks.
-    pub(crate) fn sync(&mut self, cx: &mut Cx, local: &mut LocalSync, request: SyncRequest) {
-        let Self { consensus, replica, writes, .. } = self;
-        match request {
-            SyncRequest::Sync { id, commands } => {
-                writes.sync(cx, consensus, replica, local, id, commands);
-            }
-            SyncRequest::ReadCatalog { id } => {
-                match self.read_node(&cx.config().name, &Visibility::All) {
-                    Ok(rows) => local.compare(cx, id, rows),
-                    Err(_) => local.synced(cx.now(), id, Err(SyncFailed)),
-                }
-            }
-        }
-    }
-
-    /// Returns the catalog's rows of a node, so that its agent can compare them with its own. The state of a
-    /// follower is good enough: an agent that misses a row writes it again, which changes nothing.
-    fn read_node(&self, name: &str, visibility: &Visibility) -> Result<Registration, RpcError> {
-        if !self.consensus.leads() && self.consensus.other_leader().is_none() {
-            return Err(RpcError::NotLeader);
-        }
-        let rows = self.replica.view().reader(visibility);
-        let mut registration = Registration::default();
-        if let Some(node) = rows.node(name).1 {
-            registration.id = node.id;
-            registration.node = node.name.clone();
-            registration.address = node.address.clone();
-            registration.datacenter = node.datacenter.clone();
-            registration.tagged_addresses = node.tagged_addresses.clone();
-            registration.node_meta = node.meta.clone();
-        }
-        let services = rows.node_services(name).1;
-        registration.services = services.into_iter().flat_map(|it| it.services).cloned().collect();
-        registration.checks = rows.node_checks(name).1.into_iter().cloned().collect();
-        Ok(registration)
     }
 
     /// Sends the queued proposals to the leader, and the updates of their views to client agents.

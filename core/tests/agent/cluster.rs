@@ -10,7 +10,7 @@ use tribune_core::ServerMessage;
 use tribune_core::bootstrap::BootstrapMessage;
 use tribune_core::rpc::Call;
 
-use crate::world::{self, Sent, World, kv_get, kv_set, value_of};
+use crate::world::{self, Sent, World, kv_get, kv_set, secs, value_of};
 
 #[test]
 fn three_servers_with_one_join_address_bootstrap_a_cluster() {
@@ -632,4 +632,24 @@ fn servers_left_out_of_a_recovery_count_as_a_foreign_cluster() {
     let read = world.read("n2", kv_get("x"));
     world.run(Duration::from_millis(200));
     assert_eq!(value_of(&world.reply(read)), Some("after".into()));
+}
+
+/// The server compares its services as soon as it hears of a leader, which can be long before it has the log.
+#[test]
+fn a_server_removes_rows_that_it_has_not_seen_at_its_first_comparison() {
+    let mut world = World::of(3);
+    world.run(secs(5));
+    let (leader, follower) = (world.leader().unwrap(), world.follower());
+    world.stop(&follower);
+    let address = world.address(&follower);
+    let row = format!(
+        r#"{{"Node":"{follower}","Address":"x","SkipNodeUpdate":true,"Service":{{"Service":"old"}}}}"#
+    );
+    assert_eq!(world.put(&leader, "/v1/catalog/register", &row).0, 200);
+    world.losses.entries_for = Some(address);
+    world.start(&follower);
+    world.run(secs(3));
+    world.losses.entries_for = None;
+    world.run(secs(10));
+    assert_eq!(world.agent(&leader).store().view().all().statuses("old").count(), 0);
 }

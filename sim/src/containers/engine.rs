@@ -1,7 +1,7 @@
 //! A model of an engine: containers whose state changes, and the events that it sends about them.
 
 use tribune_base::rng::Rng;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::Instant;
 use tribune_local::container::engine::{
     Action, Binding, EngineTime, Event, Health, Inspection, Listed, Port, State,
 };
@@ -145,6 +145,3 @@ pub(super) fn id(n: usize) -> String {
 fn time(now: Instant) -> EngineTime {
     EngineTime(now.since_start().as_nanos() as i64)
 }
-
-/// The time that a program gets after its stop signal.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);

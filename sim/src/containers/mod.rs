@@ -310,5 +310,5 @@ const BUSY: Duration = Duration::from_secs(60);
 
 const KEEP_FAILED: Duration = Duration::from_secs(5);
 
-/// After the last fault, there is time for a list, and for the end of a stop signal's mark or of a crash.
+/// After the last fault, there is time for a list, and for the end of a crash.
 const END: Instant = Instant::from_start(Duration::from_secs(125));

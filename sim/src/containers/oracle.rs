@@ -7,7 +7,7 @@ use tribune_local::CatalogRows;
 use tribune_state::Status;
 
 use super::Outcome;
-use super::engine::{Container, Engine, STOP_TIMEOUT, id};
+use super::engine::{Container, Engine, id};
 
 #[derive(Debug)]
 pub(super) struct Oracle {
@@ -42,8 +42,10 @@ impl Oracle {
     /// CT-1: in the end, the catalog has exactly the containers of the engine's list.
     pub(super) fn check_end(&mut self, engine: &Engine, catalog: &CatalogRows) {
         for (n, it) in engine.containers.iter().enumerate() {
-            let (found, wanted) =
-                (row(catalog, n), it.is_up().then(|| (it.port.into(), it.is_healthy())));
+            // The agent may have missed a stop signal.
+            let passes = it.is_healthy()
+                && (it.signalled.is_none() || row(catalog, n).is_some_and(|it| it.1));
+            let (found, wanted) = (row(catalog, n), it.is_up().then(|| (it.port.into(), passes)));
             self.check("CT-1", found == wanted, || {
                 format!("in the end, c{n} has {found:?}: {it:?}")
             });
@@ -72,7 +74,7 @@ impl Oracle {
         for (n, it) in
             engine.containers.iter().enumerate().filter(|it| it.1.changed + DELAY_MAX < now)
         {
-            let Some(passes) = self.should_pass(now, it) else { continue };
+            let Some(passes) = self.should_pass(it) else { continue };
             let found = row(catalog, n);
             let holds = if it.is_up() {
                 found == Some((it.port.into(), passes))
@@ -90,12 +92,10 @@ impl Oracle {
         });
     }
 
-    /// `None`: the agent may have missed the stop signal, or its mark is about to end.
-    fn should_pass(&self, now: Instant, it: &Container) -> Option<bool> {
-        match it.signalled.filter(|at| it.is_healthy() && now < *at + STOP_TIMEOUT + RECOVERY_MAX) {
-            Some(at) => {
-                (self.last_fault + RECOVERY_MAX < at && now < at + STOP_TIMEOUT).then_some(false)
-            }
+    /// `None`: the agent may have missed the stop signal.
+    fn should_pass(&self, it: &Container) -> Option<bool> {
+        match it.signalled.filter(|_| it.is_healthy()) {
+            Some(at) => (self.last_fault + RECOVERY_MAX < at).then_some(false),
             None => Some(it.is_healthy()),
         }
     }

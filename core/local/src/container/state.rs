@@ -122,7 +122,7 @@ impl Container {
         if self.is_alive() { self.stopping_until() } else { self.failed_until(keep_failed) }
     }
 
-    /// A program may ignore its stop signal, so the mark ends soon after the engine would have killed it.
+    /// A program may ignore its stop signal, so the mark ends after some time.
     fn stopping_until(&self) -> Option<Instant> {
         let (_, seen) = self.last.as_ref()?;
         self.mark_ends(&[DIED, KILL, self.stop_signal()]).filter(|it| seen < it)
@@ -140,12 +140,17 @@ impl Container {
     /// The end of the latest mark of the current run for one of these signals.
     fn mark_ends(&self, signals: &[u8]) -> Option<Instant> {
         let inspection = self.inspection()?;
-        let marks = signals.iter().filter_map(|it| self.marks.get(it));
-        let received = marks
-            .filter(|it| inspection.started <= it.at || bug!(E07))
-            .map(|it| it.received)
-            .max()?;
-        Some(received + inspection.stop_timeout.unwrap_or(STOP_TIMEOUT) + KILL_MAX)
+        let killed_after = inspection.stop_timeout.unwrap_or(STOP_TIMEOUT) + KILL_MAX;
+        let end = |signal: &u8| {
+            let mark =
+                self.marks.get(signal).filter(|it| inspection.started <= it.at || bug!(E07))?;
+            let is_draining = *signal == self.stop_signal() && *signal != KILL;
+            Some(
+                mark.received
+                    + if is_draining { killed_after.max(DRAIN_MAX) } else { killed_after },
+            )
+        };
+        signals.iter().filter_map(end).max()
     }
 
     fn stop_signal(&self) -> u8 {
@@ -160,6 +165,9 @@ const TERM: u8 = 15;
 
 /// The engines' default for the time between the stop signal and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A command such as `docker stop -t 60` can give a program more time than the container's description says.
+const DRAIN_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The time that an engine gets to kill a container.
 const KILL_MAX: Duration = Duration::from_secs(2);

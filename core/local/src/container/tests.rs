@@ -251,3 +251,23 @@ fn events_of_docker_and_podman_are_read() {
         assert_eq!(Event::from_json(line("../info").as_bytes()), None);
     }
 }
+
+#[test]
+fn a_container_that_drains_stays_critical_for_fifteen_minutes_or_its_stop_timeout() {
+    use tribune_base::time::{Duration, Instant};
+
+    for (timeout, minute, want) in
+        [(None, 14, "stopping"), (None, 16, "running"), (Some(3_600), 59, "stopping")]
+    {
+        let (mut container, now) =
+            (Container::default(), Instant::START + Duration::from_secs(60 * minute));
+        container.mark(Instant::START, 15, EngineTime(2_000_000_000));
+        container.update(
+            now,
+            inspection(&[("/Config/StopTimeout", json!(timeout))]),
+            None,
+            &host(Config::default()),
+        );
+        assert_eq!(container.condition().unwrap().0, want, "{timeout:?} {minute}");
+    }
+}

@@ -97,9 +97,9 @@ fn a_container_is_critical_from_its_stop_signal_until_it_leaves_or_ignores_it() 
     machine.set("a", Action::Signalled(15), &web);
     assert_eq!(machine.catalog(), "container:w=passing", "SIGTERM is not its stop signal");
     machine.set("a", Action::Signalled(3), &web);
-    machine.advance(9);
+    machine.advance(14 * 60);
     assert_eq!(machine.catalog(), "container:w=critical");
-    machine.advance(3);
+    machine.advance(60);
     assert_eq!(machine.catalog(), "container:w=passing");
     machine.set("a", Action::Signalled(9), &exited(137));
     assert_eq!((machine.catalog(), machine.agent.files.len()), (String::new(), 0));

@@ -404,6 +404,11 @@ impl Table {
         std::iter::successors(next(from, 0), move |key| next(key, u64::MAX))
     }
 
+    /// Whether the changes of a key are kept.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.scope(key).is_some()
+    }
+
     fn scope(&self, key: &[u8]) -> Option<&Scope> {
         self.position(key).map(|it| &self.scopes[it])
     }

@@ -158,6 +158,15 @@ impl Effects {
         &self.touched[std::mem::replace(&mut self.taken_len, self.touched.len())..]
     }
 
+    pub(crate) const fn key_changes_len(&self) -> usize {
+        self.touched.len()
+    }
+
+    /// Keeps the first `len` changes of keys. Returns whether there were more.
+    pub(crate) fn forget_key_changes(&mut self, len: usize) -> bool {
+        self.touched.drain(len..).next().is_some()
+    }
+
     /// Wakes the blocking queries that wait for `topic`.
     pub fn touch(&mut self, topic: impl Into<Topic>) {
         self.topics.insert(topic.into());

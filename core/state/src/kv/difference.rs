@@ -1,7 +1,7 @@
 //! The differences between two sets of keys.
 
 use super::entry::{Entry, Expiry, Parts};
-use super::{Availability, Table};
+use super::{Availability, Changes, Table};
 use crate::change_log::BeforeAfter;
 use crate::difference::pairs;
 use crate::session::LOCK_DELAY_MAX;
@@ -27,10 +27,11 @@ pub(crate) fn apply_difference(tx: &mut Tx<'_>, difference: BeforeAfter<&Entry>)
 
 /// Makes the keys equal to those of a backup whose sessions have ended. Keys that are in use stay as they are.
 pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
-    let current = tx.state.kv.clone();
+    let (current, mut has_gaps) = (tx.state.kv.clone(), false);
     let holder = |it: &Entry| backup.all().session(it.session()?).1;
     let saved = backup.kv.list(b"").filter(|it| holder(it).is_none_or(|it| !it.delete_keys));
-    for rows in pairs(current.list(b""), saved, |it| it.key()) {
+    for (count, rows) in pairs(current.list(b""), saved, |it| it.key()).enumerate() {
+        let noted = tx.effects.key_changes_len();
         match rows {
             [Some(old), _] if is_in_use(&current, old) => {}
             [old, Some(saved)] => {
@@ -46,6 +47,14 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
             }
             [_, None] => apply_difference(tx, rows),
         }
+        // All readers start again after a restore, so only the history needs each change of a large one.
+        let has_history = rows.iter().flatten().any(|it| tx.state.kv_history.covers(it.key()));
+        if NOTED_MAX <= count && !has_history && tx.effects.forget_key_changes(noted) {
+            has_gaps = true;
+        }
+    }
+    if has_gaps {
+        tx.state.kv.changes = Changes::new(tx.effects.at);
     }
     // A holder in the backup may still be working, because it has not noticed the loss of its cluster.
     for (_, row) in backup.all().locked_keys() {
@@ -61,6 +70,26 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
 fn is_in_use(kv: &Table, entry: &Entry) -> bool {
     let semaphore = entry.key().strip_suffix(b".lock").filter(|it| it.ends_with(b"/"));
     entry.lock().is_some() || semaphore.is_some_and(|it| kv.list(it).any(|it| it.lock().is_some()))
+}
+
+/// For how many keys a restore notes the changes, which take as much memory as short keys do.
+const NOTED_MAX: usize = 20_000;
+
+#[test]
+fn a_large_restore_does_not_note_each_change_and_the_change_log_says_so() {
+    use crate::table::Effects;
+    use tribune_base::id::Index;
+
+    let mut backup = Snapshot::default();
+    for n in 0..NOTED_MAX + 5 {
+        backup.kv.set(n.to_string().as_bytes(), b"", 0, &mut Effects::new(Index(5)));
+    }
+    let (mut state, effects) = (Snapshot::default(), Effects::new(Index(6)));
+    let mut tx = Tx { state: &mut state, stamp: Default::default(), effects };
+    restore_keys(&mut tx, &backup);
+    assert_eq!(tx.effects.key_changes_len(), NOTED_MAX);
+    assert_eq!(state.kv.list(b"").count(), NOTED_MAX + 5);
+    assert_eq!([5, 6].map(|it| state.kv.changes.covers(Index(it))), [false, true]);
 }
 
 #[test]

@@ -122,7 +122,12 @@ impl Agent {
             Input::Request { id, call, wait_max } => self.request(id, call, wait_max),
             Input::Cancel(id) => self.cancel(id),
             Input::Tolerated(text) => cx.tolerate(text),
-            Input::Packet { pool, from, packet } => membership.on_packet(now, pool, from, packet),
+            Input::Packet { pool, from, packet } => {
+                membership.on_packet(now, pool, from, packet);
+                if server.is_none() {
+                    self.lookups.on_packet(cx, (membership, local.services()));
+                }
+            }
             Input::KeyringExecuted { pool, id, outcome } => {
                 membership.on_keyring_executed(now, pool, id, outcome);
             }
@@ -271,6 +276,7 @@ impl Agent {
         if let Some(server) = &mut self.server {
             any |= server.compare_servers(&mut self.cx, &mut self.membership);
             any |= server.advance_locks(&mut self.cx);
+            server.repeat_early_comparison(&self.cx, &mut self.local);
             server.send_queued(&mut self.cx);
         }
         while let Some(result) = self.cx.poll_call_result() {
@@ -278,7 +284,7 @@ impl Agent {
             self.on_call_result(result);
         }
         if self.server.is_none() {
-            self.lookups.advance(&mut self.cx, &self.membership);
+            self.lookups.advance(&mut self.cx, (&self.membership, self.local.services()));
             any |= self.cx.has_call_result();
         }
         any
@@ -454,7 +460,9 @@ impl Agent {
                 }
                 local.on_sync_result(cx, id, result);
             }
-            (Origin::Poll(it), _) => self.lookups.on_result(cx, membership, it, result),
+            (Origin::Poll(it), _) => {
+                self.lookups.on_result(cx, (membership, local.services()), it, result);
+            }
             (Origin::ReadCatalog(id), _) => local.on_catalog_result(cx, id, result),
             (Origin::Removal, _) => {
                 if let Some(leave) = leave {
@@ -525,7 +533,12 @@ impl Agent {
             Some(server) => server.on_member(cx, membership, event),
             None => {
                 let is_server = on_member_of_client(cx, local, event);
-                self.lookups.on_member(cx, membership, &event.member.name, is_server);
+                self.lookups.on_member(
+                    cx,
+                    (membership, local.services()),
+                    &event.member,
+                    is_server,
+                );
             }
         }
     }

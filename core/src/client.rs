@@ -1,9 +1,12 @@
 //! The components that only a client agent has.
 //!
 //! `lookups` keeps the [local views](crate::subscription) current, and has the lookups that wait for them. `link` sends
-//! its polls, `table` stores its views, and `shown` is what other threads read of them. `shared_query` lets equal blocking
-//! queries share a call, and `tokens` knows what tokens permit.
+//! its polls, `table` stores its views, `amendment` adds what no leader has recorded, and `shown` is what other threads
+//! read. `last_answers` has the DNS responses that no view can give. `shared_query` lets equal blocking queries share a
+//! call, and `tokens` knows what tokens permit.
 
+mod amendment;
+pub(crate) mod last_answers;
 mod link;
 pub(crate) mod lookups;
 pub(crate) mod shared_query;

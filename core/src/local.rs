@@ -216,21 +216,22 @@ impl LocalSync {
 
     /// Compares the services and checks with the catalog's rows of this node.
     pub(crate) fn compare(&mut self, cx: &mut Cx, id: SyncId, rows: Registration) {
-        let node = (!rows.node.is_empty()).then(|| Node {
-            id: rows.id,
-            name: rows.node,
-            address: rows.address,
-            datacenter: rows.datacenter,
-            tagged_addresses: rows.tagged_addresses,
-            meta: rows.node_meta,
-            ..Node::default()
-        });
-        let rows = CatalogRows { node, services: rows.services, checks: rows.checks };
-        self.services.catalog_read(cx.now(), id, &rows);
+        self.services.catalog_read(cx.now(), id, &catalog_rows(rows));
         if self.is_permissive {
             self.services.send_all(cx.now());
         }
         self.settle(cx);
+    }
+
+    /// Whether the catalog has got all changes.
+    pub(crate) fn is_synced(&self) -> bool {
+        self.services.is_settled(self.services.last_change()).synced
+    }
+
+    pub(crate) fn compare_soon_if_different(&mut self, now: Instant, rows: Registration) {
+        if self.services.differs_from(&catalog_rows(rows)) {
+            self.services.compare_with_server(now);
+        }
     }
 
     /// Executes the outputs of the services, up to the next request to the servers.
@@ -312,6 +313,19 @@ impl LocalSync {
             }
         }
     }
+}
+
+fn catalog_rows(rows: Registration) -> CatalogRows {
+    let node = (!rows.node.is_empty()).then(|| Node {
+        id: rows.id,
+        name: rows.node,
+        address: rows.address,
+        datacenter: rows.datacenter,
+        tagged_addresses: rows.tagged_addresses,
+        meta: rows.node_meta,
+        ..Node::default()
+    });
+    CatalogRows { node, services: rows.services, checks: rows.checks }
 }
 
 /// How long servers may take to commit a change or to return rows. This is longer than an election.

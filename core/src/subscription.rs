@@ -18,7 +18,8 @@
 //!   for the next poll. So does any lookup after a write or a newer answer has passed through the agent: its client
 //!   sees nothing older. Only a server that has applied the write answers that poll.
 //! * An agent that reaches no server is *cut off*. Its views then answer with their age, as far as `max_stale` and
-//!   the down policy allow. While no leader can record failures, the agent applies those that gossip reports.
+//!   the down policy allow. While no leader can record them, the agent applies the failures that gossip reports, and
+//!   the changes of its own services.
 //!
 //! The agent's side is in `client`, and the server's in `server/publisher`.
 

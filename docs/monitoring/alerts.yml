@@ -107,6 +107,11 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.subject }} is close to its limit of open files."
+      - alert: TribuneMemoryFull
+        expr: max by (datacenter, subject, severity) (consul_diagnose_finding{kind="memory_full"})
+        for: 5m
+        annotations:
+          summary: "{{ $labels.subject }} refuses requests for lack of memory."
       - alert: TribuneGossipKey
         expr: max by (datacenter, severity) (consul_diagnose_finding{kind="gossip_key"})
         for: 5m

@@ -22,6 +22,7 @@ use tracing::error;
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
+use tribune_api::memory::Purpose;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
 use tribune_core::{Agent, Event, Input, Output, PoolKind, RequestId, ViewVersion};
@@ -33,6 +34,7 @@ use snapshots::{SnapshotTask, Snapshots};
 
 pub use crate::disk::storage::Storage;
 
+use crate::account::Share;
 use crate::check::{alias, docker};
 use crate::clock::Clock;
 use crate::disk::raft_log;
@@ -102,6 +104,8 @@ pub struct Driver<W, S, C, N: Net> {
     outputs: VecDeque<Output>,
     /// The version of the published view.
     version: Option<ViewVersion>,
+    /// The memory that a restore needs besides the state.
+    restore: Share,
 }
 
 /// The components of a [`Driver`], except its agent.
@@ -168,7 +172,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         handle.meter().set_rpc(parts.rpc.clone());
         parts.rpc.attach(&parts.guard, parts.wan.as_ref().map(|it| &it.1), edge.clone());
         let messages = handle.shared().messages.clone();
-        let snapshots = Snapshots::start(storage.clone(), &edge, messages);
+        let account = handle.protection().account();
+        let snapshots =
+            Snapshots::start(storage.clone(), &edge, messages, account.record(Purpose::Restore, 0));
         let wan = |(socket, guard): (N::Udp, Guard)| {
             (Packets::new(PoolKind::Wan, socket, guard.clone()), guard)
         };
@@ -204,6 +210,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             clients: BTreeMap::new(),
             outputs: VecDeque::new(),
             version: None,
+            restore: account.record(Purpose::Restore, 0),
         };
         (driver, handle)
     }
@@ -500,7 +507,9 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let version = self.agent.version();
         if self.version != Some(version) {
             self.version = Some(version);
-            self.handle.publish(self.agent.view());
+            let view = self.agent.view();
+            self.restore.resize(2 * view.snapshot.upload_size());
+            self.handle.publish(view);
             self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());
             self.raft_times.applied(now, version.applied, version.leads, meter);
@@ -516,6 +525,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 
     /// Starts to measure how long the batch takes.
     fn measure(&mut self, batch: &Persist) {
+        self.handle
+            .protection()
+            .account()
+            .on_written(batch.entries.iter().map(|it| it.cost()).sum());
         let leads = self.version.is_some_and(|it| it.leads);
         let proposed = batch.entries.last().filter(|_| leads).map(|it| it.id.index);
         if proposed.is_some() {

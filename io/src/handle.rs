@@ -74,9 +74,11 @@ impl AgentHandle {
         let (messages, queue) = mpsc::unbounded_channel();
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
+        let edge = Memory::default();
+        protection.account().set_cache(edge.responses.emptier());
         let shared = Shared {
             view,
-            edge: Memory::default(),
+            edge,
             clock,
             ids,
             meter: Meter::default(),

@@ -21,6 +21,7 @@
 
 #![deny(unsafe_code)]
 
+mod account;
 pub mod backup;
 pub mod check;
 pub mod clock;

@@ -224,7 +224,7 @@ const COMPONENTS: &[(&str, &str, &[&str])] = &[
     ("local", "LocalSync", &[]),
     ("client/tokens", "Tokens", &[]),
     ("client/shared_query", "SharedQueries", &[]),
-    ("client/lookups", "Lookups", &["LocalSync", "Membership"]),
+    ("client/lookups", "Lookups", &["Membership"]),
     ("server/consensus", "Consensus", &[]),
     ("server/replica", "Replica", &[]),
     ("leave", "Leave", &["Consensus", "Membership"]),

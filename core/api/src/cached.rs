@@ -6,6 +6,7 @@ use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
 use crate::plan::{self, Caller, Consistency, Context, Plan, Read};
+use crate::v1::acl::{AgentToken, DownPolicy};
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Request};
 use crate::wire::parameter::{decode, pairs, signed_duration};
@@ -77,6 +78,13 @@ pub struct Policy {
     pub fallback: Duration,
 }
 
+impl Key {
+    /// Whether both requests have the same token.
+    pub fn has_token_of(&self, other: &Self) -> bool {
+        self.token == other.token
+    }
+}
+
 impl Policy {
     /// The policy for a request with this header `Cache-Control`. `None`: the request does not concern the cache.
     ///
@@ -99,14 +107,19 @@ impl Policy {
         let (mut fresh, mut fallback) = limits(cache_control)?;
         // Only the servers know whether a token is still valid, and what it may see.
         if request.token.is_some() || context.acl.is_on() {
-            (fresh, fallback) =
-                (fresh.min(if is_server { Duration::ZERO } else { FRESH }), Duration::ZERO);
+            fresh = fresh.min(if is_server { Duration::ZERO } else { FRESH });
+            if is_server || context.acl.down_policy == DownPolicy::Deny {
+                fallback = Duration::ZERO;
+            }
         }
         if params.iter().any(|it| it.0 == "index" && it.1 != "0") {
             (fresh, fallback) = (Duration::ZERO, Duration::ZERO);
         }
         let key = Key {
-            token: request.token.map(|it| it.digest()),
+            token: request
+                .token
+                .map(|it| it.digest())
+                .or_else(|| Some(context.acl.token(&[AgentToken::Default])?.digest)),
             target: Digest::of(&[path.as_bytes(), b"?", request.query.as_bytes()]),
             client: request.forwarded_for.or(request.remote).filter(|_| is_execution),
         };
@@ -141,7 +154,7 @@ const FRESH: Duration = Duration::from_secs(1);
 const FALLBACK: Duration = Duration::from_secs(72 * 3_600);
 
 #[test]
-fn a_client_with_a_token_gets_only_its_own_answers_of_the_last_second() {
+fn a_client_with_a_token_gets_only_its_own_answers_and_older_ones_only_in_an_outage() {
     let policy = |token: Option<&str>, query, header, is_server| {
         let request = Request::new(Method::Get, "/v1/catalog/services", query, Default::default());
         let request = Request { token: token.map(tribune_base::secret::Secret), ..request };
@@ -153,16 +166,17 @@ fn a_client_with_a_token_gets_only_its_own_answers_of_the_last_second() {
     assert_eq!(seconds(policy(None, "cached", long, false)), (60, 90));
     assert_eq!(seconds(policy(None, "cached", "must-revalidate", false)), (0, 0));
     assert_eq!(seconds(policy(None, "cached&index=5", long, false)), (0, 0));
-    assert_eq!(seconds(policy(Some("a"), "cached", long, false)), (1, 0));
+    assert_eq!(seconds(policy(Some("a"), "cached", long, false)), (1, 90));
     assert_eq!(seconds(policy(Some("a"), "cached", long, true)), (0, 0));
     let keys = [None, Some("a"), Some("b")].map(|it| policy(it, "cached", "", false).key);
     assert_eq!(std::collections::BTreeSet::from(keys).len(), 3);
 }
 
 #[test]
-fn with_access_control_a_request_without_a_token_has_the_same_limits() {
+fn with_access_control_and_the_policy_deny_no_answer_outlasts_the_servers() {
     let mut context = Context::new("dc1", "n1");
-    context.acl.mode = crate::v1::acl::Mode::Enforcing;
+    (context.acl.mode, context.acl.down_policy) =
+        (crate::v1::acl::Mode::Enforcing, DownPolicy::Deny);
     let request = Request::new(Method::Get, "/v1/catalog/nodes", "cached", Default::default());
     let policy = Policy::of(&request, "max-age=60", &context, false).unwrap().unwrap();
     assert_eq!((policy.fresh, policy.fallback), (FRESH, Duration::ZERO));

@@ -101,7 +101,7 @@ pub(crate) fn plan(
     if request.path == "/" && matches!(request.method, Method::Get | Method::Head) {
         return Ok(Plan::Answer(Response::text(200, "Consul Agent")));
     }
-    let (route, rest) = match find(request.path) {
+    let (route, rest) = match find(request.method, request.path) {
         Ok(Found::Route(route, rest)) => (route, rest),
         Ok(Found::Moved(path)) => return Ok(Plan::Answer(redirect(path, request.query))),
         // Old clients use the removed endpoints to learn whether access control is on.
@@ -180,9 +180,12 @@ struct Route {
 }
 
 /// Finds the endpoint of a path that is still percent-encoded.
-fn find(path: &str) -> Result<Found<'_>, Error> {
+fn find(method: Method, path: &str) -> Result<Found<'_>, Error> {
     let decoded = decode(path)?;
-    if !is_printable(&decoded) {
+    // A body can give a row any name, and only a path can remove it.
+    let removes =
+        || method == Method::Delete || DEREGISTRATIONS.iter().any(|it| path.starts_with(it));
+    if !is_printable(&decoded) && !removes() {
         return Err(Error::UnprintablePath);
     }
     // This uses the encoded path, so that keys can contain two slashes in a row, written as `%2F`.
@@ -264,6 +267,8 @@ fn redirect(path: String, query: &str) -> Response {
     let location = if query.is_empty() { path } else { format!("{path}?{query}") };
     Response::empty(301).with_header("Location", location)
 }
+
+const DEREGISTRATIONS: [&str; 2] = ["/v1/agent/service/deregister/", "/v1/agent/check/deregister/"];
 
 /// The endpoints whose bodies are not JSON, or have limits of their own.
 const OPAQUE_BODIES: [&str; 7] =

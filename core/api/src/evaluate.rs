@@ -11,7 +11,8 @@ use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
 
 use crate::endpoint::Query;
 use crate::filter::{Filter, Row};
-use crate::limits::Steps;
+use crate::limits::{Limit, Steps};
+use crate::memory;
 use crate::page::Page;
 use crate::plan::Context;
 use crate::regexp;
@@ -101,6 +102,8 @@ pub(crate) struct QueryContext<'a> {
     pub(crate) page: Page<'a>,
     /// The work for filters so far.
     pub(crate) steps: &'a Steps,
+    /// The limit on an answer that repeats rows.
+    pub(crate) answer_max: Limit,
 }
 
 impl<'a> QueryContext<'a> {
@@ -110,7 +113,14 @@ impl<'a> QueryContext<'a> {
         context: &'a Context,
         steps: &'a Steps,
     ) -> Self {
-        Self { snapshot, coordinates, context, page: Page::FIRST, steps }
+        Self {
+            snapshot,
+            coordinates,
+            context,
+            page: Page::FIRST,
+            steps,
+            answer_max: context.limits.answer,
+        }
     }
 }
 
@@ -187,7 +197,7 @@ impl Answer {
     /// The type and the bytes of the body, with indented JSON if `pretty`.
     pub(crate) fn finish(self, pretty: bool) -> (Content, Bytes) {
         let indent = pretty && self.content == Content::Json;
-        (self.content, if indent { pretty::indent(&self.body).into() } else { self.body })
+        (self.content, if indent { memory::fitted(pretty::indent(&self.body)) } else { self.body })
     }
 
     /// Sets the index, where the look-up of the rows has found it too. This saves
@@ -220,7 +230,7 @@ impl Answer {
 
 impl From<Json> for Answer {
     fn from(json: Json) -> Self {
-        Self::new(Content::Json, json.into_bytes().into())
+        Self::new(Content::Json, memory::fitted(json.into_bytes()))
     }
 }
 
@@ -286,11 +296,34 @@ impl Query {
         context: &Context,
         pretty: bool,
     ) -> Evaluation {
+        let evaluation = self.evaluate_within(snapshot, coordinates, context, pretty, usize::MAX);
+        evaluation.expect("only the limits of the context apply")
+    }
+
+    /// Like [`evaluate`](Self::evaluate). `None`: an answer that repeats rows would be longer than `len_max` bytes.
+    pub fn evaluate_within(
+        &self,
+        snapshot: Reader<'_>,
+        coordinates: &Coordinates,
+        context: &Context,
+        pretty: bool,
+        len_max: usize,
+    ) -> Option<Evaluation> {
         let (module, hidden) = (self.module(), Cell::new(None));
         let snapshot = snapshot.reporting(&hidden);
         let steps = Steps::new(context.limits.steps);
-        let answer = module.evaluate(&QueryContext::new(snapshot, coordinates, context, &steps));
-        match steps.check().map_err(Error::from).and(answer) {
+        let mut cx = QueryContext::new(snapshot, coordinates, context, &steps);
+        // A page shows the errors of its parts.
+        let is_lower = len_max < cx.answer_max.max && !matches!(self, Self::Ui(_));
+        if is_lower {
+            cx.answer_max.max = len_max;
+        }
+        let answer = match (module.evaluate(&cx), steps.check()) {
+            (_, Err(exceeded)) => Err(exceeded.into()),
+            (Err(Error::TooLarge(_)), Ok(())) if is_lower => return None,
+            (answer, Ok(())) => answer,
+        };
+        Some(match answer {
             Ok(answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
@@ -307,20 +340,8 @@ impl Query {
                     hidden: hidden.get(),
                 }
             }
-            Err(error) => {
-                let Response { status, content, body, .. } = error.into();
-                Evaluation {
-                    index: self.index(snapshot.snapshot()),
-                    status,
-                    content,
-                    body,
-                    next: None,
-                    rest: None,
-                    header: None,
-                    hidden: None,
-                }
-            }
-        }
+            Err(error) => Evaluation::of_error(error, self.index(snapshot.snapshot())),
+        })
     }
 
     /// The next rows of a long list as a JSON array, and the cursor for the rows after them. `after` and the
@@ -335,10 +356,18 @@ impl Query {
     ) -> (Bytes, Option<Bytes>) {
         // The first part has counted the steps for all rows.
         let (page, steps) = (Page::piece(after), &Steps::unlimited());
-        let cx = QueryContext { snapshot, coordinates, context, page, steps };
+        let cx = QueryContext { page, ..QueryContext::new(snapshot, coordinates, context, steps) };
         let mut answer = self.module().evaluate(&cx).expect("the first part had no error");
         let rest = answer.rest.take();
         (answer.finish(pretty).1, rest)
+    }
+}
+
+impl Evaluation {
+    /// The answer to a query that has failed at this index.
+    pub fn of_error(error: Error, index: Index) -> Self {
+        let Response { status, content, body, .. } = error.into();
+        Self { index, status, content, body, next: None, rest: None, header: None, hidden: None }
     }
 }
 

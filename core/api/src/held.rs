@@ -1,4 +1,4 @@
-//! Long lists that a server holds for another agent, which fetches them piece by piece.
+//! Long answers that a server holds for another agent, which fetches them piece by piece.
 //!
 //! The agent of the client [offers](offer) to fetch pieces. The response to a long list then has only its first
 //! piece, and [`next`](crate::http::Response::next) has the parameters of the second one. Earlier releases neither
@@ -53,7 +53,8 @@ pub fn continues(next: &str) -> bool {
 
 /// The request for a piece of the answer to `list`.
 pub fn request(list: &OwnedRequest, next: &str) -> OwnedRequest {
-    OwnedRequest { path: snapshot::PATH.to_owned(), query: next.to_owned(), ..list.clone() }
+    let (method, path, body) = (Method::Get, snapshot::PATH.to_owned(), Bytes::new());
+    OwnedRequest { method, path, query: next.to_owned(), body, ..list.clone() }
 }
 
 /// The request that releases the answer to `list`. `next` has the parameters of any of its pieces.
@@ -63,7 +64,7 @@ pub fn release(list: &OwnedRequest, next: &str) -> OwnedRequest {
 
 /// Tells the server that this agent can fetch the answer in pieces.
 pub fn offer(request: &mut OwnedRequest) {
-    if request.method == Method::Get {
+    if request.method == Method::Get || request.path == "/v1/txn" {
         request.query.extend(["&", OFFER]);
     }
 }

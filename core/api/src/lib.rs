@@ -74,6 +74,7 @@ mod evaluate;
 pub mod filter;
 pub mod held;
 pub mod limits;
+pub mod memory;
 pub mod page;
 pub mod plan;
 #[doc(hidden)]

@@ -88,7 +88,7 @@ impl Selection {
             let mut rows: Vec<_> = rows.collect();
             self.sort(&mut rows, cx, |it| key(it)[0]);
             rows.truncate(cx.page.limit);
-            let limit = cx.context.limits.answer;
+            let limit = cx.answer_max;
             return Ok(Json::of(&Capped(&rows, limit)).within(limit)?.into());
         }
         let after = cx.page.after;

@@ -368,6 +368,10 @@ catalogue! {
     V08 "a view answers without a recent confirmation" Planted;
     V09 "a follower answers a write, and confirms views, before it has applied the write" Planted;
     V10 "a view answers at once, although the agent has passed on a newer answer of a server" Planted;
+    V11 "views without rows keep their places, and displace views with rows" Planted;
+    V12 "each delivery begins with the oldest view, and has the same length" Planted;
+    V13 "an agent that hears no member applies the failures that it declares" Planted;
+    V14 "failures that gossip reports may empty an answer" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

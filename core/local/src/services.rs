@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tribune_base::rng::Rng;
 use tribune_base::time::Instant;
-use tribune_state::{Check, Service, Status, aggregate};
+use tribune_state::{Check, Node, Service, Status, aggregate};
 
 use crate::alias;
 use crate::check::{Change, CheckSource, LocalCheck, OUTPUT_PREFIX_MAX, truncate};
@@ -168,6 +168,16 @@ impl LocalServices {
     /// The current configuration.
     pub fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// The row of this node.
+    pub const fn node(&self) -> &Node {
+        &self.tables.node
+    }
+
+    /// The number of the last change of a service or check.
+    pub const fn last_change(&self) -> ChangeSeq {
+        self.change
     }
 
     /// All services, by id.

@@ -101,6 +101,8 @@ impl Link {
             let (through, is_cut_off) = (index, false);
             self.contact =
                 Contact { through, confirmed_at, lag, lease_until, has_leader, is_cut_off };
+        } else if self.contact.through != Index(0) {
+            self.contact.has_leader = has_leader;
         }
         // The server may be cut off from the others.
         if LAG_MAX < lag && self.next_move <= now {
@@ -157,6 +159,11 @@ impl Link {
         if std::mem::take(&mut self.contact.is_cut_off) {
             self.next_poll = now;
         }
+    }
+
+    /// Whether the views have all writes that a server has acknowledged to this agent.
+    pub(super) fn has_writes(&self) -> bool {
+        self.floor <= self.contact.through
     }
 
     /// The least number of a poll that confirms the views for a lookup that arrives now.

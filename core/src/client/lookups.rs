@@ -11,8 +11,10 @@ use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
-use tribune_gossip::Status;
+use tribune_gossip::Member;
+use tribune_local::{ChangeSeq, LocalServices};
 
+use super::amendment::{Hearing, Knowledge, OwnServices};
 use super::link::Link;
 use super::shown::Contact;
 use super::table::Table;
@@ -43,7 +45,14 @@ pub(crate) struct Lookups {
     off_until: Option<Instant>,
     /// The contact as it was last published, and the number of such changes.
     published: (Contact, u64),
+    hearing: Hearing,
+    /// While the views may lack changes of this agent's services: the last change that they show, and when they stop
+    /// showing any although the catalog lacks some.
+    own: Option<(ChangeSeq, Instant)>,
 }
+
+/// What the agent knows without servers.
+pub(crate) type Nearby<'a> = (&'a Membership, &'a LocalServices);
 
 #[derive(Debug)]
 struct Asking {
@@ -60,10 +69,11 @@ impl Lookups {
         let (Lookup { subject, token, read }, now) = (lookup, cx.now());
         let key = (token.as_ref().map(Secret::digest), subject);
         let Contact { is_cut_off, lease_until, .. } = self.link.contact;
+        let is_watched = |view| self.by_view.range(requests_of(view)).next().is_some();
         let view = self
             .off_until
             .is_none()
-            .then(|| self.table.touch(now, key, token, is_cut_off))
+            .then(|| self.table.touch(now, key, token, is_watched))
             .flatten();
         let is_new = view.is_none_or(|it| self.table.is_loading(it));
         match (view, read) {
@@ -92,23 +102,23 @@ impl Lookups {
     }
 
     /// Sends the next poll, if one is due. Call this after the inputs of a step.
-    pub(crate) fn advance(&mut self, cx: &mut Cx, membership: &Membership) {
+    pub(crate) fn advance(&mut self, cx: &mut Cx, nearby: Nearby<'_>) {
         if self.table.len() == 0 {
             self.link.rest();
             self.release(cx, |_, _| true);
         } else {
-            self.link.members = membership.lan().live_count();
+            self.link.members = nearby.0.lan().live_count();
             self.link.poll(cx, &mut self.table, !self.asking.is_empty());
         }
         self.table.take_removed().into_iter().for_each(|it| self.wake(cx, it));
         let (contact, before) = (self.link.contact, self.published.0);
+        if self.follow_own(cx.now(), nearby.1) || contact.has_leader != before.has_leader {
+            self.amend(cx, nearby, None);
+        }
         if contact == before {
             return;
         }
         self.published = (contact, self.published.1 + 1);
-        if contact.has_leader != before.has_leader {
-            self.amend(cx, membership, None);
-        }
         if contact.is_cut_off && !before.is_cut_off {
             self.release(cx, |_, _| true);
             if cx.acl().is_on() && cx.acl().down_policy == DownPolicy::Deny {
@@ -117,11 +127,30 @@ impl Lookups {
         }
     }
 
+    /// The agent's own services apply from the loss of the leader until the views have them from the next one. Returns
+    /// whether the views need another amendment.
+    fn follow_own(&mut self, now: Instant, local: &LocalServices) -> bool {
+        let (contact, change) = (self.link.contact, local.last_change());
+        let shown = self.own.map(|it| it.0);
+        self.own = match self.own {
+            _ if !contact.has_leader && contact.through != Index(0) => {
+                Some((change, Instant::NEVER))
+            }
+            Some((_, until))
+                if now < until && !(local.is_settled(change).synced && self.link.has_writes()) =>
+            {
+                Some((change, until.min(now + CATCH_UP_MAX)))
+            }
+            Some(_) | None => None,
+        };
+        shown != self.own.map(|it| it.0)
+    }
+
     /// The poll with the number `sequence` has ended.
     pub(crate) fn on_result(
         &mut self,
         cx: &mut Cx,
-        membership: &Membership,
+        nearby: Nearby<'_>,
         sequence: u64,
         result: Result<Reply, RpcError>,
     ) {
@@ -132,7 +161,7 @@ impl Lookups {
         match result {
             Ok(Delivery::Updates(updates)) => {
                 self.link.on_updates(cx, open, &updates);
-                self.apply(cx, membership, &updates);
+                self.apply(cx, nearby, &updates);
                 let Contact { confirmed_at, .. } = self.link.contact;
                 self.release(cx, |table, it| {
                     let is_recent = it.barrier <= sequence && it.arrived < confirmed_at + LEASE;
@@ -155,37 +184,60 @@ impl Lookups {
         }
     }
 
-    fn apply(&mut self, cx: &mut Cx, membership: &Membership, updates: &Updates) {
+    fn apply(&mut self, cx: &mut Cx, nearby: Nearby<'_>, updates: &Updates) {
         let (now, size_max) = (cx.now(), cx.config().context.views_max);
-        let is_gone = |node: &str| is_gone(membership, node);
         self.table.confirm();
         updates.refused.iter().for_each(|it| self.table.refuse(*it, now + REFUSED));
-        for changed in &updates.changed {
-            self.table.update(now, changed, size_max, (!updates.has_leader).then_some(&is_gone));
-            self.wake(cx, changed.id);
-        }
+        self.change_table(cx, nearby, |table, knowledge| {
+            updates.changed.iter().for_each(|it| table.update(now, it, size_max, knowledge));
+            updates.changed.iter().map(|it| it.id).collect()
+        });
     }
 
-    /// Gossip reports a change of the member `node`. `is_server`: it is a server, and alive.
+    /// Gossip reports a change of a member. `is_server`: it is a server, and alive.
     pub(crate) fn on_member(
         &mut self,
         cx: &mut Cx,
-        membership: &Membership,
-        node: &str,
+        nearby: Nearby<'_>,
+        member: &Member,
         is_server: bool,
     ) {
         if is_server {
             self.link.on_server_joined(cx);
         }
+        self.hearing.on_member(member);
         if !self.link.contact.has_leader {
-            self.amend(cx, membership, Some(node));
+            self.amend(cx, nearby, Some(&member.name));
         }
     }
 
-    /// Applies the failures that gossip reports, or removes them if a leader records them.
-    fn amend(&mut self, cx: &mut Cx, membership: &Membership, node: Option<&str>) {
-        let is_gone = |node: &str| is_gone(membership, node);
-        for id in self.table.amend(node, (!self.link.contact.has_leader).then_some(&is_gone)) {
+    /// A packet of the gossip pool has arrived.
+    pub(crate) fn on_packet(&mut self, cx: &mut Cx, nearby: Nearby<'_>) {
+        let interval = cx.config().gossip.probe_interval;
+        if self.hearing.on_packet(cx.now(), interval) && !self.link.contact.has_leader {
+            self.amend(cx, nearby, None);
+        }
+    }
+
+    /// Applies what the agent knows and no leader has recorded, or removes what a leader records now.
+    fn amend(&mut self, cx: &mut Cx, nearby: Nearby<'_>, node: Option<&str>) {
+        self.change_table(cx, nearby, |table, knowledge| table.amend(node, knowledge));
+    }
+
+    /// Changes views with what the agent knows besides them, and wakes the queries of those that `change` returns.
+    fn change_table(
+        &mut self,
+        cx: &mut Cx,
+        (membership, local): Nearby<'_>,
+        change: impl FnOnce(&mut Table, &Knowledge<'_>) -> Vec<ViewId>,
+    ) {
+        let is_gone =
+            |node: &str| membership.lan().member(node).is_some_and(|it| self.hearing.is_gone(it));
+        let knowledge = Knowledge {
+            is_gone: (!self.link.contact.has_leader).then_some(&is_gone),
+            own: self.own.map(|_| OwnServices::of(local)),
+        };
+        for id in change(&mut self.table, &knowledge) {
             self.wake(cx, id);
         }
     }
@@ -256,6 +308,7 @@ impl Lookups {
             self.next_sweep = now + SWEEP;
             let is_watched = |view| self.by_view.range(requests_of(view)).next().is_some();
             self.table.expire(now, self.link.contact.is_cut_off, is_watched);
+            self.table.renew_rendered();
         }
     }
 
@@ -303,13 +356,6 @@ const fn requests_of(view: ViewId) -> RangeInclusive<(ViewId, RequestId)> {
     (view, RequestId(0))..=(view, RequestId(u64::MAX))
 }
 
-fn is_gone(membership: &Membership, node: &str) -> bool {
-    membership
-        .lan()
-        .member(node)
-        .is_some_and(|it| matches!(it.status, Status::Failed | Status::Left))
-}
-
 /// How long a lookup waits for a confirmation. With access control, that is long enough to notice a silent server
 /// and to ask another one.
 fn patience(cx: &Cx) -> Duration {
@@ -318,6 +364,9 @@ fn patience(cx: &Cx) -> Duration {
 
 /// The least time until the agent asks for a refused view again. A new token may not have reached the server yet.
 const REFUSED: Duration = Duration::from_secs(1);
+
+/// For how long after the return of a leader the agent's own services apply, if the catalog does not get them.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
 /// How often the agent looks for views that are no longer used.
 const SWEEP: Duration = Duration::from_secs(2);

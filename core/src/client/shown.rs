@@ -1,7 +1,9 @@
 //! The local views of a client agent, as other threads read them.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
 use tribune_api::plan::{Evaluation, Query};
 use tribune_base::bug;
@@ -50,11 +52,34 @@ pub(super) enum Shown {
 pub struct LocalView {
     /// The rows.
     pub rows: Excerpt,
-    /// Whether the agent has ever applied the failure of a node to these rows, which has raised their index.
+    /// Whether the agent has ever applied the failure of a node or its own services to these rows, which has raised
+    /// their index.
     pub is_amended: bool,
+    /// The rows without the failures that gossip reports, if there are any. They give the answers that would be empty.
+    pub(crate) before_failures: Option<Excerpt>,
     pub(crate) grant: Grant,
-    /// The answers to the first queries, each with whether it is indented.
-    answers: [OnceLock<Box<(Query, bool, Evaluation)>>; ANSWERS_MAX],
+    /// The answers to the first queries.
+    answers: [OnceLock<Box<Kept>>; ANSWERS_MAX],
+    rendered: Arc<Rendered>,
+}
+
+/// A rendered answer.
+#[derive(Debug)]
+struct Kept {
+    query: Query,
+    pretty: bool,
+    evaluation: Evaluation,
+    /// Its part of [`Rendered`], in bytes.
+    len: usize,
+}
+
+/// The memory of the answers that the views of an agent keep, in bytes.
+#[derive(Debug, Default)]
+pub(super) struct Rendered {
+    len: AtomicUsize,
+    len_max: AtomicUsize,
+    /// Whether an answer has found no room.
+    is_full: AtomicBool,
 }
 
 /// How fresh a view must be for a lookup.
@@ -104,6 +129,11 @@ impl LocalViews {
         if is_denied || is_expired || is_too_old { Found::Server } else { Found::View(view) }
     }
 
+    /// Whether there is a view with this key, and it has no rows.
+    pub(super) fn is_empty(&self, key: &ViewKey) -> bool {
+        matches!(self.views.get(key), Some(Shown::Loaded { view, .. }) if view.rows.is_empty())
+    }
+
     /// For how long the views may have missed commits.
     pub fn age(&self, now: Instant) -> Duration {
         self.contact.age(now)
@@ -146,19 +176,93 @@ impl Contact {
 }
 
 impl LocalView {
-    pub(super) fn new(rows: Excerpt, is_amended: bool, grant: Grant) -> Self {
-        Self { rows, is_amended, grant, answers: Default::default() }
+    pub(super) fn new(
+        (rows, before_failures): (Excerpt, Option<Excerpt>),
+        is_amended: bool,
+        grant: Grant,
+        rendered: &Arc<Rendered>,
+    ) -> Self {
+        let (answers, rendered) = (Default::default(), Arc::clone(rendered));
+        Self { rows, is_amended, before_failures, grant, answers, rendered }
+    }
+
+    pub(super) fn without_answers(&self, rendered: &Arc<Rendered>) -> Self {
+        let rows = (self.rows.clone(), self.before_failures.clone());
+        Self::new(rows, self.is_amended, self.grant, rendered)
     }
 
     /// Evaluates a query about the subject of this view, as a server does.
     pub(crate) fn evaluate(&self, agent: &View, query: &Query, pretty: bool) -> Evaluation {
-        let rows = self.rows.state().all();
-        let evaluate = || query.evaluate(rows, &agent.coordinates, &agent.context, pretty);
-        let slots = self.answers.iter().filter(|_| query.is_cacheable());
-        slots
-            .map(|it| it.get_or_init(|| Box::new((query.clone(), pretty, evaluate()))))
-            .find(|it| it.0 == *query && it.1 == pretty)
-            .map_or_else(evaluate, |it| it.2.clone())
+        let mut kept = self.answers.iter().map_while(OnceLock::get);
+        if let Some(it) = kept.find(|it| it.query == *query && it.pretty == pretty) {
+            return it.evaluation.clone();
+        }
+        let evaluate = |rows: &Excerpt| {
+            query.evaluate(rows.state().all(), &agent.coordinates, &agent.context, pretty)
+        };
+        let evaluation = evaluate(&self.rows);
+        let before = self.before_failures.as_ref().filter(|_| evaluation.body.starts_with(b"[]"));
+        let mut evaluation =
+            before.map(evaluate).filter(|it| it.rest.is_none()).unwrap_or(evaluation);
+        if query.is_cacheable()
+            && let Some(slot) = self.answers.iter().find(|it| it.get().is_none())
+        {
+            self.keep(slot, query, pretty, &mut evaluation);
+        }
+        evaluation
+    }
+
+    fn keep(
+        &self,
+        slot: &OnceLock<Box<Kept>>,
+        query: &Query,
+        pretty: bool,
+        evaluation: &mut Evaluation,
+    ) {
+        let len = evaluation.body.len() + query.memory_len();
+        if self.rendered.take(len) {
+            // The buffer in which it was rendered may be twice as long.
+            evaluation.body = Bytes::copy_from_slice(&evaluation.body);
+            let evaluation = evaluation.clone();
+            if slot.set(Box::new(Kept { query: query.clone(), pretty, evaluation, len })).is_err() {
+                self.rendered.len.fetch_sub(len, Relaxed);
+            }
+        }
+    }
+}
+
+impl Drop for LocalView {
+    fn drop(&mut self) {
+        let len = self.answers.iter().filter_map(OnceLock::get).map(|it| it.len).sum();
+        self.rendered.len.fetch_sub(len, Relaxed);
+    }
+}
+
+impl Rendered {
+    /// Sets the maximum. Returns whether the answers are within it.
+    pub(super) fn limit(&self, len_max: usize) -> bool {
+        self.len_max.store(len_max, Relaxed);
+        self.len() <= len_max
+    }
+
+    /// The same maximum, without answers.
+    pub(super) fn emptied(&self) -> Self {
+        Self { len_max: self.len_max.load(Relaxed).into(), ..Self::default() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len.load(Relaxed)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Relaxed) && self.len() != 0
+    }
+
+    fn take(&self, len: usize) -> bool {
+        let fits = |it: usize| Some(it + len).filter(|it| *it <= self.len_max.load(Relaxed));
+        let is_taken = self.len.fetch_update(Relaxed, Relaxed, fits).is_ok();
+        self.is_full.fetch_or(!is_taken, Relaxed);
+        is_taken
     }
 }
 

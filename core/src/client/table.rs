@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
 use tribune_base::tree::Tree;
 use tribune_state::excerpt::{Excerpt, Subject};
 
-use super::shown::{LocalView, Shown};
-use crate::server::AGENT_FAILED;
+use super::amendment::{Amended, Amendment, Knowledge};
+use super::shown::{LocalView, Rendered, Shown};
 use crate::subscription::{Changed, Grant, VIEWS_MAX, ViewId, ViewKey, Wanted};
 
 /// All views of an agent.
@@ -19,8 +20,8 @@ pub(super) struct Table {
     views: BTreeMap<ViewId, Entry>,
     /// Invariant: the keys of `views`.
     ids: BTreeMap<ViewKey, ViewId>,
-    /// Invariant: the views in the order of their last use, first those of the catalog and then those of keys.
-    by_use: [BTreeSet<(Instant, ViewId)>; 2],
+    /// Invariant: each view is in one of these, by its [`Class`], with the time of its last use.
+    by_use: [[BTreeSet<(Instant, ViewId)>; 2]; 2],
     /// The lookups that go to the servers, and until when.
     refused: BTreeMap<ViewKey, Instant>,
     /// Invariant: the views with rows, and `refused`.
@@ -34,42 +35,46 @@ pub(super) struct Table {
     last_id: u64,
     /// The size of all rows, in bytes.
     size: usize,
+    /// The memory for the answers that are rendered from the views.
+    rendered: Arc<Rendered>,
+}
+
+/// Views of one class take only each other's places, except that those without rows give way to all.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Class {
+    /// A scan of many keys must not displace the services.
+    is_of_keys: bool,
+    has_rows: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
     key: ViewKey,
     token: Option<Secret>,
+    class: Class,
     used: Instant,
     /// The rows as the servers have them. `None` before the first update.
     rows: Option<Excerpt>,
     /// The index of the last update. Zero: the next one must be whole.
     known: Index,
     grant: Grant,
-    /// The nodes whose failure the shown rows have, and those of the servers lack.
-    failed: BTreeSet<String>,
-    /// The least index of the shown rows. A failure raises it, because clients ignore an answer with a known index.
+    amendment: Amendment,
+    /// The least index of the shown rows. An amendment raises it, because clients ignore an answer with a known index.
     raised: Index,
 }
 
-/// Says whether gossip reports that the agent of a node is gone. `None`: the leader records such failures.
-pub(super) type Gone<'a> = Option<&'a dyn Fn(&str) -> bool>;
-
 impl Table {
-    /// Records the use of a view, and adds it if it is new. `None`: the servers answer this lookup. An agent that is
-    /// cut off drops no view for a new one.
+    /// Records the use of a view, and adds it if it is new. `None`: the servers answer this lookup. `is_watched` says
+    /// whether a blocking query waits for a view.
     pub(super) fn touch(
         &mut self,
         now: Instant,
         key: ViewKey,
         token: Option<Secret>,
-        is_cut_off: bool,
+        is_watched: impl Fn(ViewId) -> bool,
     ) -> Option<ViewId> {
-        let by_use = usize::from(is_of_keys(&key));
         if let Some(&id) = self.ids.get(&key) {
-            let entry = self.views.get_mut(&id)?;
-            self.by_use[by_use].remove(&(std::mem::replace(&mut entry.used, now), id));
-            self.by_use[by_use].insert((now, id));
+            self.file(id, |it| it.used = now);
             if let Some(Shown::Loaded { renew_at, .. }) = self.shown.get_mut(&key)
                 && *renew_at <= now
             {
@@ -77,30 +82,85 @@ impl Table {
             }
             return Some(id);
         }
-        // A scan of many keys must not displace the services.
-        let is_full = VIEWS_MAX / 2 <= self.by_use[by_use].len();
-        if self.refused.contains_key(&key) || is_full && (is_cut_off || !self.evict(now, by_use)) {
+        // The name may not exist, so the view takes no place of one with rows.
+        let is_of_keys = matches!(key.1, Subject::Key(_) | Subject::Prefix(_));
+        let class = Class { is_of_keys, has_rows: bug!(V11) };
+        if self.refused.contains_key(&key) || !self.make_room(now, class, is_watched) {
             return None;
         }
         self.last_id += 1;
-        let (id, (rows, known, grant, failed, raised)) = (ViewId(self.last_id), Default::default());
+        let (id, (rows, known, grant, amendment, raised)) =
+            (ViewId(self.last_id), Default::default());
         self.ids.insert(key.clone(), id);
-        self.views.insert(id, Entry { key, token, used: now, rows, known, grant, failed, raised });
-        self.by_use[by_use].insert((now, id));
+        self.views.insert(
+            id,
+            Entry { key, token, class, used: now, rows, known, grant, amendment, raised },
+        );
+        self.of_class(class).insert((now, id));
         self.unconfirmed.insert(id, false);
         Some(id)
     }
 
-    /// Drops the view that was used longest ago, unless it may still be in use. Returns whether it did.
-    fn evict(&mut self, now: Instant, by_use: usize) -> bool {
-        let oldest = self.by_use[by_use].first().filter(|it| it.0 + RENEW * 2 <= now);
-        oldest.copied().and_then(|(_, id)| self.remove(id)).is_some()
+    fn of_class(&mut self, class: Class) -> &mut BTreeSet<(Instant, ViewId)> {
+        &mut self.by_use[usize::from(class.is_of_keys)][usize::from(class.has_rows)]
+    }
+
+    /// Changes the class of a view, or the time of its use.
+    fn file(&mut self, id: ViewId, change: impl FnOnce(&mut Entry)) {
+        let Some(entry) = self.views.get_mut(&id) else { return };
+        let before = (entry.class, entry.used);
+        change(entry);
+        let after = (entry.class, entry.used);
+        self.of_class(before.0).remove(&(before.1, id));
+        self.of_class(after.0).insert((after.1, id));
+    }
+
+    /// Returns whether there is a place for a new view, after dropping one without rows if necessary.
+    fn make_room(
+        &mut self,
+        now: Instant,
+        class: Class,
+        is_watched: impl Fn(ViewId) -> bool,
+    ) -> bool {
+        let count: usize =
+            self.by_use[usize::from(class.is_of_keys)].iter().map(BTreeSet::len).sum();
+        if bug!(V11) {
+            return count < ROWS_MAX || self.evict(now, class.is_of_keys);
+        }
+        let has_share = count < ROWS_MAX + TRIALS_MAX;
+        let other = Class { is_of_keys: !class.is_of_keys, ..class };
+        has_share && (self.views.len() < VIEWS_MAX || self.evict_empty(now, other, &is_watched))
+            || self.evict_empty(now, class, &is_watched)
+    }
+
+    /// Drops the view without rows that was used longest ago, unless a lookup waits for it. Returns whether it did.
+    fn evict_empty(
+        &mut self,
+        now: Instant,
+        class: Class,
+        is_watched: impl Fn(ViewId) -> bool,
+    ) -> bool {
+        let oldest: Vec<_> = self.of_class(class).iter().take(8).map(|it| it.1).collect();
+        for id in oldest {
+            if is_watched(id) {
+                self.file(id, |it| it.used = now);
+            } else if !self.is_loading(id) {
+                return self.remove(id).is_some();
+            }
+        }
+        false
+    }
+
+    /// Drops the view with rows that was used longest ago, unless it may still be in use. Returns whether it did.
+    fn evict(&mut self, now: Instant, is_of_keys: bool) -> bool {
+        let oldest = self.of_class(Class { is_of_keys, has_rows: true }).first().copied();
+        oldest.filter(|it| it.0 + RENEW * 2 <= now).and_then(|(_, id)| self.remove(id)).is_some()
     }
 
     fn remove(&mut self, id: ViewId) -> Option<ViewKey> {
-        let Entry { key, used, rows, .. } = self.views.remove(&id)?;
+        let Entry { key, class, used, rows, .. } = self.views.remove(&id)?;
         self.ids.remove(&key);
-        self.by_use[usize::from(is_of_keys(&key))].remove(&(used, id));
+        self.of_class(class).remove(&(used, id));
         self.shown.remove(&key);
         self.unconfirmed.insert(id, false);
         self.removed.push(id);
@@ -147,65 +207,95 @@ impl Table {
         }
     }
 
-    /// Applies an update. The rows of all views may take `size_max` bytes.
+    /// Applies an update. All views may take `size_max` bytes.
     pub(super) fn update(
         &mut self,
         now: Instant,
         changed: &Changed,
         size_max: usize,
-        gone: Gone<'_>,
+        knowledge: &Knowledge<'_>,
     ) {
         let &Changed { id, ref update, grant } = changed;
         let Some(entry) = self.views.get_mut(&id) else { return };
         let rows = entry.rows.get_or_insert_with(|| Excerpt::new(entry.key.1.clone()));
         self.size -= rows.state().size();
         let is_applied = (update.is_whole || entry.known != Index(0)) && rows.apply(update).is_ok();
-        let size = rows.state().size();
+        let (size, has_rows) = (rows.state().size(), !rows.is_empty() || bug!(V11));
         self.size += size;
         // The index of the empty state is zero.
         (entry.known, entry.grant) = (update.at.max(Index(1)), grant);
         if update.version() <= entry.raised {
             entry.raised = entry.raised.next();
         }
+        let class = Class { has_rows, ..entry.class };
+        let is_added = class != entry.class && has_rows;
         self.unconfirmed.insert(id, false);
-        while size <= size_max && size_max < self.size && (self.evict(now, 1) || self.evict(now, 0))
-        {
-        }
-        if is_applied && self.size <= size_max {
-            self.show(id, gone, true);
+        let has_place =
+            !is_added || self.of_class(class).len() < ROWS_MAX || self.evict(now, class.is_of_keys);
+        self.file(id, |it| it.class = class);
+        while size <= size_max
+            && size_max < self.size
+            && (self.evict(now, true) || self.evict(now, false))
+        {}
+        if is_applied && has_place && self.size <= size_max {
+            self.show(id, knowledge, true);
         } else {
             self.refuse(id, now + TOO_LARGE);
         }
+        if !self.rendered.limit(size_max.saturating_sub(self.size)) {
+            self.drop_rendered();
+        }
     }
 
-    /// Applies the failures that gossip reports to the views of services, or only to those with an instance on
-    /// `node`. Returns the views that have changed.
-    pub(super) fn amend(&mut self, node: Option<&str>, gone: Gone<'_>) -> Vec<ViewId> {
+    /// Drops the rendered answers, if they leave no room for others. Those in use are soon rendered again.
+    pub(super) fn renew_rendered(&mut self) {
+        if self.rendered.is_full() {
+            self.drop_rendered();
+        }
+    }
+
+    fn drop_rendered(&mut self) {
+        self.rendered = Arc::new(self.rendered.emptied());
+        for key in self.ids.keys() {
+            if let Some(Shown::Loaded { view, .. }) = self.shown.get_mut(key) {
+                *view = Arc::new(view.without_answers(&self.rendered));
+            }
+        }
+        self.version += 1;
+    }
+
+    /// Applies what the agent knows to the views of services, or only to those with an instance on `node`. Returns the
+    /// views that have changed.
+    pub(super) fn amend(&mut self, node: Option<&str>, knowledge: &Knowledge<'_>) -> Vec<ViewId> {
         let has_node =
             |rows: &Excerpt| node.is_none_or(|it| rows.state().all().node(it).1.is_some());
-        let views = self.views.iter().filter(|(_, it)| it.rows.as_ref().is_some_and(has_node));
+        let views = self
+            .views
+            .iter()
+            .filter(|(_, it)| !it.class.is_of_keys && it.rows.as_ref().is_some_and(has_node));
         let ids: Vec<_> = views.map(|(id, _)| *id).collect();
-        ids.into_iter().filter(|it| self.show(*it, gone, false)).collect()
+        ids.into_iter().filter(|it| self.show(*it, knowledge, false)).collect()
     }
 
-    /// Publishes a view if it `is_new`, or if other nodes have failed. Returns whether it did.
-    fn show(&mut self, id: ViewId, gone: Gone<'_>, is_new: bool) -> bool {
+    /// Publishes a view if it `is_new`, or if it has another amendment. Returns whether it did.
+    fn show(&mut self, id: ViewId, knowledge: &Knowledge<'_>, is_new: bool) -> bool {
         let Some(entry) = self.views.get_mut(&id) else { return false };
         let Some(original) = &entry.rows else { return false };
-        let (mut rows, mut failed) = (original.clone(), BTreeSet::new());
-        if let Some(gone) = gone {
-            let nodes = original.state().all().nodes().1.map(|it| &it.name);
-            failed
-                .extend(nodes.filter(|it| gone(it) && rows.fail_agent(it, AGENT_FAILED)).cloned());
-        }
-        if failed != entry.failed {
+        let Amended { amendment, mut rows, mut before_failures } = knowledge.apply(original);
+        if amendment != entry.amendment {
             entry.raised = entry.raised.max(entry.key.1.version(original.state())).next();
-            entry.failed = failed;
+            entry.amendment = amendment;
         } else if !is_new {
             return false;
         }
-        rows.raise_index(entry.raised);
-        let view = Arc::new(LocalView::new(rows, entry.raised != Index(0), entry.grant));
+        before_failures.iter_mut().chain([&mut rows]).for_each(|it| it.raise_index(entry.raised));
+        let is_amended = entry.raised != Index(0);
+        let view = Arc::new(LocalView::new(
+            (rows, before_failures),
+            is_amended,
+            entry.grant,
+            &self.rendered,
+        ));
         self.shown.insert(entry.key.clone(), Shown::Loaded { view, renew_at: entry.used + RENEW });
         self.version += 1;
         true
@@ -266,9 +356,9 @@ impl Table {
         self.views.len()
     }
 
-    /// The size of all rows, in bytes.
-    pub(super) const fn size(&self) -> usize {
-        self.size
+    /// The size of all rows and rendered answers, in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.size + self.rendered.len()
     }
 
     /// Whether [`expire`](Self::expire) may find anything.
@@ -277,9 +367,11 @@ impl Table {
     }
 }
 
-const fn is_of_keys((_, subject): &ViewKey) -> bool {
-    matches!(subject, Subject::Key(_) | Subject::Prefix(_))
-}
+/// The maximum number of views with rows of the catalog, and that of views with keys.
+const ROWS_MAX: usize = VIEWS_MAX / 2;
+
+/// Beyond these, this many views may find out whether their names exist.
+const TRIALS_MAX: usize = 128;
 
 /// How often a lookup tells the agent that its view is in use.
 const RENEW: Duration = Duration::from_secs(60);
@@ -299,13 +391,25 @@ mod tests {
 
     /// Adds the view of a key with a value of 1,000 bytes.
     fn load(table: &mut Table, minute: u64, key: &'static str, size_max: usize) -> ViewId {
-        let (now, subject) = (at(minute), Subject::Key(key.into()));
-        let id = table.touch(now, (None, subject.clone()), None, false).unwrap();
+        look_up(table, minute, (key.to_owned(), true), size_max).unwrap()
+    }
+
+    fn look_up(
+        table: &mut Table,
+        minute: u64,
+        (key, exists): (String, bool),
+        size_max: usize,
+    ) -> Option<ViewId> {
+        let (now, subject) = (at(minute), Subject::Key(key.clone().into()));
+        let id = table.touch(now, (None, subject.clone()), None, |_| false)?;
         let (mut store, value) = (Store::default(), vec![0; 1_000].into());
-        store.apply(Index(1), &kv::Command::Set { key: key.into(), value, flags: 0 }.into());
+        if exists {
+            store.apply(Index(1), &kv::Command::Set { key: key.into(), value, flags: 0 }.into());
+        }
         let update = Update::whole(store.view(), &subject, usize::MAX).unwrap();
-        table.update(now, &Changed { id, update, grant: Grant::default() }, size_max, None);
-        id
+        let knowledge = Knowledge { is_gone: None, own: None };
+        table.update(now, &Changed { id, update, grant: Grant::default() }, size_max, &knowledge);
+        Some(id)
     }
 
     fn at(minute: u64) -> Instant {
@@ -325,15 +429,46 @@ mod tests {
         assert_eq!(kept(61, false), [false, true, true]);
     }
 
-    #[test]
-    fn unknown_names_displace_no_view_while_the_servers_are_gone() {
+    /// Whether an idle view outlasts many unknown names, and whether a known name gets a view after them.
+    fn views_around_unknown_names() -> [bool; 2] {
         let mut table = Table::default();
-        let known = load(&mut table, 0, "known", 9_000);
-        for is_cut_off in [true, false] {
-            let keys = (0..VIEWS_MAX).map(|it| (None, Subject::Key(it.to_string().into())));
-            keys.for_each(|it| _ = table.touch(at(10), it, None, is_cut_off));
-            assert_eq!(table.get(known).is_some(), is_cut_off);
-        }
+        let before = load(&mut table, 0, "before", 9_000);
+        (0..VIEWS_MAX).for_each(|it| _ = look_up(&mut table, 10, (it.to_string(), false), 9_000));
+        let after = look_up(&mut table, 10, ("after".to_owned(), true), 9_000);
+        [Some(before), after].map(|it| it.is_some_and(|it| table.get(it).is_some()))
+    }
+
+    #[test]
+    fn unknown_names_displace_no_known_one_and_give_way_to_each() {
+        assert_eq!(views_around_unknown_names(), [true, true]);
+    }
+
+    #[cfg(feature = "planted-bugs")]
+    #[test]
+    fn with_a_planted_bug_unknown_names_fill_the_table() {
+        assert_eq!(bug::with(bug::Bug::V11, views_around_unknown_names), [false, false]);
+    }
+
+    #[test]
+    fn a_known_name_takes_the_place_of_another_one_only_if_that_is_idle() {
+        let mut table = Table::default();
+        let mut add = |minute, key: usize| {
+            let id = look_up(&mut table, minute, (key.to_string(), true), usize::MAX).unwrap();
+            (table.get(id).is_some(), table.len())
+        };
+        assert!((0..ROWS_MAX).all(|it| add(0, it).0));
+        assert_eq!([add(1, ROWS_MAX), add(2, ROWS_MAX + 1)], [(false, ROWS_MAX), (true, ROWS_MAX)]);
+    }
+
+    #[test]
+    fn an_empty_view_that_a_query_waits_for_keeps_its_place() {
+        let mut table = Table::default();
+        let count = ROWS_MAX + TRIALS_MAX;
+        let ids: Vec<_> = (0..count)
+            .filter_map(|it| look_up(&mut table, 0, (it.to_string(), false), 0))
+            .collect();
+        table.touch(at(1), (None, Subject::Key("new".into())), None, |it| it == ids[0]).unwrap();
+        assert_eq!([0, 1].map(|it| table.get(ids[it]).is_some()), [true, false]);
     }
 
     #[test]

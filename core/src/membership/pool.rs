@@ -472,11 +472,7 @@ impl Gossip {
             name: it.name.to_string(),
             address: it.addr.ip(),
             port: it.addr.port(),
-            tags: it
-                .tags
-                .iter()
-                .map(|(name, value)| (name.to_string(), value.to_string()))
-                .collect(),
+            tags: shown_tags(it),
             status: match it.status {
                 Status::None | Status::Failed => MemberStatus::Failed,
                 Status::Alive => MemberStatus::Alive,
@@ -486,6 +482,18 @@ impl Gossip {
         };
         self.members().map(shown).collect()
     }
+}
+
+/// Programs choose their features by the version in the tag `build`, so that is the version of the API.
+fn shown_tags(member: &Member) -> BTreeMap<String, String> {
+    let tags = member.tags.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    let mut tags: BTreeMap<_, _> = tags.collect();
+    if let Some(own) = tags.remove("build") {
+        let revision = own.split_once(':').map_or("", |it| it.1);
+        tags.insert("build".to_owned(), format!("{}:{revision}", tribune_api::agent::API_VERSION));
+        tags.insert("tribune_build".to_owned(), own);
+    }
+    tags
 }
 
 fn shared(tags: &BTreeMap<String, String>) -> BTreeMap<Arc<str>, Arc<str>> {

@@ -1,5 +1,6 @@
 //! Long lists, rendered piece by piece from one view.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use super::Question;
 use crate::view::View;
 
 /// The body of a long list. Clones share the pieces: the fastest client renders a piece, and the slowest one frees
-/// it.
+/// it. A client that is far ahead renders its own.
 #[derive(Clone, Debug)]
 pub struct Pieces {
     list: Arc<List>,
@@ -25,14 +26,20 @@ struct List {
     query: Query,
     visibility: Visibility,
     pretty: bool,
+    /// The length of the pieces that slower clients have yet to take.
+    kept_len: Arc<AtomicUsize>,
 }
 
 #[derive(Debug)]
 struct Piece {
     /// The cursor of the last row before this piece.
     after: Bytes,
-    rendered: OnceLock<Rendered>,
+    rendered: OnceLock<(Rendered, Kept)>,
 }
+
+/// The part of [`List::kept_len`] for one piece.
+#[derive(Debug)]
+struct Kept(Arc<AtomicUsize>, usize);
 
 /// The bytes of a piece, and the piece after it.
 type Rendered = (Bytes, Option<Arc<Piece>>);
@@ -50,6 +57,7 @@ impl Pieces {
             query: query.clone(),
             visibility: visibility.clone(),
             pretty,
+            kept_len: Arc::default(),
         };
         let (unsent, next) = list.link(first, Some(rest));
         Self { list: list.into(), unsent, next }
@@ -67,6 +75,11 @@ impl Pieces {
         self.next.as_ref().map(|it| &*it.after)
     }
 
+    /// The rest of the current piece. A caller may replace it by equal bytes.
+    pub const fn current_mut(&mut self) -> &mut Bytes {
+        &mut self.unsent
+    }
+
     /// The rest of the current piece, or else the whole next one.
     pub fn next_rendered(&mut self) -> Option<Bytes> {
         self.next_up_to(usize::MAX)
@@ -75,14 +88,26 @@ impl Pieces {
     fn next_up_to(&mut self, len_max: usize) -> Option<Bytes> {
         if self.unsent.is_empty() {
             let piece = self.next.take()?;
-            (self.unsent, self.next) =
-                piece.rendered.get_or_init(|| self.list.render(&piece.after)).clone();
+            (self.unsent, self.next) = self.list.share(&piece);
         }
         Some(self.unsent.split_to(self.unsent.len().min(len_max)))
     }
 }
 
 impl List {
+    fn share(&self, piece: &Piece) -> Rendered {
+        if piece.rendered.get().is_none() && KEPT_LEN_MAX < self.kept_len.load(Relaxed) {
+            return self.render(&piece.after);
+        }
+        let keep = || {
+            let rendered = self.render(&piece.after);
+            let kept = Kept(Arc::clone(&self.kept_len), rendered.0.len());
+            kept.0.fetch_add(kept.1, Relaxed);
+            (rendered, kept)
+        };
+        piece.rendered.get_or_init(keep).0.clone()
+    }
+
     fn render(&self, after: &[u8]) -> Rendered {
         let View { snapshot, coordinates, context, .. } = &self.view;
         let rows = snapshot.reader(&self.visibility);
@@ -114,11 +139,20 @@ impl Iterator for Pieces {
 /// Frees the following pieces in a loop, because recursion could overflow the stack.
 impl Drop for Piece {
     fn drop(&mut self) {
-        while let Some(mut next) = self.rendered.take().and_then(|it| Arc::into_inner(it.1?)) {
+        while let Some(mut next) = self.rendered.take().and_then(|it| Arc::into_inner(it.0.1?)) {
             self.rendered = std::mem::take(&mut next.rendered);
         }
     }
 }
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// A stalled client keeps this many bytes of the pieces that others have rendered.
+const KEPT_LEN_MAX: usize = 2 << 20;
 
 /// A longer piece is sent in several steps, between which other tasks can run.
 const SEND_LEN_MAX: usize = 80 << 10;

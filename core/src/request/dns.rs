@@ -12,7 +12,7 @@ use std::cell::Cell;
 use tribune_acl::{Caller, Resource};
 use tribune_api::acl::Credential;
 use tribune_api::dns::{
-    self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode, Source,
+    self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode, RecordData, Source,
 };
 use tribune_api::operator;
 use tribune_api::plan::{Consistency, Read};
@@ -20,13 +20,14 @@ use tribune_base::bug;
 use tribune_base::rng::Rng;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant};
-use tribune_state::Snapshot;
 use tribune_state::acl::ANONYMOUS_SECRET;
+use tribune_state::excerpt::Excerpt;
 
 use crate::call::Call;
+pub use crate::client::last_answers::{AnswerKey, LastAnswers};
 use crate::client::shown::{Found, Terms};
 use crate::rpc::{Forward, Recipient, Request};
-use crate::subscription::Lookup;
+use crate::subscription::{LocalView, Lookup};
 use crate::view::View;
 
 /// What an agent knows about a question besides its packet.
@@ -36,8 +37,8 @@ pub struct Attempt {
     token: Option<Credential>,
     /// Whether another datacenter has forwarded the question.
     is_remote: bool,
-    /// Whether the leader has confirmed the state of this server since the question arrived.
-    is_confirmed: bool,
+    /// How often the state of this server or a view of this client agent was confirmed since the question arrived.
+    confirmations: u8,
 }
 
 /// The result of an [attempt](Attempt::step).
@@ -71,19 +72,23 @@ impl Attempt {
     }
 
     /// The first attempt for a client of this agent.
-    pub const FIRST: Self = Self { token: None, is_remote: false, is_confirmed: false };
+    pub const FIRST: Self = Self { token: None, is_remote: false, confirmations: 0 };
 
     /// The first attempt for a question that another agent has forwarded to `recipient`.
     pub fn forwarded(question: &ForwardedQuestion, recipient: &Recipient) -> Self {
         let token = question.token.as_ref().map_or(ANONYMOUS_SECRET, Secret::borrowed);
         let is_remote = matches!(recipient, Recipient::Datacenter(_));
-        Self { token: Some(token.0.into()), is_remote, is_confirmed: false }
+        Self { token: Some(token.0.into()), is_remote, confirmations: 0 }
     }
 
     /// The attempt after a successful [confirmation](Self::confirmation_for).
     #[must_use]
     pub fn confirmed(&self, view: &View) -> Self {
-        Self { token: self.token(view).cloned(), is_confirmed: true, ..*self }
+        Self {
+            token: self.token(view).cloned(),
+            confirmations: self.confirmations.saturating_add(1),
+            ..*self
+        }
     }
 
     /// The settings for the answer to a forwarded question. `own` are those of this server.
@@ -107,7 +112,7 @@ impl Attempt {
         allow_stale: bool,
         max_stale: impl FnOnce() -> Option<Duration>,
     ) -> Option<Caller> {
-        let is_fresh = self.is_confirmed
+        let is_fresh = self.confirmations != 0
             || view.satisfies(now, Consistency::Default, None)
             || allow_stale && view.satisfies(now, Consistency::Stale, max_stale());
         if !view.is_server || !is_fresh && !bug!(D07) {
@@ -126,26 +131,57 @@ impl Attempt {
         rng: &mut Rng,
     ) -> Answer {
         let go_on = |it| Answer { elsewhere: Some(it), ..dns::unavailable(question, config) };
-        let mut answer = |state: &Snapshot| {
-            let (rows, now_unix) = ((state.all(), &*view.coordinates), view.wall(now).0 / 1_000);
-            dns::answer_from_excerpt(question, rows, config, now_unix, rng)
-        };
+        let now_unix = view.wall(now).0 / 1_000;
         let views = view.local_views.as_deref().filter(|_| config.allow_stale);
         let (views, subject) = match (dns::source(question, config), views) {
-            (Source::Name, _) => return answer(&view.snapshot),
+            (Source::Name, _) => {
+                return dns::answer(
+                    question,
+                    view.snapshot.all(),
+                    &view.coordinates,
+                    config,
+                    now_unix,
+                    rng,
+                );
+            }
             (Source::Excerpt(subject), Some(views)) => (views, subject),
             (Source::Excerpt(_) | Source::State, _) => return go_on(Elsewhere::Server),
         };
-        let key = (self.token(view).map(|it| it.digest), subject);
-        let terms =
-            Terms { has_asked: self.is_confirmed, max_stale: config.max_stale, shows_age: false };
-        match views.find((view, now), &key, terms) {
+        let find = |subject, has_asked| {
+            let key = (self.token(view).map(|it| it.digest), subject);
+            let terms = Terms { has_asked, max_stale: config.max_stale, shows_age: false };
+            match views.find((view, now), &key, terms) {
+                Found::View(it) => Ok(it),
+                Found::Later => Err(Elsewhere::View(key.1)),
+                Found::Server => Err(Elsewhere::Server),
+            }
+        };
+        let local = match find(subject, self.confirmations != 0) {
             // The name may exist by now.
-            Found::View(it) if it.rows.is_empty() && views.is_cut_off() => go_on(Elsewhere::Server),
-            Found::View(it) => answer(it.rows.state()),
-            Found::Later => go_on(Elsewhere::View(key.1)),
-            Found::Server => go_on(Elsewhere::Server),
+            Ok(it) if it.rows.is_empty() && !it.is_amended && views.is_cut_off() => {
+                return go_on(Elsewhere::Server);
+            }
+            Ok(it) => it,
+            Err(elsewhere) => return go_on(elsewhere),
+        };
+        let lacking = Cell::new(None);
+        let mut answer = |rows_of: fn(&LocalView) -> &Excerpt| {
+            let of_alias = |subject| {
+                let found = find(subject, CONFIRMATIONS_MAX <= self.confirmations);
+                found.map(|it| rows_of(it).state().clone()).map_err(|it| lacking.set(Some(it))).ok()
+            };
+            let rows = (rows_of(local).state().all(), &*view.coordinates);
+            dns::answer_from_excerpts(question, rows, config, now_unix, rng, &of_alias)
+        };
+        let mut found = answer(|it| &it.rows);
+        // Gossip alone empties no answer.
+        if !views.has_leader()
+            && found.answers.iter().all(|it| matches!(it.data, RecordData::Cname(_)))
+        {
+            found = answer(|it| it.before_failures.as_ref().unwrap_or(&it.rows));
         }
+        found.elsewhere = lacking.take().or(found.elsewhere);
+        found
     }
 
     /// The call after which the question starts again, [confirmed](Self::confirmed). `None`: `elsewhere` is not
@@ -158,11 +194,12 @@ impl Attempt {
         Some(Call::LookUp(Box::new(Lookup { subject, token, read: None })))
     }
 
-    /// Whether the question goes on to where a better answer may be. It is confirmed at most once, and crosses the
-    /// border of a datacenter at most once.
+    /// Whether the question goes on to where a better answer may be. A server confirms it at most once, and it crosses
+    /// the border of a datacenter at most once.
     pub const fn follows(&self, elsewhere: &Elsewhere) -> bool {
         match elsewhere {
-            Elsewhere::Leader | Elsewhere::View(_) => !self.is_confirmed,
+            Elsewhere::Leader => self.confirmations == 0,
+            Elsewhere::View(_) => self.confirmations < CONFIRMATIONS_MAX,
             Elsewhere::Datacenter(_) => !self.is_remote,
             Elsewhere::Recursor | Elsewhere::Server | Elsewhere::Query(_) => true,
         }
@@ -217,3 +254,6 @@ pub fn confirmation() -> Call {
     let read = Read { consistency: Consistency::Default, ..Read::new(operator::Query::Autopilot) };
     Call::Read { read, seen: None }
 }
+
+/// A client agent waits for the view of a name, and for those of the aliases that it leads to.
+const CONFIRMATIONS_MAX: u8 = 4;

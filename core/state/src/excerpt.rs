@@ -305,6 +305,14 @@ impl Excerpt {
         self.state.catalog.fail_agent(node, output)
     }
 
+    /// Replaces or removes the instance with this id on a node.
+    pub fn replace_instance(&mut self, node: &str, id: &str, instance: Option<OwnedInstance>) {
+        match instance {
+            Some(instance) => self.state.catalog.copy_instance(instance),
+            None => self.state.catalog.drop_instance(&(fold(node), id.into())),
+        }
+    }
+
     /// Gives all queries about a service at least this index.
     pub fn raise_index(&mut self, index: Index) {
         self.state.restore = restore::Table::restored_at(index.max(self.state.restored_at()));

@@ -134,15 +134,22 @@ impl Snapshot {
     /// The first limit that the entry exceeds.
     pub fn admit(&self, entry: &Entry, limits: &Limits) -> Result<(), Exceeded> {
         self.admit_commands(&entry.commands, limits)?;
+        self.try_results(entry, limits).map_or(Ok(()), |it| it.check())
+    }
+
+    /// About how long the answer to an entry would be, in bytes. Zero: it is not much longer than the entry.
+    pub fn answer_len(&self, entry: &Entry, limits: &Limits) -> usize {
+        self.try_results(entry, limits).map_or(0, |it| it.len())
+    }
+
+    /// An operation can read what an earlier one has written, so only a trial finds the length of the results.
+    fn try_results(&self, entry: &Entry, limits: &Limits) -> Option<txn::Results> {
         let has_long_results =
             |it: &Command| matches!(it, Command::Txn(it) if it.has_long_results());
-        if !entry.commands.iter().any(has_long_results) {
-            return Ok(());
-        }
-        // An operation can read what an earlier one has written, so only a trial finds the length.
-        let mut trial = Store::from(self.clone());
-        let results = txn::Results::within(limits.answer);
-        trial.execute(trial.index().next(), entry, results).1.check()
+        entry.commands.iter().any(has_long_results).then(|| {
+            let mut trial = Store::from(self.clone());
+            trial.execute(trial.index().next(), entry, txn::Results::within(limits.answer)).1
+        })
     }
 
     /// Checks the rows that commands would write to the catalog.

@@ -260,6 +260,11 @@ impl Snapshot {
         Self { restore: Table::default(), ..self.clone() }
     }
 
+    /// The [size](Self::size) of the rows of a backup that is being uploaded.
+    pub fn upload_size(&self) -> usize {
+        self.restore.upload_size()
+    }
+
     /// The position in the log of the last entry that was applied. Compare only this with Raft's indexes.
     pub const fn log_index(&self) -> Index {
         Index(self.index.0 - self.restore.skipped)

@@ -131,6 +131,10 @@ impl Results {
         Self { len: 0, limit }
     }
 
+    pub(crate) const fn len(&self) -> usize {
+        self.len
+    }
+
     /// Fails if rows were left out.
     pub(crate) const fn check(&self) -> Result<(), Exceeded> {
         self.limit.check("The results of the transaction", self.len)

@@ -118,6 +118,9 @@ fn the_planted_bug_that_skips_the_confirmation_is_detected() {
 #[test]
 fn views_outlive_the_servers_without_the_machines_that_fail_meanwhile() {
     let mut world = datacenter(3);
+    world.add_client(3);
+    world.join("c3", "n1");
+    world.run(secs(5));
     let before = world.look_up(WEB);
     let waiting = world.wait_after(WEB, &before);
     ["n1", "n2", "n3"].into_iter().for_each(|it| world.stop(it));
@@ -126,7 +129,7 @@ fn views_outlive_the_servers_without_the_machines_that_fail_meanwhile() {
         assert_eq!(instances(&world.look_up(WEB)), 2);
     }
     world.stop("c2");
-    world.run(secs(60));
+    world.run(secs(90));
     let during = world.reply(waiting);
     assert_eq!(instances(&during), 1);
     assert!(before.meta.unwrap().index < during.meta.unwrap().index);
@@ -155,6 +158,119 @@ fn the_last_server_of_a_lost_quorum_does_not_keep_a_failed_machine_in_the_views(
     world.stop("c2");
     world.run(secs(60));
     assert_eq!(instances(&world.look_up(WEB)), 1);
+}
+
+#[test]
+fn an_agent_that_hears_no_member_keeps_its_rows_also_when_the_network_returns() {
+    let mut world = datacenter(1);
+    world.look_up(WEB);
+    for (is_cut_off, rounds) in [(true, 900), (false, 300)] {
+        world.set_cut_off("c1", is_cut_off);
+        for _ in 0..rounds {
+            world.run(Duration::from_millis(100));
+            let asked = world.ask("c1", Get, WEB, "");
+            while !world.is_answered(&asked) {
+                world.run(Duration::from_millis(10));
+            }
+            assert!(String::from_utf8_lossy(&world.reply(asked).body).contains(r#""Node":"c2""#));
+        }
+        world.stop("n1");
+    }
+}
+
+/// The numbers of instances after the failure of `c2`: of its own service, of `web`, and of those with its node.
+fn instances_after_a_failure() -> [usize; 3] {
+    let mut world = datacenter(3);
+    world.register("c2", "db");
+    let targets = [
+        "/v1/health/service/db?stale&passing".to_owned(),
+        WEB.to_owned(),
+        format!("{WEB}&filter=Node.Node==c2"),
+    ];
+    world.run(secs(1));
+    targets.iter().for_each(|it| _ = world.look_up(it));
+    ["n1", "n2", "c2"].into_iter().for_each(|it| world.stop(it));
+    world.run(secs(120));
+    targets.map(|it| instances(&world.look_up(&it)))
+}
+
+#[test]
+fn gossip_alone_empties_no_answer() {
+    assert_eq!(instances_after_a_failure(), [1, 1, 1]);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_lets_gossip_empty_an_answer_is_detected() {
+    assert_eq!(
+        tribune_base::bug::with(tribune_base::bug::Bug::V14, instances_after_a_failure),
+        [0, 1, 0]
+    );
+}
+
+#[test]
+fn the_agents_own_services_apply_without_servers_and_until_the_catalog_has_them() {
+    let mut world = datacenter(1);
+    let before = world.look_up(WEB);
+    let waiting = world.wait_after(WEB, &before);
+    world.stop("n1");
+    world.run(secs(30));
+    let after = |world: &mut World, target: &str, body: &str| {
+        world.ask("c1", Put, &format!("/v1/agent/{target}"), body);
+        instances(&world.look_up(WEB))
+    };
+    assert_eq!(after(&mut world, "service/maintenance/web?enable=true", ""), 1);
+    assert_eq!(instances(&world.reply(waiting)), 1);
+    assert_eq!(after(&mut world, "service/maintenance/web?enable=false", ""), 2);
+    assert_eq!(after(&mut world, "service/register", r#"{"ID":"second","Name":"Web"}"#), 3);
+    assert_eq!(after(&mut world, "maintenance?enable=true", ""), 1);
+    assert_eq!(after(&mut world, "maintenance?enable=false", ""), 3);
+    assert_eq!(after(&mut world, "service/deregister/web", ""), 2);
+
+    world.start("n1");
+    world.join("n1", "c1");
+    for _ in 0..1_000 {
+        let listed = world.ask("c1", Get, WEB, "");
+        while !world.is_answered(&listed) {
+            world.run(Duration::from_millis(1));
+        }
+        let listed = world.reply(listed);
+        assert!(
+            instances(&listed) == 2 && String::from_utf8_lossy(&listed.body).contains("second")
+        );
+        world.run(Duration::from_millis(20));
+    }
+    assert!(world.look_up(WEB).meta.unwrap().known_leader);
+}
+
+/// Whether a change of a service arrives, and is confirmed, while older views change faster than they are sent.
+fn is_delivered_beside_busy_keys() -> bool {
+    let mut world = datacenter(1);
+    let rewrite = |world: &mut World, round: usize| {
+        let value = round.to_string().repeat(400_000 / round.to_string().len());
+        (0..4).for_each(|it| _ = world.ask("n1", Put, &format!("/v1/kv/{it}"), &value));
+        world.run(Duration::from_micros(500));
+    };
+    rewrite(&mut world, 0);
+    (0..4).for_each(|it| _ = world.look_up(&format!("/v1/kv/{it}?stale")));
+    let before = world.look_up(WEB);
+    let waiting = world.wait_after(WEB, &before);
+    (1..10).for_each(|it| rewrite(&mut world, it));
+    world.ask("c2", Put, "/v1/agent/maintenance?enable=true", "");
+    (10..60).for_each(|it| rewrite(&mut world, it));
+    world.is_answered(&waiting)
+        && world.agent("c1").view().local_views.unwrap().through() > before.meta.unwrap().index
+}
+
+#[test]
+fn busy_views_starve_no_other() {
+    assert!(is_delivered_beside_busy_keys());
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_planted_bug_that_begins_each_delivery_with_the_oldest_view_is_detected() {
+    assert!(!tribune_base::bug::with(tribune_base::bug::Bug::V12, is_delivered_beside_busy_keys));
 }
 
 #[test]
@@ -189,7 +305,7 @@ fn a_scan_of_many_keys_does_not_displace_the_views_of_services() {
     world.run(secs(1));
     assert!(reads.into_iter().all(|it| world.reply(it).status == 404));
     assert_eq!(instances(&world.look_up("/v1/health/service/db?stale")), 0);
-    assert_eq!(world.view_count(), 2_048 + 2);
+    assert_eq!(world.view_count(), 2_048 + 128 + 2);
 }
 
 /// Spring relies on this to go on to its next prefix.

@@ -8,6 +8,7 @@ use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId};
 use super::{Checks, Driver};
 use crate::disk::storage::Storage;
 use crate::disk::wal::Wal;
+use crate::edge::room::Room;
 use crate::handle::{Client, ToAgent};
 use crate::net::Net;
 
@@ -23,12 +24,24 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let (now, handle, messages) = (self.clock.now(), self.handle.clone(), self.messages());
         let jobs = Arc::clone(&self.render_jobs);
         self.edge.spawn(async move {
-            let _permit = jobs.acquire().await;
-            let start = handle.now();
-            let rendered = job.run(&view, now, handle.answers());
-            handle.meter().time(Timer::Render, handle.now().since(start));
+            let (mut room, mut at) = (Room::new(&handle), (view, now));
+            let (rendered, _permit) = loop {
+                let permit = jobs.acquire().await;
+                let start = handle.now();
+                let rendered = job.run(&at.0, at.1, &room);
+                handle.meter().time(Timer::Render, handle.now().since(start));
+                if !room.is_lacking() {
+                    break (rendered, Some(permit));
+                }
+                drop(permit);
+                if let Err(error) = room.wait().await {
+                    break (Rendered::Answer(error.into()), None);
+                }
+                at = (handle.shared().view.load_full(), handle.now());
+            };
+            drop(at);
             handle.meter().count(Counter::FanOut, clients.len() as u64);
-            let answer = match rendered {
+            let mut answer = match rendered {
                 Rendered::Answer(answer) => answer,
                 Rendered::Unchanged(index) => {
                     let _ = messages.send(ToAgent::Unchanged { clients, index });
@@ -36,6 +49,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 }
             };
             let _ = messages.send(ToAgent::Report(Input::Rendered(job.ids)));
+            room.pass_to(&mut answer);
             answer_all(clients, &answer).await;
         });
     }

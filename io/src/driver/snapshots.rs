@@ -11,6 +11,7 @@ use tribune_core::Input;
 use tribune_raft::SnapshotMeta;
 
 use super::{SAVE_RETRY, Storage};
+use crate::account::Share;
 use crate::handle::ToAgent;
 
 /// One operation on a snapshot.
@@ -30,16 +31,27 @@ pub(super) enum SnapshotTask {
 pub(super) struct Snapshots(mpsc::UnboundedSender<SnapshotTask>);
 
 impl Snapshots {
-    /// Starts the task on the runtime `edge`. It sends its results to the agent over `messages`.
+    /// Starts the task on the runtime `edge`. It sends its results to the agent over `messages`. `share` grows
+    /// while the task loads a second state.
     pub(super) fn start<S: Storage>(
         storage: S,
         edge: &Handle,
         messages: mpsc::UnboundedSender<ToAgent>,
+        mut share: Share,
     ) -> Self {
         let (tasks, mut queue) = mpsc::unbounded_channel();
         edge.spawn(async move {
+            let mut received = 0;
             while let Some(task) = queue.recv().await {
+                match &task {
+                    SnapshotTask::Write { offset, data, .. } => {
+                        received = *offset as usize + data.len();
+                    }
+                    SnapshotTask::Install(_) => share.resize(3 * received),
+                    SnapshotTask::Read { .. } => {}
+                }
                 let result = execute(&storage, task).await;
+                share.resize(0);
                 if messages.send(ToAgent::Report(result)).is_err() {
                     return;
                 }

@@ -11,7 +11,7 @@ use tribune_api::coordinate::Coordinates;
 use tribune_api::plan::{Evaluation, Query};
 use tribune_base::bug;
 use tribune_base::id::Index;
-use tribune_core::{Answers, Question, Uncached, View, digest};
+use tribune_core::{Answers, Question, View, digest};
 
 use crate::edge::workers::wake_idle_worker;
 
@@ -47,37 +47,60 @@ struct Answer {
 
 impl Answers for AnswerCache {
     fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
-        let (query, ..) = question;
-        if !query.is_cacheable() {
-            if query.is_page() {
-                wake_idle_worker();
-            }
-            return Uncached.evaluate(view, question);
-        }
-        if let Some(found) = self.lock(question.0).find(view, question) {
-            return found.evaluation.clone();
-        }
-        wake_idle_worker();
-        let (evaluation, query_len) = (Uncached.evaluate(view, question), query.memory_len());
-        self.lock(question.0).insert(view, question, query_len, &evaluation);
-        evaluation
+        self.evaluate_within(view, question, usize::MAX).expect("only the limits of the view apply")
     }
 
-    /// The hash is cached too, because thousands of clients may wait for a change of the same answer, and
-    /// each of them needs it.
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
-        if let Some(digest) = self.lock(question.0).find(view, question).and_then(|it| it.digest) {
-            return digest;
-        }
-        let digest = digest(&self.evaluate(view, question));
-        if let Some(found) = self.lock(question.0).find(view, question) {
-            found.digest = Some(digest);
-        }
-        digest
+        self.digest_within(view, question, usize::MAX).expect("only the limits of the view apply")
     }
 }
 
 impl AnswerCache {
+    /// As [`Query::evaluate_within`].
+    pub(crate) fn evaluate_within(
+        &self,
+        view: &View,
+        question: Question<'_>,
+        len_max: usize,
+    ) -> Option<Evaluation> {
+        let (query, visibility, pretty) = question;
+        let evaluate = || {
+            let rows = view.snapshot.reader(visibility);
+            query.evaluate_within(rows, &view.coordinates, &view.context, pretty, len_max)
+        };
+        if !query.is_cacheable() {
+            if query.is_page() {
+                wake_idle_worker();
+            }
+            return evaluate();
+        }
+        if let Some(found) = self.lock(query).find(view, question) {
+            return Some(found.evaluation.clone());
+        }
+        wake_idle_worker();
+        let (evaluation, query_len) = (evaluate()?, query.memory_len());
+        self.lock(query).insert(view, question, query_len, &evaluation);
+        Some(evaluation)
+    }
+
+    /// The hash is cached too, because thousands of clients may wait for a change of the same answer, and
+    /// each of them needs it.
+    pub(crate) fn digest_within(
+        &self,
+        view: &View,
+        question: Question<'_>,
+        len_max: usize,
+    ) -> Option<u64> {
+        if let Some(digest) = self.lock(question.0).find(view, question).and_then(|it| it.digest) {
+            return Some(digest);
+        }
+        let digest = digest(&self.evaluate_within(view, question, len_max)?);
+        if let Some(found) = self.lock(question.0).find(view, question) {
+            found.digest = Some(digest);
+        }
+        Some(digest)
+    }
+
     fn lock(&self, query: &Query) -> MutexGuard<'_, Cached> {
         let cached = if query.depends_only_on_topic() { &self.by_topic } else { &self.others };
         // No code that could panic runs under the lock.
@@ -158,6 +181,7 @@ mod tests {
     use tribune_acl::{Access, Caller, Permissions, Resource, Rules, Scope};
     use tribune_api::http::{Method, Request};
     use tribune_api::plan::{Context, Plan, plan};
+    use tribune_core::Uncached;
     use tribune_state::{Command, Store, kv};
 
     #[test]

@@ -4,6 +4,7 @@ use tribune_api::acl;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
+use tribune_api::memory::CONNECTION_LEN;
 use tribune_api::operator::OperatorReply;
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
@@ -11,7 +12,9 @@ use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, Step, View};
 
 use super::cache::AnswerCache;
+use super::http::abandon;
 use super::login;
+use super::room::Room;
 use crate::backup::download;
 use crate::handle::{AgentHandle, ToAgent};
 use crate::observe::{meter, observer};
@@ -25,39 +28,73 @@ impl AgentHandle {
         from: Option<&Recipient>,
         execute: impl Fn(Step) -> F,
     ) -> Result<Answer, Error> {
-        let mut attempt = Attempt::default();
-        let mut answer = loop {
-            let result = match self.step(request, from, &mut attempt) {
-                Step::Done(answer) => {
-                    // Only answers from the replicated state have metadata.
-                    self.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
-                    break answer;
+        let (mut attempt, mut room) = (Attempt::default(), Room::new(self));
+        loop {
+            if room.is_lacking() {
+                Box::pin(room.wait()).await?;
+            }
+            let executing = match self.step(&room, request, from, &mut attempt) {
+                _ if room.is_lacking() => None,
+                Step::Done(mut answer) => {
+                    if room.hold(&mut answer, request) {
+                        // Only answers from the replicated state have metadata.
+                        self.meter()
+                            .count(Counter::RpcQuery, answer.response.meta.is_some().into());
+                        attempt.finish(&mut answer.response);
+                        return Ok(answer);
+                    }
+                    None
                 }
-                // Without the box, this future would double the one that each read from the view has to move.
                 step @ (Step::Submit(_)
                 | Step::Download(_)
                 | Step::Login(_)
-                | Step::Join { .. }) => Box::pin(execute(step)).await,
+                | Step::Join { .. }) => {
+                    room.give_back();
+                    self.results_len(&step, request)
+                        .into_iter()
+                        .for_each(|it| room.expect(request, it));
+                    // Without the box, this future would double the one that each read from the view has to move.
+                    Some(Box::pin(execute(step)))
+                }
             };
-            match result {
-                Ok(Reply::Restart(reason)) => attempt.restart(reason),
-                Ok(reply) => break reply.into(),
+            if room.is_lacking() {
+                Box::pin(room.wait()).await?;
+            }
+            let Some(executing) = executing else { continue };
+            let mut answer = match executing.await {
+                Ok(Reply::Restart(reason)) => {
+                    attempt.restart(reason);
+                    continue;
+                }
+                Ok(reply) => reply.into(),
                 // The audit log needs the accessor. An agent that has forwarded the request may retry others.
                 Err(error)
                     if attempt.accessor().is_some()
                         && (from.is_none() || error.status() == 403) =>
                 {
-                    break error.into();
+                    error.into()
                 }
                 Err(error) => return Err(error),
+            };
+            if room.hold(&mut answer, request) {
+                attempt.finish(&mut answer.response);
+                return Ok(answer);
             }
-        };
-        attempt.finish(&mut answer.response);
-        Ok(answer)
+            abandon(self, request, answer.response);
+        }
+    }
+
+    /// The length of the answer to a transaction that writes, if it is long. After the commit, it cannot be refused.
+    fn results_len(&self, step: &Step, request: &Request<'_>) -> Option<usize> {
+        let Step::Submit(Call::Write(write)) = step else { return None };
+        let view = (request.path == "/v1/txn").then(|| self.view())?;
+        Some(view.snapshot.answer_len(&write.entry, &view.context.limits))
+            .filter(|it| CONNECTION_LEN < *it)
     }
 
     pub(crate) fn step(
         &self,
+        room: &Room<'_>,
         request: &Request<'_>,
         from: Option<&Recipient>,
         attempt: &mut Attempt,
@@ -69,7 +106,8 @@ impl AgentHandle {
             let text = std::fs::read_to_string(file).unwrap_or_default();
             attempt.bootstrap_reset = Index(text.trim().parse().unwrap_or(0));
         }
-        let step = self.arrival(&view, from).step(request, attempt, &mut || self.new_id());
+        let arrival = Arrival { from, view: &view, now: self.now(), answers: room };
+        let step = arrival.step(request, attempt, &mut || self.new_id());
         if let Some(text) = attempt.tolerated.take() {
             self.tolerate(text);
         }

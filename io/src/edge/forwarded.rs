@@ -9,10 +9,13 @@ use std::pin::pin;
 use bytes::BytesMut;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 use tribune_api::error::Error;
 use tribune_api::held::{AUDITED_PATH, Fetch, is_offered};
 use tribune_api::http::{self, Response};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
 use tribune_api::query::RemoteQuery;
+use tribune_api::snapshot;
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::secret::Digest;
@@ -22,6 +25,7 @@ use tribune_core::rpc::{
 };
 use tribune_core::{Answer, Attempt, Call, Step};
 
+use crate::account::{BODY_COPIES, Share, WAIT_MAX};
 use crate::edge::dns::{self, Settings};
 use crate::edge::execute::execute;
 use crate::edge::held;
@@ -77,7 +81,9 @@ impl ForwardedRequests {
         let runtime = if changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
-            responses.send(id.call, answer(&agent, &dns, (from, &peer), forward, wait).await);
+            let mut result = answer(&agent, &dns, (from, &peer), forward, wait).await;
+            let _share = room_to_send(&agent, &mut result).await;
+            responses.send(id.call, result);
             id
         };
         let task = self.tasks.spawn_on(answer, &runtime);
@@ -133,9 +139,21 @@ async fn answer(
         }
     };
     Reply::to_forward(match answer {
-        Ok(answer) => Ok(render_all(answer).await),
+        Ok(answer) => render_all(agent, answer).await,
         Err(error) => Err(error),
     })
+}
+
+/// Waits for the memory of the copy of a response that the connection sends. Without it, a read fails.
+async fn room_to_send(agent: &AgentHandle, result: &mut Result<Reply, RpcError>) -> Option<Share> {
+    let Ok(Reply::Response(response)) = result else { return None };
+    let len =
+        Some(response.body.len()).filter(|it| CONNECTION_LEN < *it && response.meta.is_some())?;
+    let (account, deadline) = (agent.protection().account(), Instant::now() + WAIT_MAX);
+    let share =
+        Box::pin(account.wait_for((Purpose::Answers, Rank::Urgent), memory::cost(len), deadline))
+            .await;
+    share.map_err(|error| **response = error.into()).ok()
 }
 
 async fn answer_http(
@@ -158,6 +176,11 @@ async fn answer_http(
     {
         return Ok(response.into());
     }
+    let (account, len) = (agent.protection().account(), request.body.len());
+    let is_counted = CONNECTION_LEN < len && request.path != snapshot::PATH;
+    let _body = is_counted
+        .then(|| account.take(Purpose::Bodies, Rank::Urgent, BODY_COPIES * len))
+        .transpose()?;
     let answer = pin!(agent.answer(request, Some(recipient), |step| async move {
         if is_fetch && !matches!(step, Step::Submit(Call::Forward { .. })) {
             return Err(Error::not_found("The server no longer holds this list"));
@@ -165,14 +188,18 @@ async fn answer_http(
         if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
             agent.protection().admission.admit_forwarded(request)?;
         }
+        let _share = match &step {
+            Step::Submit(call) => agent.protection().share_for(call, request)?,
+            Step::Done(_) | Step::Download(_) | Step::Login(_) | Step::Join { .. } => None,
+        };
         execute(agent, step, Some(wait)).await
     }));
     let relayed = is_fetch.then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
-    match guard(agent, relayed.as_ref().unwrap_or(request), origin, answer).await? {
-        Answer { response, pieces: Some(pieces) } if is_offered(request) => {
-            held::begin(agent, response, pieces).map(Answer::from)
-        }
-        answer => Ok(answer),
+    let answer = guard(agent, relayed.as_ref().unwrap_or(request), origin, answer).await?;
+    if held::is_long(&answer) && is_offered(request) {
+        held::begin(agent, answer)
+    } else {
+        Ok(answer)
     }
 }
 
@@ -204,10 +231,12 @@ async fn answer_query(
 
 /// Renders the whole body for an agent that does not fetch pieces, and yields to other tasks after each piece. Stops
 /// once the body is too long to be forwarded.
-async fn render_all(answer: Answer) -> Response {
-    let Answer { mut response, pieces: Some(pieces) } = answer else { return answer.response };
-    let mut body = BytesMut::new();
+async fn render_all(agent: &AgentHandle, answer: Answer) -> Result<Response, Error> {
+    let Answer { mut response, pieces: Some(pieces) } = answer else { return Ok(answer.response) };
+    let account = agent.protection().account();
+    let (mut body, mut share) = (BytesMut::new(), account.record(Purpose::Answers, 0));
     for piece in pieces {
+        share.grow_to(Rank::Large, memory::cost(body.len() + piece.len()))?;
         body.extend_from_slice(&piece);
         if RESPONSE_LEN_MAX < body.len() {
             break;
@@ -215,7 +244,8 @@ async fn render_all(answer: Answer) -> Response {
         tokio::task::yield_now().await;
     }
     response.body = body.freeze();
-    response
+    account.hold(&mut response.body, None);
+    Ok(response)
 }
 
 /// The maximum number of requests in progress that one agent has forwarded.

@@ -8,6 +8,7 @@ mod held;
 pub mod http;
 pub mod login;
 pub mod protection;
+pub(crate) mod room;
 pub(crate) mod workers;
 
 /// What the edge keeps between requests.
@@ -16,6 +17,7 @@ pub(crate) struct Memory {
     pub(crate) answers: cache::AnswerCache,
     pub(crate) responses: http::cached::ResponseCache,
     pub(crate) downloads: crate::backup::download::Downloads,
+    last_answers: std::sync::Mutex<tribune_core::request::dns::LastAnswers>,
     lists: held::HeldLists,
     pub(crate) logins: login::Verifier,
 }

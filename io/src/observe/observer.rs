@@ -136,6 +136,8 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     let meter = agent.meter();
     stats.lan.counters.iter().for_each(|(counter, total)| meter.raise(*counter, *total));
     meter.raise(Counter::GossipUnreadable, gossip::unreadable_count());
+    let (account, refused) = agent.protection().account().read();
+    meter.raise(Counter::MemoryRefused, refused);
     let measured = meter.read(agent.now());
     let mut observed = agent.observer().lock();
     observed.journal.set_exclusion(agent.view().exclusion);
@@ -145,7 +147,7 @@ pub async fn numbers(agent: &AgentHandle) -> Result<(Box<Stats>, ProcessStats), 
     let process = ProcessStats {
         time: wall(agent),
         tasks: Handle::current().metrics().num_alive_tasks(),
-        resources: observed.resources.clone(),
+        resources: Resources { account, ..observed.resources.clone() },
         diagnosis: Arc::clone(&observed.diagnosis),
         telemetry: Arc::clone(&observed.settings.telemetry),
         ..measured

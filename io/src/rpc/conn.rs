@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Peer, Role, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, Role, RpcError};
 
 use super::duplex::{Duplex, Progress};
 use super::frame;
@@ -22,6 +22,7 @@ use super::handshake::{Policy, Remote, Session};
 use super::pool::{CallResult, Kind, Queued};
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::{Limits, Rpc};
+use crate::account::Account;
 use crate::net::Net;
 use crate::tls::Stream;
 
@@ -213,12 +214,14 @@ impl<N: Net> Conn<N> {
         outdated: impl Future<Output = ()>,
     ) -> Ended {
         let mut outdated = pin!(outdated);
-        let limits = self.rpc.0.limits;
+        let (limits, account) = (self.rpc.0.limits, self.rpc.account());
         // The time when the last frame was sent, and the time of the first frame since the peer's last bytes.
         let (mut sent_at, mut silent_since) = (Instant::now(), None);
         loop {
-            if let Err(error) = self.receive(&mut duplex.incoming, remote) {
-                return Ended::Broken(error);
+            match self.receive(&mut duplex.incoming, remote, &account) {
+                Ok(true) => account.let_arrivals_pass().await,
+                Ok(false) => {}
+                Err(error) => return Ended::Broken(error),
             }
             if self.is_retired && self.pending.is_empty() && duplex.outgoing.is_empty() {
                 return Ended::Idle;
@@ -261,13 +264,22 @@ impl<N: Net> Conn<N> {
         }
     }
 
-    /// Removes all complete frames from `incoming`, and reports the responses.
-    fn receive(&mut self, incoming: &mut BytesMut, remote: &Remote) -> io::Result<()> {
+    /// Removes all complete frames from `incoming`, and reports the responses. Returns whether one was long.
+    fn receive(
+        &mut self,
+        incoming: &mut BytesMut,
+        remote: &Remote,
+        account: &Account,
+    ) -> io::Result<bool> {
+        let mut is_long = false;
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let len_max = remote.frame_len_max(&self.rpc.0.limits);
         while let Some(payload) = frame::take(incoming, len_max).map_err(invalid)? {
             match cbor::decode(&payload) {
-                Ok(Frame::Response { id, result }) => {
+                Ok(Frame::Response { id, mut result }) => {
+                    if let Ok(Reply::Response(response)) = &mut result {
+                        is_long |= account.on_arrival(&mut response.body);
+                    }
                     if self.pending.remove(&id) {
                         // Only the handshake of a server tells this agent that it is evicted.
                         let result = result.map_err(|it| {
@@ -284,7 +296,7 @@ impl<N: Net> Conn<N> {
                 Err(_) => self.rpc.counts().unknown.add(1),
             }
         }
-        Ok(())
+        Ok(is_long)
     }
 
     /// Moves waiting frames to `outgoing`, up to a limit. Returns whether there were any.

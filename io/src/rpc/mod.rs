@@ -78,6 +78,7 @@ use tokio::sync::watch;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::Duration;
 
+use crate::account::Account;
 use crate::edge::protection::Protection;
 pub(crate) use crate::gossip::Guard;
 use crate::throttle::LogThrottle;
@@ -150,6 +151,11 @@ impl Rpc {
     /// Records refused connections in this audit log. Only the first call has an effect.
     pub(crate) fn set_protection(&self, protection: Arc<Protection>) {
         _ = self.0.protection.set(protection);
+    }
+
+    /// The account of memory of that protection.
+    fn account(&self) -> Account {
+        self.0.protection.get().map(|it| it.account().clone()).unwrap_or_default()
     }
 
     /// Sets the keys that peers have to prove, and the runtime for TLS handshakes.

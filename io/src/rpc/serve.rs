@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, warn};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
 use tribune_base::cbor;
 use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
@@ -23,6 +24,7 @@ use super::handshake::{Accepted, Remote, Session};
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::strangers::Strangers;
 use super::{Limits, Rpc};
+use crate::account::{Account, Share};
 use crate::limit::{Connections, Refusal};
 use crate::net::{self, Listener, Stream};
 use crate::tls::enroll;
@@ -58,12 +60,13 @@ pub struct Responses {
     waiting: Arc<AtomicUsize>,
     waiting_max: usize,
     frame_len_max: usize,
+    account: Account,
 }
 
 /// An item in the queue of a connection.
 #[derive(Debug)]
 enum Queued {
-    Payload(Bytes),
+    Payload(Bytes, Option<Share>),
     /// Requests a confirmation when all earlier payloads are written.
     Flush(oneshot::Sender<()>),
 }
@@ -109,21 +112,34 @@ enum Ended {
 impl Responses {
     /// Sends the result of a call. If it exceeds a limit, the caller gets an error instead.
     pub fn send(&self, id: CallId, result: Result<Reply, RpcError>) {
-        let mut payload = cbor::encode(&Frame::Response { id, result });
-        let waiting = self.waiting.load(Ordering::Relaxed);
+        let is_delivery = matches!(result, Ok(Reply::Delivery(_)));
+        // A buffer that grows with a long body would double for the fields after it.
+        let body_len = if let Ok(Reply::Response(it)) = &result { it.body.len() } else { 0 };
+        let mut payload = Vec::with_capacity(body_len + 512);
+        cbor::encode_to(&mut payload, &Frame::Response { id, result });
+        let mut payload = Bytes::from(payload);
+        let (waiting, cost) = (self.waiting.load(Ordering::Relaxed), memory::cost(payload.len()));
+        // The agent asks for a lost delivery again. Other responses have waited for room, or cannot be refused.
+        let share = (CONNECTION_LEN < payload.len()).then(|| match is_delivery {
+            true => self.account.take(Purpose::Subscriptions, Rank::Urgent, cost),
+            false => Ok(self.account.record(Purpose::Answers, cost)),
+        });
+        let (mut share, has_room) =
+            (share.transpose(), waiting == 0 || waiting + payload.len() <= self.waiting_max);
         let error = if self.frame_len_max < payload.len() {
             Some(RpcError::Unsupported)
-        } else if waiting != 0 && self.waiting_max < waiting + payload.len() {
+        } else if !has_room || share.is_err() {
             Some(RpcError::Overloaded)
         } else {
             None
         };
         if let Some(error) = error {
-            payload = cbor::encode(&Frame::Response { id, result: Err(error) });
+            (payload, share) =
+                (cbor::encode(&Frame::Response { id, result: Err(error) }), Ok(None));
         }
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
         // This fails if the connection is closed.
-        let _ = self.queue.send(Queued::Payload(payload));
+        let _ = self.queue.send(Queued::Payload(payload, share.unwrap_or_default()));
     }
 
     /// Waits until all responses are written, or the connection is closed.
@@ -271,10 +287,11 @@ impl Server {
             waiting: Arc::default(),
             waiting_max: limits.responses_len_max,
             frame_len_max: limits.frame_len_max,
+            account: self.rpc.account(),
         };
         let mut written = None;
         let put = |queued, outgoing: &mut BytesMut, written: &mut Option<_>| match queued {
-            Queued::Payload(payload) => {
+            Queued::Payload(payload, _share) => {
                 responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
                 frame::put(&payload, outgoing);
             }

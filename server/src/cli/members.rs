@@ -82,7 +82,9 @@ impl Member {
             _ => "unknown",
         };
         // `1.8.7:c9322c3a` is a version and a revision.
-        let build = self.tag("build").split(':').next().unwrap_or_default();
+        let build =
+            self.tags.get("tribune_build").map_or_else(|| self.tag("build"), String::as_str);
+        let build = build.split(':').next().unwrap_or_default();
         let [address, status] = [self.address(), self.status().to_owned()];
         let rest = [role, build, self.tag("vsn"), self.tag("dc"), self.segment()];
         [self.name.clone(), address, status].into_iter().chain(rest.map(str::to_owned)).collect()

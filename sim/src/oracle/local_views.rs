@@ -1,5 +1,6 @@
 //! The local views of client agents. VW-1: a view answers as the committed state at its index does, and has missed
-//! no change up to the index that a server has confirmed. VW-2: these indexes never go back.
+//! no change up to the index that a server has confirmed. VW-2: these indexes never go back. VW-4: without a leader,
+//! an agent keeps its views with rows, and what it adds to them never takes away all usable instances of other nodes.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +10,8 @@ use tribune_api::{catalog, health, kv};
 use tribune_base::id::Index;
 use tribune_base::secret::Digest;
 use tribune_core::subscription::{LocalView, LocalViews};
-use tribune_state::Snapshot;
 use tribune_state::excerpt::Subject;
+use tribune_state::{Snapshot, Status};
 
 /// What each view had at the last check.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ struct Seen {
     version: Index,
     /// The index that a server has confirmed.
     through: Index,
+    /// Whether the view has rows, and its agent reaches no server.
+    is_needed: bool,
 }
 
 /// The id of an invariant, and how it is violated.
@@ -48,7 +51,7 @@ impl SeenViews {
         }
     }
 
-    /// The greatest index that a host has shown for a service with failures that no leader has recorded. The log may
+    /// The greatest index that a host has shown for a service with changes that no leader has recorded. The log may
     /// end before it.
     pub(crate) fn raised(&self, host: usize, service: &str) -> Index {
         let subject = Subject::Service(service.to_ascii_lowercase().into());
@@ -64,7 +67,7 @@ impl SeenViews {
     /// Checks the views of a host. `state` returns the committed state with an index.
     pub(crate) fn check<'a>(
         &mut self,
-        host: usize,
+        (host, node): (usize, &str),
         views: &LocalViews,
         state: impl Fn(Index) -> Option<&'a Snapshot>,
     ) -> Result<(), Broken> {
@@ -77,12 +80,13 @@ impl SeenViews {
             return Err(("VW-2", format!("a server confirms {through} after {before}")));
         }
         // A view that was dropped begins anew.
-        let earlier = self.seen.remove(&host).unwrap_or_default();
+        let mut earlier = self.seen.remove(&host).unwrap_or_default();
         for (token, view) in views.iter() {
             let (rows, subject) = (view.rows.state(), view.rows.subject());
-            let now = Seen { at: rows.index(), version: subject.version(rows), through };
+            let is_needed = views.is_cut_off() && !view.rows.is_empty();
+            let now = Seen { at: rows.index(), version: subject.version(rows), through, is_needed };
             let key = (token, subject.clone());
-            let before = earlier.get(&key).copied().unwrap_or_default();
+            let before = earlier.remove(&key).unwrap_or_default();
             self.seen.entry(host).or_default().insert(key, now);
             if view.is_amended {
                 let raised = self.raised.entry((host, subject.clone())).or_default();
@@ -98,7 +102,11 @@ impl SeenViews {
                 return Err(("VW-2", format!("{subject:?} goes back from {before:?} to {now:?}")));
             }
             if (now.at, now.version) != (before.at, before.version) {
-                compare(view, committed)?;
+                if view.is_amended {
+                    compare_others(view, committed, node)
+                } else {
+                    compare(view, committed)
+                }?;
             }
             if let Some(later) = state(through).filter(|_| now.at < through && now != before)
                 && content(later, subject) != content(committed, subject)
@@ -109,21 +117,50 @@ impl SeenViews {
                 ));
             }
         }
-        Ok(())
+        match earlier
+            .iter()
+            .find(|it| it.1.is_needed && it.1.through == through && views.is_cut_off())
+        {
+            Some(((_, subject), _)) => {
+                Err(("VW-4", format!("{subject:?} is dropped while no server answers")))
+            }
+            None => Ok(()),
+        }
     }
 }
 
-/// Compares the answers of a view with those of the committed state. Failures that the agent has applied by itself
-/// change only the answers with checks, and the indexes.
+/// Compares a view to which its agent on `node` has added its own services and the failures of other nodes.
+fn compare_others(view: &LocalView, committed: &Snapshot, node: &str) -> Result<(), Broken> {
+    let (rows, subject) = (view.rows.state(), view.rows.subject());
+    let name = String::from_utf8_lossy(subject.name());
+    let others = |state: &Snapshot| -> Vec<_> {
+        let all = state.all().statuses(&name).filter(|it| it.0.node.name != node);
+        all.map(|(it, status)| ((it.node.clone(), it.service.clone()), status)).collect()
+    };
+    let (got, want) = (others(rows), others(committed));
+    let is_explained = |(got, want): (&(_, Status), &(_, Status))| {
+        got.0 == want.0 && [want.1, Status::Critical].contains(&got.1)
+    };
+    let is_usable = |it| matches!(it, Status::Passing | Status::Warning);
+    let text =
+        || format!("{subject:?} at {}: {got:?}, but the servers had {want:?}", committed.index());
+    if got.len() != want.len()
+        || !got.iter().zip(&want).all(is_explained)
+        || subject.version(rows) < subject.version(committed)
+    {
+        return Err(("VW-1", text()));
+    }
+    let is_emptied = want.iter().any(|it| is_usable(it.1))
+        && !rows.all().statuses(&name).any(|it| is_usable(it.1));
+    if is_emptied { Err(("VW-4", text())) } else { Ok(()) }
+}
+
+/// Compares the answers of a view with those of the committed state.
 fn compare(view: &LocalView, committed: &Snapshot) -> Result<(), Broken> {
     let (context, coordinates) = (Context::new("dc1", "oracle"), Coordinates::default());
-    let queries = queries(view.rows.subject()).into_iter();
-    for query in queries.filter(|it| !view.is_amended || matches!(it, Query::Catalog(_))) {
-        let [mut got, want] = [view.rows.state(), committed]
+    for query in queries(view.rows.subject()) {
+        let [got, want] = [view.rows.state(), committed]
             .map(|it| query.evaluate(it.all(), &coordinates, &context, false));
-        if view.is_amended && want.index <= got.index {
-            got.index = want.index;
-        }
         if (got.index, without_expiry(&got.body)) != (want.index, without_expiry(&want.body)) {
             return Err((
                 "VW-1",

@@ -375,8 +375,9 @@ impl Oracle {
     }
 
     /// Checks the local views of a client agent after a step that has changed them.
-    pub(crate) fn on_local_views(&mut self, host: usize, views: &LocalViews) {
-        let checked = self.local_views.check(host, views, |it| Some(&self.truth.find(it)?.state));
+    pub(crate) fn on_local_views(&mut self, host: usize, node: &str, views: &LocalViews) {
+        let checked =
+            self.local_views.check((host, node), views, |it| Some(&self.truth.find(it)?.state));
         if let Err((id, text)) = checked {
             self.report.require(false, id, || format!("host {}: {text}", host + 1));
         }

@@ -40,7 +40,7 @@ struct Expected {
     healthy: BTreeMap<usize, bool>,
     /// The host that is down. Clients send no requests to it.
     down: Option<usize>,
-    /// A client agent that reaches no server. Its DNS omits the machines that it cannot reach.
+    /// A client agent that reaches no server. Its DNS keeps the services that it knows, and its own.
     cut_off: Option<usize>,
     /// The number of the leader, as clients last saw it.
     leader: Option<usize>,
@@ -63,16 +63,9 @@ impl Expected {
         }
         self.answers += 1;
         let is_listed = |agent: usize| ports.contains(&(PORT + agent as u16));
-        if let Some(agent) = viewer.filter(|it| Some(*it) == self.cut_off) {
-            // Only a server can tell the agent that the others have given it up.
-            let is_isolated = self.healthy.get(&agent) == Some(&false);
-            let has_own = is_listed(agent);
-            return assert!(
-                has_own || !is_isolated,
-                "{request}: its own service is not in {ports:?}"
-            );
-        }
-        for (agent, healthy) in &self.healthy {
+        let cut_off = self.cut_off.filter(|it| viewer == Some(*it));
+        // Only a server can tell the agent that the others have given it up.
+        for (agent, healthy) in self.healthy.iter().filter(|it| Some(*it.0) != cut_off) {
             assert_eq!(
                 is_listed(*agent),
                 *healthy,
@@ -80,6 +73,11 @@ impl Expected {
                 self.healthy
             );
         }
+        let is_isolated = |it: &usize| self.healthy.get(it) == Some(&false);
+        assert!(
+            cut_off.filter(is_isolated).is_none_or(is_listed),
+            "{request}: its own service is not in {ports:?}"
+        );
     }
 }
 

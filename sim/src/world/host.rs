@@ -438,8 +438,10 @@ impl World {
         if host.shell.version != version {
             (host.shell.version, host.shell.view) = (version, None);
         }
-        if has_new_views && let Some(views) = &self.hosts[n].view().local_views {
-            self.oracles.of(n).on_local_views(n, views);
+        if has_new_views
+            && let View { local_views: Some(views), context, .. } = &*self.hosts[n].view()
+        {
+            self.oracles.of(n).on_local_views(n, &context.node, views);
         }
         if let Some(before) = &before {
             self.write_log(n, before, &outputs);

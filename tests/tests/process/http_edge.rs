@@ -120,7 +120,13 @@ fn a_client_that_sends_a_large_body_before_it_reads_gets_the_refusal() {
 
 #[test]
 fn programs_read_the_release_of_consul_beside_that_of_tribune() {
-    let own: serde_json::Value = Agent::dev().get("/v1/agent/self").text().parse().unwrap();
+    let agent = Agent::dev();
+    let own = agent.get("/v1/agent/self").json();
+    assert_eq!(
+        own["Member"]["Tags"]["build"],
+        agent.get("/v1/agent/members").json()[0]["Tags"]["build"]
+    );
+    assert!(agent.run(&["members"]).contains(env!("CARGO_PKG_VERSION")));
     assert_eq!([&own["Config"]["Version"], &own["Member"]["Tags"]["build"]], ["1.22.0", "1.22.0:"]);
     assert_eq!(own["Config"]["TribuneVersion"], env!("CARGO_PKG_VERSION"));
 }
@@ -186,4 +192,22 @@ fn a_request_for_another_agent_obeys_the_restrictions_of_that_agent() {
     assert_eq!(client.put(&format!("{maintenance}&agent=n1"), "").text(), "Access is restricted");
     assert_eq!(server.put(&format!("{maintenance}&agent=n2"), "").status, 200);
     assert_eq!(server.put("/v1/agent/service/deregister/a?agent=n2", "").status, 403);
+}
+
+#[test]
+fn what_a_body_can_create_a_path_can_remove_and_durations_may_be_floating_numbers() {
+    let agent = Agent::dev();
+    assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name":"a","ID":"a\tb"}"#).status, 200);
+    assert_eq!(agent.put("/v1/txn", r#"[{"KV":{"Verb":"set","Key":"a\nb"}}]"#).status, 200);
+    assert_eq!(agent.put("/v1/agent/service/deregister/a%09b", "").status, 200);
+    assert_eq!(agent.call("DELETE", "/v1/kv/a%0Ab", b"").status, 200);
+    assert_eq!(agent.get("/v1/agent/services").json(), serde_json::json!({}));
+    assert_eq!(
+        (agent.get("/v1/kv/a?keys").status, agent.put("/v1/kv/a%0Ab", "").status),
+        (404, 400)
+    );
+
+    assert_eq!(agent.put("/v1/session/create", r#"{"LockDelay":2000000000.0}"#).status, 200);
+    assert_eq!(agent.get("/v1/session/list").json()[0]["LockDelay"], 2_000_000_000_u64);
+    assert_eq!(agent.put("/v1/session/create", r#"{"LockDelay":-1.0}"#).status, 400);
 }

@@ -213,7 +213,7 @@ fn each_request_has_two_audit_records_with_its_accessor() {
 }
 
 #[test]
-fn no_token_gets_the_credential_of_a_kubernetes_auth_method() {
+fn only_a_management_token_gets_the_credential_of_a_kubernetes_auth_method() {
     let server = start("n1", &["-dev"]);
     let [api, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [api, other] = [&api, &other].map(|it| format!("https://{}", it.local_addr().unwrap()));
@@ -225,9 +225,18 @@ fn no_token_gets_the_credential_of_a_kubernetes_auth_method() {
         server.put(&format!("/v1/acl/auth-method{path}"), method.to_string())
     };
     eventually("the server has its key", || put("", &api, "MAEA", "a.hunter2.c").status == 200);
-    for path in ["/v1/acl/auth-method/k", "/v1/acl/auth-methods"] {
-        let shown = server.get(path);
-        assert!(shown.status == 200 && !shown.text().contains("hunter2"), "{}", shown.text());
+    server.put("/v1/acl/policy", r#"{"Name":"reader","Rules":"acl = \"read\""}"#);
+    let reader =
+        server.put("/v1/acl/token", r#"{"Policies":[{"Name":"reader"}]}"#).json()["SecretID"]
+            .clone();
+    let as_reader = format!("/k?token={}", reader.as_str().unwrap());
+    for (path, is_shown) in [("/k", true), ("s", false), (&as_reader, false)] {
+        let shown = server.get(&format!("/v1/acl/auth-method{path}"));
+        assert!(
+            shown.status == 200 && shown.text().contains("hunter2") == is_shown,
+            "{path}: {}",
+            shown.text()
+        );
     }
     for path in ["", "/k"] {
         for (host, der, jwt, want) in [

@@ -29,6 +29,7 @@ mod limits;
 mod lists;
 mod lock;
 mod login;
+mod memory;
 mod mesh;
 mod monitoring;
 mod operator;

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
 use tribune_tests::dns::{answer_count, question, rcode};
 use tribune_tests::secure::{self, Founder};
 
@@ -41,9 +42,9 @@ fn gauge(agent: &Agent, name: &str, token: &str) -> f64 {
         .unwrap()
 }
 
-/// Kills the only server, and then the second of two client agents. `token` may do everything.
+/// Kills the only server, and then the second of three client agents. `token` may do everything.
 /// `TRIBUNE_OUTAGE_SECONDS` makes the outage longer.
-fn outlive(server: &mut Agent, [first, mut second]: [Agent; 2], token: &str) {
+fn outlive(server: &mut Agent, [first, mut second, _witness]: [Agent; 3], token: &str) {
     register(&first, 1, token);
     register(&second, 2, token);
     let [health, key] = ["health/service/web?passing&cached", "kv/colour?stale&raw"]
@@ -59,7 +60,8 @@ fn outlive(server: &mut Agent, [first, mut second]: [Agent; 2], token: &str) {
     assert_eq!(gauge(&first, "views.age", token), 0.0);
     // Gossip cannot report the failure of a member whose arrival it has not yet told.
     eventually("the agents know each other", || {
-        first.get(&format!("/v1/agent/members?token={token}")).text().contains(r#""c2""#)
+        let members = first.get(&format!("/v1/agent/members?token={token}"));
+        [r#""c2""#, r#""c3""#].iter().all(|it| members.text().contains(it))
     });
 
     server.kill();
@@ -99,14 +101,14 @@ fn outlive(server: &mut Agent, [first, mut second]: [Agent; 2], token: &str) {
 #[test]
 fn known_names_resolve_without_servers() {
     let mut server = Agent::durable();
-    let clients = ["c1", "c2"].map(|it| client(it, &server, binary()));
+    let clients = ["c1", "c2", "c3"].map(|it| client(it, &server, binary()));
     outlive(&mut server, clients, "");
 }
 
 #[test]
 fn known_names_resolve_without_the_servers_of_a_secure_cluster() {
     let mut founder = Founder::start();
-    let clients = ["c1", "c2"].map(|it| founder.join_client(it));
+    let clients = ["c1", "c2", "c3"].map(|it| founder.join_client(it));
     let reader = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
     let body = format!(r#"{{"Token":"{}"}}"#, founder.new_token(reader));
     let path = format!("/v1/agent/token/dns?token={}", founder.token);
@@ -133,7 +135,74 @@ fn an_alias_leads_to_other_services_and_cache_control_limits_a_view() {
     assert_eq!(headers.map(is_hit), [false, true, false]);
 
     server.kill();
-    eventually("only the alias is left", || resolve(&client, "www.service") == (0, 1));
+    eventually("the agent notices", || 0.0 < client.gauge("views.age"));
+    assert_eq!(resolve(&client, "www.service"), (0, 2));
+}
+
+#[test]
+fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacenter() {
+    let mut all = Datacenter::start(Mode::Secure);
+    let (client, token) = (&all.client, all.client.token.clone().unwrap());
+    register(client, 1, &token);
+    let other = r#"{"Node":"x","Address":"10.0.0.9","Service":{"Service":"db"}}"#;
+    assert_eq!(client.put("/v1/catalog/register", other).status, 200);
+    assert_eq!(
+        client.call("POST", "/v1/query", br#"{"Name":"pq","Service":{"Service":"db"}}"#).status,
+        200
+    );
+    let rules = r#"service "db" { policy = "read" } node "x" { policy = "read" }"#;
+    client.put("/v1/acl/policy", json!({ "Name": "narrow", "Rules": rules }).to_string());
+    let narrow =
+        client.put("/v1/acl/token", r#"{"Policies":[{"Name":"narrow"}]}"#).json()["SecretID"]
+            .clone();
+    let cached = ["health/service/db", "catalog/services", "query/pq/execute"]
+        .map(|it| format!("/v1/{it}?cached&token={}", narrow.as_str().unwrap()));
+    // More unknown names than there are places for views.
+    (0..2_200).for_each(|it| assert_eq!(resolve(client, &format!("no{it}.service")).0, NXDOMAIN));
+    let says_all = |client: &Agent| {
+        for name in ["db.service", "web.service", "pq.query"] {
+            assert_eq!(resolve(client, name), (0, 1), "{name}");
+        }
+        for target in &cached {
+            let response = Agent::call_at(client.http, "GET", target, b"").unwrap();
+            assert!(
+                response.status == 200 && response.text().contains(r#""db""#),
+                "{target}: {response:?}"
+            );
+        }
+    };
+    says_all(client);
+
+    all.servers.iter_mut().for_each(Agent::kill);
+    let client = &all.client;
+    eventually("the agent notices", || 0.0 < client.gauge("views.age"));
+    says_all(client);
+    let spelled = question("PQ.Query.consul");
+    assert_eq!(client.dns(&spelled)[12..spelled.len()], spelled[12..]);
+    assert_eq!(resolve(client, "unknown.query").0, SERVFAIL);
+    assert_eq!(client.put("/v1/agent/service/deregister/web", "").status, 200);
+    assert_eq!(resolve(client, "web.service"), (NXDOMAIN, 0));
+}
+
+#[test]
+fn rendered_answers_count_for_the_size_of_the_views() {
+    let server = Agent::durable();
+    let join = format!("-retry-join={}", server.lan);
+    let client = Agent::start_as(
+        "c1",
+        &["-bind=127.0.0.1", &join, "-hcl=limits { views_max_size = 1000000 }"],
+    );
+    let meta: Value = (0..32).map(|it| (format!("m{it}"), "x".repeat(500))).collect();
+    for n in 0..80 {
+        let service = json!({ "ID": n.to_string(), "Service": format!("s{}", n % 8) });
+        let node = json!({ "Node": "big", "Address": "::1", "NodeMeta": meta, "Service": service });
+        assert_eq!(server.put("/v1/catalog/register", node.to_string()).status, 200);
+    }
+    for n in 0..16 {
+        let listed = client.get(&format!("/v1/health/service/s{}?stale&passing={}", n % 8, n < 8));
+        assert!(160_000 < listed.body.len() && client.gauge("views.bytes") <= 1e6);
+    }
+    assert_eq!(client.gauge("views.count"), 8.0);
 }
 
 #[test]

@@ -197,3 +197,14 @@ fn every_server_of_a_datacenter_joins_the_wan_pool() {
         second.try_call("GET", "/v1/kv/none?dc=dc2", b"").is_ok_and(|it| it.status == 404)
     });
 }
+
+#[test]
+fn a_client_agent_repeats_its_last_answer_while_the_other_datacenter_or_its_own_server_is_down() {
+    let Datacenters { mut one, client, mut two } = Datacenters::start();
+    assert_eq!(two.put("/v1/agent/service/register", r#"{"Name":"db"}"#).status, 200);
+    eventually("the name resolves", || found(&client, "db.service.dc2.consul") == 1);
+    for server in [&mut two, &mut one] {
+        server.kill();
+        assert_eq!([(); 2].map(|()| found(&client, "db.service.dc2.consul")), [1, 1]);
+    }
+}

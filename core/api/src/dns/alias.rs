@@ -1,6 +1,8 @@
 //! Aliases: names that are registered as the address of a node or an instance. They are followed
 //! within the zone.
 
+use tribune_state::Snapshot;
+use tribune_state::excerpt::Subject;
 use tribune_state::mesh::Route;
 
 use super::host::{self, Target};
@@ -53,14 +55,16 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     if parsed.datacenter.is_some_and(|it| it != zone.config.datacenter) {
         return None;
     }
-    if matches!(parsed.lookup, Lookup::Service { .. } | Lookup::Node(_)) {
-        zone.has_followed.set(true);
-    }
+    let excerpt = match (zone.excerpts, parsed.lookup) {
+        (Some(of), Lookup::Service { name, .. }) => Some(of(Subject::Service(name.into()))?),
+        (Some(of), Lookup::Node(name)) => Some(of(Subject::Node(name.into()))?),
+        _ => None,
+    };
+    let snapshot = excerpt.as_ref().map_or(zone.snapshot, Snapshot::all);
     let wan_addresses = zone.config.wan_addresses;
     let (targets, ttl) = match parsed.lookup {
         Lookup::Service { name, tag } => {
-            let candidates =
-                lookup::candidates(zone.snapshot, zone.config, name, Route::Direct, tag);
+            let candidates = lookup::candidates(snapshot, zone.config, name, Route::Direct, tag);
             let addresses = candidates.iter().map(|it| {
                 host::of_service(it.service, kind, wan_addresses)
                     .unwrap_or_else(|| host::of_node(it.node, kind, wan_addresses))
@@ -68,7 +72,7 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
             (addresses.map(host::target).collect(), zone.config.service_ttl.of(name))
         }
         Lookup::Node(name) => {
-            let (_, node) = zone.snapshot.node(name);
+            let (_, node) = snapshot.node(name);
             let target = node.map(|it| host::target(host::of_node(it, kind, wan_addresses)));
             (target.into_iter().collect(), zone.config.node_ttl)
         }

@@ -7,12 +7,12 @@ use tribune_base::rng::Rng;
 use tribune_state::catalog::SERVERS_SERVICE;
 use tribune_state::excerpt::Subject;
 use tribune_state::mesh::Route;
-use tribune_state::{Node, OwnedInstance, Reader};
+use tribune_state::{Node, OwnedInstance, Reader, Snapshot};
 
 use super::host::{self, Target};
 use super::lookup::Candidate;
 use super::name::{self, Lookup, NameError, Parsed};
-use super::zone::Zone;
+use super::zone::{Excerpts, Zone};
 use super::{Answer, Config, Elsewhere, Owner, Question, Rcode, Record, RecordData, RecordKind};
 use super::{alias, lookup, service, soa, txt};
 use crate::plan::Consistency;
@@ -33,7 +33,7 @@ pub fn answer(
     now_unix: u64,
     rng: &mut Rng,
 ) -> Answer {
-    answer_in(question, (snapshot, coordinates), config, now_unix, rng, &Cell::new(false))
+    answer_in(question, (snapshot, coordinates), config, now_unix, rng, None)
 }
 
 /// Answers like [`answer`], from the excerpt of the question's [`source`]. If an alias leads to other rows, the rest
@@ -46,12 +46,29 @@ pub fn answer_from_excerpt(
     rng: &mut Rng,
 ) -> Answer {
     let has_followed = Cell::new(false);
+    let none = |_| {
+        has_followed.set(true);
+        None
+    };
     let mut answer =
-        answer_in(question, (excerpt, coordinates), config, now_unix, rng, &has_followed);
+        answer_from_excerpts(question, (excerpt, coordinates), config, now_unix, rng, &none);
     if has_followed.get() {
         answer.elsewhere = Some(Elsewhere::Server);
     }
     answer
+}
+
+/// Answers like [`answer`], from the excerpt of the question's [`source`]. `others` returns the excerpts that aliases lead
+/// to. Without one, the answer lacks its records.
+pub fn answer_from_excerpts(
+    question: &Question<'_>,
+    rows: (Reader<'_>, &Coordinates),
+    config: &Config,
+    now_unix: u64,
+    rng: &mut Rng,
+    others: &dyn Fn(Subject) -> Option<Snapshot>,
+) -> Answer {
+    answer_in(question, rows, config, now_unix, rng, Some(others))
 }
 
 /// What the answer to a question is made from.
@@ -94,7 +111,7 @@ fn answer_in(
     config: &Config,
     now_unix: u64,
     rng: &mut Rng,
-    has_followed: &Cell<bool>,
+    excerpts: Option<Excerpts<'_>>,
 ) -> Answer {
     let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
     let parsed = name::parse(&name, config);
@@ -103,7 +120,7 @@ fn answer_in(
         Err(NameError::Unknown { domain }) | Ok(Parsed { domain, .. }) => domain,
     };
     let datacenter = &config.datacenter;
-    let zone = Zone { config, snapshot, coordinates, datacenter, domain, now_unix, has_followed };
+    let zone = Zone { config, snapshot, coordinates, datacenter, domain, now_unix, excerpts };
     let mut answer = Answer { authoritative: true, ..Answer::default() };
     let exists = match (parsed, question.kind) {
         (Ok(Parsed { lookup: Lookup::Reverse(address), .. }), _) => {

@@ -33,7 +33,7 @@ mod zone;
 #[cfg(test)]
 mod tests;
 
-pub use answer::{Source, answer, answer_from_excerpt, source, unavailable};
+pub use answer::{Source, answer, answer_from_excerpt, answer_from_excerpts, source, unavailable};
 pub use config::{Config, Recursors, ServiceTtl, Soa};
 pub use forward::ForwardedQuestion;
 pub use record::{

@@ -1,15 +1,15 @@
 //! The data from which the records of an answer are made.
 
-use std::cell::Cell;
 use std::net::IpAddr;
 
-use tribune_state::Reader;
+use tribune_state::excerpt::Subject;
+use tribune_state::{Reader, Snapshot};
 
 use super::Config;
 use crate::v1::coordinate::Coordinates;
 
 /// The zone for one question.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct Zone<'a> {
     /// The settings.
     pub config: &'a Config,
@@ -23,9 +23,12 @@ pub(super) struct Zone<'a> {
     pub domain: &'a str,
     /// The serial number of the zone: seconds since 1970.
     pub now_unix: u64,
-    /// Whether an alias has led to the rows of another service or node.
-    pub has_followed: &'a Cell<bool>,
+    /// Where aliases find their rows, if `snapshot` is only an excerpt.
+    pub excerpts: Option<Excerpts<'a>>,
 }
+
+/// Returns the excerpt of a subject, if there is one.
+pub(super) type Excerpts<'a> = &'a dyn Fn(Subject) -> Option<Snapshot>;
 
 impl Zone<'_> {
     /// The full name of `label`.

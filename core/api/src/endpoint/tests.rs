@@ -2,7 +2,7 @@ use super::*;
 
 /// The result of looking up a path, in one line.
 fn show(path: &str) -> String {
-    match find(path) {
+    match find(Method::Get, path) {
         Ok(Found::Route(route, rest)) => {
             format!("{} {:?}", route.path, String::from_utf8_lossy(&rest))
         }
@@ -76,7 +76,9 @@ fn without_access_control_its_endpoints_are_refused() {
 fn every_endpoint_can_be_reached() {
     for path in paths() {
         let request = if path.ends_with('/') { format!("{path}x") } else { path.to_owned() };
-        let Ok(Found::Route(found, _)) = find(&request) else { panic!("no endpoint at {request}") };
+        let Ok(Found::Route(found, _)) = find(Method::Get, &request) else {
+            panic!("no endpoint at {request}")
+        };
         assert_eq!(found.path, path, "its path must begin with the name of its module");
     }
 }
@@ -94,7 +96,9 @@ fn no_endpoint_is_listed_twice() {
 #[test]
 fn every_path_lists_its_methods() {
     for path in paths() {
-        let Ok(Found::Route(route, _)) = find(path) else { panic!("no endpoint at {path}") };
+        let Ok(Found::Route(route, _)) = find(Method::Get, path) else {
+            panic!("no endpoint at {path}")
+        };
         let allow = [("Allow", route.allow())];
         let options = route.refuse(Method::Options);
         assert_eq!((options.status, &options.headers[..]), (200, &allow[..]), "{path}");
@@ -102,7 +106,9 @@ fn every_path_lists_its_methods() {
         assert_eq!((patch.status, &patch.headers[..]), (405, &allow[..]), "{path}");
         assert_eq!(patch.body, "method PATCH not allowed");
     }
-    let Ok(Found::Route(kv, _)) = find("/v1/kv/a") else { panic!("no endpoint for keys") };
+    let Ok(Found::Route(kv, _)) = find(Method::Get, "/v1/kv/a") else {
+        panic!("no endpoint for keys")
+    };
     assert_eq!(kv.allow(), "OPTIONS,GET,PUT,DELETE");
 }
 

@@ -140,7 +140,7 @@ impl Evaluate for Query {
                 Json::of(&cx.snapshot.services().1)
             }
             Self::Services(selection) => Json::of(&services(selection, cx)),
-            Self::Gateway(name) => gateway::services(name, cx.snapshot, cx.context.limits.answer)?,
+            Self::Gateway(name) => gateway::services(name, cx.snapshot, cx.answer_max)?,
             Self::Service { service, tags, selection } => {
                 return instances(service, tags, selection, cx);
             }

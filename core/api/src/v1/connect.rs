@@ -113,8 +113,7 @@ impl Evaluate for Query {
             }
             Self::Match { names, are_sources } => {
                 // Each name scans all intentions, and repeats those with a wildcard.
-                let (limit, scan) =
-                    (cx.context.limits.answer, 8 * rows.snapshot().all().intentions().count());
+                let (limit, scan) = (cx.answer_max, 8 * rows.snapshot().all().intentions().count());
                 let mut json = Json::with_capacity(1 << 10);
                 for name in distinct(names.iter()).into_iter().take_while(|_| cx.steps.take(scan)) {
                     let found = rows

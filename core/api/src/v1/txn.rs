@@ -46,7 +46,7 @@ impl Evaluate for Query {
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
-        let outcomes = cx.snapshot.read_all(&self.0, cx.context.limits.answer)?;
+        let outcomes = cx.snapshot.read_all(&self.0, cx.answer_max)?;
         let (status, json) = results(&outcomes, true);
         Ok(Answer::from(json).with_status(status))
     }

@@ -129,10 +129,14 @@ impl<'a> Field<'a> {
     pub(crate) fn duration(&self) -> Result<Duration, Error> {
         match self.value {
             Value::String(text) => Ok(duration::parse(text).map_err(DecodeError::from)?),
-            Value::Number(_) => self.uint("time.Duration").map(Duration::from_nanos),
-            Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
-                Ok(self.plain().duration()?)
+            Value::Number(it) if it.as_f64().is_none_or(|it| it < 0.0) => {
+                self.uint("time.Duration").map(Duration::from_nanos)
             }
+            Value::Number(_)
+            | Value::Null
+            | Value::Bool(_)
+            | Value::Array(_)
+            | Value::Object(_) => Ok(self.plain().duration()?),
         }
     }
 

@@ -33,6 +33,11 @@ impl LocalServices {
         self.finish(now);
     }
 
+    /// Whether a comparison with these rows would change the catalog.
+    pub fn differs_from(&self, catalog: &CatalogRows) -> bool {
+        !sync::compare(&self.local_rows(), catalog).keys.is_empty()
+    }
+
     /// Handles the outcomes of an [`Output::Sync`], one for each command, or the failure of an
     /// [`Output::Sync`] or [`Output::ReadCatalog`].
     pub fn synced(&mut self, now: Instant, id: SyncId, result: Result<Vec<Outcome>, SyncFailed>) {

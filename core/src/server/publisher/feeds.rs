@@ -59,12 +59,13 @@ impl Feeds {
         state: &Snapshot,
         subject: Subject,
         reader: Reader,
+        state_max: usize,
     ) -> Option<WatchId> {
         if let Some(id) = self.ids.get(&subject) {
             self.feeds.get_mut(id)?.readers.insert(reader);
             return Some(*id);
         }
-        if FEEDS_MAX <= self.feeds.len() {
+        if (state_max >> 12).clamp(FEEDS_MAX / 16, FEEDS_MAX) <= self.feeds.len() {
             return None;
         }
         self.last_id += 1;
@@ -119,7 +120,7 @@ impl Feeds {
     /// What a view lacks that has all changes up to `known`. Zero: it has no rows.
     pub(super) fn lack(
         &mut self,
-        now: Instant,
+        (now, state_max): (Instant, usize),
         state: &Snapshot,
         id: WatchId,
         known: Index,
@@ -154,7 +155,7 @@ impl Feeds {
         };
         self.kept_len += update.rows_len();
         feed.updates.insert(after, update.clone());
-        if KEPT_LEN_MAX < self.kept_len {
+        if (state_max / 8).clamp(UPDATE_LEN_MAX, KEPT_LEN_MAX) < self.kept_len {
             self.sweep(now);
         }
         Lack::Update(update)
@@ -178,7 +179,7 @@ impl Feeds {
     }
 }
 
-/// The maximum number of subjects of one server.
+/// The maximum number of subjects of one server. With a small quota, it has one for each 4 KiB of that.
 const FEEDS_MAX: usize = 1 << 18;
 
 /// How many changes a feed remembers, and how many different updates it keeps for them.
@@ -188,7 +189,7 @@ const UPDATES_MAX: usize = 2 * CHANGES_MAX;
 /// The maximum length of the rows in an update, in bytes. Encoding them takes about 20 ms.
 const UPDATE_LEN_MAX: usize = 8 << 20;
 
-/// The maximum length of all updates that are kept, in bytes.
+/// The maximum length of all updates that are kept, in bytes. With a small quota, they get an eighth of that.
 const KEPT_LEN_MAX: usize = 64 << 20;
 
 /// How long a subject that has exceeded [`UPDATE_LEN_MAX`] is not encoded again.

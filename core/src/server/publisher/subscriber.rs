@@ -24,6 +24,8 @@ pub(super) struct Views {
     due: BTreeSet<ViewId>,
     /// The callers for the tokens of `views`, as they were when the views were last checked.
     callers: BTreeMap<Option<Digest>, Option<Caller>>,
+    /// If the last delivery was not complete: the first view that it has left out, and its limit in bytes.
+    backlog: Option<(ViewId, usize)>,
 }
 
 #[derive(Debug)]
@@ -47,7 +49,13 @@ pub(super) struct News {
 
 impl Views {
     pub(super) const fn new(connection: u64) -> Self {
-        Self { connection, views: BTreeMap::new(), due: BTreeSet::new(), callers: BTreeMap::new() }
+        Self {
+            connection,
+            views: BTreeMap::new(),
+            due: BTreeSet::new(),
+            callers: BTreeMap::new(),
+            backlog: None,
+        }
     }
 
     /// Adds a view, or records which changes it has.
@@ -68,7 +76,12 @@ impl Views {
         let fits = self.views.len() < VIEWS_MAX && subject.name().len() <= NAME_LEN_MAX;
         if fits
             && permits(cx, caller.as_ref(), &subject)
-            && let Some(feed) = feeds.join(replica.view(), subject, (self.connection, id))
+            && let Some(feed) = feeds.join(
+                replica.view(),
+                subject,
+                (self.connection, id),
+                cx.config().context.state_max,
+            )
         {
             self.callers.insert(token, caller);
             self.views.insert(id, Followed { feed, token, known });
@@ -125,18 +138,31 @@ impl Views {
     }
 
     /// What the agent lacks. A view stays due until a poll has confirmed its update.
+    ///
+    /// After an incomplete delivery, the next one continues where it has ended, so that busy views starve no other. It
+    /// is also longer, because only a complete one confirms the views.
     pub(super) fn news(&mut self, cx: &Cx, replica: &Replica, feeds: &mut Feeds) -> News {
         let (mut news, state) = (News::default(), replica.view());
-        for id in self.due.clone() {
+        let backlog = self.backlog.take().filter(|_| !bug!(V12));
+        let (first, len_max) = backlog
+            .map_or((ViewId(0), DELIVERY_LEN), |(id, len)| (id, DELIVERY_LEN_MAX.min(2 * len)));
+        let due: Vec<_> = self.due.range(first..).chain(self.due.range(..first)).copied().collect();
+        for id in due {
             let Some(view) = self.views.get_mut(&id) else {
                 news.refused.push(id);
                 continue;
             };
-            news.has_more = DELIVERY_LEN <= news.len.max(feeds.work);
+            news.has_more = len_max <= news.len.max(feeds.work);
             if news.has_more {
+                self.backlog.get_or_insert((id, len_max));
                 continue;
             }
-            match feeds.lack(cx.now(), state, view.feed, view.known) {
+            match feeds.lack(
+                (cx.now(), cx.config().context.state_max),
+                state,
+                view.feed,
+                view.known,
+            ) {
                 Lack::Nothing => {
                     view.known = state.index().max(view.known);
                     self.due.remove(&id);
@@ -182,3 +208,4 @@ fn permits(cx: &Cx, caller: Option<&Caller>, subject: &Subject) -> bool {
 
 /// A delivery ends with the update that brings its length or its work to this number of bytes.
 const DELIVERY_LEN: usize = 1 << 20;
+const DELIVERY_LEN_MAX: usize = 4 << 20;

@@ -15,6 +15,7 @@
 
 mod encode;
 mod recursor;
+mod repeat;
 mod tcp;
 mod udp;
 mod wire;
@@ -203,13 +204,17 @@ async fn ask_elsewhere<S: Source>(
     elsewhere: Elsewhere,
     fallback: Bytes,
 ) -> Bytes {
-    if let Some(source) = confirmed(&**source, &elsewhere).await {
-        return match respond(&source, question, None) {
-            (response, Some(next)) => ask_outside(&source, question, next, response).await,
-            (response, None) => response,
-        };
+    let Some(mut source) = confirmed(&**source, &elsewhere).await else {
+        return ask_outside(source, question, elsewhere, fallback).await;
+    };
+    loop {
+        let (response, next) = respond(&source, question, None);
+        let Some(next) = next else { return response };
+        match confirmed(&*source, &next).await {
+            Some(again) => source = again,
+            None => return ask_outside(&source, question, next, response).await,
+        }
     }
-    ask_outside(source, question, elsewhere, fallback).await
 }
 
 /// Waits for the confirmation of this agent's data, if `elsewhere` is one, and returns a source that accepts the data.
@@ -246,7 +251,7 @@ async fn ask_outside<S: Source>(
     let response = match (elsewhere, source.agent()) {
         (Elsewhere::Recursor | Elsewhere::Leader | Elsewhere::View(_), _) | (_, None) => fallback,
         (Elsewhere::Server, Some(agent)) => {
-            ask(agent, question, &**source, Recipient::AnyServer).await.unwrap_or(fallback)
+            repeat::ask_server(agent, question, &**source).await.unwrap_or(fallback)
         }
         (Elsewhere::Datacenter(datacenter), Some(agent)) => {
             let recipient = Recipient::Datacenter(datacenter);
@@ -267,12 +272,12 @@ async fn ask_outside<S: Source>(
 }
 
 /// Forwards a question to `recipient`, with the settings of `source`, and returns the response.
-async fn ask(
+fn ask<S: Source>(
     agent: &AgentHandle,
     question: &ReceivedQuestion,
-    source: &impl Source,
+    source: &S,
     recipient: Recipient,
-) -> Result<Bytes, Error> {
+) -> impl Future<Output = Result<Bytes, Error>> + use<S> {
     let config = &*source.config();
     let forwarded = ForwardedQuestion {
         packet: question.packet.clone(),
@@ -284,8 +289,8 @@ async fn ask(
         token: None,
     };
     let call = source.attempt().forward(forwarded, recipient, &agent.view());
-    let reply = agent.submit(call).await?;
-    Ok(Response::from(Answer::from(reply)).body)
+    let agent = agent.clone();
+    async move { Ok(Response::from(Answer::from(agent.submit(call).await?)).body) }
 }
 
 /// Answers a question that another agent has forwarded to this server. `own` are the settings of this server.

@@ -24,7 +24,7 @@ use tribune_api::dns::{Config, Rcode, Recursors};
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 
-use super::wire::{len_max, write_name};
+use super::wire::{HEADER_LEN, first_question, len_max, rcode, write_name};
 use super::{ReceivedQuestion, Source, Transport};
 use crate::entropy;
 use crate::tls;
@@ -380,23 +380,10 @@ fn is_answer(response: &[u8], packet: &[u8]) -> bool {
         && (same_question() || response.len() == HEADER_LEN && !is_definite(response))
 }
 
-/// Returns the name of the first question in a message, and its type and class.
-fn first_question(message: &[u8]) -> Option<(&[u8], &[u8])> {
-    let mut end = HEADER_LEN;
-    while *message.get(end)? != 0 {
-        end += 1 + usize::from(message[end]);
-    }
-    Some((&message[HEADER_LEN..end], message.get(end + 1..end + 5)?))
-}
-
 /// Returns whether `response` has a result: records, or that the name does not exist. Other response codes
 /// are errors.
 fn is_definite(response: &[u8]) -> bool {
-    [Rcode::NoError as u8, Rcode::NxDomain as u8].contains(&rcode(response))
-}
-
-const fn rcode(response: &[u8]) -> u8 {
-    response[3] & 0x0f
+    rcode(response).is_some_and(|it| [Rcode::NoError as u8, Rcode::NxDomain as u8].contains(&it))
 }
 
 /// The maximum number of questions in progress. Further ones fail, so that enough sockets remain for other
@@ -410,8 +397,7 @@ const FAILURE_AGE_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of hosts in one answer for which recursors are asked.
 const HOSTS_MAX: usize = 16;
 
-/// The length of the header, and flags in its third and fourth bytes (RFC 1035, section 4.1.1).
-const HEADER_LEN: usize = 12;
+/// Flags in the third and fourth bytes of the header (RFC 1035, section 4.1.1).
 const RESPONSE: u8 = 0x80;
 const AUTHORITATIVE: u8 = 0x04;
 const TRUNCATED: u8 = 0x02;

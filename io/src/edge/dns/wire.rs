@@ -12,9 +12,11 @@ use tribune_api::dns::{
 };
 use tribune_api::query::{QuerySource, Rows};
 use tribune_base::rng::Rng;
+use tribune_core::View;
+use tribune_core::request::dns::{AnswerKey, Attempt};
 
-use super::Source;
 use super::encode::{Header, Names, Section, Writer};
+use super::{ReceivedQuestion, Source};
 
 /// The transport of a question and its response.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -144,6 +146,49 @@ pub(super) fn refuse(packet: &[u8], rcode: Rcode) -> Vec<u8> {
         writer.finish(Header { rcode: rcode as u8, ..header });
     }
     response
+}
+
+/// Returns the key of the responses that suit a question, once they have its id and its spelling of the name.
+pub(super) fn answer_key(
+    ReceivedQuestion { packet, transport, .. }: &ReceivedQuestion,
+    agent: (&Attempt, &View),
+    config: &Config,
+) -> Option<AnswerKey> {
+    let (message, (spelled, kind_and_class)) =
+        (Message::from_vec(packet).ok()?, first_question(packet)?);
+    let (query, client) =
+        (message.queries.first()?, Client::new(*transport, message.edns.as_ref()));
+    let mut form =
+        [&spelled.to_ascii_lowercase(), kind_and_class, &packet[2..4], &[*transport as u8]]
+            .concat();
+    if let Some(edns) = &client.edns {
+        form.extend(edns.len_max.to_be_bytes().into_iter().chain([edns.dnssec_ok.into()]));
+        form.extend(edns.subnet.iter().flatten());
+    }
+    let (mut name, kind) = (String::new(), kind(query.query_type().into()));
+    write_name(query.name(), &mut name);
+    let question = Question {
+        name: &name,
+        kind,
+        answers_max: 0,
+        query_source: &QuerySource::default(),
+        found: None,
+    };
+    Some(AnswerKey::new(agent, &question, config, form))
+}
+
+/// Returns the name of the first question in a message, and its type and class.
+pub(super) fn first_question(message: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut end = HEADER_LEN;
+    while *message.get(end)? != 0 {
+        end += 1 + usize::from(message[end]);
+    }
+    Some((&message[HEADER_LEN..end], message.get(end + 1..end + 5)?))
+}
+
+/// Returns the response code of a message.
+pub(super) fn rcode(message: &[u8]) -> Option<u8> {
+    message.get(3).map(|it| it & 0x0f)
 }
 
 /// Returns the maximum length of a response to `request`.
@@ -389,6 +434,8 @@ const fn kind(number: u16) -> RecordKind {
         _ => RecordKind::Other,
     }
 }
+
+pub(super) const HEADER_LEN: usize = 12;
 
 /// The maximum length of a UDP response without EDNS (RFC 1035, section 4.2.1).
 const UDP_LEN: u16 = 512;

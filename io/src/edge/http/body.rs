@@ -8,19 +8,21 @@ use bytes::{Bytes, BytesMut};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, timeout_at};
 use tribune_api::error::Error;
+use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_core::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
 use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
-use crate::edge::protection::BodyShare;
+use crate::account::{Account, BODY_COPIES, Mark, STALL, Share, WAIT_MAX};
 
 /// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
-/// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long.
+/// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long. A long body gets a
+/// `share` of the account.
 pub(super) async fn collect(
     body: &mut Incoming,
-    max: u64,
-    setting: &'static str,
-    mut share: BodyShare<'_>,
+    (max, setting): (u64, &'static str),
+    account: &Account,
+    share: &mut Option<Share>,
 ) -> Result<Bytes, Error> {
     if body.is_end_stream() {
         return Ok(Bytes::new());
@@ -30,19 +32,39 @@ pub(super) async fn collect(
     if max < announced {
         return Err(too_large(announced));
     }
-    let mut bytes = BytesMut::new();
+    let (len, mut bytes) = (announced as usize, BytesMut::new());
+    if CONNECTION_LEN < len {
+        let waiting = account.wait_for(
+            (Purpose::Bodies, Rank::of("", len)),
+            BODY_COPIES * len,
+            Instant::now() + WAIT_MAX,
+        );
+        *share = Some(Box::pin(waiting).await?);
+    }
     let mut first = Bytes::new();
-    let (mut deadline, mut len_next) = (Instant::now() + BODY_PAUSE_MAX, BODY_STEP as u64);
+    let began = Instant::now();
+    let (mut deadline, mut len_next) = (began + BODY_PAUSE_MAX, BODY_STEP as u64);
     while !body.is_end_stream() {
-        let frame = timeout_at(deadline, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
-        let Some(frame) = frame.map_err(|_| Error::BodyTooSlow)? else { break };
+        let check =
+            if share.is_some() { deadline.min(Instant::now() + STALL / 5) } else { deadline };
+        let frame = timeout_at(check, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
+        if frame.is_err() && check == deadline
+            || share.is_some() && account.is_needed_after(began.elapsed())
+        {
+            return Err(Error::BodyTooSlow);
+        }
+        let Ok(frame) = frame else { continue };
+        let Some(frame) = frame else { break };
         let frame = frame.map_err(|_| Error::bad("the body ended early"))?;
         let Ok(data) = frame.into_data() else { continue };
         let len = (first.len() + bytes.len() + data.len()) as u64;
         if max < len {
             return Err(too_large(len));
         }
-        share.grow_to(len as usize)?;
+        if announced.max(CONNECTION_LEN as u64) < len {
+            let share = share.get_or_insert_with(|| account.record(Purpose::Bodies, 0));
+            share.grow_to(Rank::of("", len as usize), BODY_COPIES * len as usize)?;
+        }
         if len_next <= len {
             (deadline, len_next) = (Instant::now() + BODY_PAUSE_MAX, len + BODY_STEP as u64);
         }
@@ -51,6 +73,7 @@ pub(super) async fn collect(
             first = data;
             continue;
         }
+        bytes.reserve((announced as usize).saturating_sub(bytes.len()));
         bytes.extend_from_slice(&std::mem::take(&mut first));
         bytes.extend_from_slice(&data);
     }
@@ -63,7 +86,7 @@ pub(super) enum Body {
     /// The whole body.
     Full(Bytes),
     /// A long list. Each piece is rendered when the connection has room for it.
-    List(Pieces),
+    List(Pieces, Account, Mark),
     /// The first piece, and the pieces that are requested later.
     Stream { first: Bytes, later: LaterPieces },
 }
@@ -96,11 +119,18 @@ impl hyper::body::Body for ResponseBody {
             Body::Full(bytes) => Some(std::mem::take(bytes)).filter(|it| !it.is_empty()).map(Ok),
             // Yield before each further piece. Otherwise a long body for a fast client could occupy this
             // thread for seconds.
-            Body::List(_) | Body::Stream { .. } if !std::mem::replace(&mut this.yielded, true) => {
+            Body::List(..) | Body::Stream { .. } if !std::mem::replace(&mut this.yielded, true) => {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            Body::List(pieces) => pieces.next().map(Ok),
+            Body::List(_, account, began) if account.is_outdated(*began) => Some(Err(Incomplete)),
+            Body::List(pieces, account, _) => {
+                if pieces.current_mut().is_empty() {
+                    *pieces.current_mut() = pieces.next_rendered().unwrap_or_default();
+                    account.hold(pieces.current_mut(), None);
+                }
+                pieces.next().map(Ok)
+            }
             Body::Stream { first, .. } if !first.is_empty() => Some(Ok(std::mem::take(first))),
             Body::Stream { later, .. } => ready!(later.poll_piece(cx)),
         };
@@ -115,7 +145,7 @@ impl hyper::body::Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match &self.body {
             Body::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Body::List(_) | Body::Stream { .. } => SizeHint::default(),
+            Body::List(..) | Body::Stream { .. } => SizeHint::default(),
         }
     }
 }

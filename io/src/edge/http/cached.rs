@@ -2,6 +2,7 @@
 //! may get.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hyper::header::{CACHE_CONTROL, HeaderMap};
@@ -10,29 +11,27 @@ use tokio::time::{Instant, timeout};
 use tribune_api::cached::{Key, Policy, ViewTerms};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
+use tribune_api::memory::{self, Purpose, Rank};
 use tribune_base::time::Duration;
 use tribune_core::Answer;
 
 use super::Api;
+use crate::account::{Account, Share};
 
 /// The last answers of the servers. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ResponseCache(Arc<Mutex<Slots>>);
+pub(crate) struct ResponseCache(Arc<Mutex<BTreeMap<Key, Slot>>>);
 
-#[derive(Debug, Default)]
-struct Slots {
-    by_key: BTreeMap<Key, Slot>,
-    /// The sum of the lengths of all slots.
-    len: usize,
-}
-
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Slot {
     response: Response,
     /// When the request for `response` was sent.
     asked: Instant,
+    /// Whether a client has since got `response` because the servers did not answer.
+    has_failed: bool,
     /// One client at a time asks for a newer answer.
     refresh: Arc<Semaphore>,
+    _share: Share,
 }
 
 /// Answers a request that may have the parameter `cached`.
@@ -43,144 +42,214 @@ pub(super) async fn answer(
 ) -> Result<Answer, Error> {
     let cache_control =
         headers.get(CACHE_CONTROL).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    let context = {
+    let (context, is_server, has_views) = {
         let view = api.agent.view();
-        view.local_views.is_some().then(|| Arc::clone(&view.context))
+        (Arc::clone(&view.context), view.is_server, view.local_views.is_some())
     };
-    if let Some(context) = context
-        && let Some(query) = &ViewTerms::parameters(request, cache_control, &context)?
+    let (cache, account) = (&api.agent.shared().edge.responses, api.agent.protection().account());
+    let of_view = has_views
+        .then(|| ViewTerms::parameters(request, cache_control, &context))
+        .transpose()?
+        .flatten();
+    let sent = Request { query: of_view.as_deref().unwrap_or(request.query), ..request.clone() };
+    let policy =
+        || {
+            let policy = Policy::of(request, cache_control, &context, is_server)?;
+            // The answers that a view could give are only for an outage.
+            Ok::<_, Error>(policy.map(|it| {
+                if of_view.is_some() { Policy { fresh: Duration::ZERO, ..it } } else { it }
+            }))
+        };
+    let is_used = |it: &Policy| !it.fresh.max(it.fallback).is_zero();
+    if of_view.is_some()
+        && (cache.is_empty() || policy()?.is_none_or(|it| !cache.contains(&it.key)))
     {
-        let answer = super::answer_in_pieces(&Request { query, ..request.clone() }, api).await?;
-        let is_local = answer.response.headers.iter().any(|it| it.0 == "X-Cache");
-        return Ok(if is_local {
-            answer
-        } else {
-            Answer { response: miss(answer.response), ..answer }
-        });
+        let asked = Instant::now();
+        let answer = super::answer_in_pieces(&sent, api).await?;
+        if !is_local(&answer.response)
+            && is_whole(&answer)
+            && let Some(policy) = policy()?.filter(is_used)
+        {
+            cache.store(policy.key, &answer.response, asked, account);
+        }
+        return Ok(Answer { response: miss(answer.response), ..answer });
     }
-    let (policy, owned) = {
-        let view = api.agent.view();
-        (
-            Policy::of(request, cache_control, &view.context, view.is_server)?,
-            request.to_owned(&view.context.node),
-        )
-    };
-    let Some(policy) = policy else { return super::answer_in_pieces(request, api).await };
-    let own_api = Arc::clone(api);
-    let ask = async move {
-        super::answer(&owned.as_request(), &own_api).await.map_or_else(Response::from, whole)
-    };
-    let response = api.agent.shared().edge.responses.answer(policy, ask).await;
-    if response.status != TOO_LONG {
-        return Ok(response.into());
+    let Some(policy) = policy()? else { return super::answer_in_pieces(request, api).await };
+    if is_used(&policy) {
+        let (owned, own_api) = (sent.to_owned(&context.node), Arc::clone(api));
+        let ask = async move {
+            whole(&owned.as_request(), &own_api).await.unwrap_or_else(Response::from)
+        };
+        let is_guarded = request.token.is_some() || context.acl.is_on();
+        let response = cache.answer(policy, (is_guarded, account), ask).await;
+        if response.status != TOO_LONG {
+            return Ok(response.into());
+        }
     }
-    let answer = super::answer_in_pieces(request, api).await?;
+    let answer = super::answer_in_pieces(&sent, api).await?;
     Ok(Answer { response: miss(answer.response), ..answer })
 }
 
-/// Renders the whole body of an answer, unless it is too long for the cache.
-fn whole(Answer { mut response, pieces }: Answer) -> Response {
-    let Some(pieces) = pieces else { return response };
-    let mut body = Vec::new();
-    for piece in pieces {
-        body.extend_from_slice(&piece);
-        if LEN_MAX < body.len() {
-            return Response::empty(TOO_LONG);
+const fn is_whole(answer: &Answer) -> bool {
+    answer.pieces.is_none() && answer.response.next.is_none()
+}
+
+/// Gets the whole body of an answer, unless it is too long for the cache.
+async fn whole(request: &Request<'_>, api: &Arc<Api>) -> Result<Response, Error> {
+    let answer = super::answer_in_pieces(request, api).await?;
+    if is_whole(&answer) {
+        return Ok(answer.response);
+    }
+    let (Answer { mut response, mut pieces }, account) = (answer, api.agent.protection().account());
+    let mut later = response.next.take().map(|it| super::later_pieces(it, request, api));
+    let (mut body, mut share) = (Vec::new(), account.record(Purpose::Answers, 0));
+    let mut piece = Some(std::mem::take(&mut response.body));
+    while let Some(next) = piece {
+        let len = body.len() + next.len();
+        if LEN_MAX.min(account.max() / 4) < len
+            || share.grow_to(Rank::Large, memory::cost(len)).is_err()
+        {
+            return Ok(Response::empty(TOO_LONG));
         }
+        body.extend_from_slice(&next);
+        drop(next);
+        piece = match (&mut pieces, &mut later) {
+            (Some(pieces), _) => pieces.next(),
+            (None, Some(later)) => poll_fn(|cx| later.poll_piece(cx))
+                .await
+                .transpose()
+                .map_err(|_| Error::ServerLost)?,
+            (None, None) => None,
+        };
     }
     response.body = body.into();
-    response
+    account.hold(&mut response.body, None);
+    Ok(response)
 }
 
 /// Stands for a list that has to be sent in pieces. No client gets this status.
 const TOO_LONG: u16 = 206;
 
 impl ResponseCache {
-    /// Returns an earlier answer, or the one that `ask` gets from the servers.
+    /// Returns an earlier answer, or the one that `ask` gets from the servers. If the request `is_guarded` by access
+    /// control, servers that are only busy still decide about its token.
     async fn answer(
         &self,
-        policy: Policy,
+        Policy { key, fresh, fallback }: Policy,
+        (is_guarded, account): (bool, &Account),
         ask: impl Future<Output = Response> + Send + 'static,
     ) -> Response {
-        let Policy { key, fresh, fallback } = policy;
-        if fresh.is_zero() && fallback.is_zero() {
-            return miss(ask.await);
-        }
-        if let Some(response) = self.hit(&key, fresh) {
+        let hit = |age_max, has_failed| self.hit(&key, (age_max, has_failed), account);
+        if let Some(response) = hit(fresh, false) {
             return response;
         }
-        let refresh = self.lock().by_key.get(&key).map(|it| Arc::clone(&it.refresh));
-        let permit = timeout(WAIT_MAX, async { refresh?.acquire_owned().await.ok() }).await;
+        let (refresh, has_failed) =
+            self.lock().get(&key).map(|it| (Arc::clone(&it.refresh), it.has_failed)).unzip();
+        let patience =
+            if is_guarded && has_failed != Some(true) { GUARDED_WAIT_MAX } else { WAIT_MAX };
+        let permit = timeout(patience, async { refresh?.acquire_owned().await.ok() }).await;
         if let Some(response) =
-            self.hit(&key, if permit.is_ok() { fresh } else { fresh.max(fallback) })
+            if permit.is_ok() { hit(fresh, false) } else { hit(fresh.max(fallback), true) }
         {
             return response;
         }
         // A slow answer still arrives in the cache after its client has got the earlier one.
-        let (cache, own_key, asked) = (self.clone(), key.clone(), Instant::now());
+        let (cache, own_key, asked, own_account) =
+            (self.clone(), key.clone(), Instant::now(), account.clone());
         let mut task = tokio::spawn(async move {
             let response = ask.await;
-            cache.lock().store(own_key, &response, asked);
+            cache.store(own_key, &response, asked, &own_account);
             drop(permit);
             response
         });
-        let result = match timeout(WAIT_MAX, &mut task).await {
+        let result = match timeout(patience, &mut task).await {
             Ok(result) => result,
-            Err(_) if let Some(response) = self.hit(&key, fallback) => return response,
+            Err(_) if let Some(response) = hit(fallback, true) => return response,
             Err(_) => task.await,
         };
         let response = result.unwrap_or_else(|_| Error::ShuttingDown.into());
-        self.hit(&key, fallback)
-            .filter(|_| is_transient(&response))
-            .unwrap_or_else(|| miss(response))
+        let is_outage = if is_guarded { response.status == 500 } else { is_transient(&response) };
+        is_outage.then(|| hit(fallback, true)).flatten().unwrap_or_else(|| miss(response))
     }
 
-    fn hit(&self, key: &Key, age_max: Duration) -> Option<Response> {
-        let Slot { mut response, asked, .. } = self.lock().by_key.get(key)?.clone();
-        let age = asked.elapsed();
+    fn hit(
+        &self,
+        key: &Key,
+        (age_max, has_failed): (Duration, bool),
+        account: &Account,
+    ) -> Option<Response> {
+        let mut slots = self.lock();
+        let slot = slots.get_mut(key).filter(|it| it.asked.elapsed() < age_max)?;
+        slot.has_failed |= has_failed;
+        let (mut response, age) = (slot.response.clone(), slot.asked.elapsed());
         response
             .headers
             .extend([("X-Cache", "HIT".to_owned()), ("Age", age.as_secs().to_string())]);
-        (age < age_max).then_some(response)
+        // A client may still read this body after the cache has dropped it.
+        account.hold(&mut response.body, None);
+        Some(response)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slots> {
+    /// Stores an answer. A refusal removes the earlier one, and that of a token all its answers.
+    fn store(&self, key: Key, response: &Response, asked: Instant, account: &Account) {
+        let mut slots = self.lock();
+        if is_transient(response) || slots.get(&key).is_some_and(|it| asked < it.asked) {
+            return;
+        }
+        let refresh =
+            slots.remove(&key).map_or_else(|| Arc::new(Semaphore::new(1)), |it| it.refresh);
+        if response.status == 403 {
+            slots.retain(|it, _| !it.has_token_of(&key));
+        }
+        if response.status != 200 || is_local(response) {
+            return;
+        }
+        let len = response.body.len() + 1_024;
+        let take = || {
+            let fits = account.read().0.used(Purpose::Cache) + len <= LEN_MAX;
+            fits.then(|| account.take_spare(Purpose::Cache, Rank::Large, len)).flatten()
+        };
+        let share = take().or_else(|| {
+            let mut times: Vec<_> = slots.values().map(|it| it.asked).collect();
+            times.sort_unstable();
+            slots.retain(|_, it| times[(times.len() - 1) / 2] < it.asked);
+            take()
+        });
+        if let Some(_share) = share {
+            // The answer itself counts as one that is being sent.
+            let response = Response { body: response.body.to_vec().into(), ..response.clone() };
+            slots.insert(key, Slot { response, asked, has_failed: false, refresh, _share });
+        }
+    }
+
+    /// Returns a function that drops all answers.
+    pub(crate) fn emptier(&self) -> impl Fn() + Send + Sync + use<> {
+        let slots = Arc::downgrade(&self.0);
+        move || _ = slots.upgrade().map(|it| Self(it).lock().clear())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    fn contains(&self, key: &Key) -> bool {
+        self.lock().contains_key(key)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Slot>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Slots {
-    /// Stores an answer. A refusal removes the earlier one.
-    fn store(&mut self, key: Key, response: &Response, asked: Instant) {
-        if is_transient(response) || self.by_key.get(&key).is_some_and(|it| asked < it.asked) {
-            return;
-        }
-        let old = self.by_key.remove(&key);
-        self.len -= old.as_ref().map_or(0, Slot::len);
-        if response.status == 200 {
-            let refresh = old.map_or_else(|| Arc::new(Semaphore::new(1)), |it| it.refresh);
-            let slot = Slot { response: response.clone(), asked, refresh };
-            self.len += slot.len();
-            self.by_key.insert(key, slot);
-        }
-        while LEN_MAX < self.len {
-            let mut times: Vec<_> = self.by_key.values().map(|it| it.asked).collect();
-            times.sort_unstable();
-            self.by_key.retain(|_, it| times[(times.len() - 1) / 2] < it.asked);
-            self.len = self.by_key.values().map(Slot::len).sum();
-        }
-    }
-}
-
-impl Slot {
-    /// The approximate size in memory, in bytes.
-    const fn len(&self) -> usize {
-        self.response.body.len() + 1_024
-    }
+/// Whether a view has given the response.
+fn is_local(response: &Response) -> bool {
+    response.headers.iter().any(|it| it.0 == "X-Cache")
 }
 
 fn miss(mut response: Response) -> Response {
-    response.headers.push(("X-Cache", "MISS".to_owned()));
+    if !is_local(&response) {
+        response.headers.push(("X-Cache", "MISS".to_owned()));
+    }
     response
 }
 
@@ -190,6 +259,10 @@ const fn is_transient(response: &Response) -> bool {
 
 /// How long a client waits for a newer answer if it may get an earlier one.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The same with access control, until the servers have failed once. That is long enough to ask another one.
+const GUARDED_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// The maximum size of the cache in bytes. Beyond it, the older half of the answers is discarded.
 const LEN_MAX: usize = 32 << 20;
 
@@ -220,14 +293,32 @@ mod tests {
             (0, 0, 403, "h", "h MISS"),
             (0, 0, 500, "i", "i MISS"),
         ];
-        let cache = ResponseCache::default();
-        for (pause, delay, status, body, want) in steps {
+        check(&steps, false).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_access_control_only_an_outage_brings_back_an_old_answer() {
+        let steps = [
+            (0, 0, 200, "a", "a MISS"),
+            (2, 2, 200, "b", "b MISS"),
+            (2, 0, 429, "c", "c MISS"),
+            (0, 9, 500, "d", "b HIT 7"),
+            (0, 9, 500, "e", "b HIT 7"),
+            (9, 0, 403, "f", "f MISS"),
+            (0, 0, 500, "g", "g MISS"),
+        ];
+        check(&steps, true).await;
+    }
+
+    async fn check(steps: &[(u64, u64, u16, &'static str, &str)], is_guarded: bool) {
+        let (cache, account) = (ResponseCache::default(), Account::default());
+        for &(pause, delay, status, body, want) in steps {
             sleep(Duration::from_secs(pause)).await;
             let ask = async move {
                 sleep(Duration::from_secs(delay)).await;
                 Response::text(status, body)
             };
-            let got = cache.answer(policy("cached"), ask).await;
+            let got = cache.answer(policy("cached"), (is_guarded, &account), ask).await;
             let body = got.body.escape_ascii().to_string();
             assert_eq!(got.headers.iter().fold(body, |text, it| text + " " + &it.1), want);
         }
@@ -235,13 +326,12 @@ mod tests {
 
     #[test]
     fn a_full_cache_discards_its_older_answers() {
-        let (mut slots, start) = (Slots::default(), Instant::now());
+        let (cache, account, start) =
+            (ResponseCache::default(), Account::default(), Instant::now());
         let key = |n| policy(&format!("cached={n}")).key;
         let response = Response::text(200, vec![0; LEN_MAX / 4]);
-        (0..4).for_each(|n| slots.store(key(n), &response, start + Duration::from_secs(n)));
-        assert_eq!(
-            [0, 1, 2, 3].map(|n| slots.by_key.contains_key(&key(n))),
-            [false, false, true, true]
-        );
+        (0..4)
+            .for_each(|n| cache.store(key(n), &response, start + Duration::from_secs(n), &account));
+        assert_eq!([0, 1, 2, 3].map(|n| cache.contains(&key(n))), [false, false, true, true]);
     }
 }

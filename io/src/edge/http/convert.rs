@@ -10,6 +10,7 @@ use tribune_api::admission::Sender;
 use tribune_api::http::{Content, Effective, Method};
 use tribune_core::{Answer, View};
 
+use super::Api;
 use super::body::{Body, ResponseBody};
 use super::pieces::LaterPieces;
 use super::receive::ResponseGuard;
@@ -111,19 +112,21 @@ fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// Returns the response for hyper. `later_pieces` follow the body of `response`. `configured` are the
-/// additional headers from the configuration. `request` is the head of the request, whose memory for headers
-/// is used again.
+/// Returns the response for hyper. `later_pieces` follow the body of `response`. `request` is the head of
+/// the request, whose memory for headers is used again.
 pub(super) fn response(
     Answer { response, pieces }: Answer,
     later_pieces: Option<LaterPieces>,
-    configured: &[(String, String)],
+    Api { agent, headers: configured, .. }: &Api,
     request: http::request::Parts,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
     let body = match (pieces, later_pieces) {
         _ if request.method == hyper::Method::HEAD => Body::Full(Bytes::new()),
-        (Some(pieces), _) => Body::List(pieces),
+        (Some(pieces), _) => {
+            let account = agent.protection().account();
+            Body::List(pieces, account.clone(), account.mark())
+        }
         (None, Some(later)) => Body::Stream { first: response.body, later },
         (None, None) => Body::Full(response.body),
     };

@@ -3,10 +3,10 @@
 use tokio::runtime::Handle;
 use tribune_api::error::Error;
 use tribune_api::held;
-use tribune_api::http::{OwnedRequest, Response};
+use tribune_api::http::{self, OwnedRequest, Response};
 use tribune_base::time::Duration;
 use tribune_core::rpc::{Forward, Request};
-use tribune_core::{Call, Step};
+use tribune_core::{Answer, Call, Step};
 
 use super::pieces::{LaterPieces, ResponseFuture};
 use crate::edge::execute::execute;
@@ -25,6 +25,23 @@ pub(super) fn offer(step: &mut Step) {
 pub(super) fn later_pieces(next: String, request: OwnedRequest, agent: AgentHandle) -> LaterPieces {
     let list = List { agent, request, second: next.clone() };
     LaterPieces::new(next, move |next| list.fetch(next))
+}
+
+/// Releases the list that `response` begins, if it does, because the request is repeated.
+pub(in crate::edge) fn abandon(
+    agent: &AgentHandle,
+    request: &http::Request<'_>,
+    response: Response,
+) {
+    if let Some(second) =
+        response.next.filter(|it| held::continues(it) && held::Fetch::of(request).is_none())
+    {
+        drop(List {
+            agent: agent.clone(),
+            request: request.to_owned(&agent.view().context.node),
+            second,
+        });
+    }
 }
 
 struct List {
@@ -55,8 +72,9 @@ async fn send(agent: AgentHandle, request: OwnedRequest) -> Result<Response, Err
     let request = request.as_request();
     let mut attempts = 1;
     loop {
-        let answer = agent.answer(&request, None, |step| execute(&agent, step, None)).await?;
-        if answer.response.status != 429 || attempts == ATTEMPTS_MAX {
+        let answer = agent.answer(&request, None, |step| execute(&agent, step, None)).await;
+        let answer = answer.unwrap_or_else(Answer::from);
+        if !matches!(answer.response.status, 429 | 503) || attempts == ATTEMPTS_MAX {
             return Ok(answer.response);
         }
         attempts += 1;
@@ -70,7 +88,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 #[tokio::test]
 async fn a_list_is_released_when_its_reader_goes() {
-    use tribune_api::http::{self, Method};
+    use tribune_api::http::Method;
     use tribune_api::plan::Context;
     use tribune_base::id::Uuid;
 

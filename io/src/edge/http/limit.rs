@@ -36,7 +36,7 @@ impl Refusals {
         if refusal == Refusal::Agent && is_due {
             self.warned_at = Some(Instant::now());
             warn!(
-                "this agent refuses clients, because it has as many connections as its limit of \
+                "this agent refuses clients, because it has as many connections as its memory or its limit of \
                  open files allows; raise that limit"
             );
         }
@@ -57,7 +57,7 @@ async fn refuse<S: Stream>(mut stream: S, refusal: Refusal) {
         ),
         Refusal::Agent => (
             "503 Service Unavailable",
-            "This agent has as many connections as its limit of open files allows: close some, \
+            "This agent has as many connections as its memory or its limit of open files allows: close some, \
              raise that limit, or ask another agent\n",
         ),
     };

@@ -12,6 +12,7 @@ mod pieces;
 mod receive;
 mod repoll;
 mod restore;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod ui;
@@ -57,7 +58,9 @@ use limit::Refusals;
 use pieces::LaterPieces;
 use receive::{HeadDeadline, Phase, ResponseGuard};
 use repoll::Repoll;
+use stall::Counted;
 
+pub(super) use held::abandon;
 pub use receive::Timeouts;
 
 /// The settings and the other components that HTTP connections need.
@@ -167,6 +170,7 @@ async fn answer_requests<S: Stream>(
     let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
     let phase = Phase::default();
     let mut head = HeadDeadline::new(phase.clone(), api.timeouts);
+    let stream = Counted::new(stream, api.agent.protection().account(), phase.clone());
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());
@@ -225,10 +229,17 @@ async fn handle(
     };
     // A backup has any length, so it is not collected.
     let is_restore = method == Method::Put && path == snapshot::PATH;
+    let mut share = None;
     let body = if is_restore {
         Ok(Bytes::new())
     } else {
-        body::collect(&mut incoming, body_max, setting, api.agent.protection().body_share()).await
+        body::collect(
+            &mut incoming,
+            (body_max, setting),
+            api.agent.protection().account(),
+            &mut share,
+        )
+        .await
     };
     let is_read = body.is_ok();
     // These bodies mean nothing. They are read only because the next request comes after them.
@@ -254,7 +265,7 @@ async fn respond(
     let path = match api.admission().locate(head.uri.path()) {
         Ok(path) => path,
         Err(response) => {
-            return convert::response(response.into(), None, &api.headers, head, guard);
+            return convert::response(response.into(), None, api, head, guard);
         }
     };
     let headers = convert::RequestHeaders::new(&head.headers);
@@ -305,7 +316,7 @@ async fn respond(
         api.agent.meter().count(Counter::HttpErrors, 1);
     }
     debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
-    let mut response = convert::response(answer, later, &api.headers, head, guard);
+    let mut response = convert::response(answer, later, api, head, guard);
     convert::add_default_policy(response.headers_mut(), &api.agent.view());
     response
 }
@@ -362,7 +373,10 @@ async fn admit(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, Er
         if matches!(call, Call::Forward { .. }) {
             agent.protection().rates.admit_forward(agent, request)?;
         }
-        Some(agent.protection().park(call, request.remote)?)
+        Some((
+            agent.protection().park(call, request.remote)?,
+            agent.protection().share_for(call, request)?,
+        ))
     } else {
         None
     };

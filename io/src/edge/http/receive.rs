@@ -62,6 +62,11 @@ impl Phase {
         }
     }
 
+    /// Whether a part of a request's head has arrived, but not its end.
+    pub(super) fn is_in_head(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == RECEIVING_HEAD
+    }
+
     /// Records that the head of a request is complete.
     pub(super) fn start_response(&self) -> ResponseGuard {
         self.0.store(RESPONDING, Ordering::Relaxed);

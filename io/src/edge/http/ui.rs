@@ -56,6 +56,8 @@ pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc
         response.body = compress(response.body);
         response.headers.push(("Content-Encoding", "gzip".to_owned()));
     }
+    // This may be a copy of the page that was counted.
+    api.agent.protection().account().hold(&mut response.body, None);
     response.into()
 }
 

@@ -6,16 +6,17 @@ mod rate;
 mod sink;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tribune_api::acl::AgentToken;
 use tribune_api::admission::{HttpAdmission, Sender};
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
+use tribune_api::memory::{Purpose, Rank};
 use tribune_base::id::{Index, ServerId, Uuid};
 use tribune_core::{Answer, Call};
 
+use crate::account::{Account, Share};
 use crate::handle::AgentHandle;
 use crate::limit::{Admitted, Connections};
 pub use audit::AuditLog;
@@ -35,8 +36,7 @@ pub struct Protection {
     pub audit: AuditLog,
     /// Counts the waiting requests of each address.
     parked: Connections,
-    /// The number of bytes in all incomplete bodies.
-    bodies_len: AtomicUsize,
+    account: Account,
 }
 
 /// Where a request comes from.
@@ -49,13 +49,6 @@ pub(crate) enum Origin<'a> {
     Counted,
 }
 
-/// The memory of an incomplete body. Dropping it makes room for others.
-#[derive(Debug)]
-pub(crate) struct BodyShare<'a> {
-    total: &'a AtomicUsize,
-    len: usize,
-}
-
 impl Protection {
     /// `requests_max` is the agent's limit of waiting requests. One address gets a quarter of it.
     pub fn new(
@@ -65,11 +58,36 @@ impl Protection {
         requests_max: usize,
     ) -> Self {
         let parked = Connections::new(requests_max / 4, 0);
-        Self { admission, rates, audit, parked, bodies_len: AtomicUsize::new(0) }
+        Self { admission, rates, audit, parked, account: Account::default() }
     }
 
-    pub(crate) const fn body_share(&self) -> BodyShare<'_> {
-        BodyShare { total: &self.bodies_len, len: 0 }
+    /// Limits the memory of all requests together to `max` bytes.
+    #[must_use]
+    pub fn with_memory(self, max: usize) -> Self {
+        Self { account: Account::new(max), ..self }
+    }
+
+    pub(crate) const fn account(&self) -> &Account {
+        &self.account
+    }
+
+    /// Takes the memory for `call` until the result is dropped, if the call can wait.
+    pub(crate) fn share_for(
+        &self,
+        call: &Call,
+        request: &Request<'_>,
+    ) -> Result<Option<Share>, Error> {
+        if !can_wait(call) {
+            return Ok(None);
+        }
+        let len = if let Call::Read { read, .. } = call
+            && request.query.contains("matches")
+        {
+            read.query.memory_len()
+        } else {
+            16 * request.query.len()
+        };
+        self.account.take(Purpose::Queries, Rank::Urgent, WAITING_LEN + len).map(Some)
     }
 
     /// Counts `call` as a waiting request of its client until the result is dropped, if it can wait.
@@ -78,11 +96,7 @@ impl Protection {
         call: &Call,
         remote: Option<IpAddr>,
     ) -> Result<Option<Admitted>, Error> {
-        let waits = matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
-            || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
-            || matches!(call, Call::LookUp(it) if it.read.is_some())
-            || matches!(call, Call::Lock(_) | Call::Events(_));
-        let Some(network) = remote.filter(|_| waits).and_then(rate::network) else {
+        let Some(network) = remote.filter(|_| can_wait(call)).and_then(rate::network) else {
             return Ok(None);
         };
         self.parked.admit(network).map(Some).map_err(|_| Error::Limited {
@@ -110,28 +124,11 @@ impl Origin<'_> {
     }
 }
 
-impl BodyShare<'_> {
-    /// Records that the body has grown to `len` bytes. Short bodies are free, so that usual writes continue
-    /// during a flood of long ones.
-    pub(crate) fn grow_to(&mut self, len: usize) -> Result<(), Error> {
-        if len <= FREE_BODY_LEN_MAX {
-            return Ok(());
-        }
-        let more = len - std::mem::replace(&mut self.len, len);
-        if self.total.fetch_add(more, Ordering::Relaxed) + more <= BODIES_LEN_MAX {
-            return Ok(());
-        }
-        let limit = "the memory for the bodies of all requests";
-        Err(Error::Limited { limit, retry_after_secs: 1, is_last_resort: true })
-    }
-}
-
-impl Drop for BodyShare<'_> {
-    fn drop(&mut self) {
-        if self.len != 0 {
-            self.total.fetch_sub(self.len, Ordering::Relaxed);
-        }
-    }
+fn can_wait(call: &Call) -> bool {
+    matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
+        || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
+        || matches!(call, Call::LookUp(it) if it.read.is_some())
+        || matches!(call, Call::Lock(_) | Call::Events(_))
 }
 
 /// Runs `execute` unless a limit forbids it, between the request's two records in the audit log.
@@ -173,9 +170,8 @@ fn accessor(agent: &AgentHandle, request: &Request<'_>) -> Option<Uuid> {
     view.caller(token, agent.now())?.accessor
 }
 
-const BODIES_LEN_MAX: usize = 256 << 20;
-
-const FREE_BODY_LEN_MAX: usize = 16 << 10;
+/// The memory of a waiting request, besides that of its parameters.
+const WAITING_LEN: usize = 4 << 10;
 
 #[cfg(test)]
 mod tests;

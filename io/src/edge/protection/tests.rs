@@ -150,9 +150,12 @@ async fn no_limit_keeps_a_client_agent_from_confirming_a_token() {
 #[tokio::test]
 async fn one_address_gets_a_quarter_of_the_waiting_requests() {
     let agent = leader(Rates::default(), AuditLog::default());
-    let Step::Submit(call) =
-        agent.step(&request(Get, "/v1/kv/a?index=9"), None, &mut Default::default())
-    else {
+    let Step::Submit(call) = agent.step(
+        &crate::edge::room::Room::new(&agent),
+        &request(Get, "/v1/kv/a?index=9"),
+        None,
+        &mut Default::default(),
+    ) else {
         panic!("no wait")
     };
     let park = |from: &str| agent.protection().park(&call, from.parse().ok());
@@ -161,18 +164,6 @@ async fn one_address_gets_a_quarter_of_the_waiting_requests() {
     assert!(park("10.0.0.2").is_ok());
     drop(parked);
     assert!(park("10.0.0.1").is_ok());
-}
-
-#[test]
-fn long_bodies_share_a_limit_that_short_ones_ignore() {
-    let protection = Protection::default();
-    let mut first = protection.body_share();
-    first.grow_to(BODIES_LEN_MAX / 2).unwrap();
-    first.grow_to(BODIES_LEN_MAX).unwrap();
-    assert_eq!(protection.body_share().grow_to(1 << 20).unwrap_err().status(), 503);
-    protection.body_share().grow_to(FREE_BODY_LEN_MAX).unwrap();
-    drop(first);
-    protection.body_share().grow_to(BODIES_LEN_MAX).unwrap();
 }
 
 #[tokio::test]

@@ -37,6 +37,7 @@ pub(super) fn resources(data_dir: Option<&Path>) -> Resources {
             free: it.f_bavail.saturating_mul(it.f_frsize),
             total: it.f_blocks.saturating_mul(it.f_frsize),
         }),
+        ..Resources::default()
     }
 }
 

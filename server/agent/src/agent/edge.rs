@@ -114,7 +114,8 @@ pub(super) fn protection(config: &Config, seed: u64) -> Result<Arc<Protection>, 
     };
     let rates = RateLimiter::new(config.rates, Rng::stream(seed, "rates").draw());
     let audit = AuditLog::open(&config.audit).map_err(|it| Failed::new("audit", it))?;
-    Ok(Arc::new(Protection::new(admission, rates, audit, settings::REQUESTS_MAX)))
+    let protection = Protection::new(admission, rates, audit, settings::REQUESTS_MAX);
+    Ok(Arc::new(protection.with_memory(settings::requests_max_size(config))))
 }
 
 /// Answers DNS packets at `addr` in a thread of its own, until the process ends. The kernel distributes the

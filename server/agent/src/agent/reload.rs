@@ -35,10 +35,12 @@ pub(super) struct LiveSettings {
 impl LiveSettings {
     pub(super) fn new(config: &Config, credentials: Credentials, files: OpenFiles) -> Self {
         let per_address_max = config.limits.http_max_conns_per_client;
+        let of_memory = tribune_api::memory::connections_max(settings::requests_max_size(config));
+        let connections_max = files.clients_max().min(of_memory);
         Self {
             credentials,
             dns: Settings::new(settings::dns(config)),
-            connections: Connections::new(per_address_max, files.clients_max()),
+            connections: Connections::new(per_address_max, connections_max),
             checks: Checks::new(config.check_connector.clone()),
         }
     }

@@ -81,16 +81,25 @@ fn raft(config: &Config) -> tribune_raft::Config {
         snapshot_interval: config.raft.snapshot_interval,
         trailing_entries_max: config.raft.trailing_logs,
         growing_log_max: state_max(config) as u64,
+        trailing_bytes_max: timing.trailing_bytes_max.min(of_memory(|it| it / 64) as u64),
+        uncommitted_bytes_max: timing.uncommitted_bytes_max.min(of_memory(|it| it / 16) as u64),
         ..timing
     }
 }
 
 /// The quota on the size of the state.
 fn state_max(config: &Config) -> usize {
-    config.limits.state_max_size.unwrap_or_else(|| {
-        let memory = tribune_io::memory::available().and_then(|it| usize::try_from(it).ok());
-        memory.map_or(usize::MAX, tribune_state::quota::default_for)
-    })
+    config.limits.state_max_size.unwrap_or_else(|| of_memory(tribune_state::quota::default_for))
+}
+
+/// The size of the account of memory.
+pub(super) fn requests_max_size(config: &Config) -> usize {
+    config.limits.requests_max_size.unwrap_or_else(|| of_memory(tribune_api::memory::default_for))
+}
+
+/// A part of the memory that this process may use.
+fn of_memory(part: fn(usize) -> usize) -> usize {
+    tribune_io::memory::available().and_then(|it| usize::try_from(it).ok()).map_or(usize::MAX, part)
 }
 
 fn gossip(config: &Config) -> tribune_gossip::Config {
@@ -198,7 +207,10 @@ pub(super) fn context(config: &Config) -> Context {
         domain: config.dns.domain.clone(),
         dashboard_url: config.ui.dashboard_url.clone(),
         use_cache: config.catalog.use_cache,
-        views_max: config.limits.views_max_size.unwrap_or(Context::VIEWS_MAX),
+        views_max: config
+            .limits
+            .views_max_size
+            .unwrap_or_else(|| of_memory(|it| it / 8).min(Context::VIEWS_MAX)),
         mass_failure: config.catalog.mass_failure,
         config_entries: config.catalog.config_entries.clone(),
         health_history_max: config.limits.health_history,

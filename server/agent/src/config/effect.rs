@@ -163,7 +163,7 @@ const REASONS: &[(&str, &str)] = &[
     ),
     (
         "dns_config.use_cache dns_config.cache_max_age",
-        "agents answer DNS questions from memory, and their views follow each change",
+        "agents answer DNS questions from views that follow each change, and repeat other answers while the servers fail",
     ),
     (
         "disable_update_check disable_anonymous_signature reporting cloud",

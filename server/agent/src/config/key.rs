@@ -411,6 +411,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("limits.txn_max_req_len", Uint),
     honoured("limits.state_max_size", Int),
     honoured("limits.views_max_size", Int),
+    honoured("limits.requests_max_size", Int),
     honoured("limits.request_max_values", Uint),
     honoured("limits.name_max_size", Uint),
     honoured("limits.copies_max_size", Uint),

@@ -451,6 +451,8 @@ pub struct Limits {
     pub state_max_size: Option<usize>,
     /// The memory for the views of a client agent, in bytes. `None`: the default.
     pub views_max_size: Option<usize>,
+    /// The memory for all requests together, in bytes. `None`: it follows from the memory.
+    pub requests_max_size: Option<usize>,
     /// The limits on the work of one request.
     pub work: tribune_api::limits::Limits,
 }

@@ -304,10 +304,8 @@ impl Checker<'_> {
                 .settings
                 .int("limits.views_max_size")
                 .map(|it| usize::try_from(it).unwrap_or(0)),
-            state_max_size: self
-                .settings
-                .int("limits.state_max_size")
-                .map(|it| usize::try_from(it).ok().filter(|it| 0 < *it).unwrap_or(usize::MAX)),
+            state_max_size: self.settings.int("limits.state_max_size").map(size_or_unlimited),
+            requests_max_size: self.settings.int("limits.requests_max_size").map(size_or_unlimited),
         }
     }
 
@@ -366,4 +364,9 @@ impl Checker<'_> {
             mode: mode.and_then(Result::ok),
         }
     }
+}
+
+/// Zero and negative sizes mean no limit.
+fn size_or_unlimited(size: i64) -> usize {
+    usize::try_from(size).ok().filter(|it| 0 < *it).unwrap_or(usize::MAX)
 }

@@ -27,7 +27,7 @@ pub struct Written {
 /// A row whose links have names.
 pub(super) struct Shown {
     row: Row,
-    /// The secret of a token, if the caller may see it.
+    /// The secret of a token or the credential of an auth method, if the caller may see it.
     secret: Option<Secret>,
     /// Lists omit rules and settings.
     is_whole: bool,
@@ -125,9 +125,8 @@ impl Shown {
 
     fn config(&self, method: &AuthMethod) -> String {
         let mut config: Map<_, _> = serde_json::from_str(&method.config).unwrap_or_default();
-        // The credential gives access to another system, which no permission of this one covers.
         if method.credential.is_some() {
-            config.insert(CREDENTIAL.to_owned(), HIDDEN.into());
+            config.insert(CREDENTIAL.to_owned(), self.secret().into());
         }
         Value::from(config).to_string()
     }
@@ -145,7 +144,11 @@ pub(super) fn one(row: &Row, expanded: bool, cx: &QueryContext<'_>) -> Json {
     let secret = match &row.body {
         _ if !cx.snapshot.sees_secrets() => None,
         Body::Token(it) => cx.context.reveal_secret(&it.secret),
-        Body::Policy(_) | Body::Role(_) | Body::AuthMethod(_) | Body::BindingRule(_) => None,
+        Body::AuthMethod(it) => {
+            let sealed = it.credential.as_ref().filter(|_| cx.context.acl.readable_secrets);
+            sealed.and_then(|it| cx.context.cluster_keys.open(&row.id.0.to_be_bytes(), it))
+        }
+        Body::Policy(_) | Body::Role(_) | Body::BindingRule(_) => None,
     };
     let shown = Shown::whole(state.with_names(row), secret);
     let Some(own) = row.grants().filter(|_| expanded) else { return Json::of(&shown) };

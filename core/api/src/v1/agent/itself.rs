@@ -42,10 +42,7 @@ pub(super) fn itself(facts: &NodeFacts, runtime: &Runtime) -> Json {
         "TribuneVersion": facts.version,
         "BuildDate": facts.build_date,
     };
-    let mut member = facts.members.iter().find(|it| it.name == facts.node).cloned();
-    if let Some(build) = member.as_mut().and_then(|it| it.tags.get_mut("build")) {
-        *build = format!("{API_VERSION}:{}", facts.revision);
-    }
+    let member = facts.members.iter().find(|it| it.name == facts.node);
     let mut debug = (*runtime.config).clone();
     debug.insert("NodeID".to_owned(), facts.id.to_string().into());
     Json::of(&object! {

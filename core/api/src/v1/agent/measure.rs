@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tribune_base::time::{Duration, WallTime};
 
 use super::Telemetry;
+use crate::memory::Ledger;
 use crate::v1::diagnosis::Diagnosis;
 
 /// Events that the process counts.
@@ -41,6 +42,7 @@ pub enum Counter {
     RpcRequest,
     RpcInvalid,
     RpcUnknown,
+    MemoryRefused,
 }
 
 /// Durations that the process measures.
@@ -62,7 +64,7 @@ pub enum Timer {
 
 impl Counter {
     /// The number of counters.
-    pub const COUNT: usize = Self::RpcUnknown as usize + 1;
+    pub const COUNT: usize = Self::MemoryRefused as usize + 1;
 }
 
 impl Timer {
@@ -121,6 +123,8 @@ pub struct Resources {
     pub cpu: BTreeMap<String, Duration>,
     /// The file system of the data directory, if there is one.
     pub disk: Option<DiskSpace>,
+    /// The account of memory.
+    pub account: Ledger,
 }
 
 /// The space of a file system, in bytes.

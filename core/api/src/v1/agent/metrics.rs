@@ -14,6 +14,7 @@ use super::measure::{Counter, Distribution, ProcessStats, Timer};
 use super::stats::{Certificate, ServerStats, Stats};
 use crate::ask::Ask;
 use crate::endpoint;
+use crate::memory::Purpose;
 use crate::plan::Plan;
 use crate::v1::diagnosis::Finding;
 use crate::wire::error::Error;
@@ -187,6 +188,17 @@ const METRICS: &[Metric] = &[
         "Servers that are alive in this datacenter.",
         Gauge(|it| it.server().map(|_| it.agent.lan.servers as f64)),
     ),
+    Metric(
+        "memory.max_bytes",
+        "The size of the account of memory for requests.",
+        Gauge(|it| Some(it.process.resources.account.max() as f64)),
+    ),
+    Metric(
+        "memory.refused",
+        "Requests that have found no room in it.",
+        Count(Counter::MemoryRefused),
+    ),
+    Metric("memory.used_bytes", "What is taken from it, by purpose.", Gauges(memory_used)),
     Metric(
         "raft.applied_index",
         "The last log entry that this server has applied.",
@@ -402,7 +414,11 @@ const METRICS: &[Metric] = &[
         "Seconds for which the views of a client agent may have missed changes. 0 while it follows a server with a leader.",
         Gauge(|it| Some(it.views()?.outage.unwrap_or_default().as_secs_f64())),
     ),
-    Metric("views.bytes", "Size of their rows.", Gauge(|it| Some(it.views()?.size as f64))),
+    Metric(
+        "views.bytes",
+        "Size of their rows and rendered answers.",
+        Gauge(|it| Some(it.views()?.size as f64)),
+    ),
     Metric("views.count", "Their number.", Gauge(|it| Some(it.views()?.count as f64))),
     Metric(
         "views.subscribed",
@@ -438,6 +454,11 @@ impl Numbers<'_> {
     fn seconds_until(&self, time: WallTime) -> f64 {
         (time.0 as f64 - self.process.time.0 as f64) / 1e3
     }
+}
+
+fn memory_used(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {
+    let account = &numbers.process.resources.account;
+    Purpose::ALL.map(|it| (vec![("purpose", it.name().to_owned())], account.used(it) as f64)).into()
 }
 
 fn findings(numbers: &Numbers<'_>) -> Vec<(Labels, f64)> {

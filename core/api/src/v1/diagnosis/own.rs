@@ -7,6 +7,7 @@ use tribune_state::quota;
 
 use super::Severity::{Critical, Warning};
 use super::{Exclusion, Finding, Incident, Journal, NAMES_MAX, Report, bridge};
+use crate::memory::Purpose;
 use crate::v1::agent::{Counter, Distribution, Measures, ProcessStats, ServerStats, Stats, Timer};
 
 impl Journal {
@@ -35,6 +36,7 @@ impl Journal {
         findings.extend(gossip_key(node, &recent));
         findings.extend(certificates(stats, process));
         findings.extend(open_files(node, process));
+        findings.extend(memory(node, &recent, process));
         findings.extend(engine(stats));
         findings.extend(views(stats));
         let voters = server.iter().flat_map(|it| &it.servers).filter(|it| it.server.voter);
@@ -267,6 +269,22 @@ fn certificates(stats: &Stats, process: &ProcessStats) -> Vec<Finding> {
         .take(NAMES_MAX)
         .chain(authority.and_then(|it| finding("", it, manual, advice)))
         .collect()
+}
+
+fn memory(node: &str, recent: &Measures, process: &ProcessStats) -> Option<Finding> {
+    let count = Some(recent.count(Counter::MemoryRefused)).filter(|it| *it != 0)?;
+    let account = &process.resources.account;
+    let used = Purpose::ALL.into_iter().filter(|it| 1 << 20 <= account.used(*it));
+    let used: Vec<_> =
+        used.map(|it| format!("{} MiB for {}", account.used(it) >> 20, it.name())).collect();
+    let problem = format!(
+        "{node} has recently refused {count} requests for lack of memory. Of its account of {} MiB, it now uses {}.",
+        account.max() >> 20,
+        if used.is_empty() { "less than 1 MiB".to_owned() } else { used.join(", ") }
+    );
+    let advice = "Find the clients that ask for large answers at once or do not read them, or give the agent more \
+                  memory. If limits.requests_max_size is set, raise it.";
+    Some(Warning.finding("memory_full", node, problem, advice))
 }
 
 fn open_files(node: &str, process: &ProcessStats) -> Option<Finding> {

@@ -98,8 +98,8 @@ impl Execution {
         let query = resolved.query();
         let instances = &self.instances(query, cx.snapshot, cx.coordinates);
         let datacenter = &cx.context.datacenter;
-        let answer = Executed { query, instances, datacenter, failovers: 0 }
-            .answer(self, cx.context.limits.answer)?;
+        let answer =
+            Executed { query, instances, datacenter, failovers: 0 }.answer(self, cx.answer_max)?;
         Ok(answer.about(&query.service.service, cx.snapshot))
     }
 

@@ -1,0 +1,212 @@
+//! The account of memory: what the requests of an agent have taken, and whether another one fits.
+//!
+//! Each request is bounded by [its own limits](crate::limits). The account bounds their sum.
+
+use bytes::Bytes;
+
+use crate::wire::error::Error;
+
+/// What a share of the account is for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Purpose {
+    /// Answers that are being built or sent.
+    Answers,
+    /// The bodies and long heads of requests, until their responses.
+    Bodies,
+    /// The answers for `?cached`.
+    Cache,
+    /// The connections of clients.
+    Connections,
+    /// Blocking queries and streams.
+    Queries,
+    /// A restore, or a snapshot from the leader.
+    Restore,
+    /// Updates on their way to the views of client agents.
+    Subscriptions,
+}
+
+/// How much a request yields to others.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Rank {
+    /// It is admitted while the account has room, or if hardly any other one is in progress.
+    Large,
+    /// It is short or comes from an operator, and may overdraw the account by a quarter.
+    Urgent,
+}
+
+/// The account at one moment. All sizes are in bytes.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Ledger {
+    max: usize,
+    used: [usize; Purpose::ALL.len()],
+}
+
+impl Purpose {
+    /// All purposes.
+    pub const ALL: [Self; 7] = [
+        Self::Answers,
+        Self::Bodies,
+        Self::Cache,
+        Self::Connections,
+        Self::Queries,
+        Self::Restore,
+        Self::Subscriptions,
+    ];
+
+    /// The name in metrics and messages.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Answers => "answers",
+            Self::Bodies => "bodies",
+            Self::Cache => "cache",
+            Self::Connections => "connections",
+            Self::Queries => "queries",
+            Self::Restore => "restore",
+            Self::Subscriptions => "subscriptions",
+        }
+    }
+
+    /// The error for a request that has found no room.
+    pub const fn refusal(self) -> Error {
+        let limit = match self {
+            Self::Bodies => "the memory for the bodies of all requests (limits.requests_max_size)",
+            Self::Queries | Self::Connections => {
+                "the memory for all blocking queries (limits.requests_max_size)"
+            }
+            Self::Answers | Self::Cache | Self::Restore | Self::Subscriptions => {
+                "the memory for all answers in progress (limits.requests_max_size)"
+            }
+        };
+        Error::Limited { limit, retry_after_secs: 1, is_last_resort: true }
+    }
+}
+
+impl Rank {
+    /// The rank of an answer or a body with `len` bytes.
+    pub fn of(path: &str, len: usize) -> Self {
+        let is_urgent = len <= SHORT_LEN_MAX || OPERATORS.iter().any(|it| path.starts_with(it));
+        if is_urgent { Self::Urgent } else { Self::Large }
+    }
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        Self::new(usize::MAX)
+    }
+}
+
+impl Ledger {
+    /// An empty account of `max` bytes.
+    pub const fn new(max: usize) -> Self {
+        Self { max, used: [0; Purpose::ALL.len()] }
+    }
+
+    /// The size of the account.
+    pub const fn max(&self) -> usize {
+        self.max
+    }
+
+    /// What all shares for a purpose have taken.
+    pub const fn used(&self, purpose: Purpose) -> usize {
+        self.used[purpose as usize]
+    }
+
+    /// Records that a share has grown or shrunk.
+    pub const fn resize(&mut self, purpose: Purpose, from: usize, to: usize) {
+        self.used[purpose as usize] = self.used[purpose as usize] - from + to;
+    }
+
+    /// Whether `len` more bytes fit.
+    ///
+    /// Stalled readers cannot lock out watchers or short requests, so these do not count all other shares.
+    pub fn admits(&self, purpose: Purpose, rank: Rank, len: usize) -> bool {
+        use Purpose::{Answers, Bodies, Cache, Connections, Queries, Restore, Subscriptions};
+        let sum = |purposes: &[Purpose]| purposes.iter().map(|it| self.used(*it)).sum::<usize>();
+        let (total, in_transit) = (sum(&Purpose::ALL), sum(&[Answers, Bodies, Subscriptions]));
+        let fits = |used: usize, quarters: usize| {
+            used.saturating_add(len) <= (self.max / 4).saturating_mul(quarters)
+        };
+        match (purpose, rank) {
+            (Cache, _) => fits(total, 2) && fits(self.used(Cache), 1),
+            (Connections | Queries, _) => fits(sum(&[Connections, Queries]), 6),
+            (Restore, _) => true,
+            (Answers | Bodies | Subscriptions, Rank::Urgent) => {
+                fits(in_transit, 5)
+                    || len <= cost(SHORT_LEN_MAX) && fits(in_transit.saturating_sub(self.max), 5)
+            }
+            (Answers | Bodies | Subscriptions, Rank::Large) => {
+                fits(total, 4) || in_transit + self.used(Restore) <= self.max / 8
+            }
+        }
+    }
+}
+
+/// The default size of the account of an agent that may use `memory` bytes.
+pub const fn default_for(memory: usize) -> usize {
+    memory / 4
+}
+
+/// The maximum number of connections of clients under an account of `max` bytes.
+pub const fn connections_max(max: usize) -> usize {
+    max / CONNECTION_LEN * 2
+}
+
+/// A long text without the spare room of its buffer. Allocators keep that room when a buffer shrinks.
+pub(crate) fn fitted(text: Vec<u8>) -> Bytes {
+    let is_wasteful = SHORT_LEN_MAX < text.len() && text.len() / 8 < text.capacity() - text.len();
+    if is_wasteful { Bytes::copy_from_slice(&text) } else { text.into() }
+}
+
+/// The memory for a text of `len` bytes, with the room that its buffer and the allocator leave unused.
+pub const fn cost(len: usize) -> usize {
+    len.saturating_add(len / 2)
+}
+
+/// The share of a connection. It covers a body and an answer of up to this length.
+pub const CONNECTION_LEN: usize = 16 << 10;
+
+/// Answers and bodies up to this length are [urgent](Rank::Urgent).
+const SHORT_LEN_MAX: usize = 128 << 10;
+
+const OPERATORS: [&str; 4] =
+    ["/v1/operator/", "/v1/agent/metrics", "/v1/agent/self", "/v1/agent/members"];
+
+#[cfg(test)]
+mod tests {
+    use super::Purpose::*;
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn with(shares: &[(Purpose, usize)]) -> Ledger {
+        let mut ledger = Ledger::new(64 * MIB);
+        shares.iter().for_each(|(purpose, mib)| ledger.resize(*purpose, 0, mib * MIB));
+        ledger
+    }
+
+    #[test]
+    fn a_large_request_needs_room_unless_it_is_nearly_alone() {
+        let admits = |shares: &[_], mib| with(shares).admits(Answers, Rank::Large, mib * MIB);
+        assert!(admits(&[(Answers, 30), (Queries, 30)], 4));
+        assert!(!admits(&[(Answers, 30), (Queries, 30)], 5));
+        assert!(admits(&[(Bodies, 8), (Connections, 90)], 120));
+        assert!(!admits(&[(Restore, 9)], 120));
+    }
+
+    #[test]
+    fn watchers_and_short_requests_go_on_while_large_ones_fill_the_account() {
+        for full in [with(&[(Answers, 64), (Restore, 64)]), with(&[(Answers, 128)])] {
+            assert!(full.admits(Answers, Rank::of("/v1/kv/a", 100_000), 150_000));
+            assert!(full.admits(Queries, Rank::Urgent, 8_000));
+            assert!(!full.admits(Answers, Rank::of("/v1/kv/a", 200_000), 300_000));
+            assert!(!full.admits(Cache, Rank::Large, 1));
+        }
+        assert!(!with(&[(Answers, 144)]).admits(Answers, Rank::Urgent, 1));
+        assert!(!with(&[(Connections, 48), (Queries, 48)]).admits(Queries, Rank::Urgent, 1));
+    }
+
+    #[test]
+    fn an_account_without_a_limit_admits_everything() {
+        assert!(Purpose::ALL.iter().all(|it| Ledger::default().admits(*it, Rank::Large, 1 << 30)));
+    }
+}

@@ -1,0 +1,219 @@
+//! The last responses of the servers to DNS questions that no view answers: prepared queries, other datacenters, reverse
+//! names, and questions with a token that may not read all rows. A client agent repeats them while the servers fail.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tribune_api::acl::DownPolicy;
+use tribune_api::dns::{self, Config, Question, Rcode, Source};
+use tribune_base::secret::Digest;
+use tribune_base::time::{Duration, Instant};
+use tribune_state::excerpt::Subject;
+
+use crate::request::dns::Attempt;
+use crate::view::View;
+
+/// The last responses at one client agent. The shell keeps them for all its threads.
+#[derive(Debug, Default)]
+pub struct LastAnswers {
+    by_key: BTreeMap<AnswerKey, Last>,
+    /// The memory of all responses, in bytes.
+    len: usize,
+}
+
+/// Questions share a response only if their keys are equal.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct AnswerKey {
+    token: Option<Digest>,
+    /// The subject whose view could answer the question.
+    subject: Option<Subject>,
+    form: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Last {
+    response: Bytes,
+    /// When its question was sent.
+    asked: Instant,
+    /// When the servers have last failed to answer, or were last asked since then.
+    failed: Option<Instant>,
+}
+
+impl AnswerKey {
+    /// The key of a question. `form` has all parts of its packet that the response depends on.
+    pub fn new(
+        (attempt, view): (&Attempt, &View),
+        question: &Question<'_>,
+        config: &Config,
+        form: Vec<u8>,
+    ) -> Self {
+        let subject = match dns::source(question, config) {
+            Source::Excerpt(subject) => Some(subject),
+            Source::Name | Source::State => None,
+        };
+        Self { token: attempt.token(view).map(|it| it.digest), subject, form }
+    }
+
+    /// The token of the question. `None`: the anonymous one.
+    pub const fn token(&self) -> Option<Digest> {
+        self.token
+    }
+
+    const fn len(&self, response: &Bytes) -> usize {
+        response.len() + 2 * self.form.len() + 256
+    }
+}
+
+impl LastAnswers {
+    /// How long a question waits for the servers before it gets the [last response](Self::repeat). With zero, they are
+    /// not asked. `None`: there is no response to repeat.
+    pub fn patience(
+        &mut self,
+        key: &AnswerKey,
+        (view, now): (&View, Instant),
+        config: &Config,
+    ) -> Option<Duration> {
+        let last = self.usable(key, (view, now), config)?;
+        let is_cut_off = view.local_views.as_ref().is_some_and(|it| it.is_cut_off());
+        Some(match &mut last.failed {
+            Some(at) if now < *at + RETRY => Duration::ZERO,
+            Some(at) => {
+                *at = now;
+                PATIENCE_IN_OUTAGE
+            }
+            None if is_cut_off => PATIENCE_IN_OUTAGE,
+            None => PATIENCE,
+        })
+    }
+
+    /// The response to a question that the servers have not answered, if it may be repeated.
+    pub fn repeat(
+        &mut self,
+        key: &AnswerKey,
+        (view, now): (&View, Instant),
+        config: &Config,
+    ) -> Option<Bytes> {
+        let last = self.usable(key, (view, now), config)?;
+        last.failed.get_or_insert(now);
+        Some(last.response.clone())
+    }
+
+    fn usable(
+        &mut self,
+        key: &AnswerKey,
+        (view, now): (&View, Instant),
+        config: &Config,
+    ) -> Option<&mut Last> {
+        let last = self.by_key.get_mut(key)?;
+        let settings = &view.context.acl;
+        let is_denied = settings.is_on() && settings.down_policy == DownPolicy::Deny;
+        // A view without rows knows that the response is outdated.
+        let views = view.local_views.as_ref().zip(key.subject.clone());
+        let is_gone = views.is_some_and(|(it, subject)| it.is_empty(&(key.token, subject)));
+        let is_recent = now.since(last.asked) <= config.max_stale.unwrap_or(AGE_MAX).min(AGE_MAX);
+        (config.allow_stale && is_recent && !is_denied && !is_gone).then_some(last)
+    }
+
+    /// A server has answered a question that was sent at `asked`. Only names that exist are remembered.
+    pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &[u8]) {
+        if rcode == Rcode::ServFail || self.by_key.get(&key).is_some_and(|it| asked < it.asked) {
+            return;
+        }
+        self.len -= self.by_key.remove(&key).map_or(0, |it| key.len(&it.response));
+        if rcode == Rcode::NoError {
+            let response = Bytes::copy_from_slice(response);
+            self.len += key.len(&response);
+            self.by_key.insert(key, Last { response, asked, failed: None });
+        }
+        if LEN_MAX < self.len {
+            let mut times: Vec<_> = self.by_key.values().map(|it| it.asked).collect();
+            times.sort_unstable();
+            self.retain(|_, it| times[times.len() / 4] < it.asked);
+        }
+    }
+
+    /// The servers no longer know this token.
+    pub fn forget(&mut self, token: Option<Digest>) {
+        self.retain(|key, _| key.token != token);
+    }
+
+    fn retain(&mut self, keeps: impl Fn(&AnswerKey, &Last) -> bool) {
+        self.by_key.retain(|key, it| keeps(key, it));
+        self.len = self.by_key.iter().map(|(key, it)| key.len(&it.response)).sum();
+    }
+}
+
+/// Resolvers repeat a question after two to five seconds.
+const PATIENCE: Duration = Duration::from_millis(1_500);
+const PATIENCE_IN_OUTAGE: Duration = Duration::from_millis(200);
+
+/// While the servers fail, they get each question once in this time.
+const RETRY: Duration = Duration::from_secs(1);
+
+const AGE_MAX: Duration = Duration::from_secs(72 * 3_600);
+
+/// Beyond this many bytes, the oldest quarter of the responses is dropped.
+const LEN_MAX: usize = 4 << 20;
+
+#[cfg(test)]
+mod tests {
+    use tribune_api::acl::Mode;
+    use tribune_api::plan::Context;
+
+    use super::*;
+
+    fn key(number: u32) -> AnswerKey {
+        AnswerKey { token: None, subject: None, form: number.to_be_bytes().into() }
+    }
+
+    fn at(millis: u64) -> Instant {
+        Instant::START + Duration::from_millis(millis)
+    }
+
+    fn with_one_answer() -> LastAnswers {
+        let mut last = LastAnswers::default();
+        last.record(key(0), at(0), Rcode::NoError, b"first");
+        last
+    }
+
+    #[test]
+    fn failing_servers_are_asked_once_a_second_until_they_answer() {
+        let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
+        let mut last = with_one_answer();
+        assert_eq!(last.patience(&key(0), (&view, at(1)), &config), Some(PATIENCE));
+        last.record(key(0), at(1), Rcode::ServFail, b"failure");
+        assert_eq!(last.repeat(&key(0), (&view, at(2)), &config).unwrap(), "first");
+        let waits = [3, 1_002, 1_003].map(|it| last.patience(&key(0), (&view, at(it)), &config));
+        assert_eq!(waits, [Duration::ZERO, PATIENCE_IN_OUTAGE, Duration::ZERO].map(Some));
+        last.record(key(0), at(1_002), Rcode::NoError, b"second");
+        assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(PATIENCE));
+        last.record(key(0), at(1_004), Rcode::NxDomain, b"");
+        assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.len), (None, 0));
+    }
+
+    #[test]
+    fn the_settings_decide_whether_a_response_is_repeated() {
+        let is_repeated = |change: fn(&mut Context, &mut Config)| {
+            let (mut context, mut config) = (Context::new("dc1", "c1"), Config::new("dc1"));
+            change(&mut context, &mut config);
+            let view = View::new(context.into());
+            with_one_answer().repeat(&key(0), (&view, at(2_000)), &config).is_some()
+        };
+        assert!(is_repeated(|it, _| it.acl.mode = Mode::Enforcing));
+        assert!(!is_repeated(|it, _| {
+            (it.acl.mode, it.acl.down_policy) = (Mode::Enforcing, DownPolicy::Deny);
+        }));
+        assert!(!is_repeated(|_, it| it.allow_stale = false));
+        assert!(!is_repeated(|_, it| it.max_stale = Some(Duration::from_secs(1))));
+    }
+
+    #[test]
+    fn only_names_that_exist_take_room_and_the_oldest_give_way() {
+        let mut last = with_one_answer();
+        (1..100).for_each(|it| last.record(key(it), at(it.into()), Rcode::NxDomain, &[0; 60_000]));
+        assert_eq!(last.by_key.len(), 1);
+        (1..100).for_each(|it| last.record(key(it), at(it.into()), Rcode::NoError, &[0; 60_000]));
+        assert!(last.len <= LEN_MAX);
+        assert_eq!([0, 99].map(|it| last.by_key.contains_key(&key(it))), [false, true]);
+    }
+}

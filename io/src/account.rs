@@ -1,0 +1,375 @@
+//! Keeps the [account of memory](tribune_api::memory) for all tasks of an agent, and lets them wait for room.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
+use tribune_api::error::Error;
+use tribune_api::memory::{self, CONNECTION_LEN, Ledger, Purpose, Rank};
+use tribune_base::time::Duration;
+
+/// The account of one agent. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Account(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    books: Mutex<Books>,
+    /// Large requests get room in the order of their arrival.
+    line: tokio::sync::Mutex<()>,
+    released: Notify,
+    empty_cache: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The length of all entries that the log has got.
+    written: AtomicU64,
+}
+
+#[derive(Default)]
+struct Books {
+    ledger: Ledger,
+    /// The buffers of answers, by their addresses.
+    held: BTreeMap<usize, Buffer>,
+    /// The cost of those that are not admitted.
+    arrived: usize,
+    /// When a request has last found no room.
+    lacked: Option<Instant>,
+    /// How many requests were refused.
+    refused: u64,
+}
+
+struct Buffer {
+    holders: usize,
+    cost: usize,
+    /// Whether the ledger has it. Otherwise it has arrived from another agent, and its request has not seen it yet.
+    is_admitted: bool,
+}
+
+/// A part of the account. Dropping it makes room for others.
+#[derive(Debug)]
+pub(crate) struct Share {
+    account: Account,
+    purpose: Purpose,
+    len: usize,
+}
+
+/// The body of an answer while it is sent.
+struct Held(Bytes, Account);
+
+/// Stands for the state at the moment at which a long answer has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark(u64);
+
+impl Account {
+    pub(crate) fn new(max: usize) -> Self {
+        let books = Mutex::new(Books { ledger: Ledger::new(max), ..Books::default() });
+        Self(Arc::new(Shared { books, ..Shared::default() }))
+    }
+
+    /// Sets the function that drops all shares of [`Purpose::Cache`].
+    pub(crate) fn set_cache(&self, empty: impl Fn() + Send + Sync + 'static) {
+        _ = self.0.empty_cache.set(Box::new(empty));
+    }
+
+    /// The account as it is now, and the number of requests that it has refused.
+    pub(crate) fn read(&self) -> (Ledger, u64) {
+        let books = self.lock();
+        (books.ledger.clone(), books.refused)
+    }
+
+    pub(crate) fn max(&self) -> usize {
+        self.lock().ledger.max()
+    }
+
+    /// Records memory that is in use already, or whose use cannot be refused.
+    pub(crate) fn record(&self, purpose: Purpose, len: usize) -> Share {
+        self.lock().ledger.resize(purpose, 0, len);
+        Share { account: self.clone(), purpose, len }
+    }
+
+    /// Takes a share if there is room. Others do not give way.
+    pub(crate) fn take_spare(&self, purpose: Purpose, rank: Rank, len: usize) -> Option<Share> {
+        let ledger = &mut self.lock().ledger;
+        ledger.admits(purpose, rank, len).then(|| {
+            ledger.resize(purpose, 0, len);
+            Share { account: self.clone(), purpose, len }
+        })
+    }
+
+    /// Takes a share if there is room, if necessary that of the cache.
+    fn try_take(&self, purpose: Purpose, rank: Rank, len: usize) -> Option<Share> {
+        self.take_spare(purpose, rank, len).or_else(|| {
+            self.0.empty_cache.get().inspect(|empty| empty());
+            self.take_spare(purpose, rank, len).or_else(|| {
+                self.lock().lacked = Some(Instant::now());
+                None
+            })
+        })
+    }
+
+    /// Takes a share, or refuses the request at once.
+    pub(crate) fn take(&self, purpose: Purpose, rank: Rank, len: usize) -> Result<Share, Error> {
+        self.try_take(purpose, rank, len).ok_or_else(|| self.refuse(purpose))
+    }
+
+    /// Waits for a share. Refuses the request at the `deadline`.
+    pub(crate) async fn wait_for(
+        &self,
+        (purpose, rank): (Purpose, Rank),
+        len: usize,
+        deadline: Instant,
+    ) -> Result<Share, Error> {
+        let waiting = async {
+            let _turn = if rank == Rank::Large { Some(self.0.line.lock().await) } else { None };
+            loop {
+                let mut released = pin!(self.0.released.notified());
+                released.as_mut().enable();
+                match self.try_take(purpose, rank, len) {
+                    Some(share) => return share,
+                    None => released.await,
+                }
+            }
+        };
+        match timeout_at(deadline, waiting).await {
+            Ok(share) => Ok(share),
+            // Only a longer one in front of it may have held this request up.
+            Err(_) => self.take(purpose, rank, len),
+        }
+    }
+
+    pub(crate) fn refuse(&self, purpose: Purpose) -> Error {
+        self.lock().refused += 1;
+        purpose.refusal()
+    }
+
+    /// Counts the body of an answer until its last part is dropped. All clients of one buffer share its cost. Returns
+    /// whether there is room. Without a `rank`, the body is counted in any case.
+    pub(crate) fn hold(&self, body: &mut Bytes, rank: Option<Rank>) -> bool {
+        if body.len() <= CONNECTION_LEN {
+            return true;
+        }
+        let mut books = self.lock();
+        let Books { ledger, held, arrived, .. } = &mut *books;
+        let known = held.get(&body.as_ptr().addr());
+        if known.is_none_or(|it| !it.is_admitted) {
+            let cost = known.map_or_else(|| memory::cost(body.len()), |it| it.cost);
+            if rank.is_some_and(|it| !ledger.admits(Purpose::Answers, it, cost)) {
+                return false;
+            }
+            ledger.resize(Purpose::Answers, 0, cost);
+            *arrived -= known.map_or(0, |it| it.cost);
+        }
+        self.wrap(&mut books, body).is_admitted = true;
+        true
+    }
+
+    /// Counts the body of another agent's response until its request [holds](Self::hold) or drops it. Returns whether
+    /// the body is long enough for that.
+    pub(crate) fn on_arrival(&self, body: &mut Bytes) -> bool {
+        let is_long = CONNECTION_LEN < body.len();
+        if is_long {
+            let mut books = self.lock();
+            let cost = self.wrap(&mut books, body).cost;
+            books.arrived += cost;
+        }
+        is_long
+    }
+
+    /// Waits for a moment while responses arrive faster than their requests look at them.
+    pub(crate) async fn let_arrivals_pass(&self) {
+        for _ in 0..1_000 {
+            let is_congested = {
+                let books = self.lock();
+                (books.ledger.max() / 8).max(ARRIVED_MIN) < books.arrived
+            };
+            if !is_congested {
+                return;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn wrap<'a>(&self, books: &'a mut Books, body: &mut Bytes) -> &'a mut Buffer {
+        let new = Buffer { holders: 0, cost: memory::cost(body.len()), is_admitted: false };
+        let buffer = books.held.entry(body.as_ptr().addr()).or_insert(new);
+        buffer.holders += 1;
+        *body = Bytes::from_owner(Held(std::mem::take(body), self.clone()));
+        buffer
+    }
+
+    /// Whether a reader that has taken nothing for so long, and has begun at `mark`, loses its answer.
+    pub(crate) fn gives_up_on(&self, stalled: Duration, mark: Mark) -> bool {
+        STALL_MAX <= stalled || self.is_outdated(mark) || self.is_needed_after(stalled)
+    }
+
+    /// Whether a client that has held its share for so long has to give it to others.
+    pub(crate) fn is_needed_after(&self, held: Duration) -> bool {
+        let books = self.lock();
+        // A restore cannot wait for room.
+        let is_restoring = books.ledger.max() / 4 < books.ledger.used(Purpose::Restore);
+        let stall = if is_restoring { STALL / 5 } else { STALL };
+        stall <= held && books.lacked.is_some_and(|it| it.elapsed() <= WAIT_MAX)
+    }
+
+    /// The log has got `len` more bytes.
+    pub(crate) fn on_written(&self, len: usize) {
+        self.0.written.fetch_add(len as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        Mark(self.0.written.load(Ordering::Relaxed))
+    }
+
+    /// Whether the state at `mark` may keep too many replaced rows from being freed.
+    pub(crate) fn is_outdated(&self, mark: Mark) -> bool {
+        (self.max() / 2).max(OUTDATED_MIN) as u64 <= self.mark().0 - mark.0
+    }
+
+    fn release(&self, change: impl FnOnce(&mut Books)) {
+        let mut books = self.lock();
+        change(&mut books);
+        if books.lacked.is_some() {
+            self.0.released.notify_waiters();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Books> {
+        self.0.books.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Share {
+    /// Grows the share to `len` bytes, or refuses its request.
+    pub(crate) fn grow_to(&mut self, rank: Rank, len: usize) -> Result<(), Error> {
+        if self.len < len {
+            // A share does not compete with itself.
+            let before = self.len;
+            self.resize(0);
+            let grown = self.account.take(self.purpose, rank, len);
+            *self = grown.inspect_err(|_| self.resize(before))?;
+        }
+        Ok(())
+    }
+
+    /// Gives the share another size, also without room.
+    pub(crate) fn resize(&mut self, len: usize) {
+        if len != self.len {
+            let from = std::mem::replace(&mut self.len, len);
+            self.account.release(|it| it.ledger.resize(self.purpose, from, len));
+        }
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let address = self.0.as_ptr().addr();
+        self.1.release(|Books { ledger, held, arrived, .. }| {
+            let buffer = held.get_mut(&address).expect("a body is counted until it is dropped");
+            buffer.holders -= 1;
+            if buffer.holders == 0 {
+                match buffer.is_admitted {
+                    true => ledger.resize(Purpose::Answers, buffer.cost, 0),
+                    false => *arrived -= buffer.cost,
+                }
+                held.remove(&address);
+            }
+        });
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Account").finish_non_exhaustive()
+    }
+}
+
+/// A request has its body, the command that is made of it, and the encoding of that.
+pub(crate) const BODY_COPIES: usize = 3;
+
+/// How long a request waits for room.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// After this time without progress, a client loses its share if others lack room.
+pub(crate) const STALL: Duration = Duration::from_secs(5);
+
+/// After this time, it loses the share in any case.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(300);
+
+/// Responses of this many bytes may wait for their requests, however small the account is.
+const ARRIVED_MIN: usize = 4 << 20;
+
+/// A long answer outlasts writes of this many bytes, however small the account is.
+const OUTDATED_MIN: usize = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const LARGE: (Purpose, Rank) = (Purpose::Answers, Rank::Large);
+
+    #[test]
+    fn the_clients_of_one_body_share_its_cost_until_the_last_part_is_dropped() {
+        let account = Account::new(4 * MIB);
+        let used = || account.read().0.used(Purpose::Answers);
+        let mut bodies = vec![Bytes::from(vec![0; 2 * MIB]); 100];
+        assert!(bodies.iter_mut().all(|it| account.hold(it, Some(Rank::Large))));
+        assert!(!account.hold(&mut vec![0; MIB].into(), Some(Rank::Large)));
+        let part = bodies[7].slice(5..9);
+        drop(bodies);
+        assert_eq!(used(), 3 * MIB);
+        drop(part);
+        assert_eq!(used(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_pauses_until_the_responses_that_have_arrived_are_held_or_dropped() {
+        let (account, start) = (Account::new(4 * MIB), Instant::now());
+        let mut bodies = [(); 3].map(|()| Bytes::from(vec![0; 2 * MIB]));
+        assert!(bodies.iter_mut().all(|it| account.on_arrival(it)));
+        account.let_arrivals_pass().await;
+        let (paused, [mut held, mut refused, _third]) = (start.elapsed(), bodies);
+        assert_eq!(
+            [&mut held, &mut refused].map(|it| account.hold(it, Some(Rank::Large))),
+            [true, false]
+        );
+        drop(refused);
+        account.let_arrivals_pass().await;
+        assert!(!paused.is_zero() && paused == start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_cache_gives_way_first_and_then_a_request_waits_until_its_deadline() {
+        let (account, start) = (Account::new(8 * MIB), Instant::now());
+        let cache = Mutex::new(account.take_spare(Purpose::Cache, Rank::Large, 2 * MIB));
+        account.set_cache(move || drop(cache.lock().unwrap().take()));
+        let first = account.record(Purpose::Answers, 4 * MIB);
+        let _second = account.wait_for(LARGE, 4 * MIB, start).await.unwrap();
+        assert!(!account.is_needed_after(STALL));
+
+        let refusal = account.wait_for(LARGE, MIB, start + WAIT_MAX).await.unwrap_err();
+        assert_eq!((refusal.status(), start.elapsed(), account.read().1), (503, WAIT_MAX, 1));
+        assert_eq!([STALL / 2, STALL].map(|it| account.is_needed_after(it)), [false, true]);
+        tokio::spawn(async move {
+            sleep(WAIT_MAX / 3).await;
+            drop(first);
+        });
+        account.wait_for(LARGE, MIB, start + 2 * WAIT_MAX).await.unwrap();
+        assert_eq!(start.elapsed(), WAIT_MAX + WAIT_MAX / 3);
+    }
+}

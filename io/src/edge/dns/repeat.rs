@@ -1,0 +1,78 @@
+//! Forwards the questions of a client agent to its servers, and repeats their last responses while they fail.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tokio::time::timeout;
+use tribune_api::dns::Rcode;
+use tribune_api::error::Error;
+use tribune_core::Call;
+use tribune_core::request::dns::{AnswerKey, LastAnswers};
+use tribune_core::rpc::Recipient;
+
+use super::wire::{HEADER_LEN, answer_key, first_question, rcode};
+use super::{ReceivedQuestion, Source, ask};
+use crate::handle::AgentHandle;
+
+/// Returns the response of a server, or else the last one that may be repeated.
+pub(super) async fn ask_server(
+    agent: &AgentHandle,
+    question: &ReceivedQuestion,
+    source: &impl Source,
+) -> Option<Bytes> {
+    let (config, asked) = (source.config(), agent.now());
+    let asking = ask(agent, question, source, Recipient::AnyServer);
+    let Some(key) = answer_key(question, (source.attempt(), &agent.view()), &config) else {
+        return asking.await.ok();
+    };
+    let (own_agent, own_key) = (agent.clone(), key.clone());
+    let recording = async move {
+        let response = asking.await.ok()?;
+        let rcode = [Rcode::NoError, Rcode::ServFail]
+            .into_iter()
+            .find(|it| rcode(&response) == Some(*it as u8));
+        if rcode == Some(Rcode::ServFail) {
+            forget_if_revoked(&own_agent, &own_key).await;
+        }
+        lock(&own_agent).record(own_key, asked, rcode.unwrap_or(Rcode::NxDomain), &response);
+        Some(response)
+    };
+    let patience = lock(agent).patience(&key, (&agent.view(), asked), &config);
+    let response = match patience {
+        None => return recording.await,
+        Some(it) if it.is_zero() => None,
+        // A slow response is still recorded after its client has got the earlier one.
+        Some(it) => timeout(it, tokio::spawn(recording)).await.ok().and_then(Result::ok).flatten(),
+    };
+    if response.as_ref().is_some_and(|it| rcode(it) != Some(Rcode::ServFail as u8)) {
+        return response;
+    }
+    let last = lock(agent).repeat(&key, (&agent.view(), agent.now()), &config);
+    last.map(|it| addressed(&it, &question.packet)).or(response)
+}
+
+/// A server also fails a question whose token it does not know.
+async fn forget_if_revoked(agent: &AgentHandle, key: &AnswerKey) {
+    let is_guarded = agent.view().context.acl.is_on();
+    if is_guarded
+        && matches!(agent.submit(Call::Confirm(key.token())).await, Err(Error::UnknownToken))
+    {
+        lock(agent).forget(key.token());
+    }
+}
+
+/// Returns `response` with the id of `packet`, and with its spelling of the name.
+fn addressed(response: &[u8], packet: &[u8]) -> Bytes {
+    let mut response = response.to_vec();
+    let name = first_question(packet).map(|it| it.0).unwrap_or_default();
+    if let Some(start) = response.get_mut(..HEADER_LEN + name.len()) {
+        start[..2].copy_from_slice(&packet[..2]);
+        start[HEADER_LEN..].copy_from_slice(name);
+    }
+    response.into()
+}
+
+fn lock(agent: &AgentHandle) -> MutexGuard<'_, LastAnswers> {
+    let last: &Mutex<_> = &agent.shared().edge.last_answers;
+    last.lock().unwrap_or_else(PoisonError::into_inner)
+}

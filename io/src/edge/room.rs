@@ -1,0 +1,142 @@
+//! The memory in which the answer to one request is built.
+//!
+//! The length of an answer is unknown until it is built. So the first attempt stops at a length that needs no share
+//! of the account. If that is too short, the request waits for a share, and is evaluated again.
+
+use std::cell::Cell;
+
+use tokio::time::Instant;
+use tribune_api::error::Error;
+use tribune_api::http::{Content, Request};
+use tribune_api::memory::{self, Purpose, Rank};
+use tribune_api::plan::Evaluation;
+use tribune_core::{Answer, Answers, Question, View};
+
+use crate::account::{Account, Share, WAIT_MAX};
+use crate::handle::AgentHandle;
+
+/// Evaluates the queries of one request, as far as their answers fit.
+#[derive(Debug)]
+pub(crate) struct Room<'a> {
+    agent: &'a AgentHandle,
+    /// What the request has to [wait](Self::wait) for.
+    lack: Cell<Option<Lack>>,
+    /// `None` until the request has lacked room.
+    waited: Option<Box<Waited>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Lack {
+    /// An evaluation has stopped at [`Room::len_max`].
+    Longer,
+    /// A share of this many bytes.
+    Share(Rank, usize),
+}
+
+#[derive(Debug)]
+struct Waited {
+    deadline: Instant,
+    len_max: usize,
+    share: Option<Share>,
+}
+
+impl<'a> Room<'a> {
+    pub(crate) const fn new(agent: &'a AgentHandle) -> Self {
+        Self { agent, lack: Cell::new(None), waited: None }
+    }
+
+    /// Whether the request has to [wait](Self::wait) for room. Its last evaluation is then of no use.
+    pub(crate) const fn is_lacking(&self) -> bool {
+        self.lack.get().is_some()
+    }
+
+    /// Waits for the share in which the next answer is built.
+    pub(crate) async fn wait(&mut self) -> Result<(), Error> {
+        let (account, longest) = (self.account(), self.agent.view().context.limits.answer.max);
+        let new = || {
+            Waited { deadline: Instant::now() + WAIT_MAX, len_max: FIRST_LEN_MAX, share: None }
+                .into()
+        };
+        let waited = self.waited.get_or_insert_with(new);
+        waited.share = None;
+        // A buffer that doubles exists twice for a moment.
+        let cost = |len: usize| len.saturating_mul(5) / 2;
+        let (rank, len) = match self.lack.take() {
+            Some(Lack::Share(rank, len)) => (rank, len),
+            Some(Lack::Longer) | None => {
+                let is_ample = cost(longest) <= account.max() / 8;
+                waited.len_max =
+                    if is_ample { longest } else { waited.len_max.saturating_mul(4).min(longest) };
+                (Rank::Large, cost(waited.len_max))
+            }
+        };
+        waited.share =
+            Some(account.wait_for((Purpose::Answers, rank), len, waited.deadline).await?);
+        Ok(())
+    }
+
+    /// Returns the share for a long evaluation, because the request may wait for a change now.
+    pub(crate) fn give_back(&mut self) {
+        self.waited.take_if(|it| FIRST_LEN_MAX < it.len_max);
+    }
+
+    /// The answer will have about `len` bytes, and cannot be refused by then.
+    pub(crate) fn expect(&self, request: &Request<'_>, len: usize) {
+        self.lack.set(Some(Lack::Share(Rank::of(request.path, len), 3 * len)));
+    }
+
+    /// Counts an answer until it is sent. Returns false if there is no room for it, and the request may be repeated.
+    #[inline]
+    pub(crate) fn hold(&self, answer: &mut Answer, request: &Request<'_>) -> bool {
+        let (has_meta, is_backup) =
+            (answer.response.meta.is_some(), answer.response.content == Content::Archive);
+        let body = match &mut answer.pieces {
+            Some(pieces) => pieces.current_mut(),
+            None => &mut answer.response.body,
+        };
+        if body.len() <= memory::CONNECTION_LEN {
+            return true;
+        }
+        // A transaction that only reads has metadata. The number of backups has a limit of its own.
+        let may_repeat = (!request.changes() || has_meta) && !is_backup;
+        let rank = Rank::of(request.path, body.len());
+        let is_held =
+            self.account().hold(body, (may_repeat && self.waited.is_none()).then_some(rank));
+        self.lack.set((!is_held).then(|| Lack::Share(rank, memory::cost(body.len()))));
+        is_held
+    }
+
+    /// Lets an answer for many clients take over the share in which it was built.
+    pub(crate) fn pass_to(self, answer: &mut Answer) {
+        if self.waited.is_some() {
+            self.account().hold(&mut answer.response.body, None);
+        }
+    }
+
+    fn len_max(&self) -> usize {
+        self.waited.as_ref().map_or(FIRST_LEN_MAX, |it| it.len_max)
+    }
+
+    fn account(&self) -> &'a Account {
+        self.agent.protection().account()
+    }
+}
+
+impl Answers for Room<'_> {
+    fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
+        self.agent.answers().evaluate_within(view, question, self.len_max()).unwrap_or_else(|| {
+            self.lack.set(Some(Lack::Longer));
+            Evaluation::of_error(Purpose::Answers.refusal(), question.0.index(&view.snapshot))
+        })
+    }
+
+    fn digest(&self, view: &View, question: Question<'_>) -> u64 {
+        self.agent.answers().digest_within(view, question, self.len_max()).unwrap_or_else(|| {
+            self.lack.set(Some(Lack::Longer));
+            0
+        })
+    }
+}
+
+/// As long as the first piece of a list.
+const FIRST_LEN_MAX: usize = 2 << 20;

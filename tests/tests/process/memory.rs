@@ -1,0 +1,359 @@
+//! Many requests at once, in a secure datacenter with little memory.
+//!
+//! `TRIBUNE_FLOOD_SECONDS` makes the flood longer and fills the whole quota, which needs an optimised `TRIBUNE_BINARY`.
+//! `TRIBUNE_FLOOD_SEED` chooses other requests.
+
+#![allow(clippy::print_stderr)] // A long run reports its figures.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use serde_json::{Value, json};
+use tribune_base::rng::Rng;
+use tribune_tests::agent::{Agent, WAIT_MAX, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
+use tribune_tests::dns::{answer_count, question};
+
+/// The method, the target and the body of a request.
+type Request = (String, String, Vec<u8>);
+
+fn variable(name: &str) -> Option<u64> {
+    env::var(name).ok().map(|it| it.parse().unwrap())
+}
+
+fn configure(agent: &mut Agent) {
+    agent.limit_memory(512 << 20);
+    agent.add_argument("-hcl=limits { http_max_conns_per_client = 0 }");
+    agent.add_argument("-hcl=performance { raft_multiplier = 5 }");
+    agent.add_argument("-ui");
+}
+
+/// Writes values of 500 KB below `t/`, and a service `web` whose instances repeat their large node.
+fn fill(agent: &Agent, values: usize, instances: usize) {
+    let meta: BTreeMap<_, _> = (0..32).map(|it| (format!("m{it}"), "x".repeat(500))).collect();
+    let node = json!({ "Node": "big", "Address": "10.0.0.1", "NodeMeta": meta });
+    assert_eq!(agent.put("/v1/catalog/register", node.to_string()).status, 200);
+    for batch in 0..2 {
+        let instance = |n| {
+            let service = json!({ "ID": format!("i{batch}-{n}"), "Service": "web" });
+            json!({ "Service": { "Verb": "set", "Node": "big", "Service": service } })
+        };
+        assert_eq!(
+            agent
+                .put("/v1/txn", Value::from_iter((0..instances / 2).map(instance)).to_string())
+                .status,
+            200
+        );
+    }
+    let query = json!({ "Name": "web", "Service": { "Service": "web" } });
+    assert_eq!(agent.call("POST", "/v1/query", query.to_string().as_bytes()).status, 200);
+    for n in 0..values {
+        let folder = if n < 60 { "t" } else { "u" };
+        let status = agent.put(&format!("/v1/kv/{folder}/{n}"), vec![n as u8; 500_000]).status;
+        assert!(matches!(status, 200 | 507), "{status}");
+    }
+}
+
+/// Requests with large answers or bodies.
+fn large_requests() -> Vec<Request> {
+    let get = |target: &str| ("GET".to_owned(), target.to_owned(), Vec::new());
+    let tree = json!({ "KV": { "Verb": "get-tree", "Key": "t/" } });
+    let set = json!({ "KV": { "Verb": "set", "Key": "written" } });
+    let transaction = |it: Value| ("PUT".to_owned(), "/v1/txn".to_owned(), it.to_string().into());
+    vec![
+        transaction(json!([tree])),
+        transaction(json!([tree, set])),
+        ("PUT".to_owned(), "/v1/kv/t/0".to_owned(), vec![7; 500_000]),
+        ("PUT".to_owned(), "/v1/kv/t/0".to_owned(), vec![8; 500_000]),
+        get("/v1/kv/t/1"),
+        get("/v1/kv/t/?recurse"),
+        get("/v1/kv/t/?recurse&index=1&stale"),
+        get("/v1/kv/t/?recurse&index=99999999&wait=1s"),
+        get("/v1/health/service/web?near=big"),
+        get("/v1/health/service/web?stale&pretty"),
+        get("/v1/health/service/web?cached&filter=Service.ID+!=+NUMBER"),
+        get("/v1/catalog/service/web?cached&near=big&tag=&NUMBER"),
+        get("/v1/query/web/execute"),
+        get("/v1/query/web/execute?cached&limit=2NUMBER"),
+        get("/ui/dc1/services/web"),
+    ]
+}
+
+/// A request for each route of the API, except for those that end agents, tokens or the leadership.
+fn all_routes(agent: &Agent) -> Vec<Request> {
+    let description = agent.get("/v1/openapi").json();
+    let spared = [
+        "leave",
+        "/raft/",
+        "evict",
+        "/acl/",
+        "/agent/token",
+        "keyring",
+        "cluster-key",
+        "/join",
+        "maintenance",
+        "snapshot",
+    ];
+    let mut requests = Vec::new();
+    for (path, methods) in description["paths"].as_object().unwrap() {
+        let parts = path.split('/').map(|it| if it.starts_with('{') { "other" } else { it });
+        let target = parts.collect::<Vec<_>>().join("/");
+        for method in methods.as_object().unwrap().keys().filter(|it| *it != "parameters") {
+            if method == "get" && !path.contains("snapshot")
+                || spared.iter().all(|it| !path.contains(it))
+            {
+                requests.push((method.to_uppercase(), target.clone(), Vec::new()));
+            }
+        }
+    }
+    assert!(100 < requests.len(), "{requests:?}");
+    requests
+}
+
+/// Sends a request, and returns the connection after the head of the response.
+fn send(
+    (http, token): (SocketAddr, &str),
+    (method, target, body): &Request,
+) -> io::Result<(String, TcpStream)> {
+    let mut stream = TcpStream::connect(http)?;
+    stream.set_read_timeout(Some(WAIT_MAX))?;
+    let headers = format!("X-Consul-Token: {token}\r\nContent-Length: {}", body.len());
+    stream.write_all(
+        &[format!("{method} {target} HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes(), body].concat(),
+    )?;
+    let (mut head, mut byte) = (Vec::new(), [0]);
+    while !head.ends_with(b"\r\n\r\n") {
+        stream.read_exact(&mut byte)?;
+        head.push(byte[0]);
+    }
+    Ok((String::from_utf8_lossy(&head).into_owned(), stream))
+}
+
+/// Sends requests until the flood `is_over`, and does not read every third answer. Returns the statuses.
+fn flood(
+    agent: (SocketAddr, &str),
+    [large, all]: [&[Request]; 2],
+    mut rng: Rng,
+    is_over: &AtomicBool,
+) -> Vec<String> {
+    let (mut statuses, mut stalled) = (Vec::new(), None);
+    while !is_over.load(Ordering::Relaxed) {
+        let requests = if rng.chance(1, 3) { all } else { large };
+        let (method, target, body) = requests[rng.below(requests.len() as u64) as usize].clone();
+        let request = (method, target.replace("NUMBER", &rng.below(100).to_string()), body);
+        let Ok((head, mut stream)) = send(agent, &request) else {
+            statuses.push("none".to_owned());
+            continue;
+        };
+        assert!(&head[9..12] != "503" || head.contains("Retry-After: "), "{}: {head}", request.1);
+        statuses.push(head[9..12].to_owned());
+        if rng.chance(1, 3) {
+            stalled = Some(stream);
+        } else if !request.1.contains("monitor") && !request.1.contains("stream") {
+            _ = io::copy(&mut stream, &mut io::sink());
+        }
+        thread::sleep(rng.up_to(Duration::from_secs(2)));
+    }
+    drop(stalled);
+    statuses
+}
+
+/// Makes the requests that always go on. Returns the longest time for one of them.
+fn probe(agent: &Agent, session: &str) -> Duration {
+    let requests = [
+        ("GET", "/v1/kv/small".to_owned()),
+        ("PUT", "/v1/kv/small".to_owned()),
+        ("PUT", format!("/v1/session/renew/{session}")),
+        ("PUT", "/v1/agent/check/pass/alive".to_owned()),
+        ("GET", "/v1/agent/metrics".to_owned()),
+        ("GET", "/v1/operator/raft/configuration".to_owned()),
+    ];
+    let timed = |(method, path): (&str, String)| {
+        let start = Instant::now();
+        let response = agent.call(method, &path, b"");
+        assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
+        start.elapsed()
+    };
+    assert_eq!(answer_count(&agent.dns_tcp(&question("c1.node.consul"))), 1);
+    requests.map(timed).into_iter().max().unwrap()
+}
+
+fn backup(agent: &Agent) -> Vec<u8> {
+    let (request, mut body) =
+        (("GET".to_owned(), "/v1/snapshot".to_owned(), Vec::new()), Vec::new());
+    let (head, mut stream) = send((agent.http, agent.token.as_ref().unwrap()), &request).unwrap();
+    assert!(head.starts_with("HTTP/1.0 200"), "{head}");
+    stream.read_to_end(&mut body).unwrap();
+    body
+}
+
+fn peak_mib(agent: &Agent) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
+    let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:")).unwrap();
+    line.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
+}
+
+fn used_mib(agent: &Agent, purpose: &str) -> u64 {
+    let metrics = agent.get("/v1/agent/metrics").json();
+    let mut gauges = metrics["Gauges"].as_array().unwrap().iter();
+    gauges.find(|it| it["Labels"]["purpose"] == purpose).unwrap()["Value"].as_f64().unwrap() as u64
+        >> 20
+}
+
+#[test]
+fn no_flood_ends_an_agent_or_stops_small_requests() {
+    let (seconds, seed) =
+        (variable("TRIBUNE_FLOOD_SECONDS"), variable("TRIBUNE_FLOOD_SEED").unwrap_or(1));
+    let (values, instances, clients) =
+        if seconds.is_some() { (180, 250, 600) } else { (3, 20, 60) };
+    let mut all = Datacenter::start_with(Mode::Secure, |agent| {
+        configure(agent);
+        // An unoptimised binary fills only a small account in time.
+        if variable("TRIBUNE_FLOOD_SECONDS").is_none() {
+            agent.add_argument("-hcl=limits { requests_max_size = 8000000 }");
+        }
+    });
+    let (leader, token) = (all.leader(), all.client.token.clone().unwrap());
+    for agent in [&all.servers[leader], &all.client] {
+        assert_eq!(
+            agent.put("/v1/agent/token/dns", json!({ "Token": token }).to_string()).status,
+            200
+        );
+        assert_eq!(
+            agent
+                .put(
+                    "/v1/agent/check/register",
+                    r#"{"Name":"alive","TTL":"1h","Status":"passing"}"#
+                )
+                .status,
+            200
+        );
+    }
+    ["small", "written"].iter().for_each(|it| _ = all.client.put(&format!("/v1/kv/{it}"), ""));
+    let session = all.client.put("/v1/session/create", r#"{"TTL":"1h"}"#).json()["ID"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    fill(&all.servers[leader], values, instances);
+    let term = |agent: &Agent| agent.get("/v1/agent/self").json()["Stats"]["raft"]["term"].clone();
+    let first_term = term(&all.servers[leader]);
+    assert!(first_term.is_string());
+    let (large, routes, is_over) =
+        (large_requests(), all_routes(&all.client), AtomicBool::new(false));
+    let joining = all.prepare_server();
+    let (servers, [joining]) = all.cluster.servers.split_at_mut(joining) else { unreachable!() };
+    let (agents, mut statuses) = ([&servers[leader], &all.client], BTreeMap::<_, u32>::new());
+
+    let slowest = thread::scope(|scope| {
+        let start = |n: u64| {
+            let (agent, requests, is_over) =
+                ((agents[n as usize % 2].http, &*token), [&*large, &*routes], &is_over);
+            scope.spawn(move || flood(agent, requests, Rng::new(seed << 16 | n), is_over))
+        };
+        let floods: Vec<_> = (0..clients).map(start).collect();
+        let operator = scope.spawn(|| {
+            joining.spawn();
+            let backup = backup(agents[0]);
+            let restored = agents[0].put("/v1/snapshot", backup);
+            assert_eq!(restored.status, 200, "{}", restored.text());
+        });
+        let (end, mut slowest) =
+            (Instant::now() + Duration::from_secs(seconds.unwrap_or(4)), Duration::ZERO);
+        let probing = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            while Instant::now() < end || !operator.is_finished() {
+                slowest = agents.iter().map(|it| probe(it, &session)).fold(slowest, Duration::max);
+                thread::sleep(Duration::from_millis(100));
+            }
+        }));
+        is_over.store(true, Ordering::Relaxed);
+        floods
+            .into_iter()
+            .flat_map(|it| it.join().unwrap())
+            .for_each(|it| *statuses.entry(it).or_default() += 1);
+        probing.map(|()| slowest)
+    });
+
+    all.cluster.servers.iter_mut().chain([&mut all.client]).for_each(Agent::assert_runs);
+    let peaks: Vec<_> = all.servers.iter().chain([&all.client]).map(peak_mib).collect();
+    eprintln!(
+        "seed {seed}: {statuses:?}, the slowest small request took {slowest:?}, peaks in MiB: {peaks:?}"
+    );
+    assert!(slowest.is_ok() && statuses.contains_key("200"), "{statuses:?}");
+    assert_eq!(term(&all.servers[leader]), first_term, "there was an election");
+    all.wait_for_voters(4);
+    for agent in [&all.servers[leader], &all.client] {
+        eventually("the account is free again", || {
+            ["bodies", "queries", "restore"].map(|it| used_mib(agent, it)) == [0; 3]
+        });
+    }
+}
+
+#[test]
+fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
+    let small = "-hcl=limits { requests_max_size = 20000000 }";
+    let server = Agent::start_server("n1", "dc1", &[small]);
+    let client =
+        Agent::start_as("c1", &["-bind=127.0.0.1", &format!("-retry-join={}", server.lan), small]);
+    fill(&server, 16, 2);
+    let tree = &large_requests()[0];
+    let whole = server.put("/v1/txn", &tree.2).body;
+    for agent in [&server, &client] {
+        let (head, mut stalled) = send((agent.http, ""), tree).unwrap();
+        assert!(head.starts_with("HTTP/1.0 200"), "{head}");
+        assert!(10 < used_mib(&server, "answers"));
+        let refusal = agent.put("/v1/txn", &tree.2);
+        assert_eq!((refusal.status, refusal.header("retry-after")), (503, Some("1")));
+        assert!(refusal.text().contains("limits.requests_max_size"), "{}", refusal.text());
+        assert_eq!(agent.get("/v1/kv/t/?keys").status, 200);
+
+        eventually("the reader has lost its share", || {
+            let mut body = Vec::new();
+            _ = send((agent.http, ""), tree).unwrap().1.read_to_end(&mut body);
+            body == whole
+        });
+        assert!(io::copy(&mut stalled, &mut io::sink()).unwrap_or_default() < whole.len() as u64);
+    }
+    assert!(server.get("/v1/operator/diagnose").text().contains("memory_full"));
+}
+
+/// The two states have no key in common, and each fills the quota with short ones.
+#[test]
+#[ignore = "needs an optimised TRIBUNE_BINARY"]
+fn a_restore_that_fits_the_quota_ends_no_server() {
+    let mut all = Datacenter::start_with(Mode::Secure, configure);
+    let leader = &all.servers[all.leader()];
+    let fill = |folder: &str| {
+        let (caller, mut count) = (leader.caller(), 0);
+        let set = |n: usize| json!({ "KV": { "Verb": "set", "Key": format!("{folder}/{n:07}"), "Value": "A".repeat(52) } });
+        while caller
+            .call(
+                "PUT",
+                "/v1/txn",
+                Value::from_iter((count..count + 128).map(set)).to_string().as_bytes(),
+            )
+            .unwrap()
+            .status
+            != 507
+        {
+            count += 128;
+        }
+        count
+    };
+    let count = fill("a");
+    let backup = backup(leader);
+    assert_eq!(leader.call("DELETE", "/v1/kv/a/?recurse", b"").status, 200);
+    assert!(400_000 < count && 400_000 < fill("b"));
+    let restored = leader.put("/v1/snapshot", backup);
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    for server in &all.servers {
+        eventually("each server has the backup", || {
+            server.get("/v1/kv/a/0000007?stale").status == 200
+        });
+    }
+    all.servers.iter_mut().for_each(Agent::assert_runs);
+    eprintln!("peaks in MiB: {:?}", all.servers.iter().map(peak_mib).collect::<Vec<_>>());
+}

@@ -75,6 +75,8 @@ impl LastAnswers {
     ) -> Option<Duration> {
         let last = self.usable(key, (view, now), config)?;
         let is_cut_off = view.local_views.as_ref().is_some_and(|it| it.is_cut_off());
+        // An old failure says nothing about the servers now.
+        last.failed.take_if(|it| *it + RETRY * 10 <= now);
         Some(match &mut last.failed {
             Some(at) if now < *at + RETRY => Duration::ZERO,
             Some(at) => {
@@ -189,6 +191,14 @@ mod tests {
         assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(PATIENCE));
         last.record(key(0), at(1_004), Rcode::NxDomain, b"");
         assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.len), (None, 0));
+    }
+
+    #[test]
+    fn long_after_a_failure_the_servers_get_their_usual_time() {
+        let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
+        let mut last = with_one_answer();
+        last.repeat(&key(0), (&view, at(1)), &config).unwrap();
+        assert_eq!(last.patience(&key(0), (&view, at(60_000)), &config), Some(PATIENCE));
     }
 
     #[test]

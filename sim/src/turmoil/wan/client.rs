@@ -2,6 +2,7 @@
 //! datacenters, through the agents of their own one, and check the responses.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use tokio::task::spawn_local;
@@ -42,6 +43,9 @@ struct SimClient {
     all: SimClients,
     rng: Rng,
 }
+
+/// The agents that may have got a DNS answer from a datacenter. With a time, the last one has certainly had records.
+type Asked = BTreeMap<(String, Dc), Option<Duration>>;
 
 /// A request with its response.
 #[derive(Debug)]
@@ -150,11 +154,12 @@ impl SimClient {
 
     /// Looks up the services of all datacenters, over HTTP and DNS.
     async fn look_up(mut self) {
+        let mut asked = Asked::new();
         while self.pause(100, 400).await {
             let (target, dns) = (self.dc(), self.rng.chance(1, 2));
             let Some(host) = self.host() else { continue };
             if dns {
-                self.ask_dns(&host, target).await;
+                self.ask_dns(&host, target, &mut asked).await;
             } else {
                 self.ask_health(&host, target).await;
             }
@@ -238,7 +243,7 @@ impl SimClient {
         }
     }
 
-    async fn ask_dns(&self, host: &str, target: Dc) {
+    async fn ask_dns(&self, host: &str, target: Dc, asked: &mut Asked) {
         let begin = now();
         let name = format!("web.service.{}.consul", dc_name(target));
         let response = dns_client::ports(host, &name, DNS_WAIT_MAX).await;
@@ -249,13 +254,27 @@ impl SimClient {
         };
         let what = format!("{name} at {host}: {result}, {} ms", took.as_millis());
         self.note("dns", begin, what.clone());
-        if forecast.is_reachable_since(self.all.dc, target, begin) {
-            let id = if target == self.all.dc { "MD-2" } else { "MD-5" };
+        let (dc, key) = (self.all.dc, (host.to_owned(), target));
+        let is_reachable = forecast.is_reachable_since(dc, target, begin);
+        if is_reachable {
+            let id = if target == dc { "MD-2" } else { "MD-5" };
             self.check(id, response.is_ok(), || what.clone());
-        } else if forecast.is_unreachable_since(self.all.dc, target, begin) {
-            self.check("MD-2", response.is_err(), || {
-                format!("{what}: a response, although the datacenter is unreachable")
-            });
+        }
+        if forecast.is_unreachable_since(dc, target, begin) {
+            // Only a client agent repeats answers, until it restarts.
+            let is_client = (0..self.all.size.agents).any(|it| agent_name(dc, it) == host);
+            match asked.get(&key).filter(|_| is_client) {
+                None => self.check("MD-2", response.is_err(), || {
+                    format!("{what}: a response, although the datacenter is unreachable")
+                }),
+                Some(Some(at)) if forecast.is_working_since(dc, *at) => {
+                    self.check("MD-2", response.is_ok(), || format!("{what}: not the last answer"));
+                }
+                Some(_) => {}
+            }
+        } else {
+            let exists = is_reachable && response.as_ref().is_ok_and(|it| !it.is_empty());
+            asked.insert(key, exists.then_some(begin));
         }
         if let Ok(ports) = response {
             self.check_ports(target, begin, &what, ports);

@@ -162,6 +162,21 @@ fn flood(
     statuses
 }
 
+/// Creates what [`probe`] uses, and returns the session.
+fn prepare_probes(agents: [&Agent; 2], token: &str) -> String {
+    let check = r#"{"Name":"alive","TTL":"1h","Status":"passing"}"#;
+    for agent in agents {
+        let token = json!({ "Token": token }).to_string();
+        assert_eq!(agent.put("/v1/agent/token/dns", token).status, 200);
+        assert_eq!(agent.put("/v1/agent/check/register", check).status, 200);
+    }
+    for key in ["small", "written"] {
+        assert_eq!(agents[0].put(&format!("/v1/kv/{key}"), "").status, 200);
+    }
+    let session = agents[1].put("/v1/session/create", r#"{"TTL":"1h"}"#).json();
+    session["ID"].as_str().unwrap().to_owned()
+}
+
 /// Makes the requests that always go on. Returns the longest time for one of them.
 fn probe(agent: &Agent, session: &str) -> Duration {
     let requests = [
@@ -218,26 +233,7 @@ fn no_flood_ends_an_agent_or_stops_small_requests() {
         }
     });
     let (leader, token) = (all.leader(), all.client.token.clone().unwrap());
-    for agent in [&all.servers[leader], &all.client] {
-        assert_eq!(
-            agent.put("/v1/agent/token/dns", json!({ "Token": token }).to_string()).status,
-            200
-        );
-        assert_eq!(
-            agent
-                .put(
-                    "/v1/agent/check/register",
-                    r#"{"Name":"alive","TTL":"1h","Status":"passing"}"#
-                )
-                .status,
-            200
-        );
-    }
-    ["small", "written"].iter().for_each(|it| _ = all.client.put(&format!("/v1/kv/{it}"), ""));
-    let session = all.client.put("/v1/session/create", r#"{"TTL":"1h"}"#).json()["ID"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let session = prepare_probes([&all.servers[leader], &all.client], &token);
     fill(&all.servers[leader], values, instances);
     let term = |agent: &Agent| agent.get("/v1/agent/self").json()["Stats"]["raft"]["term"].clone();
     let first_term = term(&all.servers[leader]);

@@ -106,8 +106,9 @@ impl Container {
         };
         let offer = place.filter(|_| is_up).map(|it| label::offer(&inspection, it, host));
         self.last = Some((inspection, since));
-        // A container loses its addresses while it stops.
-        if offer.is_some() && (self.offer.is_none() || self.stopping_until().is_none()) {
+        // A container loses its addresses while it stops. Those of an earlier run are wrong in any case.
+        let keeps_offer = is_same_run && self.offer.is_some() && self.stopping_until().is_some();
+        if offer.is_some() && !keeps_offer {
             self.offer = offer;
         }
     }

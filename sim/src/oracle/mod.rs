@@ -428,8 +428,9 @@ impl Oracle {
     pub(crate) fn on_timer(&mut self, it: &After<'_>) {
         self.contact.on_timer(&mut self.report, it);
         // A leader that departs begins the next transfer in the step that abandons one. ST-1 limits them all.
-        if !self.departures.is_departing(it.server) {
-            self.transfer.on_timer(&mut self.report, it);
+        match self.departures.is_departing(it.server) {
+            true => self.transfer.reset(it.server),
+            false => self.transfer.on_timer(&mut self.report, it),
         }
     }
 

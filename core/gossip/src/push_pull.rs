@@ -128,12 +128,13 @@ impl Pool {
         Ok(added)
     }
 
-    /// Adds the entry of the other side if it still has another address or other tags, so that the other side
-    /// refutes it. Digests cover neither, and a member that restarts may reach its old incarnation again.
+    /// Adds the entry of the other side if it still has another address, id or tags, so that the other side refutes
+    /// it. Digests cover none of these, and a member that restarts may reach its old incarnation again.
     fn add_previous_entry(&self, other: &Entry, entries: &mut Vec<Entry>) {
-        let Alive { name, id, .. } = &other.alive;
+        let Alive { name, id, addr, .. } = &other.alive;
         let known = self.members.find(name).map(|it| self.members.get(it));
-        let known = known.filter(|it| it.member.id == *id && alive(&it.member) != other.alive);
+        let known = known.filter(|it| it.member.id == *id || it.member.addr == *addr);
+        let known = known.filter(|it| alive(&it.member) != other.alive);
         if entries.iter().all(|it| it.alive.name != *name) {
             entries.extend(known.map(|it| self.entry(it)));
         }

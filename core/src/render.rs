@@ -70,6 +70,19 @@ pub trait Answers {
         query.evaluate(rows, &view.coordinates, &view.context, pretty)
     }
 
+    /// Calls `evaluate` with the length for which there is room, see [`Query::evaluate_within`]. After `None`, the
+    /// shell waits for more room, and repeats the step.
+    fn evaluate_with(
+        &self,
+        _pretty: bool,
+        evaluate: impl FnOnce(usize) -> Option<Evaluation>,
+    ) -> Option<Evaluation>
+    where
+        Self: Sized,
+    {
+        evaluate(usize::MAX)
+    }
+
     /// Returns a hash of the answer.
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
         digest(&self.evaluate(view, question))

@@ -14,11 +14,13 @@ use tribune_api::memory::{self, CONNECTION_LEN, Ledger, Purpose, Rank};
 use tribune_base::time::Duration;
 
 /// The account of one agent. Clones share it.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Account(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
+    /// The size of the ledger, for readers without the lock.
+    max: usize,
     books: Mutex<Books>,
     /// Large requests get room in the order of their arrival.
     line: tokio::sync::Mutex<()>,
@@ -59,14 +61,24 @@ pub(crate) struct Share {
 /// The body of an answer while it is sent.
 struct Held(Bytes, Account);
 
-/// Stands for the state at the moment at which a long answer has begun.
+/// The moment at which a long answer has begun.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark(u64);
+pub(crate) struct Mark {
+    /// Stands for the state that the answer may keep.
+    written: u64,
+    at: Instant,
+}
+
+impl Default for Account {
+    fn default() -> Self {
+        Self::new(usize::MAX)
+    }
+}
 
 impl Account {
     pub(crate) fn new(max: usize) -> Self {
         let books = Mutex::new(Books { ledger: Ledger::new(max), ..Books::default() });
-        Self(Arc::new(Shared { books, ..Shared::default() }))
+        Self(Arc::new(Shared { max, books, ..Shared::default() }))
     }
 
     /// Sets the function that drops all shares of [`Purpose::Cache`].
@@ -81,7 +93,7 @@ impl Account {
     }
 
     pub(crate) fn max(&self) -> usize {
-        self.lock().ledger.max()
+        self.0.max
     }
 
     /// Records memory that is in use already, or whose use cannot be refused.
@@ -122,21 +134,22 @@ impl Account {
         len: usize,
         deadline: Instant,
     ) -> Result<Share, Error> {
-        let waiting = async {
-            let _turn = if rank == Rank::Large { Some(self.0.line.lock().await) } else { None };
-            loop {
-                let mut released = pin!(self.0.released.notified());
-                released.as_mut().enable();
-                match self.try_take(purpose, rank, len) {
-                    Some(share) => return share,
-                    None => released.await,
-                }
-            }
-        };
-        match timeout_at(deadline, waiting).await {
+        match timeout_at(deadline, self.wait_in_line((purpose, rank), len)).await {
             Ok(share) => Ok(share),
             // Only a longer one in front of it may have held this request up.
             Err(_) => self.take(purpose, rank, len),
+        }
+    }
+
+    async fn wait_in_line(&self, (purpose, rank): (Purpose, Rank), len: usize) -> Share {
+        let _turn = if rank == Rank::Large { Some(self.0.line.lock().await) } else { None };
+        loop {
+            let mut released = pin!(self.0.released.notified());
+            released.as_mut().enable();
+            match self.try_take(purpose, rank, len) {
+                Some(share) => return share,
+                None => released.await,
+            }
         }
     }
 
@@ -207,11 +220,18 @@ impl Account {
 
     /// Whether a client that has held its share for so long has to give it to others.
     pub(crate) fn is_needed_after(&self, held: Duration) -> bool {
-        let books = self.lock();
-        // A restore cannot wait for room.
-        let is_restoring = books.ledger.max() / 4 < books.ledger.used(Purpose::Restore);
-        let stall = if is_restoring { STALL / 5 } else { STALL };
-        stall <= held && books.lacked.is_some_and(|it| it.elapsed() <= WAIT_MAX)
+        let has_lacked = || self.lock().lacked.is_some_and(|it| it.elapsed() <= WAIT_MAX);
+        STALL <= held && has_lacked() || self.hinders_restore(held)
+    }
+
+    /// A follower cannot let a restore wait, so its clients give way sooner, even if they read.
+    fn hinders_restore(&self, held: Duration) -> bool {
+        STALL / 5 <= held && !self.lock().ledger.admits(Purpose::Restore, Rank::Urgent, 0)
+    }
+
+    /// Waits until a restore has the memory of the answers in progress. It goes on at the `deadline` in any case.
+    pub(crate) async fn let_answers_end(&self, deadline: Instant) {
+        _ = timeout_at(deadline, self.wait_in_line((Purpose::Restore, Rank::Urgent), 0)).await;
     }
 
     /// The log has got `len` more bytes.
@@ -220,12 +240,19 @@ impl Account {
     }
 
     pub(crate) fn mark(&self) -> Mark {
-        Mark(self.0.written.load(Ordering::Relaxed))
+        Mark { written: self.0.written.load(Ordering::Relaxed), at: Instant::now() }
     }
 
-    /// Whether the state at `mark` may keep too many replaced rows from being freed.
+    /// The client has taken a part of a body that keeps no state.
+    pub(crate) fn on_progress(&self, mark: &mut Mark) {
+        mark.written = self.0.written.load(Ordering::Relaxed);
+    }
+
+    /// Whether the state at `mark` may keep too many replaced rows from being freed, or a restore needs the memory.
     pub(crate) fn is_outdated(&self, mark: Mark) -> bool {
-        (self.max() / 2).max(OUTDATED_MIN) as u64 <= self.mark().0 - mark.0
+        let now = self.mark();
+        (self.max() / 2).max(OUTDATED_MIN) as u64 <= now.written - mark.written
+            || self.hinders_restore(now.at - mark.at)
     }
 
     fn release(&self, change: impl FnOnce(&mut Books)) {
@@ -351,6 +378,20 @@ mod tests {
         drop(refused);
         account.let_arrivals_pass().await;
         assert!(!paused.is_zero() && paused == start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restore_waits_for_answers_and_ends_those_that_take_long() {
+        let (account, start) = (Account::new(8 * MIB), Instant::now());
+        let (answer, mut mark) = (account.record(Purpose::Answers, 6 * MIB), account.mark());
+        let _restore = account.record(Purpose::Restore, 3 * MIB);
+        assert!(!account.gives_up_on(Duration::ZERO, mark));
+        account.let_answers_end(start + WAIT_MAX).await;
+        account.on_progress(&mut mark);
+        assert!(account.gives_up_on(Duration::ZERO, mark));
+        drop(answer);
+        account.let_answers_end(start + 2 * WAIT_MAX).await;
+        assert_eq!((start.elapsed(), account.read().1), (WAIT_MAX, 0));
     }
 
     #[tokio::test(start_paused = true)]

@@ -197,7 +197,7 @@ impl Answer {
     /// The type and the bytes of the body, with indented JSON if `pretty`.
     pub(crate) fn finish(self, pretty: bool) -> (Content, Bytes) {
         let indent = pretty && self.content == Content::Json;
-        (self.content, if indent { memory::fitted(pretty::indent(&self.body)) } else { self.body })
+        (self.content, if indent { pretty::indent(&self.body).into() } else { self.body })
     }
 
     /// Sets the index, where the look-up of the rows has found it too. This saves
@@ -300,7 +300,8 @@ impl Query {
         evaluation.expect("only the limits of the context apply")
     }
 
-    /// Like [`evaluate`](Self::evaluate). `None`: an answer that repeats rows would be longer than `len_max` bytes.
+    /// Like [`evaluate`](Self::evaluate). `None`: the answer or its first piece would be longer than `len_max` bytes.
+    /// Single rows and pages of the web interface are not stopped.
     pub fn evaluate_within(
         &self,
         snapshot: Reader<'_>,
@@ -314,13 +315,16 @@ impl Query {
         let steps = Steps::new(context.limits.steps);
         let mut cx = QueryContext::new(snapshot, coordinates, context, &steps);
         // A page shows the errors of its parts.
-        let is_lower = len_max < cx.answer_max.max && !matches!(self, Self::Ui(_));
-        if is_lower {
-            cx.answer_max.max = len_max;
-        }
+        let len_max = if matches!(self, Self::Ui(_)) { usize::MAX } else { len_max };
+        let (is_lower, is_shorter) = (len_max < cx.answer_max.max, len_max < cx.page.len_max);
+        cx.answer_max.max = len_max.min(cx.answer_max.max);
+        cx.page.len_max = len_max.min(cx.page.len_max);
         let answer = match (module.evaluate(&cx), steps.check()) {
             (_, Err(exceeded)) => Err(exceeded.into()),
             (Err(Error::TooLarge(_)), Ok(())) if is_lower => return None,
+            (Ok(it), Ok(())) if is_shorter && it.rest.is_some() && len_max <= it.body.len() => {
+                return None;
+            }
             (answer, Ok(())) => answer,
         };
         Some(match answer {

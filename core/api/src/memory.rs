@@ -121,15 +121,17 @@ impl Ledger {
     /// Stalled readers cannot lock out watchers or short requests, so these do not count all other shares.
     pub fn admits(&self, purpose: Purpose, rank: Rank, len: usize) -> bool {
         use Purpose::{Answers, Bodies, Cache, Connections, Queries, Restore, Subscriptions};
-        let sum = |purposes: &[Purpose]| purposes.iter().map(|it| self.used(*it)).sum::<usize>();
-        let (total, in_transit) = (sum(&Purpose::ALL), sum(&[Answers, Bodies, Subscriptions]));
+        let (total, in_transit) = (self.used.iter().sum(), self.in_transit());
         let fits = |used: usize, quarters: usize| {
             used.saturating_add(len) <= (self.max / 4).saturating_mul(quarters)
         };
         match (purpose, rank) {
             (Cache, _) => fits(total, 2) && fits(self.used(Cache), 1),
-            (Connections | Queries, _) => fits(sum(&[Connections, Queries]), 6),
-            (Restore, _) => true,
+            (Connections | Queries, _) => fits(self.used(Connections) + self.used(Queries), 6),
+            (Restore, _) => {
+                let restore = self.used(Restore);
+                restore <= self.max / 4 || fits(restore + in_transit, 4) || in_transit <= self.max / 8
+            }
             (Answers | Bodies | Subscriptions, Rank::Urgent) => {
                 fits(in_transit, 5)
                     || len <= cost(SHORT_LEN_MAX) && fits(in_transit.saturating_sub(self.max), 5)
@@ -138,6 +140,10 @@ impl Ledger {
                 fits(total, 4) || in_transit + self.used(Restore) <= self.max / 8
             }
         }
+    }
+
+    const fn in_transit(&self) -> usize {
+        self.used(Purpose::Answers) + self.used(Purpose::Bodies) + self.used(Purpose::Subscriptions)
     }
 }
 
@@ -162,11 +168,29 @@ pub const fn cost(len: usize) -> usize {
     len.saturating_add(len / 2)
 }
 
+/// The memory in which an answer of up to `len` bytes is built. A buffer that doubles exists twice for a moment, and
+/// indenting makes a longer copy.
+pub fn cost_of_building(len: usize, pretty: bool) -> usize {
+    let doubled = 3 * len.min(2 * DOUBLED_LEN_MAX) / 2;
+    len.saturating_mul(if pretty { 3 } else { 1 }).saturating_add(doubled)
+}
+
+/// Up to which length an answer is built without a share, under an account of `max` bytes. Each thread may do so.
+pub fn uncounted_len_max(max: usize) -> usize {
+    (max / 128).clamp(SHORT_LEN_MAX, FIRST_PIECE_LEN)
+}
+
+/// The length of the first piece of a long list.
+pub const FIRST_PIECE_LEN: usize = 2 << 20;
+
+/// Beyond this length, an answer is measured instead of doubling its buffer again.
+pub(crate) const DOUBLED_LEN_MAX: usize = 3 << 20;
+
 /// The share of a connection. It covers a body and an answer of up to this length.
 pub const CONNECTION_LEN: usize = 16 << 10;
 
 /// Answers and bodies up to this length are [urgent](Rank::Urgent).
-const SHORT_LEN_MAX: usize = 128 << 10;
+pub const SHORT_LEN_MAX: usize = 128 << 10;
 
 const OPERATORS: [&str; 4] =
     ["/v1/operator/", "/v1/agent/metrics", "/v1/agent/self", "/v1/agent/members"];
@@ -203,6 +227,15 @@ mod tests {
         }
         assert!(!with(&[(Answers, 144)]).admits(Answers, Rank::Urgent, 1));
         assert!(!with(&[(Connections, 48), (Queries, 48)]).admits(Queries, Rank::Urgent, 1));
+    }
+
+    #[test]
+    fn a_large_restore_waits_until_it_fits_or_is_nearly_alone() {
+        let goes_on = |restore, answers| {
+            with(&[(Restore, restore), (Answers, answers)]).admits(Restore, Rank::Urgent, 0)
+        };
+        assert!(goes_on(16, 70) && goes_on(30, 34) && goes_on(90, 8));
+        assert!(!goes_on(30, 35) && !goes_on(90, 9));
     }
 
     #[test]

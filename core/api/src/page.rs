@@ -15,6 +15,7 @@ use tribune_state::{Snapshot, Topic};
 use crate::ask::Ask;
 use crate::endpoint;
 use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
+use crate::memory::FIRST_PIECE_LEN;
 use crate::plan::{Context, Plan};
 use crate::wire::error::Error;
 use crate::wire::http::NEXT_AFTER;
@@ -36,12 +37,12 @@ pub(crate) struct Page<'a> {
     /// The maximum number of rows.
     limit: usize,
     /// The page ends with the row that brings it to this length, in bytes.
-    len_max: usize,
+    pub(crate) len_max: usize,
 }
 
 impl<'a> Page<'a> {
     /// As much of a list as is rendered in one step, which takes a few milliseconds.
-    pub(crate) const FIRST: Self = Self { after: b"", limit: usize::MAX, len_max: 2 << 20 };
+    pub(crate) const FIRST: Self = Self { after: b"", limit: usize::MAX, len_max: FIRST_PIECE_LEN };
 
     /// A later piece of a long list.
     pub(crate) const fn piece(after: &'a [u8]) -> Self {
@@ -141,7 +142,7 @@ impl Evaluate for Query {
     }
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
-        let page = Page { after: &self.after, limit: self.limit, ..Page::FIRST };
+        let page = Page { after: &self.after, limit: self.limit, ..cx.page };
         self.list.module().evaluate(&QueryContext { page, ..*cx })
     }
 

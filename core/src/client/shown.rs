@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
+use tribune_api::memory::SHORT_LEN_MAX;
 use tribune_api::plan::{Evaluation, Query};
 use tribune_base::bug;
 use tribune_base::id::Index;
@@ -191,25 +192,33 @@ impl LocalView {
         Self::new(rows, self.is_amended, self.grant, rendered)
     }
 
-    /// Evaluates a query about the subject of this view, as a server does.
-    pub(crate) fn evaluate(&self, agent: &View, query: &Query, pretty: bool) -> Evaluation {
+    /// Evaluates a query about the subject of this view, as [`Query::evaluate_within`] does at a server.
+    pub(crate) fn evaluate(
+        &self,
+        agent: &View,
+        (query, pretty): (&Query, bool),
+        len_max: usize,
+    ) -> Option<Evaluation> {
         let mut kept = self.answers.iter().map_while(OnceLock::get);
         if let Some(it) = kept.find(|it| it.query == *query && it.pretty == pretty) {
-            return it.evaluation.clone();
+            return Some(it.evaluation.clone());
         }
+        let View { coordinates, context, .. } = agent;
         let evaluate = |rows: &Excerpt| {
-            query.evaluate(rows.state().all(), &agent.coordinates, &agent.context, pretty)
+            query.evaluate_within(rows.state().all(), coordinates, context, pretty, len_max)
         };
-        let evaluation = evaluate(&self.rows);
-        let before = self.before_failures.as_ref().filter(|_| evaluation.body.starts_with(b"[]"));
-        let mut evaluation =
-            before.map(evaluate).filter(|it| it.rest.is_none()).unwrap_or(evaluation);
+        let mut evaluation = evaluate(&self.rows)?;
+        if let Some(before) = &self.before_failures
+            && evaluation.body.starts_with(b"[]")
+        {
+            evaluation = Some(evaluate(before)?).filter(|it| it.rest.is_none()).unwrap_or(evaluation);
+        }
         if query.is_cacheable()
             && let Some(slot) = self.answers.iter().find(|it| it.get().is_none())
         {
             self.keep(slot, query, pretty, &mut evaluation);
         }
-        evaluation
+        Some(evaluation)
     }
 
     fn keep(
@@ -221,8 +230,10 @@ impl LocalView {
     ) {
         let len = evaluation.body.len() + query.memory_len();
         if self.rendered.take(len) {
-            // The buffer in which it was rendered may be twice as long.
-            evaluation.body = Bytes::copy_from_slice(&evaluation.body);
+            // The buffer in which a short answer was rendered may be twice as long.
+            if evaluation.body.len() <= SHORT_LEN_MAX {
+                evaluation.body = Bytes::copy_from_slice(&evaluation.body);
+            }
             let evaluation = evaluation.clone();
             if slot.set(Box::new(Kept { query: query.clone(), pretty, evaluation, len })).is_err() {
                 self.rendered.len.fetch_sub(len, Relaxed);

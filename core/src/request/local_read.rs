@@ -3,6 +3,7 @@
 use tribune_acl::Visibility;
 use tribune_api::cached::ViewTerms;
 use tribune_api::http::Request;
+use tribune_api::memory::Purpose;
 use tribune_api::plan::{Consistency, Read};
 use tribune_base::time::Duration;
 
@@ -72,7 +73,10 @@ impl<A: Answers> Arrival<'_, A> {
     }
 
     fn answer_from(&self, views: &LocalViews, local: &LocalView, read: &Read) -> Answer {
-        let evaluation = local.evaluate(self.view, &read.query, read.pretty);
+        let evaluate = |len_max| local.evaluate(self.view, (&read.query, read.pretty), len_max);
+        let Some(evaluation) = self.answers.evaluate_with(read.pretty, evaluate) else {
+            return Purpose::Answers.refusal().into();
+        };
         // The later pieces of a long list are rendered from the view of the answer.
         let own = evaluation.rest.is_some().then(|| View {
             snapshot: local.rows.state().clone(),

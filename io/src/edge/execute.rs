@@ -1,11 +1,11 @@
 //! Takes a request from its first step to its answer, for clients and for other agents.
 
-use tribune_api::acl;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_api::memory::CONNECTION_LEN;
 use tribune_api::operator::OperatorReply;
+use tribune_api::{acl, snapshot};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::rpc::Recipient;
@@ -50,9 +50,7 @@ impl AgentHandle {
                 | Step::Login(_)
                 | Step::Join { .. }) => {
                     room.give_back();
-                    self.results_len(&step, request)
-                        .into_iter()
-                        .for_each(|it| room.expect(request, it));
+                    self.prepare(&room, &step, request);
                     // Without the box, this future would double the one that each read from the view has to move.
                     Some(Box::pin(execute(step)))
                 }
@@ -84,12 +82,18 @@ impl AgentHandle {
         }
     }
 
-    /// The length of the answer to a transaction that writes, if it is long. After the commit, it cannot be refused.
-    fn results_len(&self, step: &Step, request: &Request<'_>) -> Option<usize> {
-        let Step::Submit(Call::Write(write)) = step else { return None };
-        let view = (request.path == "/v1/txn").then(|| self.view())?;
-        Some(view.snapshot.answer_len(&write.entry, &view.context.limits))
-            .filter(|it| CONNECTION_LEN < *it)
+    /// Asks for the room that a write needs. After the commit, neither its answer nor its rows can be refused.
+    fn prepare(&self, room: &Room<'_>, step: &Step, request: &Request<'_>) {
+        let Step::Submit(Call::Write(write)) = step else { return };
+        if request.path == snapshot::PATH {
+            room.expect_restore();
+        } else if request.path == "/v1/txn" {
+            let view = self.view();
+            let len = view.snapshot.answer_len(&write.entry, &view.context.limits);
+            if CONNECTION_LEN < len {
+                room.expect(request, len);
+            }
+        }
     }
 
     pub(crate) fn step(

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use tokio::time::Instant;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, Request};
-use tribune_api::memory::{self, Purpose, Rank};
+use tribune_api::memory::{self, FIRST_PIECE_LEN, Purpose, Rank};
 use tribune_api::plan::Evaluation;
 use tribune_core::{Answer, Answers, Question, View};
 
@@ -28,9 +28,11 @@ pub(crate) struct Room<'a> {
 #[derive(Clone, Copy, Debug)]
 enum Lack {
     /// An evaluation has stopped at [`Room::len_max`].
-    Longer,
+    Longer { pretty: bool },
     /// A share of this many bytes.
     Share(Rank, usize),
+    /// The next step of a restore needs the memory of the answers in progress.
+    Restore,
 }
 
 #[derive(Debug)]
@@ -52,22 +54,23 @@ impl<'a> Room<'a> {
 
     /// Waits for the share in which the next answer is built.
     pub(crate) async fn wait(&mut self) -> Result<(), Error> {
-        let (account, longest) = (self.account(), self.agent.view().context.limits.answer.max);
-        let new = || {
-            Waited { deadline: Instant::now() + WAIT_MAX, len_max: FIRST_LEN_MAX, share: None }
-                .into()
-        };
+        let (account, len_max) = (self.account(), self.len_max());
+        let longest = self.agent.view().context.limits.answer.max.max(FIRST_PIECE_LEN);
+        let new = || Waited { deadline: Instant::now() + WAIT_MAX, len_max, share: None }.into();
         let waited = self.waited.get_or_insert_with(new);
         waited.share = None;
-        // A buffer that doubles exists twice for a moment.
-        let cost = |len: usize| len.saturating_mul(5) / 2;
         let (rank, len) = match self.lack.take() {
+            None => return Ok(()),
             Some(Lack::Share(rank, len)) => (rank, len),
-            Some(Lack::Longer) | None => {
-                let is_ample = cost(longest) <= account.max() / 8;
-                waited.len_max =
-                    if is_ample { longest } else { waited.len_max.saturating_mul(4).min(longest) };
-                (Rank::Large, cost(waited.len_max))
+            Some(Lack::Restore) => {
+                account.let_answers_end(waited.deadline).await;
+                return Ok(());
+            }
+            Some(Lack::Longer { pretty }) => {
+                let is_ample = memory::cost_of_building(longest, pretty) <= account.max() / 8;
+                let next = if len_max < FIRST_PIECE_LEN { FIRST_PIECE_LEN } else { 4 * len_max };
+                waited.len_max = if is_ample { longest } else { next.min(longest) };
+                (Rank::Large, memory::cost_of_building(waited.len_max, pretty))
             }
         };
         waited.share =
@@ -77,12 +80,18 @@ impl<'a> Room<'a> {
 
     /// Returns the share for a long evaluation, because the request may wait for a change now.
     pub(crate) fn give_back(&mut self) {
-        self.waited.take_if(|it| FIRST_LEN_MAX < it.len_max);
+        let account = self.account();
+        self.waited.take_if(|it| memory::uncounted_len_max(account.max()) < it.len_max);
     }
 
     /// The answer will have about `len` bytes, and cannot be refused by then.
     pub(crate) fn expect(&self, request: &Request<'_>, len: usize) {
         self.lack.set(Some(Lack::Share(Rank::of(request.path, len), 3 * len)));
+    }
+
+    /// The request is a step of a restore.
+    pub(crate) fn expect_restore(&self) {
+        self.lack.set(Some(Lack::Restore));
     }
 
     /// Counts an answer until it is sent. Returns false if there is no room for it, and the request may be repeated.
@@ -114,7 +123,8 @@ impl<'a> Room<'a> {
     }
 
     fn len_max(&self) -> usize {
-        self.waited.as_ref().map_or(FIRST_LEN_MAX, |it| it.len_max)
+        let first = || memory::uncounted_len_max(self.account().max());
+        self.waited.as_ref().map_or_else(first, |it| it.len_max)
     }
 
     fn account(&self) -> &'a Account {
@@ -124,19 +134,29 @@ impl<'a> Room<'a> {
 
 impl Answers for Room<'_> {
     fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
-        self.agent.answers().evaluate_within(view, question, self.len_max()).unwrap_or_else(|| {
-            self.lack.set(Some(Lack::Longer));
+        let evaluate = |len_max| self.agent.answers().evaluate_within(view, question, len_max);
+        self.evaluate_with(question.2, evaluate).unwrap_or_else(|| {
             Evaluation::of_error(Purpose::Answers.refusal(), question.0.index(&view.snapshot))
         })
     }
 
+    #[inline]
+    fn evaluate_with(
+        &self,
+        pretty: bool,
+        evaluate: impl FnOnce(usize) -> Option<Evaluation>,
+    ) -> Option<Evaluation> {
+        let evaluation = evaluate(self.len_max());
+        if evaluation.is_none() {
+            self.lack.set(Some(Lack::Longer { pretty }));
+        }
+        evaluation
+    }
+
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
         self.agent.answers().digest_within(view, question, self.len_max()).unwrap_or_else(|| {
-            self.lack.set(Some(Lack::Longer));
+            self.lack.set(Some(Lack::Longer { pretty: question.2 }));
             0
         })
     }
 }
-
-/// As long as the first piece of a list.
-const FIRST_LEN_MAX: usize = 2 << 20;

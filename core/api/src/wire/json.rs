@@ -20,6 +20,7 @@ use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 use tribune_state::limits::{Exceeded, Limit};
 
+use crate::memory::{CONNECTION_LEN, DOUBLED_LEN_MAX};
 use crate::wire::http::Response;
 use crate::wire::pretty;
 
@@ -83,6 +84,20 @@ impl Json {
             None => self.0.push(open),
         }
         self.0.push(close);
+    }
+
+    /// Makes room for the items that begin before `len_max`, and for a few fields after them.
+    fn reserve_for(&mut self, items: impl Iterator<Item: Render>, len_max: usize) {
+        let (mut len, mut one) = (self.len(), Self(Vec::new()));
+        for item in items {
+            if len_max < len {
+                break;
+            }
+            one.0.clear();
+            item.render(&mut one);
+            len += 1 + one.len();
+        }
+        self.0.reserve_exact(len - self.len() + CONNECTION_LEN);
     }
 
     fn string(&mut self, text: &str) {
@@ -178,15 +193,17 @@ impl<K: Render, V: Render, I: Clone + IntoIterator<Item = (K, V)>> Render for Ma
     }
 }
 
-impl<I: Clone + IntoIterator<Item: Render>> Render for Capped<I> {
+impl<I: Clone + IntoIterator<Item: Render, IntoIter: Clone>> Render for Capped<I> {
     fn render(&self, json: &mut Json) {
-        let start = json.len();
-        for item in self.0.clone() {
-            if self.1.max < json.len() {
-                break;
-            }
+        let (start, mut items, mut is_measured) = (json.len(), self.0.clone().into_iter(), false);
+        while json.len() <= self.1.max
+            && let Some(item) = items.next()
+        {
             json.raw(",");
             item.render(json);
+            if DOUBLED_LEN_MAX < json.len() && !std::mem::replace(&mut is_measured, true) {
+                json.reserve_for(items.clone(), self.1.max);
+            }
         }
         json.enclose(start, *b"[]");
     }
@@ -483,6 +500,16 @@ mod tests {
         assert_eq!(text(vec![1_u64, 2]), "[1,2]");
         assert_eq!(text(BTreeMap::<String, bool>::new()), "{}");
         assert_eq!(text(Map([("a", true), ("b", false)])), r#"{"a":true,"b":false}"#);
+    }
+
+    #[test]
+    fn a_long_list_gets_a_buffer_of_its_own_length() {
+        let rows = vec!["x".repeat(100_000); 100];
+        for (max, count) in [(usize::MAX, 100), (5_000_000, 50)] {
+            let json = Json::of(&Capped(&rows, Limit::fixed(max, "bytes"))).into_bytes();
+            assert_eq!(json, text(&rows[..count]).as_bytes());
+            assert!(json.capacity() <= json.len() + CONNECTION_LEN, "{}", json.capacity());
+        }
     }
 
     #[test]

@@ -1,56 +1,64 @@
 //! Indented JSON, for people who read answers.
 
+use crate::memory::SHORT_LEN_MAX;
+
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
 /// stay on one line. The last lines of a long document that is nested deeply are not indented.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
-    let mut depth = 0;
-    let mut out = Vec::with_capacity(compact.len() * 2 + 1);
+    let is_long = SHORT_LEN_MAX < compact.len();
+    let mut out =
+        Vec::with_capacity(if is_long { write(compact, |_| {}) } else { compact.len() * 2 + 1 });
+    write(compact, |it| out.extend_from_slice(it));
+    out
+}
+
+/// Passes the parts of the indented document to `out`. Returns its length.
+fn write(compact: &[u8], mut out: impl FnMut(&[u8])) -> usize {
+    let (mut rest, mut depth, mut len) = (compact, 0, 0);
     let indented_max = 3 * compact.len() + (256 << 10);
-    let new_line = |depth: usize, out: &mut Vec<u8>| {
-        out.push(b'\n');
-        if out.len() < indented_max {
-            out.resize(out.len() + depth * 4, b' ');
+    let mut put = |bytes: &[u8], depth_of_next_line: Option<usize>| {
+        out(bytes);
+        len += bytes.len();
+        if let Some(depth) = depth_of_next_line {
+            out(b"\n");
+            len += 1;
+            let depth = if len < indented_max { depth } else { 0 };
+            (0..depth).for_each(|_| out(b"    "));
+            len += 4 * depth;
         }
     };
-    let mut bytes = compact.iter().copied().peekable();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => {
-                out.push(byte);
-                let mut escaped = false;
-                for byte in bytes.by_ref() {
-                    out.push(byte);
-                    match byte {
-                        b'"' if !escaped => break,
-                        b'\\' => escaped = !escaped,
-                        _ => escaped = false,
-                    }
-                }
+    while !rest.is_empty() {
+        let token = match rest {
+            [b'"', ..] => string_len(rest),
+            [b'{' | b'[', b'}' | b']', ..] => 2,
+            _ => 1,
+        };
+        match rest.split_off(..token).unwrap_or_default() {
+            open @ (b"{" | b"[") => {
+                depth += 1;
+                put(open, Some(depth));
             }
-            b'{' | b'[' => {
-                out.push(byte);
-                if let Some(close) = bytes.next_if(|it| *it == b'}' || *it == b']') {
-                    out.push(close);
-                } else {
-                    depth += 1;
-                    new_line(depth, &mut out);
-                }
-            }
-            b'}' | b']' => {
+            close @ (b"}" | b"]") => {
                 depth -= 1;
-                new_line(depth, &mut out);
-                out.push(byte);
+                put(b"", Some(depth));
+                put(close, None);
             }
-            b',' => {
-                out.push(byte);
-                new_line(depth, &mut out);
-            }
-            b':' => out.extend_from_slice(b": "),
-            _ => out.push(byte),
+            b"," => put(b",", Some(depth)),
+            b":" => put(b": ", None),
+            other => put(other, None),
         }
     }
-    out.push(b'\n');
-    out
+    put(b"", Some(0));
+    len
+}
+
+/// The length of the string with which `text` begins, with its quotes.
+fn string_len(text: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(byte) = text.get(at).filter(|it| **it != b'"') {
+        at += if *byte == b'\\' { 2 } else { 1 };
+    }
+    text.len().min(at + 1)
 }
 
 #[test]
@@ -69,4 +77,10 @@ fn elements_are_on_their_own_lines() {
         let got = String::from_utf8(indent(compact.as_bytes())).unwrap();
         assert_eq!(got, want, "{compact}");
     }
+}
+
+#[test]
+fn a_long_document_gets_a_buffer_of_its_own_length() {
+    let indented = indent(format!("[{}1]", r#"{"a":[1,"b"]},"#.repeat(20_000)).as_bytes());
+    assert_eq!(indented.capacity(), indented.len());
 }

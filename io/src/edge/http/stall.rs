@@ -26,9 +26,10 @@ pub(super) struct Counted<S> {
     stall: Option<Stall>,
 }
 
-/// The client takes no bytes.
+/// The client takes fewer bytes than there are for it.
 #[derive(Debug)]
 struct Stall {
+    /// When it has last taken any.
     since: Instant,
     mark: Mark,
     next_check: Pin<Box<Sleep>>,
@@ -47,17 +48,27 @@ impl<S> Counted<S> {
         }
     }
 
-    /// Passes on the result of a write, or an error if the client has stalled for too long.
+    /// Passes on the result of a write of `len` bytes, or an error if the client has stalled for too long.
     #[inline]
-    fn watch<T>(
+    fn watch(
         &mut self,
         cx: &mut Context<'_>,
-        written: Poll<io::Result<T>>,
-    ) -> Poll<io::Result<T>> {
-        if written.is_ready() {
-            self.stall = None;
-            return written;
+        written: Poll<io::Result<usize>>,
+        len: impl FnOnce() -> usize,
+    ) -> Poll<io::Result<usize>> {
+        match (&written, &mut self.stall) {
+            (Poll::Pending, _) => return self.wait(cx).map(Err),
+            (Poll::Ready(Ok(taken)), Some(stall)) if *taken < len() => {
+                stall.since = Instant::now();
+                self.account.on_progress(&mut stall.mark);
+            }
+            (Poll::Ready(_), stall) => *stall = None,
         }
+        written
+    }
+
+    /// Is ready when the client loses its connection.
+    fn wait(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         let (since, mark) = (Instant::now(), self.account.mark());
         let stall = self.stall.get_or_insert_with(|| Stall {
             since,
@@ -67,10 +78,7 @@ impl<S> Counted<S> {
         loop {
             ready!(stall.next_check.as_mut().poll(cx));
             if self.account.gives_up_on(stall.since.elapsed(), stall.mark) {
-                return Poll::Ready(Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "the client does not read",
-                )));
+                return io::Error::new(io::ErrorKind::TimedOut, "the client does not read").into();
             }
             stall.next_check.as_mut().reset(Instant::now() + CHECK);
         }
@@ -109,7 +117,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.watch(cx, written)
+        self.watch(cx, written, || buf.len())
     }
 
     fn poll_write_vectored(
@@ -118,7 +126,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.watch(cx, written)
+        self.watch(cx, written, || bufs.iter().map(|it| it.len()).sum())
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -128,7 +136,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // Only TLS has bytes of its own to flush. Success is no progress of a write that still waits.
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        if flushed.is_ready() { flushed } else { self.watch(cx, flushed) }
+        if flushed.is_ready() { flushed } else { self.wait(cx).map(Err) }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

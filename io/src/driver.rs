@@ -8,6 +8,7 @@
 
 mod render;
 mod snapshots;
+mod upload;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -22,7 +23,6 @@ use tracing::error;
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
-use tribune_api::memory::Purpose;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
 use tribune_core::{Agent, Event, Input, Output, PoolKind, RequestId, ViewVersion};
@@ -31,10 +31,10 @@ use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
 use tribune_state::Snapshot;
 
 use snapshots::{SnapshotTask, Snapshots};
+use upload::UploadShare;
 
 pub use crate::disk::storage::Storage;
 
-use crate::account::Share;
 use crate::check::{alias, docker};
 use crate::clock::Clock;
 use crate::disk::raft_log;
@@ -104,8 +104,7 @@ pub struct Driver<W, S, C, N: Net> {
     outputs: VecDeque<Output>,
     /// The version of the published view.
     version: Option<ViewVersion>,
-    /// The memory that a restore needs besides the state.
-    restore: Share,
+    upload: UploadShare,
 }
 
 /// The components of a [`Driver`], except its agent.
@@ -172,9 +171,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         handle.meter().set_rpc(parts.rpc.clone());
         parts.rpc.attach(&parts.guard, parts.wan.as_ref().map(|it| &it.1), edge.clone());
         let messages = handle.shared().messages.clone();
-        let account = handle.protection().account();
-        let snapshots =
-            Snapshots::start(storage.clone(), &edge, messages, account.record(Purpose::Restore, 0));
+        let account = handle.protection().account().clone();
+        let snapshots = Snapshots::start(storage.clone(), &edge, messages, account);
         let wan = |(socket, guard): (N::Udp, Guard)| {
             (Packets::new(PoolKind::Wan, socket, guard.clone()), guard)
         };
@@ -210,7 +208,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             clients: BTreeMap::new(),
             outputs: VecDeque::new(),
             version: None,
-            restore: account.record(Purpose::Restore, 0),
+            upload: UploadShare::default(),
         };
         (driver, handle)
     }
@@ -508,7 +506,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         if self.version != Some(version) {
             self.version = Some(version);
             let view = self.agent.view();
-            self.restore.resize(2 * view.snapshot.upload_size());
+            self.upload.update(&view.snapshot, self.handle.protection().account());
             self.handle.publish(view);
             self.rpc.set_clusters(self.agent.clusters());
             let (now, meter) = (self.clock.now(), self.handle.meter());

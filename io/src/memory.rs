@@ -9,8 +9,13 @@ use rustix::process::{Resource, getrlimit};
 /// system tells none of them.
 pub fn available() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
-    let limits = [Resource::Data, Resource::As].map(|it| getrlimit(it).current);
-    limits.into_iter().chain([of_system(read)]).flatten().min()
+    of_process().into_iter().chain(of_system(read)).min()
+}
+
+/// The least limit of the process itself, in bytes. It counts memory that is mapped, even if it is not used. This
+/// function allocates nothing.
+pub fn of_process() -> Option<u64> {
+    [Resource::Data, Resource::As].into_iter().filter_map(|it| getrlimit(it).current).min()
 }
 
 fn of_system(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {

@@ -14,5 +14,11 @@ const _: () = assert!(
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if tribune_io::memory::of_process().is_some() {
+        // The allocator would map memory in steps of 128 MiB, pages that stay almost empty, and large buffers twice.
+        mimalloc::option_set(mimalloc::sys::mi_option_arena_eager_commit, 0);
+        mimalloc::option_set(mimalloc::sys::mi_option_page_commit_on_demand, 1);
+        mimalloc::option_set(mimalloc::sys::mi_option_remap_threshold, 0);
+    }
     tribune_server::cli::run()
 }

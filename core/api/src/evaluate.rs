@@ -19,7 +19,7 @@ use crate::regexp;
 use crate::v1::coordinate::Coordinates;
 use crate::wire::error::Error;
 use crate::wire::http::{Content, MASS_FAILURE, Response};
-use crate::wire::json::Json;
+use crate::wire::json::{Json, Render};
 use crate::wire::pretty;
 
 /// The functions that each module implements for its queries. The defaults suit most of them.
@@ -104,6 +104,8 @@ pub(crate) struct QueryContext<'a> {
     pub(crate) steps: &'a Steps,
     /// The limit on an answer that repeats rows.
     pub(crate) answer_max: Limit,
+    /// The length for which the request has room.
+    pub(crate) len_max: usize,
 }
 
 impl<'a> QueryContext<'a> {
@@ -120,7 +122,13 @@ impl<'a> QueryContext<'a> {
             page: Page::FIRST,
             steps,
             answer_max: context.limits.answer,
+            len_max: usize::MAX,
         }
+    }
+
+    /// Renders a document with lists, as far as the request has room. Make an [`Answer`] of it.
+    pub(crate) fn json(&self, value: &(impl Render + ?Sized)) -> Json {
+        Json::up_to(value, self.len_max)
     }
 }
 
@@ -133,6 +141,8 @@ pub(crate) struct Answer {
     next: Option<String>,
     rest: Option<Bytes>,
     header: Option<Header>,
+    /// False if the request needs more room.
+    is_whole: bool,
 }
 
 /// The answer to a [`Query`].
@@ -177,7 +187,16 @@ pub struct Selection {
 impl Answer {
     /// An answer that is not JSON.
     pub(crate) const fn new(content: Content, body: Bytes) -> Self {
-        Self { status: 200, content, body, index: None, next: None, rest: None, header: None }
+        Self {
+            status: 200,
+            content,
+            body,
+            index: None,
+            next: None,
+            rest: None,
+            header: None,
+            is_whole: true,
+        }
     }
 
     /// The answer if there is no such row, where the original has no error message: status 404
@@ -230,7 +249,8 @@ impl Answer {
 
 impl From<Json> for Answer {
     fn from(json: Json) -> Self {
-        Self::new(Content::Json, memory::fitted(json.into_bytes()))
+        let is_whole = json.is_whole();
+        Self { is_whole, ..Self::new(Content::Json, memory::fitted(json.into_bytes())) }
     }
 }
 
@@ -317,11 +337,12 @@ impl Query {
         // A page shows the errors of its parts.
         let len_max = if matches!(self, Self::Ui(_)) { usize::MAX } else { len_max };
         let (is_lower, is_shorter) = (len_max < cx.answer_max.max, len_max < cx.page.len_max);
-        cx.answer_max.max = len_max.min(cx.answer_max.max);
+        (cx.len_max, cx.answer_max.max) = (len_max, len_max.min(cx.answer_max.max));
         cx.page.len_max = len_max.min(cx.page.len_max);
         let answer = match (module.evaluate(&cx), steps.check()) {
             (_, Err(exceeded)) => Err(exceeded.into()),
             (Err(Error::TooLarge(_)), Ok(())) if is_lower => return None,
+            (Ok(it), Ok(())) if !it.is_whole => return None,
             (Ok(it), Ok(())) if is_shorter && it.rest.is_some() && len_max <= it.body.len() => {
                 return None;
             }

@@ -27,7 +27,7 @@
 //! Add the request to the matrix in `core/tests/agent/acl/matrix.txt`, with the permissions that it needs. Rows
 //! are filtered for each caller. A query that refuses callers instead says so in `Evaluate::needs`.
 //!
-//! If an answer can contain a row several times, render it with `Capped`. `core/tests/cost` sends large requests to
+//! Render a list with `cx.json`, or with `Json::limited` if it can contain a row several times. `core/tests/cost` sends large requests to
 //! each endpoint of the matrix, and measures their memory.
 //!
 //! For a write, the function returns `ask.commit(command)`. Like `ask.read`, this also handles `?dc` and

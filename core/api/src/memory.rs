@@ -130,7 +130,9 @@ impl Ledger {
             (Connections | Queries, _) => fits(self.used(Connections) + self.used(Queries), 6),
             (Restore, _) => {
                 let restore = self.used(Restore);
-                restore <= self.max / 4 || fits(restore + in_transit, 4) || in_transit <= self.max / 8
+                restore <= self.max / 4
+                    || fits(restore + in_transit, 4)
+                    || in_transit <= self.max / 8
             }
             (Answers | Bodies | Subscriptions, Rank::Urgent) => {
                 fits(in_transit, 5)
@@ -147,9 +149,10 @@ impl Ledger {
     }
 }
 
-/// The default size of the account of an agent that may use `memory` bytes.
+/// The default size of the account of an agent that may use `memory` bytes. The program itself, its stacks and the
+/// spare room of its allocator need 64 MiB.
 pub const fn default_for(memory: usize) -> usize {
-    memory / 4
+    if memory < 128 << 20 { memory / 8 } else { (memory - (64 << 20)) / 4 }
 }
 
 /// The maximum number of connections of clients under an account of `max` bytes.

@@ -19,7 +19,7 @@ use crate::memory::FIRST_PIECE_LEN;
 use crate::plan::{Context, Plan};
 use crate::wire::error::Error;
 use crate::wire::http::NEXT_AFTER;
-use crate::wire::json::{Capped, Json, Render};
+use crate::wire::json::{Json, Render};
 
 /// One page of the list that another query returns.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -64,12 +64,14 @@ impl<'a> Page<'a> {
     ) -> Answer {
         let (mut json, mut rows, mut rest) = (Json::with_capacity(1 << 10), (1..).zip(rows), None);
         while let Some((count, row)) = rows.next() {
+            let before = json.len();
             json.raw(",");
             row.render(&mut json);
             if self.limit <= count || self.len_max <= json.len() {
                 rest = rows.next().map(|_| cursor(&row).into());
                 break;
             }
+            json.reserve_row(json.len() - before, self.len_max);
         }
         json.enclose(0, *b"[]");
         Answer::from(json).continued_after(rest)
@@ -89,8 +91,7 @@ impl Selection {
             let mut rows: Vec<_> = rows.collect();
             self.sort(&mut rows, cx, |it| key(it)[0]);
             rows.truncate(cx.page.limit);
-            let limit = cx.answer_max;
-            return Ok(Json::of(&Capped(&rows, limit)).within(limit)?.into());
+            return Ok(Json::limited(&rows, cx.answer_max)?.into());
         }
         let after = cx.page.after;
         let mut rows =

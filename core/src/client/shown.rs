@@ -211,7 +211,8 @@ impl LocalView {
         if let Some(before) = &self.before_failures
             && evaluation.body.starts_with(b"[]")
         {
-            evaluation = Some(evaluate(before)?).filter(|it| it.rest.is_none()).unwrap_or(evaluation);
+            evaluation =
+                Some(evaluate(before)?).filter(|it| it.rest.is_none()).unwrap_or(evaluation);
         }
         if query.is_cacheable()
             && let Some(slot) = self.answers.iter().find(|it| it.get().is_none())

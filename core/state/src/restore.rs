@@ -19,7 +19,7 @@ mod rows;
 mod supplement;
 
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
@@ -134,6 +134,8 @@ struct Upload {
     chunks: Tree<usize, Bytes>,
     /// The rows of `chunks`.
     loader: Loader,
+    /// All versions of this upload share it.
+    life: Arc<()>,
 }
 
 impl Table {
@@ -265,6 +267,11 @@ impl Snapshot {
         self.restore.upload_size()
     }
 
+    /// Lives as long as any state has a part of the upload in progress, also after its end.
+    pub fn upload_life(&self) -> Option<Weak<()>> {
+        self.restore.upload.as_ref().map(|it| Arc::downgrade(&it.life))
+    }
+
     /// The position in the log of the last entry that was applied. Compare only this with Raft's indexes.
     pub const fn log_index(&self) -> Index {
         Index(self.index.0 - self.restore.skipped)
@@ -303,7 +310,13 @@ impl Table {
 
 impl Upload {
     fn new(id: Uuid, due: LeaderTime) -> Self {
-        Self { id, due, chunks: Tree::default(), loader: Loader::for_backup() }
+        Self {
+            id,
+            due,
+            chunks: Tree::default(),
+            loader: Loader::for_backup(),
+            life: Arc::default(),
+        }
     }
 
     fn add(&mut self, chunk: Bytes) -> Result<(), RestoreError> {

@@ -68,8 +68,13 @@ impl<'a> Room<'a> {
             }
             Some(Lack::Longer { pretty }) => {
                 let is_ample = memory::cost_of_building(longest, pretty) <= account.max() / 8;
-                let next = if len_max < FIRST_PIECE_LEN { FIRST_PIECE_LEN } else { 4 * len_max };
-                waited.len_max = if is_ample { longest } else { next.min(longest) };
+                waited.len_max = match len_max {
+                    // Only the size of the state limits a list that has each row once.
+                    _ if longest <= len_max => len_max.saturating_mul(2),
+                    _ if is_ample => longest,
+                    ..FIRST_PIECE_LEN => FIRST_PIECE_LEN,
+                    _ => longest.min(4 * len_max),
+                };
                 (Rank::Large, memory::cost_of_building(waited.len_max, pretty))
             }
         };

@@ -11,6 +11,8 @@ use std::task::Poll;
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+use super::frame;
+
 /// A stream with a buffer for each direction.
 #[derive(Debug)]
 pub(super) struct Duplex<S> {
@@ -21,6 +23,8 @@ pub(super) struct Duplex<S> {
     pub(super) outgoing: BytesMut,
     /// The maximum length of `outgoing` since it was allocated.
     outgoing_peak: usize,
+    /// Whether `incoming` was allocated for a long frame.
+    is_incoming_long: bool,
 }
 
 /// A step of a connection.
@@ -37,7 +41,27 @@ pub(super) enum Progress {
 impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
     /// `incoming` has the bytes that were read from `stream` before.
     pub(super) fn new(stream: S, incoming: BytesMut) -> Self {
-        Self { stream, incoming, outgoing: BytesMut::new(), outgoing_peak: 0 }
+        Self {
+            stream,
+            incoming,
+            outgoing: BytesMut::new(),
+            outgoing_peak: 0,
+            is_incoming_long: false,
+        }
+    }
+
+    /// Gives a long frame a buffer of its own length, and frees that afterwards. A buffer that doubles would take up to
+    /// three times as much, and stay. The owner has checked the length.
+    fn fit_incoming(&mut self) {
+        let long = frame::announced_len(&self.incoming).filter(|it| READ_LEN < *it);
+        let needed =
+            long.map_or(0, |it| frame::HEADER_LEN + it).max(self.incoming.len()) + READ_LEN;
+        let was_long = std::mem::replace(&mut self.is_incoming_long, long.is_some());
+        let fits = if long.is_some() { needed <= self.incoming.capacity() } else { !was_long };
+        if !fits {
+            let rest = std::mem::replace(&mut self.incoming, BytesMut::with_capacity(needed));
+            self.incoming.extend_from_slice(&rest);
+        }
     }
 
     /// Waits until bytes are written or read. No bytes are lost if the future is dropped.
@@ -49,6 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
             (self.outgoing, self.outgoing_peak) = (self.outgoing[..].into(), 0);
         }
         self.outgoing_peak = self.outgoing_peak.max(self.outgoing.len());
+        self.fit_incoming();
         let Self { stream, incoming, outgoing, .. } = self;
         poll_fn(|cx| {
             if !outgoing.is_empty()
@@ -88,3 +113,26 @@ const KEPT_LEN_MAX: usize = 512 << 10;
 
 /// The maximum length of a buffer that is also kept while the messages are much shorter.
 const SHORT_LEN_MAX: usize = 16 << 10;
+
+#[tokio::test]
+async fn a_long_frame_takes_its_own_length_and_leaves_no_buffer() {
+    let (mut peer, stream) = tokio::io::duplex(READ_LEN);
+    let payloads = [vec![1; 5 << 20], vec![2; 3 << 20], vec![3; 9], vec![4; 9]];
+    let (mut duplex, sent) = (Duplex::new(stream, BytesMut::new()), payloads.clone());
+    tokio::spawn(async move {
+        for payload in sent {
+            frame::write(&mut peer, &payload).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
+    });
+    for payload in payloads {
+        let received = loop {
+            match frame::take(&mut duplex.incoming, usize::MAX).unwrap() {
+                Some(received) => break received,
+                None => _ = duplex.progress().await.unwrap(),
+            }
+        };
+        assert_eq!(received, payload);
+        assert!(duplex.incoming.capacity() < 3 * READ_LEN, "{}", duplex.incoming.capacity());
+    }
+}

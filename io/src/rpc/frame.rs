@@ -4,6 +4,10 @@ use std::io;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tribune_api::memory::CONNECTION_LEN;
+use tribune_base::cbor;
+use tribune_core::rpc::Frame;
+use tribune_state::limits::measure;
 
 /// Why bytes are not a valid frame. The start of the next frame is then unknown, so the caller must close the
 /// connection.
@@ -28,11 +32,39 @@ pub enum FrameError {
 ///
 /// The payload has 4 GiB or more.
 pub fn put(payload: &[u8], out: &mut BytesMut) {
-    let len = u32::try_from(payload.len()).expect("limits are far below 4 GiB");
     out.reserve(HEADER_LEN + payload.len());
+    put_header(payload, out);
+    out.put_slice(payload);
+}
+
+/// Appends only the bytes before `payload`.
+pub(super) fn put_header(payload: &[u8], out: &mut BytesMut) {
+    let len = u32::try_from(payload.len()).expect("limits are far below 4 GiB");
     out.put_u32_le(len);
     out.put_u32_le(checksum(len, payload));
-    out.put_slice(payload);
+}
+
+/// Encodes a payload. A long one is measured first, so that its buffer has no spare room.
+pub(super) fn encode(frame: &Frame) -> Bytes {
+    let mut short = Short(Vec::with_capacity(512));
+    if minicbor::encode(frame, &mut short).is_ok() {
+        return short.0.into();
+    }
+    let mut payload = Vec::with_capacity(measure(frame, <[u8]>::len));
+    cbor::encode_to(&mut payload, frame);
+    payload.into()
+}
+
+/// A buffer that refuses to become long.
+struct Short(Vec<u8>);
+
+impl minicbor::encode::Write for Short {
+    type Error = ();
+
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), ()> {
+        let fits = self.0.len() + bytes.len() <= CONNECTION_LEN;
+        fits.then(|| self.0.extend_from_slice(bytes)).ok_or(())
+    }
 }
 
 /// Removes the first frame from `buffer`, and returns its payload. Returns `None` if the frame is not

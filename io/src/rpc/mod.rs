@@ -44,8 +44,8 @@
 //!
 //! # Damaged and malicious input
 //!
-//! * `len` is compared with [`Limits::frame_len_max`] first. Memory is allocated for bytes that have arrived,
-//!   not for the announced length.
+//! * `len` is compared with [`Limits::frame_len_max`] first. A long frame then gets a buffer of its own length,
+//!   which is freed after it.
 //! * Before the handshake is complete, at most 4 KiB from a peer are buffered. After that, the long frames of
 //!   all connections share [`Limits::arriving_len_max`], because any host can complete the handshake.
 //! * A wrong checksum or length ends the connection, because the start of the next frame is unknown.

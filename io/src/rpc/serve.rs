@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -113,11 +113,7 @@ impl Responses {
     /// Sends the result of a call. If it exceeds a limit, the caller gets an error instead.
     pub fn send(&self, id: CallId, result: Result<Reply, RpcError>) {
         let is_delivery = matches!(result, Ok(Reply::Delivery(_)));
-        // A buffer that grows with a long body would double for the fields after it.
-        let body_len = if let Ok(Reply::Response(it)) = &result { it.body.len() } else { 0 };
-        let mut payload = Vec::with_capacity(body_len + 512);
-        cbor::encode_to(&mut payload, &Frame::Response { id, result });
-        let mut payload = Bytes::from(payload);
+        let mut payload = frame::encode(&Frame::Response { id, result });
         let (waiting, cost) = (self.waiting.load(Ordering::Relaxed), memory::cost(payload.len()));
         // The agent asks for a lost delivery again. Other responses have waited for room, or cannot be refused.
         let share = (CONNECTION_LEN < payload.len()).then(|| match is_delivery {
@@ -289,14 +285,7 @@ impl Server {
             frame_len_max: limits.frame_len_max,
             account: self.rpc.account(),
         };
-        let mut written = None;
-        let put = |queued, outgoing: &mut BytesMut, written: &mut Option<_>| match queued {
-            Queued::Payload(payload, _share) => {
-                responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
-                frame::put(&payload, outgoing);
-            }
-            Queued::Flush(it) => *written = Some(it),
-        };
+        let mut sending = Sending::default();
         let mut arriving = Arriving::default();
         let mut timers = Timers::new(limits);
         let mut rechecked = pin!(self.rpc.rechecked(remote.clone()));
@@ -313,13 +302,13 @@ impl Server {
                 let received = Received::Frames { connection, from, peer, frames, responses };
                 self.received.send(received).await.map_err(|_| Ended::Stopped)?;
             }
-            while duplex.outgoing.len() < limits.write_len_max
+            while sending.fill(&mut duplex.outgoing, limits.write_len_max)
                 && let Ok(queued) = queue.try_recv()
             {
-                put(queued, &mut duplex.outgoing, &mut written);
+                sending.begin(queued, &mut duplex.outgoing, &responses);
             }
             if duplex.outgoing.is_empty()
-                && let Some(written) = written.take()
+                && let Some(written) = sending.flush.take()
             {
                 // The driver may have stopped waiting.
                 let _ = written.send(());
@@ -340,7 +329,7 @@ impl Server {
                     Progress::Closed => return Err(Ended::Closed),
                 },
                 Some(queued) = queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
-                    put(queued, &mut duplex.outgoing, &mut written);
+                    sending.begin(queued, &mut duplex.outgoing, &responses);
                 }
                 () = sleep_until(timers.next(&arriving)) => timers.check(&arriving)?,
             }
@@ -392,6 +381,39 @@ impl Server {
                  limits.rpc_max_conns_per_client"
             );
         }
+    }
+}
+
+/// What a connection has taken from its queue. A long payload is copied part by part, so that it exists only once.
+#[derive(Default)]
+struct Sending {
+    /// The part of a payload that is not in the buffer yet.
+    rest: Option<(Bytes, Option<Share>)>,
+    flush: Option<oneshot::Sender<()>>,
+}
+
+impl Sending {
+    /// Call this only after [`fill`](Self::fill) has returned true.
+    fn begin(&mut self, queued: Queued, outgoing: &mut BytesMut, responses: &Responses) {
+        match queued {
+            Queued::Payload(payload, share) => {
+                responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
+                frame::put_header(&payload, outgoing);
+                self.rest = Some((payload, share));
+            }
+            Queued::Flush(it) => self.flush = Some(it),
+        }
+    }
+
+    /// Fills `outgoing` up to `len_max` bytes. Returns whether there is room for the next payload.
+    fn fill(&mut self, outgoing: &mut BytesMut, len_max: usize) -> bool {
+        self.rest.take_if(|(rest, _)| {
+            let len = len_max.saturating_sub(outgoing.len()).min(rest.len());
+            outgoing.extend_from_slice(&rest[..len]);
+            rest.advance(len);
+            rest.is_empty()
+        });
+        outgoing.len() < len_max
     }
 }
 

@@ -137,20 +137,20 @@ impl Evaluate for Query {
                 return selection.render(rows, cx, |it| [&it.row.name, "", ""]);
             }
             Self::Services(selection) if *selection == Selection::default() => {
-                Json::of(&cx.snapshot.services().1)
+                cx.json(&cx.snapshot.services().1)
             }
-            Self::Services(selection) => Json::of(&services(selection, cx)),
+            Self::Services(selection) => cx.json(&services(selection, cx)),
             Self::Gateway(name) => gateway::services(name, cx.snapshot, cx.answer_max)?,
             Self::Service { service, tags, selection } => {
                 return instances(service, tags, selection, cx);
             }
             Self::Node { node, selection } => match node_services(node, selection, cx) {
                 Some(found) => wan::render(&ById(found), selection.wan_addresses),
-                None => Json::of(&None::<ById<'_>>),
+                None => cx.json(&None::<ById<'_>>),
             },
             Self::NodeServices { node, selection } => match node_services(node, selection, cx) {
                 Some(found) => wan::render(&found, selection.wan_addresses),
-                None => Json::of(&object! { "Node": None::<&Node>, "Services": None::<&Service> }),
+                None => cx.json(&object! { "Node": None::<&Node>, "Services": None::<&Service> }),
             },
         };
         Ok(json.into())

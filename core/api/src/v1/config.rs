@@ -20,7 +20,7 @@ use crate::plan::{Context, Plan, WriteAnswer};
 use crate::wire::body;
 use crate::wire::error::{self, Error};
 use crate::wire::http::Method::{Delete, Get, Put};
-use crate::wire::json::{Json, Raw};
+use crate::wire::json::{Json, List, Raw};
 
 pub(crate) const ENDPOINTS: &[Endpoint] =
     &[(Put, "/v1/config", write), (Get, "/v1/config/", read), (Delete, "/v1/config/", delete)];
@@ -66,17 +66,17 @@ impl Evaluate for Query {
                 let stored =
                     stored.filter(|it| is_wanted(&it.kind) && it.kind != SERVICE_INTENTIONS);
                 let views = is_wanted(SERVICE_INTENTIONS).then(|| intentions::all(cx.snapshot));
-                let entries =
-                    stored.map(document).chain(views.into_iter().flatten().map(|it| document(&it)));
+                let views = views.into_iter().flatten().map(Cow::Owned);
+                let mut entries: Vec<_> = stored.map(Cow::Borrowed).chain(views).collect();
                 let filter = filter.as_ref().map(|it| kind::shape(kind).map(|shape| (it, shape)));
                 let filter = filter.transpose()?;
                 // A parsed entry is much larger than its text, so only one exists at a time.
-                let wanted = entries.filter(|it| {
-                    filter.is_none_or(|(filter, shape)| {
-                        filter.accepts_within(&Document(shape, it), cx.steps)
-                    })
-                });
-                Ok(Json::of(&wanted.map(|it| Raw(it.to_string())).collect::<Vec<_>>()).into())
+                if let Some((filter, shape)) = filter {
+                    entries.retain(|it| {
+                        filter.accepts_within(&Document(shape, &document(it)), cx.steps)
+                    });
+                }
+                Ok(cx.json(&List(entries.iter().map(|it| Raw(document(it).to_string())))).into())
             }
         }
     }

@@ -95,7 +95,7 @@ impl Evaluate for Query {
                 let wanted = rows.intentions().filter(|row| {
                     filter.as_ref().is_none_or(|it| it.accepts_within(*row, cx.steps))
                 });
-                Json::of(&by_precedence(wanted.collect()))
+                cx.json(&by_precedence(wanted.collect()))
             }
             Self::ById(id) => one(rows.intention(*id))?,
             Self::Exact([source, destination]) => one(rows.intention_between(source, destination))?,
@@ -109,7 +109,7 @@ impl Evaluate for Query {
                         cx.context.acl.allows_connections.unwrap_or(default),
                     )
                     .ok_or(Error::PermissionDenied)?;
-                Json::of(&object! { "Allowed": allowed })
+                cx.json(&object! { "Allowed": allowed })
             }
             Self::Match { names, are_sources } => {
                 // Each name scans all intentions, and repeats those with a wildcard.

@@ -143,7 +143,7 @@ impl Evaluate for Query {
         if known.is_empty() && wanted.is_some() {
             return Ok(Answer::absent());
         }
-        Ok(Json::of(&known.iter().map(|(node, it)| Row(node, it)).collect::<Vec<_>>()).into())
+        Ok(cx.json(&known.iter().map(|(node, it)| Row(node, it)).collect::<Vec<_>>()).into())
     }
 
     fn is_discovery(&self) -> bool {

@@ -18,7 +18,7 @@ use crate::v1::kv::{Row, needs_list, require_key};
 use crate::wire::error::Error;
 use crate::wire::http::Content;
 use crate::wire::http::Method::{Get, Put};
-use crate::wire::json::{Base64, Json, Text, object};
+use crate::wire::json::{Base64, Text, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/history/versions/", versions),
@@ -59,16 +59,16 @@ impl Evaluate for Query {
             Self::Versions { keys, limit } => {
                 let mut versions = cx.snapshot.kv_versions(keys)?;
                 versions.truncate(*limit);
-                Json::of(&versions).into()
+                cx.json(&versions).into()
             }
             Self::AsOf { keys, at, raw } => match &*cx.snapshot.kv_as_of(keys, *at)? {
                 [] => Answer::absent(),
                 [row] if *raw => Answer::new(Content::Raw, Bytes::copy_from_slice(row.value())),
-                rows => Json::of(&rows.iter().copied().map(Row::new).collect::<Vec<_>>()).into(),
+                rows => cx.json(&rows.iter().copied().map(Row::new).collect::<Vec<_>>()).into(),
             },
             Self::Diff { keys, from, to } => {
                 let rows = cx.snapshot.kv_compare(keys, *from, *to)?;
-                Json::of(&rows.into_iter().map(Difference).collect::<Vec<_>>()).into()
+                cx.json(&rows.into_iter().map(Difference).collect::<Vec<_>>()).into()
             }
         })
     }

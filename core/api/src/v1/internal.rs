@@ -13,7 +13,7 @@ use crate::evaluate::{Answer, Evaluate, QueryContext, Selection};
 use crate::filter::Rows;
 use crate::wire::error::Error;
 use crate::wire::http::Method::Get;
-use crate::wire::json::{Json, Raw, object};
+use crate::wire::json::{Raw, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/internal/ui/nodes", |ask| ask.read(Query::Nodes(ask.selection(Rows::Nodes)?))),
@@ -56,10 +56,10 @@ impl Evaluate for Query {
         let json = match self {
             Self::Nodes(selection) => {
                 let nodes = rows.nodes().1.filter(|it| selection.accepts(*it, cx.steps));
-                Json::of(&nodes.map(|it| NodeSummary::of(it, rows)).collect::<Vec<_>>())
+                cx.json(&nodes.map(|it| NodeSummary::of(it, rows)).collect::<Vec<_>>())
             }
             Self::Node(name) => match rows.node(name).1 {
-                Some(node) => Json::of(&NodeSummary::of(node, rows)),
+                Some(node) => cx.json(&NodeSummary::of(node, rows)),
                 None => return Ok(Answer::absent()),
             },
             Self::Services(selection) => {
@@ -70,7 +70,7 @@ impl Evaluate for Query {
                 for it in all.filter(|it| selection.accepts(it, cx.steps)) {
                     by_name.entry(&it.service.name).or_default().push(it);
                 }
-                Json::of(&by_name.into_values().map(ServiceSummary).collect::<Vec<_>>())
+                cx.json(&by_name.into_values().map(ServiceSummary).collect::<Vec<_>>())
             }
         };
         Ok(json.into())

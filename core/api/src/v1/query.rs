@@ -33,7 +33,6 @@ use crate::wire::error::{Error, uuid_error_text};
 use crate::wire::http::Method::{Delete, Get, Post, Put};
 pub use crate::wire::http::QuerySource;
 use crate::wire::http::Response;
-use crate::wire::json::Json;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/query", |ask| ask.read(Query::All)),
@@ -68,13 +67,13 @@ impl Evaluate for Query {
 
     fn evaluate(&self, cx: &QueryContext<'_>) -> Result<Answer, Error> {
         let json = match self {
-            Self::All => Json::of(
+            Self::All => cx.json(
                 &cx.snapshot.prepared_queries().1.map(|it| shown(it, cx)).collect::<Vec<_>>(),
             ),
             Self::One(id) => {
                 let (_, query) = cx.snapshot.prepared_query(*id);
                 let query = query.ok_or_else(|| Error::not_found("Query not found"))?;
-                Json::of(&[shown(query, cx)][..])
+                cx.json(&[shown(query, cx)][..])
             }
             Self::Explain { name, consistency } => {
                 let resolved = Resolved::find(cx.snapshot, name)?;

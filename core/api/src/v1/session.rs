@@ -60,7 +60,7 @@ impl Evaluate for Query {
         };
         let rows: Vec<_> =
             rows.into_iter().map(|session| Row { session, remaining: None }).collect();
-        Ok(Json::of(&rows).into())
+        Ok(cx.json(&rows).into())
     }
 
     fn may_hide_changes(&self) -> bool {

@@ -9,7 +9,6 @@ use tribune_acl::{Access, Needs, Resource};
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_state::catalog::Row as CatalogRow;
-use tribune_state::limits::Limit;
 use tribune_state::txn::{Command, Read, Row};
 use tribune_state::{self as state, Entry, Outcome, Reason, Reply, Snapshot, Topic, kv};
 
@@ -20,7 +19,7 @@ use crate::plan::{Context, Plan, WriteAnswer};
 use crate::v1::kv::needs_list;
 use crate::wire::error::Error;
 use crate::wire::http::{Method, Response};
-use crate::wire::json::{Capped, Json, Object, Render, fields, object};
+use crate::wire::json::{Json, List, Object, Render, fields, object};
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[(Method::Put, "/v1/txn", transact)];
 
@@ -121,7 +120,7 @@ fn results(outcomes: &[Outcome], only_reads: bool) -> (u16, Json) {
         Ok(Reply::Rows(rows)) => rows.as_slice(),
         Ok(Reply::Done | Reply::Unmet | Reply::Acl(_)) | Err(_) => &[],
     });
-    let rows = Capped(rows, Limit::fixed(usize::MAX, "bytes"));
+    let rows = List(rows);
     let (status, rows, failures) =
         if failures.is_empty() { (200, Some(rows), None) } else { (409, None, Some(failures)) };
     let document = Object(|json: &mut Json| {

@@ -20,7 +20,7 @@ use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 use tribune_state::limits::{Exceeded, Limit};
 
-use crate::memory::{CONNECTION_LEN, DOUBLED_LEN_MAX};
+use crate::memory::DOUBLED_LEN_MAX;
 use crate::wire::http::Response;
 use crate::wire::pretty;
 
@@ -37,78 +37,123 @@ pub(crate) trait Render {
 
 /// A compact JSON document.
 #[derive(Debug)]
-pub(crate) struct Json(Vec<u8>);
+pub(crate) struct Json {
+    bytes: Vec<u8>,
+    /// Once a list takes the document beyond this length, the document is only measured.
+    kept_max: usize,
+    /// The bytes that were measured, and the number of them beyond which lists end early.
+    measured: usize,
+    measured_max: usize,
+}
 
 impl Json {
     /// The document that consists of `value`.
     pub(crate) fn of(value: &(impl Render + ?Sized)) -> Self {
-        let mut json = Self(Vec::with_capacity(CAPACITY));
-        value.render(&mut json);
-        json
+        Self::up_to(value, usize::MAX)
+    }
+
+    /// The same, unless its lists take it beyond `len_max` bytes. It is then not [whole](Self::is_whole). A long document
+    /// is measured first, so that its buffer has no spare room.
+    pub(crate) fn up_to(value: &(impl Render + ?Sized), len_max: usize) -> Self {
+        let (kept_max, measured_max) = (len_max.min(DOUBLED_LEN_MAX), len_max);
+        let mut json = Self { kept_max, measured_max, ..Self::with_capacity(CAPACITY) };
+        loop {
+            value.render(&mut json);
+            if json.is_whole() || len_max < json.measured {
+                return json;
+            }
+            json = Self::with_capacity(json.measured + json.len());
+        }
+    }
+
+    /// The same, for a value that can contain a row several times.
+    pub(crate) fn limited(value: &impl Render, limit: Limit) -> Result<Self, Exceeded> {
+        Self::up_to(value, limit.max).within(limit)
     }
 
     /// An empty document with room for `len` bytes.
     pub(crate) fn with_capacity(len: usize) -> Self {
-        Self(Vec::with_capacity(len))
+        let bytes = Vec::with_capacity(len);
+        Self { bytes, kept_max: usize::MAX, measured: 0, measured_max: usize::MAX }
     }
 
-    /// Refuses a document that is longer than `limit`, and so each one whose [`Capped`] list is incomplete.
+    pub(crate) const fn is_whole(&self) -> bool {
+        self.measured == 0
+    }
+
+    /// Refuses a document that is longer than `limit`.
     pub(crate) fn within(self, limit: Limit) -> Result<Self, Exceeded> {
-        limit.check("The answer", self.len()).map(|()| self)
+        limit.check("The answer", self.measured + self.len()).map(|()| self)
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        self.0
+        self.bytes
     }
 
     /// A response with status 200 and this document, indented if `pretty`.
     pub(crate) fn response(self, pretty: bool) -> Response {
-        Response::json(200, if pretty { pretty::indent(&self.0) } else { self.0 })
+        Response::json(200, if pretty { pretty::indent(&self.bytes) } else { self.bytes })
+    }
+
+    /// Makes room for a row of `len` bytes, in a document that ends with the row that brings it to `len_max`.
+    pub(crate) fn reserve_row(&mut self, len: usize, len_max: usize) {
+        let (used, capacity) = (self.len(), self.bytes.capacity());
+        if capacity < used + len && len_max <= 2 * capacity {
+            self.bytes.reserve_exact(len_max.saturating_sub(used) + len + len / 8 + CAPACITY);
+        }
+    }
+
+    /// Appends an array or an object. `render` appends one element.
+    fn elements<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        brackets: [u8; 2],
+        render: impl Fn(T, &mut Self),
+    ) {
+        let start = self.len();
+        for item in items {
+            self.raw(",");
+            render(item, self);
+            if self.kept_max < self.len() {
+                (self.measured, self.kept_max) = (self.measured + self.len(), 0);
+                self.bytes.clear();
+                if self.measured_max < self.measured {
+                    break;
+                }
+            }
+        }
+        self.enclose(start, brackets);
     }
 
     /// Appends `text` without quotes or escapes.
     pub(crate) fn raw(&mut self, text: &str) {
-        self.0.extend_from_slice(text.as_bytes());
+        self.bytes.extend_from_slice(text.as_bytes());
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.bytes.len()
     }
 
     /// Makes an object or an array of what was appended since `start`. Each element begins with a
     /// comma, and the first comma becomes the opening bracket, so no element needs to know whether
     /// it is the first.
     pub(crate) fn enclose(&mut self, start: usize, [open, close]: [u8; 2]) {
-        match self.0.get_mut(start) {
+        match self.bytes.get_mut(start) {
             Some(comma) => *comma = open,
-            None => self.0.push(open),
+            None => self.bytes.push(open),
         }
-        self.0.push(close);
-    }
-
-    /// Makes room for the items that begin before `len_max`, and for a few fields after them.
-    fn reserve_for(&mut self, items: impl Iterator<Item: Render>, len_max: usize) {
-        let (mut len, mut one) = (self.len(), Self(Vec::new()));
-        for item in items {
-            if len_max < len {
-                break;
-            }
-            one.0.clear();
-            item.render(&mut one);
-            len += 1 + one.len();
-        }
-        self.0.reserve_exact(len - self.len() + CONNECTION_LEN);
+        self.bytes.push(close);
     }
 
     fn string(&mut self, text: &str) {
         // Most strings are names and addresses without a character to escape.
         if !text.bytes().all(|it| PLAIN[usize::from(it)]) {
-            return json::string_into(text, &mut self.0);
+            return json::string_into(text, &mut self.bytes);
         }
-        self.0.reserve(text.len() + 2);
-        self.0.push(b'"');
-        self.0.extend_from_slice(text.as_bytes());
-        self.0.push(b'"');
+        self.bytes.reserve(text.len() + 2);
+        self.bytes.push(b'"');
+        self.bytes.extend_from_slice(text.as_bytes());
+        self.bytes.push(b'"');
     }
 }
 
@@ -156,8 +201,8 @@ pub(crate) struct Object<F>(pub(crate) F);
 /// An object of pairs of names and values.
 pub(crate) struct Map<I>(pub(crate) I);
 
-/// A list that ends early once the document exceeds a limit. Check the document with [`Json::within`].
-pub(crate) struct Capped<I>(pub(crate) I, pub(crate) Limit);
+/// An array of the items of an iterator.
+pub(crate) struct List<I>(pub(crate) I);
 
 /// Text that is JSON already.
 pub(crate) struct Raw<T>(pub(crate) T);
@@ -182,30 +227,17 @@ impl<F: Fn(&mut Json)> Render for Object<F> {
 
 impl<K: Render, V: Render, I: Clone + IntoIterator<Item = (K, V)>> Render for Map<I> {
     fn render(&self, json: &mut Json) {
-        let start = json.len();
-        for (name, value) in self.0.clone() {
-            json.raw(",");
+        json.elements(self.0.clone(), *b"{}", |(name, value), json| {
             name.render(json);
             json.raw(":");
             value.render(json);
-        }
-        json.enclose(start, *b"{}");
+        });
     }
 }
 
-impl<I: Clone + IntoIterator<Item: Render, IntoIter: Clone>> Render for Capped<I> {
+impl<I: Clone + IntoIterator<Item: Render>> Render for List<I> {
     fn render(&self, json: &mut Json) {
-        let (start, mut items, mut is_measured) = (json.len(), self.0.clone().into_iter(), false);
-        while json.len() <= self.1.max
-            && let Some(item) = items.next()
-        {
-            json.raw(",");
-            item.render(json);
-            if DOUBLED_LEN_MAX < json.len() && !std::mem::replace(&mut is_measured, true) {
-                json.reserve_for(items.clone(), self.1.max);
-            }
-        }
-        json.enclose(start, *b"[]");
+        json.elements(self.0.clone(), *b"[]", |item, json| item.render(json));
     }
 }
 
@@ -226,9 +258,9 @@ impl Render for Base64<'_> {
         if self.0.is_empty() {
             return json.raw("null");
         }
-        json.0.push(b'"');
-        json::base64_into(self.0, &mut json.0);
-        json.0.push(b'"');
+        json.bytes.push(b'"');
+        json::base64_into(self.0, &mut json.bytes);
+        json.bytes.push(b'"');
     }
 }
 
@@ -293,12 +325,7 @@ impl Render for Cow<'_, str> {
 
 impl<T: Render> Render for [T] {
     fn render(&self, json: &mut Json) {
-        let start = json.len();
-        for item in self {
-            json.raw(",");
-            item.render(json);
-        }
-        json.enclose(start, *b"[]");
+        List(self).render(json);
     }
 
     fn is_empty(&self) -> bool {
@@ -318,12 +345,7 @@ impl<T: Render> Render for Vec<T> {
 
 impl<T: Render> Render for BTreeSet<T> {
     fn render(&self, json: &mut Json) {
-        let start = json.len();
-        for item in self {
-            json.raw(",");
-            item.render(json);
-        }
-        json.enclose(start, *b"[]");
+        List(self).render(json);
     }
 }
 
@@ -365,7 +387,7 @@ impl Render for u64 {
                 break;
             }
         }
-        json.0.extend_from_slice(&digits[at..]);
+        json.bytes.extend_from_slice(&digits[at..]);
     }
 
     fn is_empty(&self) -> bool {
@@ -420,7 +442,7 @@ impl Render for Uuid {
             *at = b"0123456789abcdef"[(rest & 0xf) as usize];
             rest >>= 4;
         }
-        json.0.extend_from_slice(&text);
+        json.bytes.extend_from_slice(&text);
     }
 }
 
@@ -504,11 +526,15 @@ mod tests {
 
     #[test]
     fn a_long_list_gets_a_buffer_of_its_own_length() {
-        let rows = vec!["x".repeat(100_000); 100];
-        for (max, count) in [(usize::MAX, 100), (5_000_000, 50)] {
-            let json = Json::of(&Capped(&rows, Limit::fixed(max, "bytes"))).into_bytes();
-            assert_eq!(json, text(&rows[..count]).as_bytes());
-            assert!(json.capacity() <= json.len() + CONNECTION_LEN, "{}", json.capacity());
+        let rows = vec![vec!["x".repeat(100_000); 10]; 10];
+        let value = object! { "Rows": rows, "Empty": [0_u64; 0][..] };
+        let json = Json::of(&value).into_bytes();
+        let rows = serde_json::to_string(&rows).unwrap();
+        assert_eq!(json, format!(r#"{{"Rows":{rows},"Empty":[]}}"#).as_bytes());
+        assert!(json.capacity() < json.len() + 100, "{}", json.capacity());
+        for len_max in [1_000, 5_000_000] {
+            let stopped = Json::up_to(&value, len_max);
+            assert!(!stopped.is_whole() && stopped.measured < len_max + 200_000);
         }
     }
 

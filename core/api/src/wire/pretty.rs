@@ -1,11 +1,11 @@
 //! Indented JSON, for people who read answers.
 
-use crate::memory::SHORT_LEN_MAX;
+use crate::memory::CONNECTION_LEN;
 
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
 /// stay on one line. The last lines of a long document that is nested deeply are not indented.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
-    let is_long = SHORT_LEN_MAX < compact.len();
+    let is_long = CONNECTION_LEN < compact.len();
     let mut out =
         Vec::with_capacity(if is_long { write(compact, |_| {}) } else { compact.len() * 2 + 1 });
     write(compact, |it| out.extend_from_slice(it));

@@ -121,15 +121,19 @@ fn wan(config: &Config, encryption: Encryption) -> Option<Wan> {
 
 /// Returns the limits for RPC connections from other agents.
 pub(super) fn rpc(config: &Config, files: OpenFiles) -> Limits {
+    let default = Limits::default();
+    // A client agent forwards the values and transactions of its clients.
+    let body_len_max = config.limits.kv_max_value_size.max(config.limits.txn_max_req_len);
+    let agent_frame_len_max = default.agent_frame_len_max.max(2 * body_len_max);
     Limits {
-        // A client agent forwards the values and transactions of its clients.
-        agent_frame_len_max: (config.limits.kv_max_value_size.max(config.limits.txn_max_req_len)
-            * 2)
-        .max(Limits::default().agent_frame_len_max),
+        agent_frame_len_max,
+        arriving_len_max: of_memory(|it| it / 4)
+            .max(4 * agent_frame_len_max)
+            .min(default.arriving_len_max),
         connections_max: files.agents_max(),
         handshake_max: config.limits.rpc_handshake_timeout,
         connections_per_address_max: config.limits.rpc_max_conns_per_client,
-        ..Limits::default()
+        ..default
     }
 }
 

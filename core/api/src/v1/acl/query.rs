@@ -13,7 +13,7 @@ use super::render::{self, Shown};
 use crate::evaluate::{Answer, Evaluate, QueryContext};
 use crate::plan::Context;
 use crate::wire::error::Error;
-use crate::wire::json::{Json, Map, object};
+use crate::wire::json::{Map, object};
 
 /// A query about access control.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -95,7 +95,7 @@ impl Evaluate for Query {
                 let rows = rows.filter(|row| {
                     auth_method.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(row.auth_method()))
                 });
-                Json::of(&rows.map(|it| Shown::in_list(it, cx)).collect::<Vec<_>>())
+                cx.json(&rows.map(|it| Shown::in_list(it, cx)).collect::<Vec<_>>())
             }
             Self::One { target, expanded } => match target.find(cx.snapshot) {
                 Some(row) => render::one(row, *expanded, cx),
@@ -110,7 +110,7 @@ impl Evaluate for Query {
                     .as_ref()
                     .and_then(|it| state.token(&it.digest()))
                     .ok_or(Error::UnknownToken)?;
-                Json::of(&Shown::whole(state.with_names(row), secret.clone()))
+                cx.json(&Shown::whole(state.with_names(row), secret.clone()))
             }
             Self::Replication => render::replication(state.acl_status(), cx.context),
             Self::Explain { accessor, resource, name, access } => {
@@ -118,16 +118,16 @@ impl Evaluate for Query {
                 let it = row
                     .and_then(|it| Explanation::of(state, it, *resource, name))
                     .ok_or(Error::UnknownToken)?;
-                Json::of(&object! {
+                cx.json(&object! {
                     "Allowed": *access <= it.access,
                     "Access": it.access.name(),
                     "Source": it.source,
                     "Rule": it.rule,
                 })
             }
-            Self::Templates => Json::of(&Map(Template::ALL.iter().map(|it| (it.name, it)))),
-            Self::Template(name) => Json::of(&Template::find(name)),
-            Self::Preview(rules) => Json::of(
+            Self::Templates => cx.json(&Map(Template::ALL.iter().map(|it| (it.name, it)))),
+            Self::Template(name) => cx.json(&Template::find(name)),
+            Self::Preview(rules) => cx.json(
                 &object! { "ID": "", "Name": "synthetic-policy-preview", "Description": "What the templated policy grants", "Rules": rules },
             ),
             Self::Rules(token) => return internal::TokenRules::answer(*token, cx),

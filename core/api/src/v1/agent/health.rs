@@ -8,7 +8,7 @@ use crate::limits::Exceeded;
 use crate::v1::health::check_fields;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
-use crate::wire::json::{Capped, Json, Object, Raw, Render, object};
+use crate::wire::json::{Json, List, Object, Raw, Render, object};
 
 pub(super) fn by_id(local: &LocalServices, id: &str, text: bool, pretty: bool) -> Response {
     let Some(health) = local.health_of_service(id) else {
@@ -33,7 +33,7 @@ pub(super) fn by_name(local: &LocalServices, name: &str, text: bool, pretty: boo
     let all = local.health_of_services_named(name);
     // Each service repeats the checks of the node.
     let limit = local.config().limits.answer;
-    let json = || Json::of(&Capped(all.iter().map(|it| Health(it, local)), limit)).within(limit);
+    let json = || Json::limited(&List(all.iter().map(|it| Health(it, local))), limit);
     match all.iter().map(|it| it.status).max() {
         Some(worst) => response(code(worst), worst.as_str(), json, text, pretty),
         None => response(404, &format!("ServiceName {name} Not Found"), json, text, pretty),

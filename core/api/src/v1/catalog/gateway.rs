@@ -9,7 +9,7 @@ use tribune_state::mesh::{ConfigEntry, INGRESS_GATEWAY, TERMINATING_GATEWAY, WIL
 
 use crate::limits::{Exceeded, Limit};
 use crate::v1::config::{document, links};
-use crate::wire::json::{Capped, Json};
+use crate::wire::json::{Json, List};
 
 /// The answer to `/v1/catalog/gateway-services/<gateway>`. Each wildcard repeats all services.
 pub(super) fn services(gateway: &str, rows: Reader<'_>, limit: Limit) -> Result<Json, Exceeded> {
@@ -28,7 +28,7 @@ pub(super) fn services(gateway: &str, rows: Reader<'_>, limit: Limit) -> Result<
     found.sort_by_key(|it| it.0);
     let found =
         found.iter().map(|(service, entry, listener, link)| row(service, entry, listener, link));
-    Json::of(&Capped(found, limit)).within(limit)
+    Json::limited(&List(found), limit)
 }
 
 /// The services that a wildcard in the entry stands for.

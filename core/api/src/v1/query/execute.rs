@@ -198,7 +198,7 @@ impl Executed<'_> {
         Ok(if execution.rows {
             Answer::new(Content::None, self.encode(limit)?)
         } else {
-            render::executed(self, execution.consistency, limit).within(limit)?.into()
+            render::executed(self, execution.consistency, limit)?.into()
         })
     }
 }

@@ -4,9 +4,9 @@ use tribune_state::HealthInstance;
 use tribune_state::prepared_query::{Failover, PreparedQuery, ServiceQuery, Template};
 
 use super::execute::Executed;
-use crate::limits::Limit;
+use crate::limits::{Exceeded, Limit};
 use crate::plan::Consistency;
-use crate::wire::json::{Capped, Json, Or, object};
+use crate::wire::json::{Json, List, Or, object};
 
 object! { PreparedQuery, it =>
     "ID": it.id,
@@ -63,10 +63,14 @@ pub(super) fn explained(query: &PreparedQuery, consistency: Consistency) -> Json
 }
 
 /// The answer to `execute`.
-pub(super) fn executed(it: &Executed<'_>, consistency: Consistency, limit: Limit) -> Json {
-    Json::of(&object! {
+pub(super) fn executed(
+    it: &Executed<'_>,
+    consistency: Consistency,
+    limit: Limit,
+) -> Result<Json, Exceeded> {
+    let document = object! {
         "Service": it.query.service.service,
-        "Nodes": Capped(it.instances.iter().map(Found), limit),
+        "Nodes": List(it.instances.iter().map(Found)),
         "DNS": object! { "TTL": it.query.dns_ttl },
         "Datacenter": it.datacenter,
         "Failovers": it.failovers,
@@ -74,7 +78,8 @@ pub(super) fn executed(it: &Executed<'_>, consistency: Consistency, limit: Limit
         "LastContact": 0_u64,
         "KnownLeader": true,
         "ConsistencyLevel": level(consistency),
-    })
+    };
+    Json::limited(&document, limit)
 }
 
 /// An instance as `execute` shows it: the original writes `null` instead of an empty list of

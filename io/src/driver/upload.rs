@@ -1,0 +1,67 @@
+//! Counts the memory of a backup that is being restored.
+
+use std::sync::Weak;
+
+use tokio::time::{sleep, timeout};
+use tribune_api::memory::Purpose;
+use tribune_base::time::Duration;
+use tribune_state::Snapshot;
+
+use crate::account::{Account, Share};
+
+/// The share of the upload in the newest state, if that has one.
+#[derive(Debug, Default)]
+pub(super) struct UploadShare(Option<(Share, Weak<()>)>);
+
+impl UploadShare {
+    /// Follows a new state. An upload has its chunks and their rows.
+    pub(super) fn update(&mut self, state: &Snapshot, account: &Account) {
+        let life = state.upload_life();
+        let is_current = |it: &Weak<()>| life.as_ref().is_some_and(|life| life.ptr_eq(it));
+        if let Some(ended) = self.0.take_if(|it| !is_current(&it.1)) {
+            tokio::spawn(timeout(KEPT_MAX, release_when_freed(ended)));
+        }
+        if let Some(life) = life {
+            let (share, _) =
+                self.0.get_or_insert_with(|| (account.record(Purpose::Restore, 0), life));
+            share.resize(2 * state.upload_size());
+        }
+    }
+}
+
+/// Readers of earlier states, such as the writer of a snapshot, keep an upload after its end.
+async fn release_when_freed((_share, life): (Share, Weak<()>)) {
+    while life.strong_count() != 0 {
+        sleep(CHECK).await;
+    }
+}
+
+const CHECK: Duration = Duration::from_millis(50);
+
+/// A reader that takes longer no longer holds up large requests.
+const KEPT_MAX: Duration = Duration::from_secs(30);
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_counts_until_no_state_has_it() {
+    use tribune_base::id::{Index, Uuid};
+    use tribune_state::restore::Command;
+    use tribune_state::{Store, kv};
+
+    let (mut backup, mut store, id) = (Store::default(), Store::default(), Uuid(1));
+    let set = kv::Command::Set { key: "a".into(), value: vec![0; 9_000].into(), flags: 0 };
+    backup.apply(Index(1), &set.into());
+    for (number, bytes) in (0..).zip(backup.snapshot().to_chunks()) {
+        store.apply(Index(number + 1), &Command::Chunk { id, number, bytes }.into());
+    }
+    let (account, mut share, earlier) =
+        (Account::default(), UploadShare::default(), store.snapshot());
+    let used = || account.read().0.used(Purpose::Restore);
+    share.update(&earlier, &account);
+    store.apply(store.index().next(), &Command::Abort(id).into());
+    share.update(store.view(), &account);
+    sleep(KEPT_MAX / 2).await;
+    assert!(18_000 < used());
+    drop(earlier);
+    sleep(2 * CHECK).await;
+    assert_eq!(used(), 0);
+}

@@ -1,13 +1,12 @@
 //! The frames of a connection. A frame has the length of its payload and a checksum.
 
+use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::io;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use minicbor::encode::{Encode, Write};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tribune_api::memory::CONNECTION_LEN;
-use tribune_base::cbor;
-use tribune_core::rpc::Frame;
-use tribune_state::limits::measure;
 
 /// Why bytes are not a valid frame. The start of the next frame is then unknown, so the caller must close the
 /// connection.
@@ -33,37 +32,59 @@ pub enum FrameError {
 /// The payload has 4 GiB or more.
 pub fn put(payload: &[u8], out: &mut BytesMut) {
     out.reserve(HEADER_LEN + payload.len());
-    put_header(payload, out);
+    put_header(payload.len(), [payload], out);
     out.put_slice(payload);
 }
 
-/// Appends only the bytes before `payload`.
-pub(super) fn put_header(payload: &[u8], out: &mut BytesMut) {
-    let len = u32::try_from(payload.len()).expect("limits are far below 4 GiB");
+/// Appends the bytes before a payload of `len` bytes that has these parts.
+fn put_header(len: usize, parts: impl IntoIterator<Item: AsRef<[u8]>>, out: &mut BytesMut) {
+    let len = u32::try_from(len).expect("limits are far below 4 GiB");
     out.put_u32_le(len);
-    out.put_u32_le(checksum(len, payload));
+    out.put_u32_le(checksum(len, parts));
 }
 
-/// Encodes a payload. A long one is measured first, so that its buffer has no spare room.
-pub(super) fn encode(frame: &Frame) -> Bytes {
-    let mut short = Short(Vec::with_capacity(512));
-    if minicbor::encode(frame, &mut short).is_ok() {
-        return short.0.into();
+/// A payload in short parts. A long one so fits into the gaps of the memory, and is freed while it is sent.
+#[derive(Debug, Default)]
+pub(super) struct Payload {
+    /// Invariant: each has [`PART_LEN`] bytes.
+    full: VecDeque<Vec<u8>>,
+    last: Vec<u8>,
+}
+
+impl Payload {
+    pub(super) fn of(value: &impl Encode<()>) -> Self {
+        let mut payload = Self { last: Vec::with_capacity(512), ..Self::default() };
+        minicbor::encode(value, &mut payload).expect("writing to memory does not fail");
+        payload
     }
-    let mut payload = Vec::with_capacity(measure(frame, <[u8]>::len));
-    cbor::encode_to(&mut payload, frame);
-    payload.into()
+
+    /// The number of bytes that are left.
+    pub(super) fn len(&self) -> usize {
+        self.full.len() * PART_LEN + self.last.len()
+    }
+
+    /// Appends the header of the frame. The [parts](Self::put_part) must follow it.
+    pub(super) fn put_header(&self, out: &mut BytesMut) {
+        put_header(self.len(), self.full.iter().chain([&self.last]), out);
+    }
+
+    /// Moves the next part to `out`. Returns whether it was the last one.
+    pub(super) fn put_part(&mut self, out: &mut BytesMut) -> bool {
+        out.put_slice(&self.full.pop_front().unwrap_or_else(|| std::mem::take(&mut self.last)));
+        self.len() == 0
+    }
 }
 
-/// A buffer that refuses to become long.
-struct Short(Vec<u8>);
+impl Write for Payload {
+    type Error = Infallible;
 
-impl minicbor::encode::Write for Short {
-    type Error = ();
-
-    fn write_all(&mut self, bytes: &[u8]) -> Result<(), ()> {
-        let fits = self.0.len() + bytes.len() <= CONNECTION_LEN;
-        fits.then(|| self.0.extend_from_slice(bytes)).ok_or(())
+    fn write_all(&mut self, mut bytes: &[u8]) -> Result<(), Infallible> {
+        while let Some(part) = bytes.split_off(..PART_LEN - self.last.len()) {
+            self.last.extend_from_slice(part);
+            self.full.push_back(std::mem::replace(&mut self.last, Vec::with_capacity(PART_LEN)));
+        }
+        self.last.extend_from_slice(bytes);
+        Ok(())
     }
 }
 
@@ -85,7 +106,7 @@ pub fn take(buffer: &mut BytesMut, len_max: usize) -> Result<Option<Bytes>, Fram
         return Ok(None);
     }
     let payload = buffer.split_to(end).freeze().slice(HEADER_LEN..);
-    if crc == checksum(len, &payload) { Ok(Some(payload)) } else { Err(FrameError::Checksum) }
+    if crc == checksum(len, [&payload]) { Ok(Some(payload)) } else { Err(FrameError::Checksum) }
 }
 
 /// Reads one frame. `buffer` has the bytes that were read before, and keeps those after the frame.
@@ -121,15 +142,17 @@ pub fn announced_len(buffer: &[u8]) -> Option<usize> {
     usize::try_from(u32::from_le_bytes(*len)).ok()
 }
 
-fn checksum(len: u32, payload: &[u8]) -> u32 {
+fn checksum(len: u32, parts: impl IntoIterator<Item: AsRef<[u8]>>) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&len.to_le_bytes());
-    hasher.update(payload);
+    parts.into_iter().for_each(|it| hasher.update(it.as_ref()));
     hasher.finalize()
 }
 
 /// The number of bytes before a payload.
 pub const HEADER_LEN: usize = 8;
+
+const PART_LEN: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -143,6 +166,17 @@ mod tests {
         let mut out = BytesMut::new();
         payloads.iter().for_each(|it| put(it, &mut out));
         out
+    }
+
+    #[test]
+    fn a_payload_in_parts_gives_the_same_frame_as_a_whole_one() {
+        for len in [0, 9, PART_LEN - 6, PART_LEN - 5, PART_LEN - 4, 3 * PART_LEN] {
+            let value = ("x".repeat(len), 7_u8);
+            let (mut payload, mut out) = (Payload::of(&value), BytesMut::new());
+            payload.put_header(&mut out);
+            while !payload.put_part(&mut out) {}
+            assert_eq!(out, framed(&[tribune_base::cbor::encode(&value).into()]), "{len}");
+        }
     }
 
     proptest! {

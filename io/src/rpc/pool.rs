@@ -9,6 +9,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::error;
+use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Group, Reply, RpcError};
@@ -95,7 +96,7 @@ impl<N: Net> Pool<N> {
     fn enqueue(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) -> Result<(), RpcError> {
         let rpc = self.rpc.clone();
         let (counts, limits) = (rpc.counts(), &rpc.0.limits);
-        let payload = super::frame::encode(frame);
+        let payload = cbor::encode(frame);
         let len = payload.len();
         if limits.frame_len_max < len {
             error!(target: "rpc", peer = %to, len, "dropped an outgoing message that is too long");

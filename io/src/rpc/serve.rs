@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -19,7 +19,7 @@ use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 
 use super::budget::{Budget, Reserved};
 use super::duplex::{Duplex, Progress, READ_LEN};
-use super::frame::{self, FrameError};
+use super::frame::{self, FrameError, Payload};
 use super::handshake::{Accepted, Remote, Session};
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::strangers::Strangers;
@@ -66,7 +66,7 @@ pub struct Responses {
 /// An item in the queue of a connection.
 #[derive(Debug)]
 enum Queued {
-    Payload(Bytes, Option<Share>),
+    Payload(Payload, Option<Share>),
     /// Requests a confirmation when all earlier payloads are written.
     Flush(oneshot::Sender<()>),
 }
@@ -113,7 +113,7 @@ impl Responses {
     /// Sends the result of a call. If it exceeds a limit, the caller gets an error instead.
     pub fn send(&self, id: CallId, result: Result<Reply, RpcError>) {
         let is_delivery = matches!(result, Ok(Reply::Delivery(_)));
-        let mut payload = frame::encode(&Frame::Response { id, result });
+        let mut payload = Payload::of(&Frame::Response { id, result });
         let (waiting, cost) = (self.waiting.load(Ordering::Relaxed), memory::cost(payload.len()));
         // The agent asks for a lost delivery again. Other responses have waited for room, or cannot be refused.
         let share = (CONNECTION_LEN < payload.len()).then(|| match is_delivery {
@@ -130,8 +130,7 @@ impl Responses {
             None
         };
         if let Some(error) = error {
-            (payload, share) =
-                (cbor::encode(&Frame::Response { id, result: Err(error) }), Ok(None));
+            (payload, share) = (Payload::of(&Frame::Response { id, result: Err(error) }), Ok(None));
         }
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
         // This fails if the connection is closed.
@@ -388,7 +387,7 @@ impl Server {
 #[derive(Default)]
 struct Sending {
     /// The part of a payload that is not in the buffer yet.
-    rest: Option<(Bytes, Option<Share>)>,
+    rest: Option<(Payload, Option<Share>)>,
     flush: Option<oneshot::Sender<()>>,
 }
 
@@ -398,21 +397,18 @@ impl Sending {
         match queued {
             Queued::Payload(payload, share) => {
                 responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
-                frame::put_header(&payload, outgoing);
+                payload.put_header(outgoing);
                 self.rest = Some((payload, share));
             }
             Queued::Flush(it) => self.flush = Some(it),
         }
     }
 
-    /// Fills `outgoing` up to `len_max` bytes. Returns whether there is room for the next payload.
+    /// Fills `outgoing` until it has `len_max` bytes. Returns whether there is room for the next payload.
     fn fill(&mut self, outgoing: &mut BytesMut, len_max: usize) -> bool {
-        self.rest.take_if(|(rest, _)| {
-            let len = len_max.saturating_sub(outgoing.len()).min(rest.len());
-            outgoing.extend_from_slice(&rest[..len]);
-            rest.advance(len);
-            rest.is_empty()
-        });
+        while outgoing.len() < len_max && self.rest.is_some() {
+            self.rest.take_if(|it| it.0.put_part(outgoing));
+        }
         outgoing.len() < len_max
     }
 }

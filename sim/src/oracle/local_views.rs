@@ -1,6 +1,7 @@
 //! The local views of client agents. VW-1: a view answers as the committed state at its index does, and has missed
 //! no change up to the index that a server has confirmed. VW-2: these indexes never go back. VW-4: without a leader,
 //! an agent keeps its views with rows, and what it adds to them never takes away all usable instances of other nodes.
+//! VW-5: while it reaches no server, it answers each DNS question for such a view with the usable instances of the view.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,8 @@ use tribune_base::secret::Digest;
 use tribune_core::subscription::{LocalView, LocalViews};
 use tribune_state::excerpt::Subject;
 use tribune_state::{Snapshot, Status};
+
+use super::passing;
 
 /// What each view had at the last check.
 #[derive(Debug)]
@@ -126,6 +129,23 @@ impl SeenViews {
             }
             None => Ok(()),
         }
+    }
+}
+
+/// Checks the ports that an agent without servers has returned for a service. `None`: it has failed, or asks a server.
+pub(crate) fn check_answer(
+    views: &LocalViews,
+    (token, service): (Option<Digest>, &str),
+    ports: Option<&[u16]>,
+) -> Result<(), Broken> {
+    let subject = Subject::Service(service.to_ascii_lowercase().into());
+    let mut known = views.iter().filter(|it| it.0 == token && !it.1.rows.is_empty());
+    let Some((_, view)) = known.find(|it| *it.1.rows.subject() == subject) else { return Ok(()) };
+    let want = passing::usable_ports(view.rows.state(), service);
+    if ports.is_some_and(|it| want == it.iter().map(|it| i64::from(*it)).collect()) {
+        Ok(())
+    } else {
+        Err(("VW-5", format!("{service:?} gets {ports:?}, and the agent knows {want:?}")))
     }
 }
 

@@ -378,6 +378,11 @@ impl Oracle {
     pub(crate) fn on_local_views(&mut self, host: usize, node: &str, views: &LocalViews) {
         let checked =
             self.local_views.check((host, node), views, |it| Some(&self.truth.find(it)?.state));
+        self.on_local_check(host, checked);
+    }
+
+    /// Reports what a check of a client agent has found.
+    pub(crate) fn on_local_check(&mut self, host: usize, checked: Result<(), local_views::Broken>) {
         if let Err((id, text)) = checked {
             self.report.require(false, id, || format!("host {}: {text}", host + 1));
         }

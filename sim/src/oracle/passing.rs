@@ -46,12 +46,16 @@ pub(crate) fn on_resolved(
     ports: &[u16],
 ) {
     let Some(committed) = truth.find(applied) else { return };
-    let usable = |checks: &[&Check]| matches!(worst(checks), Status::Passing | Status::Warning);
     let returned: BTreeSet<i64> = ports.iter().map(|it| i64::from(*it)).collect();
-    let want = ports_of(&committed.state, service, usable);
+    let want = usable_ports(&committed.state, service);
     report.require(returned == want, "CH-2", || {
         format!("{service:?} in DNS at {applied}: got {returned:?}, expected {want:?}")
     });
+}
+
+/// Returns the ports that DNS lists for a service.
+pub(super) fn usable_ports(state: &Snapshot, name: &str) -> BTreeSet<i64> {
+    ports_of(state, name, |checks| matches!(worst(checks), Status::Passing | Status::Warning))
 }
 
 /// Returns the ports of the instances whose checks satisfy `wanted`. Each instance has its own port.

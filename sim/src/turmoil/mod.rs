@@ -3,7 +3,8 @@
 //! check their responses.
 //!
 //! [`scenario`] tests a single server, [`cluster`] several servers with [`fault`]s, [`datacenter`]
-//! servers with client agents, and [`wan`] several datacenters. [`host`] runs an agent, [`disk`]
+//! servers with client agents, [`outage`] a client agent without them, and [`wan`] several datacenters.
+//! [`host`] runs an agent, [`disk`]
 //! simulates its disk, [`oracle`] checks responses, and [`client`] and [`dns_client`] send requests.
 //! [`scenarios`] lists all scenarios by name.
 
@@ -17,6 +18,7 @@ pub mod fault;
 pub mod host;
 pub mod net;
 pub mod oracle;
+pub mod outage;
 pub mod scenario;
 pub mod scenarios;
 pub mod tap;

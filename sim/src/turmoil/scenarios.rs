@@ -8,7 +8,7 @@ use tribune_base::time::Duration;
 use super::cluster::{SCENARIOS, Scenario};
 use super::tap::Tap;
 use super::wan::{Progress, Run, Size, WAN_SCENARIOS, WanScenario};
-use super::{datacenter, scenario};
+use super::{datacenter, outage, scenario};
 use crate::swarm::each_seed;
 
 /// The result of a run of any scenario.
@@ -31,6 +31,7 @@ pub fn all() -> Vec<(&'static str, String)> {
     let single = [
         ("crash", "a server loses power repeatedly".to_owned()),
         (DATACENTER, "three servers and five client agents: crashes, failed checks".to_owned()),
+        (OUTAGE, "a client agent loses its servers, and answers what it knew".to_owned()),
     ];
     let clusters = SCENARIOS.iter().map(|it| {
         let kinds: Vec<_> = it.kinds.iter().map(|it| format!("{it:?}").to_lowercase()).collect();
@@ -67,6 +68,7 @@ pub fn run(
     let outcome = panic::catch_unwind(|| match Scenario::find(name) {
         Some(scenario) => scenario.run(seed),
         None if name == DATACENTER => datacenter::run(seed),
+        None if name == OUTAGE => outage::run(seed),
         None => scenario::crash_restart(seed),
     });
     match outcome {
@@ -145,6 +147,9 @@ impl Swarm<'_> {
 
 /// The name of the scenario with servers and client agents.
 const DATACENTER: &str = "datacenter";
+
+/// The name of the scenario with a client agent without servers.
+const OUTAGE: &str = "outage";
 
 #[test]
 fn each_scenario_has_a_unique_name_and_a_description_in_one_line() {

@@ -10,6 +10,7 @@ use tribune_sim::turmoil::scenario::Outcome;
 mod cluster;
 mod crash;
 mod datacenter;
+mod outage;
 mod wan;
 
 /// Checks that two runs have the same trace.

@@ -26,7 +26,8 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 fn configure(agent: &mut Agent) {
-    agent.limit_memory(512 << 20);
+    let is_server = agent.arguments.iter().any(|it| it == "-server");
+    agent.limit_memory(if is_server { 512 << 20 } else { 128 << 20 });
     agent.add_argument("-hcl=limits { http_max_conns_per_client = 0 }");
     agent.add_argument("-hcl=performance { raft_multiplier = 5 }");
     agent.add_argument("-ui");
@@ -224,7 +225,7 @@ fn no_flood_ends_an_agent_or_stops_small_requests() {
     let (seconds, seed) =
         (variable("TRIBUNE_FLOOD_SECONDS"), variable("TRIBUNE_FLOOD_SEED").unwrap_or(1));
     let (values, instances, clients) =
-        if seconds.is_some() { (180, 250, 600) } else { (3, 20, 60) };
+        if seconds.is_some() { (180, 250, 800) } else { (3, 20, 60) };
     let mut all = Datacenter::start_with(Mode::Secure, |agent| {
         configure(agent);
         // An unoptimised binary fills only a small account in time.
@@ -244,10 +245,13 @@ fn no_flood_ends_an_agent_or_stops_small_requests() {
     let (servers, [joining]) = all.cluster.servers.split_at_mut(joining) else { unreachable!() };
     let (agents, mut statuses) = ([&servers[leader], &all.client], BTreeMap::<_, u32>::new());
 
+    // A follower cannot let a restore wait.
+    let flooded = [agents[0], agents[1], &servers[(leader + 1) % 3], agents[1]].map(|it| it.http);
+
     let slowest = thread::scope(|scope| {
         let start = |n: u64| {
             let (agent, requests, is_over) =
-                ((agents[n as usize % 2].http, &*token), [&*large, &*routes], &is_over);
+                ((flooded[n as usize % 4], &*token), [&*large, &*routes], &is_over);
             scope.spawn(move || flood(agent, requests, Rng::new(seed << 16 | n), is_over))
         };
         let floods: Vec<_> = (0..clients).map(start).collect();

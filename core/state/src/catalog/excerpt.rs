@@ -4,12 +4,22 @@
 use std::sync::Arc;
 
 use tribune_base::id::Index;
+use tribune_base::tree::Tree;
 
 use super::{
     Check, Entry, Group, HealthInstance, Name, Node, OwnedInstance, Position, SERF_HEALTH, Status,
     Table, fold,
 };
 use crate::size;
+
+impl Group {
+    /// The instances, for a change. What was derived from them is dropped.
+    fn instances_mut(group: &mut Arc<Self>) -> &mut Tree<Position, ()> {
+        let group = Arc::make_mut(group);
+        (group.statuses, group.tag_samples) = Default::default();
+        &mut group.instances
+    }
+}
 
 impl Table {
     /// The instance at a position, if it belongs to this service.
@@ -38,7 +48,7 @@ impl Table {
         self.size += size::of_service(&service) + checks.iter().map(size::of_check).sum::<usize>();
         let name = fold(&service.name);
         let mut group = self.groups.remove(&name).unwrap_or_default();
-        Arc::make_mut(&mut group).instances.insert((Arc::clone(&key), Arc::clone(&id)), ());
+        Group::instances_mut(&mut group).insert((Arc::clone(&key), Arc::clone(&id)), ());
         self.groups.insert(name, group);
         let entry = self.entry_mut(&key).expect("the node was copied");
         entry.services.insert(id, Arc::new(service));
@@ -60,7 +70,7 @@ impl Table {
         self.drop_checks(key, id);
         let name = fold(&service.name);
         if let Some(mut group) = self.groups.remove(&name).filter(|it| 1 < it.instances.len()) {
-            Arc::make_mut(&mut group).instances.remove(position);
+            Group::instances_mut(&mut group).remove(position);
             self.groups.insert(name, group);
         }
         if self.nodes.get(key).is_some_and(|it| it.services.is_empty()) {

@@ -40,6 +40,29 @@ fn rows<'a>(entries: impl IntoIterator<Item = &'a kv::Entry>) -> String {
 
 proptest! {
     #[test]
+    fn a_replaced_instance_is_in_all_answers_also_if_they_were_read_before(
+        entries in prop::collection::vec(script::entry(), 0..60),
+    ) {
+        let mut store = Store::default();
+        entries.iter().for_each(|it| _ = store.apply(store.index().next(), it));
+        for name in SERVICES {
+            let subject = Subject::Service(fold(name));
+            let mut excerpt = Excerpt::new(subject.clone());
+            excerpt.apply(&Update::whole(store.view(), &subject, usize::MAX).unwrap()).unwrap();
+            let count = |it: &Excerpt| it.state().all().statuses(name).count();
+            let all = count(&excerpt);
+            for it in store.view().all().health_service(name).1 {
+                let checks = it.checks.into_iter().cloned().collect();
+                let owned = OwnedInstance { node: it.node.clone(), service: it.service.clone(), checks };
+                excerpt.replace_instance(&it.node.name, &it.service.id, None);
+                prop_assert_eq!(count(&excerpt), all - 1);
+                excerpt.replace_instance(&it.node.name, &it.service.id, Some(owned));
+                prop_assert_eq!(count(&excerpt), all);
+            }
+        }
+    }
+
+    #[test]
     fn an_excerpt_answers_as_the_whole_state(
         steps in prop::collection::vec((script::entry(), any::<bool>(), 0..3_u64), 0..40),
     ) {

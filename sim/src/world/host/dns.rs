@@ -15,6 +15,7 @@ use tribune_core::rpc::Recipient;
 use tribune_state::excerpt::Subject;
 
 use super::{Sender, World};
+use crate::oracle::local_views::check_answer;
 use crate::world::access::user_at;
 
 /// A question that waits for a confirmation: of the leader, or of a local view.
@@ -58,7 +59,22 @@ impl World {
         let zone = dns::Config { udp_answer_limit: 0, ..attempt.config(&asked, &own) };
         let rng = &mut Rng::new(self.now.0 ^ n as u64);
         let answer = attempt.step((&view, now), &question, &zone, rng).answer;
-        match answer.elsewhere.filter(|it| attempt.follows(it)) {
+        let port = |it: &Record| {
+            if let RecordData::Srv { port, .. } = it.data { Some(port) } else { None }
+        };
+        let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
+        let service = name.split('.').next().unwrap_or_default();
+        let elsewhere = answer.elsewhere.filter(|it| attempt.follows(it));
+        // The questions of users may set limits on the age, and their tokens may expire.
+        if let Some(views) = view.local_views.as_ref().filter(|it| it.is_cut_off())
+            && user_at(Some(asked.client)).is_none()
+            && !matches!(elsewhere, Some(Elsewhere::View(_)))
+        {
+            let key = (attempt.token(&view).map(|it| it.digest), service);
+            let ports = (elsewhere.is_none() && answer.rcode != Rcode::ServFail).then_some(&*ports);
+            self.oracles.of(n).on_local_check(n, check_answer(views, key, ports));
+        }
+        match elsewhere {
             Some(it @ (Elsewhere::Leader | Elsewhere::View(_))) => {
                 let call = attempt.confirmation_for(&it, &view).expect("both are at this agent");
                 let host = &mut self.hosts[n];
@@ -81,11 +97,6 @@ impl World {
             }
             None => {}
         }
-        let port = |it: &Record| {
-            if let RecordData::Srv { port, .. } = it.data { Some(port) } else { None }
-        };
-        let ports: Vec<u16> = answer.answers.iter().filter_map(port).collect();
-        let service = name.split('.').next().unwrap_or_default();
         let subject = Subject::Service(service.into());
         let source = match &view.local_views {
             None => {

@@ -1,0 +1,34 @@
+//! A client agent that loses its servers.
+
+use tribune_sim::turmoil::outage;
+
+use crate::{assert_repeats, for_each_seed};
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn an_agent_answers_what_it_knew_in_each_outage() {
+    for_each_seed(10, |seed| assert!(100 < outage::run(seed).acknowledged));
+}
+
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn equal_seeds_give_equal_runs() {
+    assert_repeats(|| outage::run(2));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[cfg_attr(unoptimised, ignore = "needs `--profile sim`")]
+fn the_planted_bugs_that_lose_known_names_are_caught() {
+    use tribune_base::bug::{self, Bug};
+
+    for (bug, id) in
+        [(Bug::V11, "VW-5"), (Bug::V12, "VW-6"), (Bug::V13, "VW-5"), (Bug::V14, "VW-5")]
+    {
+        let breaks = |seed| {
+            let panicked = std::panic::catch_unwind(|| outage::run(seed)).err();
+            panicked.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(id)))
+        };
+        assert!(bug::with(bug, || (0..20).any(breaks)), "{bug:?} does not break {id}");
+    }
+}

@@ -202,7 +202,11 @@ impl Agent {
         cx.handle_timeout();
         for id in cx.pending.overdue(now) {
             let pending = cx.pending.take(id).expect("a deadline belongs to a request");
-            cx.finish(id, pending.expire(local.services(), local.save_error.as_deref()));
+            if local.save_error.is_none() && pending.waits_for_disk(local.services(), now) {
+                cx.pending.wait(id, pending, now + cx.config().settle_max);
+            } else {
+                cx.finish(id, pending.expire(local.services(), local.save_error.as_deref()));
+            }
         }
         events.handle_timeout(cx);
         if let Some(server) = server {

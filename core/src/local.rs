@@ -174,8 +174,9 @@ impl LocalSync {
         change: ChangeSeq,
         response: Response,
     ) {
-        let deadline = cx.now() + cx.config().settle_max;
-        cx.pending.wait(id, Pending::Settling { change, response }, deadline);
+        let (deadline, latest) =
+            (cx.now() + cx.config().settle_max, cx.now() + cx.config().hold_max);
+        cx.pending.wait(id, Pending::Settling { change, response, latest }, deadline);
         self.settle(cx);
     }
 

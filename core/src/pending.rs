@@ -54,8 +54,9 @@ pub(crate) enum Pending {
     Rendering(PendingRead),
     /// The response of another agent.
     Forwarded,
-    /// The disk and the catalog, which must have a change of this agent's services. The response is ready.
-    Settling { change: ChangeSeq, response: Response },
+    /// The disk and the catalog, which must have a change of this agent's services. The response is ready. A slow disk
+    /// gets until `latest`.
+    Settling { change: ChangeSeq, response: Response, latest: Instant },
     /// A change of a service of this agent, which the client has already seen.
     LocalChange(ServiceRead),
 }
@@ -74,6 +75,11 @@ impl Pending {
         )
     }
 
+    /// Whether the request goes on waiting after its deadline, because the disk does not have its change yet.
+    pub(crate) fn waits_for_disk(&self, local: &LocalServices, now: Instant) -> bool {
+        matches!(self, Self::Settling { change, latest, .. } if now < *latest && !local.is_settled(*change).saved)
+    }
+
     /// The result at the deadline of a request.
     pub(crate) fn expire(
         self,
@@ -83,7 +89,9 @@ impl Pending {
         match self {
             Self::LocalChange(read) => Ok(read.answer(local)),
             // The catalog gets the change later. A change that is not on the disk may be lost.
-            Self::Settling { change, response } if local.is_settled(change).saved => Ok(response),
+            Self::Settling { change, response, .. } if local.is_settled(change).saved => {
+                Ok(response)
+            }
             Self::Leader(_) | Self::Confirmation(_) | Self::Apply { .. } => {
                 Err(Error::NoClusterLeader)
             }

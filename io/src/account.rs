@@ -25,7 +25,7 @@ struct Shared {
     /// Large requests get room in the order of their arrival.
     line: tokio::sync::Mutex<()>,
     released: Notify,
-    empty_cache: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    shrink_cache: OnceLock<Box<dyn Fn(usize) + Send + Sync>>,
     /// The length of all entries that the log has got.
     written: AtomicU64,
 }
@@ -81,9 +81,9 @@ impl Account {
         Self(Arc::new(Shared { max, books, ..Shared::default() }))
     }
 
-    /// Sets the function that drops all shares of [`Purpose::Cache`].
-    pub(crate) fn set_cache(&self, empty: impl Fn() + Send + Sync + 'static) {
-        _ = self.0.empty_cache.set(Box::new(empty));
+    /// Sets the function that drops shares of [`Purpose::Cache`], until they have at most the given size.
+    pub(crate) fn set_cache(&self, shrink: impl Fn(usize) + Send + Sync + 'static) {
+        _ = self.0.shrink_cache.set(Box::new(shrink));
     }
 
     /// The account as it is now, and the number of requests that it has refused.
@@ -114,7 +114,11 @@ impl Account {
     /// Takes a share if there is room, if necessary that of the cache.
     fn try_take(&self, purpose: Purpose, rank: Rank, len: usize) -> Option<Share> {
         self.take_spare(purpose, rank, len).or_else(|| {
-            self.0.empty_cache.get().inspect(|empty| empty());
+            // An outage lets requests pile up, and needs the last answers.
+            let kept = self.max() / 16;
+            if kept < self.read().0.used(Purpose::Cache) {
+                self.0.shrink_cache.get().inspect(|shrink| shrink(kept));
+            }
             self.take_spare(purpose, rank, len).or_else(|| {
                 self.lock().lacked = Some(Instant::now());
                 None
@@ -398,7 +402,7 @@ mod tests {
     async fn the_cache_gives_way_first_and_then_a_request_waits_until_its_deadline() {
         let (account, start) = (Account::new(8 * MIB), Instant::now());
         let cache = Mutex::new(account.take_spare(Purpose::Cache, Rank::Large, 2 * MIB));
-        account.set_cache(move || drop(cache.lock().unwrap().take()));
+        account.set_cache(move |_| drop(cache.lock().unwrap().take()));
         let first = account.record(Purpose::Answers, 4 * MIB);
         let _second = account.wait_for(LARGE, 4 * MIB, start).await.unwrap();
         assert!(!account.is_needed_after(STALL));

@@ -75,7 +75,7 @@ impl AgentHandle {
         let next_id = AtomicU64::new(0);
         let view = ArcSwap::from_pointee(view);
         let edge = Memory::default();
-        protection.account().set_cache(edge.responses.emptier());
+        protection.account().set_cache(edge.responses.shrinker());
         let shared = Shared {
             view,
             edge,

@@ -85,6 +85,9 @@ pub trait Listener: Send + 'static {
     /// The type of the accepted connections.
     type Stream;
 
+    /// Whether its connections have the buffers of TLS.
+    const HAS_TLS: bool = false;
+
     /// Waits for a connection, and returns it with its client.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Stream, Peer)>> + Send;
 

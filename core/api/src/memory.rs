@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 
+use crate::v1::snapshot;
 use crate::wire::error::Error;
+use crate::wire::http::Request;
 
 /// What a share of the account is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -178,6 +180,14 @@ pub fn cost_of_building(len: usize, pretty: bool) -> usize {
     len.saturating_mul(if pretty { 3 } else { 1 }).saturating_add(doubled)
 }
 
+/// The memory for the structures that the body of a request becomes, if it has so many objects that this matters. Even
+/// an empty one can become a whole definition.
+pub fn cost_of_parsing(request: &Request<'_>) -> Option<usize> {
+    let is_parsed = !request.path.starts_with("/v1/kv/") && request.path != snapshot::PATH;
+    let objects = is_parsed.then(|| request.body.split(|it| *it == b'{').count())?;
+    (1_000 < objects).then_some(objects << 10)
+}
+
 /// Up to which length an answer is built without a share, under an account of `max` bytes. Each thread may do so.
 pub fn uncounted_len_max(max: usize) -> usize {
     (max / 128).clamp(SHORT_LEN_MAX, FIRST_PIECE_LEN)
@@ -239,6 +249,16 @@ mod tests {
         };
         assert!(goes_on(16, 70) && goes_on(30, 34) && goes_on(90, 8));
         assert!(!goes_on(30, 35) && !goes_on(90, 9));
+    }
+
+    #[test]
+    fn only_a_body_that_is_parsed_into_many_objects_needs_more_room() {
+        let cost = |path, count| {
+            let body = "{},".repeat(count).into();
+            cost_of_parsing(&Request::new(crate::wire::http::Method::Put, path, "", body))
+        };
+        assert!(cost("/v1/agent/service/register", 24_000).is_some_and(|it| 20 * MIB < it));
+        assert_eq!([cost("/v1/txn", 500), cost("/v1/kv/a", 24_000)], [None; 2]);
     }
 
     #[test]

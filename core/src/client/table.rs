@@ -142,7 +142,8 @@ impl Table {
     ) -> bool {
         let oldest: Vec<_> = self.of_class(class).iter().take(8).map(|it| it.1).collect();
         for id in oldest {
-            if is_watched(id) {
+            // Without servers, the agent's own services can give it rows.
+            if is_watched(id) || self.get(id).is_some_and(|it| !it.rows.is_empty()) {
                 self.file(id, |it| it.used = now);
             } else if !self.is_loading(id) {
                 return self.remove(id).is_some();

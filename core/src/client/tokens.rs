@@ -24,6 +24,8 @@ pub(crate) struct Tokens {
     known: BTreeMap<Option<Digest>, Known>,
     /// Whether the servers enforced the rules in their last answer.
     is_enforced: Option<bool>,
+    /// Invariant: the sum of all [`Known::len`].
+    len: usize,
 }
 
 #[derive(Debug)]
@@ -32,6 +34,8 @@ struct Known {
     /// When the question was sent.
     asked: Instant,
     expires: Option<WallTime>,
+    /// An estimate of the memory for its permissions, in bytes.
+    len: usize,
 }
 
 /// A question to the servers.
@@ -73,6 +77,7 @@ impl Tokens {
         question: Question,
         response: Result<Response, Error>,
     ) {
+        let asked = question.asked;
         let caller = match response {
             Ok(Response { status: 200, body, .. })
                 if let Ok(rules) = cbor::decode::<TokenRules>(&body) =>
@@ -89,14 +94,16 @@ impl Tokens {
                     return;
                 }
                 self.is_enforced = Some(!rules.is_permissive);
-                Ok(self.remember(question, rules.caller(), rules.expires))
+                let (caller, expires, len) = (rules.caller(), rules.expires, 2 * body.len());
+                Ok(self.remember(cx, question.token, Known { caller, asked, expires, len }))
             }
             Ok(it) if it.status == Error::NoAcl.status() => {
                 self.is_enforced = Some(false);
-                Ok(self.remember(question, Caller::UNRESTRICTED, None))
+                let known = Known { caller: Caller::UNRESTRICTED, asked, expires: None, len: 0 };
+                Ok(self.remember(cx, question.token, known))
             }
             Ok(it) if it.status == Error::UnknownToken.status() => {
-                self.known.remove(&question.token);
+                self.forget(question.token);
                 Err(Error::UnknownToken)
             }
             // A server that limits requests is not down. Otherwise a flood would revive a deleted token.
@@ -108,18 +115,22 @@ impl Tokens {
         }
     }
 
-    fn remember(
-        &mut self,
-        Question { token, asked, .. }: Question,
-        caller: Caller,
-        expires: Option<WallTime>,
-    ) -> Caller {
-        self.known.insert(token, Known { caller: caller.clone(), asked, expires });
-        if KNOWN_MAX < self.known.len() {
-            let oldest = self.known.iter().min_by_key(|it| it.1.asked).map(|it| *it.0);
-            oldest.map(|it| self.known.remove(&it));
+    /// The oldest answers give way, if there are too many or their rules are too large.
+    fn remember(&mut self, cx: &Cx, token: Option<Digest>, known: Known) -> Caller {
+        let (caller, len_max) = (known.caller.clone(), cx.config().context.state_max / 4);
+        self.forget(token);
+        self.len += known.len;
+        while (KNOWN_MAX <= self.known.len() || len_max.max(LEN_MIN) < self.len)
+            && let Some((&oldest, _)) = self.known.iter().min_by_key(|it| it.1.asked)
+        {
+            self.forget(oldest);
         }
+        self.known.insert(token, known);
         caller
+    }
+
+    fn forget(&mut self, token: Option<Digest>) {
+        self.len -= self.known.remove(&token).map_or(0, |it| it.len);
     }
 
     /// The caller while no server answers.
@@ -161,3 +172,6 @@ const VALID: Duration = Duration::from_millis(900);
 const FALLBACK_AFTER: Duration = Duration::from_secs(2);
 
 const KNOWN_MAX: usize = 4_096;
+
+/// The rules of all tokens may take a quarter of the quota that a server would have here, or at least this.
+const LEN_MIN: usize = 4 << 20;

@@ -62,7 +62,8 @@ impl Downloads {
         let mut all = self.lock();
         all.retain(|_, it| !it.is_closed());
         if DOWNLOADS_MAX <= all.len() {
-            return Err(Error::TooMany("Too many backups are in progress; try again later".into()));
+            let limit = "the number of backups in progress";
+            return Err(Error::Limited { limit, retry_after_secs: 1, is_last_resort: false });
         }
         let ((sender, pieces), (requester, requests)) = (mpsc::channel(1), mpsc::channel(1));
         // Writing fails only if the client has given up.

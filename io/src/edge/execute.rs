@@ -29,6 +29,9 @@ impl AgentHandle {
         execute: impl Fn(Step) -> F,
     ) -> Result<Answer, Error> {
         let (mut attempt, mut room) = (Attempt::default(), Room::new(self));
+        if CONNECTION_LEN < request.body.len() {
+            room.expect_parsing(request);
+        }
         loop {
             if room.is_lacking() {
                 Box::pin(room.wait()).await?;

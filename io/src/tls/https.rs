@@ -86,6 +86,8 @@ impl HttpsListener {
 impl Listener for HttpsListener {
     type Stream = Accepting;
 
+    const HAS_TLS: bool = true;
+
     async fn accept(&self) -> io::Result<(Accepting, Peer)> {
         let (stream, peer) = Listener::accept(&self.listener).await?;
         let accepted = timeout(self.handshake_max, self.https.borrow().clone().accept(stream));

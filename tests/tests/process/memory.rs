@@ -320,6 +320,21 @@ fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
     assert!(server.get("/v1/operator/diagnose").text().contains("memory_full"));
 }
 
+/// Large writes and restores keep the disk busy.
+#[test]
+#[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]
+fn a_health_update_waits_for_a_busy_disk() {
+    let mut server = Agent::durable();
+    assert_eq!(server.put("/v1/agent/check/register", r#"{"Name":"a","TTL":"1h"}"#).status, 200);
+    server.delay_flushes(Duration::from_millis(600));
+    eventually("an update takes longer than the wait for the catalog", || {
+        let (start, response) = (Instant::now(), server.put("/v1/agent/check/pass/a", ""));
+        assert_eq!(response.status, 200, "{}", response.text());
+        Duration::from_secs(1) < start.elapsed()
+    });
+    server.end_flush_delay();
+}
+
 /// The two states have no key in common, and each fills the quota with short ones.
 #[test]
 #[ignore = "needs an optimised TRIBUNE_BINARY"]

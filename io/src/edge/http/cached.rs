@@ -204,7 +204,7 @@ impl ResponseCache {
         if response.status != 200 || is_local(response) {
             return;
         }
-        let len = response.body.len() + 1_024;
+        let len = cost(response);
         let take = || {
             let fits = account.read().0.used(Purpose::Cache) + len <= LEN_MAX;
             fits.then(|| account.take_spare(Purpose::Cache, Rank::Large, len)).flatten()
@@ -222,10 +222,19 @@ impl ResponseCache {
         }
     }
 
-    /// Returns a function that drops all answers.
-    pub(crate) fn emptier(&self) -> impl Fn() + Send + Sync + use<> {
+    /// Returns a function that drops the longest answers, until the others have at most the given size.
+    pub(crate) fn shrinker(&self) -> impl Fn(usize) + Send + Sync + use<> {
         let slots = Arc::downgrade(&self.0);
-        move || _ = slots.upgrade().map(|it| Self(it).lock().clear())
+        move |len_max| _ = slots.upgrade().map(|it| Self(it).shrink(len_max))
+    }
+
+    fn shrink(&self, mut room: usize) {
+        let mut slots = self.lock();
+        let mut all = Vec::from_iter(std::mem::take(&mut *slots));
+        all.sort_by_key(|it| it.1.response.body.len());
+        slots.extend(all.into_iter().take_while(|(_, it)| {
+            room.checked_sub(cost(&it.response)).inspect(|rest| room = *rest).is_some()
+        }));
     }
 
     fn is_empty(&self) -> bool {
@@ -239,6 +248,10 @@ impl ResponseCache {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Slot>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+const fn cost(response: &Response) -> usize {
+    response.body.len() + 1_024
 }
 
 /// Whether a view has given the response.
@@ -322,6 +335,19 @@ mod tests {
             let body = got.body.escape_ascii().to_string();
             assert_eq!(got.headers.iter().fold(body, |text, it| text + " " + &it.1), want);
         }
+    }
+
+    #[test]
+    fn short_answers_outlast_a_lack_of_room() {
+        let (cache, account) = (ResponseCache::default(), Account::new(16 << 20));
+        let key = |n| policy(&format!("cached={n}")).key;
+        account.set_cache(cache.shrinker());
+        for len in [10, 2 << 20, 1_000] {
+            cache.store(key(len), &Response::text(200, vec![0; len]), Instant::now(), &account);
+        }
+        let _requests = account.record(Purpose::Bodies, 16 << 20);
+        assert!(account.take(Purpose::Bodies, Rank::Large, 1).is_err());
+        assert_eq!([10, 2 << 20, 1_000].map(|it| cache.contains(&key(it))), [true, false, true]);
     }
 
     #[test]

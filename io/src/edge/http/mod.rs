@@ -40,16 +40,18 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
+use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_api::{acl, flags, snapshot};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
+use crate::account::Share;
 use crate::edge::execute::execute;
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
-use crate::limit::Connections;
+use crate::limit::{Admitted, Connections, Refusal};
 use crate::net::{Listener, Peer, Stream};
 use crate::observe::monitor::Monitor;
 use body::ResponseBody;
@@ -91,6 +93,15 @@ pub struct Api {
 }
 
 impl Api {
+    /// Admits a connection until the result is dropped. With TLS, it takes twice the memory.
+    fn admit(&self, from: SocketAddr, has_tls: bool) -> Result<(Admitted, Option<Share>), Refusal> {
+        let (admitted, account) =
+            (self.connections.admit(from.ip())?, self.agent.protection().account());
+        let share =
+            has_tls.then(|| account.take(Purpose::Connections, Rank::Urgent, CONNECTION_LEN));
+        Ok((admitted, share.transpose().map_err(|_| Refusal::Agent)?))
+    }
+
     fn admission(&self) -> &HttpAdmission {
         &self.agent.protection().admission
     }
@@ -116,7 +127,7 @@ where
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, Peer { address: from })) => match api.connections.admit(from.ip()) {
+            Ok((stream, Peer { address: from })) => match api.admit(from, L::HAS_TLS) {
                 Ok(admitted) => {
                     let (api, stop) = (Arc::clone(&api), stop.clone());
                     tasks.spawn(async move {

@@ -80,13 +80,15 @@ impl Protection {
         if !can_wait(call) {
             return Ok(None);
         }
-        let len = if let Call::Read { read, .. } = call
-            && request.query.contains("matches")
-        {
-            read.query.memory_len()
+        let read = if let Call::LookUp(lookup) = call {
+            lookup.read.as_ref()
+        } else if let Call::Read { read, .. } = call {
+            Some(read)
         } else {
-            16 * request.query.len()
+            None
         };
+        let filtered = read.filter(|_| request.query.contains("filter"));
+        let len = filtered.map_or(16 * request.query.len(), |it| it.query.memory_len());
         self.account.take(Purpose::Queries, Rank::Urgent, WAITING_LEN + len).map(Some)
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::v1::snapshot;
 use crate::wire::error::Error;
 use crate::wire::http::Request;
+use crate::wire::json::DOUBLED_LEN_MAX;
 
 /// What a share of the account is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -195,9 +196,6 @@ pub fn uncounted_len_max(max: usize) -> usize {
 
 /// The length of the first piece of a long list.
 pub const FIRST_PIECE_LEN: usize = 2 << 20;
-
-/// Beyond this length, an answer is measured instead of doubling its buffer again.
-pub(crate) const DOUBLED_LEN_MAX: usize = 3 << 20;
 
 /// The share of a connection. It covers a body and an answer of up to this length.
 pub const CONNECTION_LEN: usize = 16 << 10;

@@ -417,12 +417,14 @@ fn a_registration_is_acknowledged_when_it_is_durable_and_in_the_catalog() {
     assert_eq!(server.replies[&id].status, 200);
     server.flush();
 
-    // It fails if its file is not written, because a restart would lose it.
+    // It waits for a busy disk. Then it fails, because a restart would lose it.
     server.slow_files = true;
     let id = server.register(r#"{"Name": "cache"}"#);
     server.flush();
-    assert_eq!(server.replies.get(&id), None);
-    server.wait(Duration::from_secs(1));
+    for _ in 0..7 {
+        assert_eq!(server.replies.get(&id), None);
+        server.wait(Duration::from_secs(1));
+    }
     assert_eq!(server.replies[&id].status, 500);
 }
 

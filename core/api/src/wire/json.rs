@@ -20,9 +20,11 @@ use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 use tribune_state::limits::{Exceeded, Limit};
 
-use crate::memory::DOUBLED_LEN_MAX;
 use crate::wire::http::Response;
 use crate::wire::pretty;
+
+/// Beyond this length, an answer is measured instead of doubling its buffer again.
+pub(crate) const DOUBLED_LEN_MAX: usize = 3 << 20;
 
 /// A value that has a JSON form. [`object!`] implements it for structures.
 pub(crate) trait Render {

@@ -1,11 +1,12 @@
 //! Indented JSON, for people who read answers.
 
-use crate::memory::CONNECTION_LEN;
+/// A longer document is measured before it is indented.
+const GUESSED_LEN_MAX: usize = 16 << 10;
 
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
 /// stay on one line. The last lines of a long document that is nested deeply are not indented.
 pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
-    let is_long = CONNECTION_LEN < compact.len();
+    let is_long = GUESSED_LEN_MAX < compact.len();
     let mut out =
         Vec::with_capacity(if is_long { write(compact, |_| {}) } else { compact.len() * 2 + 1 });
     write(compact, |it| out.extend_from_slice(it));

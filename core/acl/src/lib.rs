@@ -28,6 +28,7 @@ mod cluster_key;
 mod permissions;
 mod policy;
 mod rules;
+mod shared;
 mod template;
 mod trie;
 mod visibility;

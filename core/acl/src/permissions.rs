@@ -2,24 +2,26 @@
 
 use tribune_base::bug;
 
-use std::cmp::Ordering;
-use std::sync::{Arc, LazyLock};
+use std::array::from_fn;
+use std::sync::LazyLock;
 
 use crate::rules::{Access, Resource, Rules, Scope};
+use crate::shared::Shared;
 use crate::trie::Trie;
 
 /// What a caller may do. A clone shares the compiled rules.
 ///
 /// Equal permissions give equal decisions, so callers with equal permissions can share an answer.
-#[derive(Clone, Debug)]
-pub struct Permissions(Option<Arc<Compiled>>);
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Permissions(Option<Shared<Compiled>>);
 
-#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Compiled {
     /// The rules for resources with names, in the order of [`Resource`].
-    named: [Trie; Resource::NAMED],
-    /// The access to the other resources.
-    unnamed: [Access; Resource::ALL.len() - Resource::NAMED],
+    named: [Shared<Trie>; Resource::NAMED],
+    /// The rules for the other resources.
+    unnamed: [Option<Access>; Resource::ALL.len() - Resource::NAMED],
+    default: Access,
     /// Whether the rules permit everything.
     is_total: bool,
 }
@@ -32,21 +34,27 @@ impl Permissions {
     pub fn new(rules: &Rules, default: Access) -> Self {
         let named = |n: usize| {
             let resource = Resource::ALL[n].1;
-            Trie::new(&rules.named(resource), default, resource.ignores_case() && !bug!(A14))
+            let ignores_case = resource.ignores_case() && !bug!(A14);
+            Trie::new(&rules.named(resource), default, ignores_case).into()
         };
-        let unnamed = |resource, default| rules.unnamed(resource).unwrap_or(default);
-        let operator = unnamed(Resource::Operator, default);
-        let unnamed = [
-            unnamed(Resource::Acl, Access::Deny),
-            unnamed(Resource::Keyring, default),
-            unnamed(Resource::Mesh, operator),
-            operator,
-            unnamed(Resource::Peering, operator),
-        ];
-        let named: [Trie; Resource::NAMED] = std::array::from_fn(named);
-        let is_total =
-            named.iter().map(|it| it.extremes(b"").0).chain(unnamed).all(|it| it == Access::Write);
-        Self(Some(Arc::new(Compiled { named, unnamed, is_total })))
+        let unnamed = |n: usize| rules.unnamed(Resource::ALL[Resource::NAMED + n].1);
+        Compiled { named: from_fn(named), unnamed: from_fn(unnamed), default, is_total: false }
+            .finish()
+    }
+
+    /// The permissions with `rules` merged into their own. The result shares the memory of these.
+    #[must_use]
+    pub fn extended(&self, rules: &Rules) -> Self {
+        let Some(base) = &self.0 else { return Self::ALL };
+        let named = |n: usize| match &rules.named(Resource::ALL[n].1)[..] {
+            [] => base.named[n].clone(),
+            own => Trie::extending(&base.named[n], own).into(),
+        };
+        let unnamed = |n: usize| {
+            let own = rules.unnamed(Resource::ALL[Resource::NAMED + n].1);
+            base.unnamed[n].into_iter().chain(own).reduce(Access::merge)
+        };
+        Compiled { named: from_fn(named), unnamed: from_fn(unnamed), ..**base }.finish()
     }
 
     /// Permits nothing.
@@ -99,31 +107,27 @@ impl Permissions {
     /// The access to a resource. `by_name` decides if it has names.
     fn decide(&self, resource: Resource, by_name: impl FnOnce(&Trie) -> Access) -> Access {
         let Some(rules) = &self.0 else { return Access::Write };
-        let unnamed = || rules.unnamed[resource as usize - Resource::NAMED];
-        rules.named.get(resource as usize).map_or_else(unnamed, by_name)
+        rules.named.get(resource as usize).map_or_else(|| rules.unnamed(resource), |it| by_name(it))
     }
 }
 
-impl Ord for Permissions {
-    fn cmp(&self, other: &Self) -> Ordering {
-        match (&self.0, &other.0) {
-            // Most equal permissions are clones.
-            (Some(a), Some(b)) if Arc::ptr_eq(a, b) => Ordering::Equal,
-            (a, b) => a.cmp(b),
+impl Compiled {
+    fn finish(mut self) -> Permissions {
+        let unnamed = Resource::ALL[Resource::NAMED..].iter().map(|it| self.unnamed(it.1));
+        let mut least = self.named.iter().map(|it| it.extremes(b"").0).chain(unnamed);
+        self.is_total = least.all(|it| it == Access::Write);
+        Permissions(Some(self.into()))
+    }
+
+    /// The access to a resource without names.
+    fn unnamed(&self, resource: Resource) -> Access {
+        match self.unnamed[resource as usize - Resource::NAMED] {
+            Some(access) => access,
+            None if resource == Resource::Acl => Access::Deny,
+            None if matches!(resource, Resource::Mesh | Resource::Peering) => {
+                self.unnamed(Resource::Operator)
+            }
+            None => self.default,
         }
     }
 }
-
-impl PartialOrd for Permissions {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Permissions {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Permissions {}

@@ -218,24 +218,29 @@ fn rule() -> impl Strategy<Value = Rule> {
     })
 }
 
-fn compile(model: &Model) -> Permissions {
+fn merged(all: &[Rule]) -> Rules {
     let mut rules = Rules::default();
-    for (resource, name, scope, access) in &model.rules {
+    for (resource, name, scope, access) in all {
         rules.add(*resource, name, *scope, *access);
     }
-    Permissions::new(&rules, model.default)
+    rules
+}
+
+fn compile(model: &Model) -> Permissions {
+    Permissions::new(&merged(&model.rules), model.default)
 }
 
 proptest! {
     #[test]
     fn decisions_agree_with_the_model(
-        rules in vec(rule(), 0..40),
+        parts in vec(vec(rule(), 0..60), 1..4),
         open: bool,
         names in vec("[abB]{0,5}", 20),
     ) {
         let default = if open { Access::Write } else { Access::Deny };
-        let model = Model { rules, default };
-        let permissions = compile(&model);
+        let model = Model { rules: parts.concat(), default };
+        let base = Permissions::new(&merged(&parts[0]), default);
+        let permissions = parts[1..].iter().fold(base, |base, it| base.extended(&merged(it)));
         for ((_, resource), name) in Resource::ALL.iter().flat_map(|it| names.iter().map(move |name| (it, name))) {
             let name = name.as_bytes();
             let access = permissions.access(*resource, name);

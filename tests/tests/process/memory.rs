@@ -320,6 +320,44 @@ fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
     assert!(server.get("/v1/operator/diagnose").text().contains("memory_full"));
 }
 
+#[test]
+fn tokens_share_the_memory_of_their_large_policies() {
+    let all = Datacenter::start(Mode::Secure);
+    let server = &all.servers[all.leader()];
+    let put = |path: &str, body: Value| {
+        let response = server.put(path, body.to_string());
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()
+    };
+    let policy = |name: &str, count, access| {
+        let rule = |n| {
+            format!(r#"key_prefix "{name}/{n}/{}" {{ policy = "{access}" }} "#, "x".repeat(999))
+        };
+        json!({ "Name": name, "Rules": (0..count).map(rule).collect::<String>() })
+    };
+    let status = |token: &Value, folder: &str| {
+        let target =
+            format!("/v1/kv/{folder}/0/{}?token={}", "x".repeat(999), token.as_str().unwrap());
+        Agent::call_at(server.http, "GET", &target, b"").unwrap().status
+    };
+    let shared =
+        ["a", "b", "c", "d"].map(|it| put("/v1/acl/policy", policy(it, 120, "read"))["ID"].clone());
+    let token = |n: usize| {
+        let own = put("/v1/acl/policy", policy(&format!("own{n}"), 1, "read"))["ID"].clone();
+        let links: Value = shared.iter().chain([&own]).map(|it| json!({ "ID": it })).collect();
+        let token = put("/v1/acl/token", json!({ "Policies": links }))["SecretID"].clone();
+        assert_eq!(["d", &format!("own{n}"), "own"].map(|it| status(&token, it)), [404, 404, 403]);
+        token
+    };
+    let (first, before) = (token(0), server.resident());
+    let others: Vec<_> = (1..100).map(token).collect();
+    // With a copy each, they would take 48 MB.
+    assert!(server.resident() < before + (20 << 20), "{before} grew to {}", server.resident());
+
+    put(&format!("/v1/acl/policy/{}", shared[3].as_str().unwrap()), policy("d", 120, "deny"));
+    assert_eq!([&first, &others[98]].map(|it| [status(it, "c"), status(it, "d")]), [[404, 403]; 2]);
+}
+
 /// Large writes and restores keep the disk busy.
 #[test]
 #[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]

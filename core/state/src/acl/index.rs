@@ -7,7 +7,7 @@ use tribune_base::secret::Digest;
 use tribune_base::time::WallTime;
 use tribune_base::tree::Tree;
 
-use super::permissions::Compiled;
+use super::permissions::{Bases, Compiled};
 use super::{Grants, Kind, Row, RowKey, Status};
 use crate::catalog::{Name, fold};
 
@@ -22,6 +22,7 @@ pub(super) struct Rows {
     pub(super) by_expiry: Tree<(WallTime, Uuid), ()>,
     /// The permissions of tokens, and how many tokens share them.
     pub(super) by_grants: Tree<Arc<Grants>, (Compiled, usize)>,
+    pub(super) bases: Bases,
     /// The number of rows of each kind.
     pub(super) counts: [usize; 5],
 }
@@ -63,13 +64,11 @@ impl Rows {
             if let Some(at) = token.expires {
                 self.by_expiry.insert((at, row.id), ());
             }
-            match self.by_grants.get_mut(&token.grants) {
-                Some((_, count)) => *count += 1,
-                None => {
-                    _ = self
-                        .by_grants
-                        .insert(token.grants.clone().into(), (Compiled::default(), 1));
-                }
+            if let Some((_, count)) = self.by_grants.get_mut(&token.grants) {
+                *count += 1;
+            } else {
+                let compiled = self.uncompiled(&token.grants);
+                self.by_grants.insert(token.grants.clone().into(), (compiled, 1));
             }
         }
         self.counts[row.kind() as usize] += 1;

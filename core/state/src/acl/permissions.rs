@@ -2,20 +2,34 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use tribune_acl::{Caller, Permissions, Rules, Template};
 use tribune_base::id::Uuid;
 use tribune_base::secret::Digest;
+use tribune_base::tree::Tree;
 
 use super::index::Rows;
-use super::{Body, Grants, Kind, Row, RowKey};
+use super::{Body, Grants, Kind, Link, Row, RowKey};
 use crate::table::Snapshot;
 
 /// Permissions that the first request compiles, so that a change of a policy does not hold up the log. They
 /// follow from the rows, so comparisons ignore them.
-#[derive(Clone, Default, Eq)]
-pub(super) struct Compiled(Arc<OnceLock<Permissions>>);
+#[derive(Clone, Default)]
+pub(super) struct Compiled {
+    permissions: Arc<OnceLock<Permissions>>,
+    base: Option<Arc<Base>>,
+}
+
+/// The largest policies and roles of a token. Other tokens that have the same ones share their compiled rules.
+struct Base {
+    grants: Grants,
+    permissions: OnceLock<Option<Permissions>>,
+}
+
+/// The bases that tokens have, by their policies and roles. Comparisons ignore them.
+#[derive(Clone, Default)]
+pub(super) struct Bases(Tree<Arc<Grants>, Weak<Base>>);
 
 impl Snapshot {
     /// The token with this secret, and what it permits.
@@ -23,11 +37,26 @@ impl Snapshot {
         let rows = &self.acl.0;
         let row = rows.by_digest.get(digest)?;
         let grants = row.grants()?;
-        let compile = || match self.rules_of(grants) {
-            Some(rules) => Permissions::new(&rules, rows.status.settings.default),
-            None => Permissions::none().clone(),
+        let compiled = &rows.by_grants.get(grants)?.0;
+        let compile = || {
+            self.compile(grants, compiled.base.as_deref())
+                .unwrap_or_else(|| Permissions::none().clone())
         };
-        Some((row, rows.by_grants.get(grants)?.0.0.get_or_init(compile)))
+        Some((row, compiled.permissions.get_or_init(compile)))
+    }
+
+    fn compile(&self, grants: &Grants, base: Option<&Base>) -> Option<Permissions> {
+        let Some(base) = base else {
+            return Some(Permissions::new(
+                &self.rules_of(grants)?,
+                self.acl.0.status.settings.default,
+            ));
+        };
+        let shared = base.permissions.get_or_init(|| self.compile(&base.grants, None)).as_ref()?;
+        let mut own = grants.clone();
+        own.policies.retain(|it| base.grants.policies.iter().all(|other| other.id != it.id));
+        own.roles.retain(|it| base.grants.roles.iter().all(|other| other.id != it.id));
+        Some(shared.extended(&self.rules_of(&own)?))
     }
 
     /// Whether this is known to be a token for all datacenters.
@@ -76,10 +105,56 @@ impl Rows {
         let depends =
             |it: &Grants| links(it) || self.roles_of(it).filter_map(Row::grants).any(links);
         let outdated = self.by_grants.iter().filter(|it| depends(it.0));
-        for (grants, count) in
-            outdated.map(|(it, (_, count))| (Arc::clone(it), *count)).collect::<Vec<_>>()
-        {
-            self.by_grants.insert(grants, (Compiled::default(), count));
+        let outdated: Vec<_> = outdated.map(|(it, (_, count))| (Arc::clone(it), *count)).collect();
+        self.bases = self.bases.without(depends);
+        for (grants, count) in outdated {
+            let compiled = self.uncompiled(&grants);
+            self.by_grants.insert(grants, (compiled, count));
+        }
+    }
+
+    /// The place for the permissions of tokens with these grants.
+    pub(super) fn uncompiled(&mut self, grants: &Grants) -> Compiled {
+        let Some(grants) = self.base_of(grants) else { return Compiled::default() };
+        let base = self.bases.0.get(&grants).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if 2 * self.by_grants.len() < self.bases.0.len() {
+                self.bases = self.bases.without(|_| false);
+            }
+            let base = Arc::new(Base { grants: grants.clone(), permissions: OnceLock::new() });
+            self.bases.0.insert(grants.into(), Arc::downgrade(&base));
+            base
+        });
+        Compiled { base: Some(base), ..Compiled::default() }
+    }
+
+    /// The largest policies and roles, which have all but an eighth of the rules. `None`: there are few rules.
+    fn base_of(&self, grants: &Grants) -> Option<Grants> {
+        let policies = grants.policies.iter().map(|it| (Kind::Policy, it.id));
+        let keys = policies.chain(grants.roles.iter().map(|it| (Kind::Role, it.id)));
+        let mut parts: Vec<_> = keys.map(|it| (self.rules_len(it), it)).collect();
+        let total: usize = parts.iter().map(|it| it.0).sum();
+        let (mut base, mut own_len) = (Grants::default(), 0);
+        parts.sort_unstable();
+        for (len, (kind, id)) in parts {
+            own_len += len;
+            if total / 8 < own_len {
+                let links = if kind == Kind::Role { &mut base.roles } else { &mut base.policies };
+                links.push(Link { id, name: String::new() });
+            }
+        }
+        (SHARED_LEN_MIN <= total).then_some(base)
+    }
+
+    /// About how long the rules of a policy or a role are, in bytes.
+    fn rules_len(&self, key: RowKey) -> usize {
+        match self.get(key).map(|it| (&it.body, it.grants())) {
+            Some((Body::Policy(policy), _)) => policy.rules.len(),
+            Some((_, Some(role))) => {
+                let identities = role.services.len() + role.nodes.len() + role.templates.len();
+                let policies = role.policies.iter().map(|it| self.rules_len((Kind::Policy, it.id)));
+                identities * IDENTITY_LEN + policies.sum::<usize>()
+            }
+            _ => 0,
         }
     }
 
@@ -124,14 +199,40 @@ impl Rows {
     }
 }
 
-impl PartialEq for Compiled {
-    fn eq(&self, _: &Self) -> bool {
-        true
+impl Bases {
+    /// The bases that a token still has, and that are not `outdated`.
+    fn without(&self, outdated: impl Fn(&Grants) -> bool) -> Self {
+        let mut kept = Tree::default();
+        for (grants, base) in self.0.iter().filter(|it| it.1.strong_count() != 0 && !outdated(it.0))
+        {
+            kept.insert(Arc::clone(grants), Weak::clone(base));
+        }
+        Self(kept)
     }
 }
 
-impl fmt::Debug for Compiled {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Compiled")
-    }
+/// These types follow from the rows.
+macro_rules! ignored_in_comparisons {
+    ($($name:ident),*) => {$(
+        impl PartialEq for $name {
+            fn eq(&self, _: &Self) -> bool {
+                true
+            }
+        }
+
+        impl Eq for $name {}
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(stringify!($name))
+            }
+        }
+    )*};
 }
+ignored_in_comparisons!(Compiled, Bases);
+
+/// Tokens with fewer bytes of rules have no base.
+const SHARED_LEN_MIN: usize = 1 << 10;
+
+/// An identity stands for about this many bytes of rules.
+const IDENTITY_LEN: usize = 128;

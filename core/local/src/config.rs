@@ -55,6 +55,8 @@ pub struct Config {
     pub service_count_max: usize,
     /// The maximum number of checks.
     pub check_count_max: usize,
+    /// The maximum memory for all services and checks, in bytes.
+    pub memory_max: usize,
     /// The maximum number of commands in one request to the catalog.
     pub sync_batch_max: usize,
     /// The limits on the work of one request.
@@ -95,6 +97,7 @@ impl Config {
             external_checks: false,
             service_count_max: 10_000,
             check_count_max: 20_000,
+            memory_max: usize::MAX,
             sync_batch_max: 128,
             limits: Limits::default(),
         }

@@ -40,6 +40,7 @@ pub mod external;
 mod check;
 mod config;
 mod maintenance;
+mod memory;
 mod output;
 mod persist;
 mod services;

@@ -8,6 +8,8 @@ use tribune_state::{Check, Node, Service, ServiceAddress, Weights};
 use crate::check::{CheckSource, LocalCheck};
 use crate::config::Config;
 use crate::definition::{AddressDefinition, ServiceDefinition};
+use crate::memory::{self, Memory};
+use crate::sync::Key;
 
 /// The registered services and checks. Add and remove checks only by the methods, which update the indexes.
 #[derive(Debug, Default)]
@@ -21,6 +23,8 @@ pub(crate) struct Tables {
     by_service: BTreeMap<String, BTreeSet<String>>,
     /// Invariant: the ids of the alias checks in `checks`.
     aliases: BTreeSet<String>,
+    /// Invariant: has the memory of each service and check.
+    pub(crate) memory: Memory,
 }
 
 /// A registered service.
@@ -72,6 +76,7 @@ impl Tables {
             self.aliases.insert(id.clone());
         }
         self.by_service.entry(check.row.service_id.clone()).or_default().insert(id.clone());
+        self.memory.set(Key::Check(id.clone()), memory::of_local_check(&check));
         self.checks.insert(id, check);
         old
     }
@@ -80,6 +85,7 @@ impl Tables {
     pub(crate) fn remove_check(&mut self, id: &str) -> Option<LocalCheck> {
         let check = self.checks.remove(id)?;
         self.aliases.remove(id);
+        self.memory.set(Key::Check(id.to_owned()), 0);
         if let Some(ids) = self.by_service.get_mut(&check.row.service_id) {
             ids.remove(id);
             if ids.is_empty() {
@@ -117,6 +123,7 @@ impl Tables {
             let check = self.checks.get_mut(id).expect("the index contains only existing checks");
             check.row.service_name.clone_from(&row.name);
             check.row.service_tags.clone_from(&row.tags);
+            self.memory.set(Key::Check(id.clone()), memory::of_local_check(check));
         }
     }
 

@@ -116,6 +116,11 @@ impl Limit {
         Self { max, unit, setting: None }
     }
 
+    /// A limit that follows the memory of the agent.
+    pub const fn of_memory(max: usize) -> Self {
+        Self { max, unit: "bytes", setting: Some("The memory that the agent may use") }
+    }
+
     /// Checks the `amount` of `subject`.
     ///
     /// # Errors

@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 
 use tribune_state::catalog::copied_len;
-use tribune_state::limits::{Exceeded, Limits};
+use tribune_state::limits::{Exceeded, Limit, Limits};
 
 use super::LocalServices;
 use super::restore::id_of;
 use crate::definition::{CheckDefinition, ServiceDefinition};
+use crate::memory;
+use crate::sync::Key;
 
 impl ServiceDefinition {
     /// Checks the service and its sidecar. Call this before any function that names their checks.
@@ -42,9 +44,12 @@ impl LocalServices {
         definition: &ServiceDefinition,
         replace_existing_checks: bool,
     ) -> Result<(), Exceeded> {
-        let limits = &self.config.limits;
+        let (limits, mut rows) = (&self.config.limits, Vec::new());
         for it in [definition].into_iter().chain(&definition.sidecar(|| 0)) {
-            let mut ids: BTreeSet<_> = it.named_checks().into_iter().map(|it| it.id).collect();
+            let checks = it.named_checks();
+            rows.push((Key::Service(it.id().to_owned()), memory::of_service(it)));
+            rows.extend(checks.iter().map(|check| self.memory_of(check, (&it.name, &it.tags))));
+            let mut ids: BTreeSet<_> = checks.into_iter().map(|it| it.id).collect();
             if !replace_existing_checks {
                 ids.extend(self.tables.check_ids(it.id()).cloned());
             }
@@ -53,7 +58,19 @@ impl LocalServices {
                 limits.check_node(self.tables.services.len() + 1, self.tables.check_count(""))?;
             }
         }
-        Ok(())
+        self.admit_memory(rows)
+    }
+
+    /// A registration that takes no more memory than the one that it replaces always fits.
+    fn admit_memory(&self, rows: Vec<(Key, usize)>) -> Result<(), Exceeded> {
+        let total = self.tables.memory.grown_by(rows).unwrap_or(0);
+        Limit::of_memory(self.config.memory_max)
+            .check("The services and checks of this agent", total)
+    }
+
+    fn memory_of(&self, check: &CheckDefinition, service: (&str, &[String])) -> (Key, usize) {
+        let len = memory::of_check(check, check.output_max(self.config.output_max), service);
+        (Key::Check(id_of(check).to_owned()), len)
     }
 
     /// Checks the definition of a check together with the other checks of its service.
@@ -64,11 +81,19 @@ impl LocalServices {
     pub fn admit_check(&self, definition: &CheckDefinition) -> Result<(), Exceeded> {
         let (limits, service) = (&self.config.limits, &definition.service_id);
         limits.check_names([&definition.id, &definition.name])?;
+        // The check as it is stored.
+        let (mut stored, owner) = (definition.clone(), self.tables.services.get(service));
+        stored.id = id_of(definition).to_owned();
+        if let Some(owner) = owner.filter(|_| stored.token.is_empty()) {
+            stored.token.clone_from(&owner.definition.token);
+        }
+        let copied = owner.map(|it| (it.row.name.as_str(), &it.row.tags[..])).unwrap_or_default();
+        self.admit_memory(vec![self.memory_of(&stored, copied)])?;
         if self.check(id_of(definition)).is_some_and(|it| it.service_id == *service) {
             return Ok(());
         }
         let count = self.tables.check_count(service) + 1;
-        match self.tables.services.get(service) {
+        match owner {
             Some(it) => {
                 let texts = [service.as_str(), &it.row.name, &it.definition.token];
                 limits.check_copies(count, copied_len(&texts, &it.row.tags))

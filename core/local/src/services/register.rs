@@ -16,6 +16,7 @@ use crate::definition::{
     Unsupported,
 };
 use crate::maintenance;
+use crate::memory;
 use crate::output::{ChangeSeq, CheckOutcome, Event, Output};
 use crate::persist;
 use crate::sync::Key;
@@ -349,6 +350,7 @@ impl LocalServices {
             return;
         }
         self.write_file(origin, persist::service_path(&id), || persist::service(&definition));
+        self.tables.memory.set(Key::Service(id.clone()), memory::of_service(&definition));
         let service = LocalService { definition, origin, row, is_restored: false };
         let old = self.tables.services.insert(id.clone(), service);
         let row = &self.tables.services[&id].row;
@@ -453,6 +455,7 @@ impl LocalServices {
         }
         let service =
             self.tables.services.remove(id).expect("the service exists, as checked above");
+        self.tables.memory.set(Key::Service(id.to_owned()), 0);
         self.remove_file(service.origin, persist::service_path(id));
         if service.origin == Origin::Container {
             self.save_container_file(id, None);

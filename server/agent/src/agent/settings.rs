@@ -182,6 +182,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         containers: config.containers.registration.clone(),
         external_checks: config.catalog.external_checks,
         limits: config.limits.work,
+        memory_max: of_memory(|it| it / 4),
         ..tribune_local::Config::new(&config.node_name, id, &address)
     }
 }

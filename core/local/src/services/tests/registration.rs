@@ -163,6 +163,34 @@ fn the_numbers_of_services_and_checks_are_limited() {
 }
 
 #[test]
+fn the_memory_of_services_and_checks_is_limited() {
+    let mut agent = TestAgent::with(Config { memory_max: 100_000, ..config() }, Store::default());
+    let long = "x".repeat(12_000);
+    let service = |name| format!(r#"{{"Name":"{name}","Tags":["{long}"],"Check":{{"TTL":"1h"}}}}"#);
+    let check = |name| format!(r#"{{"Name":"{name}","Notes":"{long}","TTL":"1h"}}"#);
+    let fit = |agent: &TestAgent, [of_service, of_check]: [&'static str; 2]| {
+        let service = ServiceDefinition::from_json(service(of_service).as_bytes()).unwrap();
+        let check = CheckDefinition::from_json(check(of_check).as_bytes()).unwrap();
+        [
+            agent.local.admit_service(&service, false).is_ok(),
+            agent.local.admit_check(&check).is_ok(),
+        ]
+    };
+    agent.register_service(&service("a"));
+    assert_eq!(fit(&agent, ["b", "c"]), [false, true]);
+    agent.register_check(&check("c"));
+    assert_eq!(fit(&agent, ["b", "d"]), [false, false]);
+
+    // An agent that has more than fits, from before a restart, still accepts the same registrations.
+    agent.register_service(&service("b"));
+    assert_eq!(fit(&agent, ["b", "c"]), [true, true]);
+    for id in ["a", "b"] {
+        agent.local.deregister_service(agent.now, id).unwrap();
+    }
+    assert_eq!(fit(&agent, ["e", "d"]), [true, true]);
+}
+
+#[test]
 fn a_check_without_a_report_becomes_critical_and_quotes_the_last_one() {
     let mut agent = TestAgent::new();
     agent.register_check(r#"{"Name":"c","TTL":"10s"}"#);

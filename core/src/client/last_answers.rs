@@ -2,6 +2,7 @@
 //! names, and questions with a token that may not read all rows. A client agent repeats them while the servers fail.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
@@ -21,13 +22,14 @@ pub struct LastAnswers {
     len: usize,
 }
 
-/// Questions share a response only if their keys are equal.
+/// Questions share a response only if their keys are equal, or differ in nothing but the format.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct AnswerKey {
     token: Option<Digest>,
     /// The subject whose view could answer the question.
     subject: Option<Subject>,
     form: Vec<u8>,
+    format: u32,
 }
 
 #[derive(Debug)]
@@ -40,7 +42,7 @@ struct Last {
 }
 
 impl AnswerKey {
-    /// The key of a question. `form` has all parts of its packet that the response depends on.
+    /// The key of a question. `form` has all parts of its packet that the records depend on.
     pub fn new(
         (attempt, view): (&Attempt, &View),
         question: &Question<'_>,
@@ -51,7 +53,17 @@ impl AnswerKey {
             Source::Excerpt(subject) => Some(subject),
             Source::Name | Source::State => None,
         };
-        Self { token: attempt.token(view).map(|it| it.digest), subject, form }
+        Self { token: attempt.token(view).map(|it| it.digest), subject, form, format: 0 }
+    }
+
+    /// The key for a client whose responses have another length or layout.
+    #[must_use]
+    pub fn with_format(self, format: u32) -> Self {
+        Self { format, ..self }
+    }
+
+    fn all_formats(&self) -> RangeInclusive<Self> {
+        self.clone().with_format(0)..=self.clone().with_format(u32::MAX)
     }
 
     /// The token of the question. `None`: the anonymous one.
@@ -88,7 +100,8 @@ impl LastAnswers {
         })
     }
 
-    /// The response to a question that the servers have not answered, if it may be repeated.
+    /// The response to a question that the servers have not answered, if it may be repeated. It has another format only if
+    /// none has that of the key.
     pub fn repeat(
         &mut self,
         key: &AnswerKey,
@@ -106,7 +119,8 @@ impl LastAnswers {
         (view, now): (&View, Instant),
         config: &Config,
     ) -> Option<&mut Last> {
-        let last = self.by_key.get_mut(key)?;
+        let formats = self.by_key.range_mut(key.all_formats());
+        let (_, last) = formats.max_by_key(|(it, last)| (it.format == key.format, last.asked))?;
         let settings = &view.context.acl;
         let is_denied = settings.is_on() && settings.down_policy == DownPolicy::Deny;
         // A view without rows knows that the response is outdated.
@@ -121,7 +135,13 @@ impl LastAnswers {
         if rcode == Rcode::ServFail || self.by_key.get(&key).is_some_and(|it| asked < it.asked) {
             return;
         }
-        self.len -= self.by_key.remove(&key).map_or(0, |it| key.len(&it.response));
+        // A name that is gone is gone in all formats.
+        let is_replaced = |it: &AnswerKey, last: &mut Last| {
+            it.format == key.format || rcode != Rcode::NoError && last.asked <= asked
+        };
+        for (it, last) in self.by_key.extract_if(key.all_formats(), is_replaced) {
+            self.len -= it.len(&last.response);
+        }
         if rcode == Rcode::NoError {
             let response = Bytes::copy_from_slice(response);
             self.len += key.len(&response);
@@ -165,7 +185,7 @@ mod tests {
     use super::*;
 
     fn key(number: u32) -> AnswerKey {
-        AnswerKey { token: None, subject: None, form: number.to_be_bytes().into() }
+        AnswerKey { token: None, subject: None, form: number.to_be_bytes().into(), format: 0 }
     }
 
     fn at(millis: u64) -> Instant {
@@ -191,6 +211,18 @@ mod tests {
         assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(PATIENCE));
         last.record(key(0), at(1_004), Rcode::NxDomain, b"");
         assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.len), (None, 0));
+    }
+
+    #[test]
+    fn another_format_gets_the_newest_response_until_the_name_is_gone() {
+        let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
+        let mut last = with_one_answer();
+        last.record(key(0).with_format(1), at(1), Rcode::NoError, b"second");
+        let mut repeat =
+            |it| last.repeat(&key(0).with_format(it), (&view, at(2)), &config).unwrap();
+        assert_eq!([repeat(0), repeat(2)], ["first", "second"]);
+        last.record(key(0).with_format(2), at(3), Rcode::NxDomain, b"");
+        assert_eq!((last.by_key.len(), last.len), (0, 0));
     }
 
     #[test]

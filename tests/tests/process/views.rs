@@ -172,6 +172,19 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
         }
     };
     says_all(client);
+    // This query is asked only over TCP, and its answer does not fit into a datagram.
+    let instance = |n| {
+        let service =
+            json!({ "ID": format!("m{n}"), "Service": "many", "Address": format!("10.1.0.{n}") });
+        json!({ "Service": { "Verb": "set", "Node": "x", "Service": service } })
+    };
+    assert_eq!(
+        client.put("/v1/txn", Value::from_iter((0..50).map(instance)).to_string()).status,
+        200
+    );
+    client.call("POST", "/v1/query", br#"{"Name":"many","Service":{"Service":"many"}}"#);
+    let many = question("many.query.consul");
+    eventually("all instances are known", || answer_count(&client.dns_tcp(&many)) == 50);
 
     all.servers.iter_mut().for_each(Agent::kill);
     let client = &all.client;
@@ -179,6 +192,9 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
     says_all(client);
     let spelled = question("PQ.Query.consul");
     assert_eq!(client.dns(&spelled)[12..spelled.len()], spelled[12..]);
+    assert_eq!(answer_count(&client.dns_tcp(&spelled)), 1);
+    let shortened = client.dns(&many);
+    assert!(shortened.len() <= 512 && 3 <= answer_count(&shortened), "{shortened:?}");
     assert_eq!(resolve(client, "unknown.query").0, SERVFAIL);
     assert_eq!(client.put("/v1/agent/service/deregister/web", "").status, 200);
     assert_eq!(resolve(client, "web.service"), (NXDOMAIN, 0));

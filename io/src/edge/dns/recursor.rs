@@ -356,7 +356,7 @@ fn hosts(message: &Message, config: &Config) -> Vec<Name> {
     hosts
 }
 
-fn encode(message: &Message, config: &Config) -> Option<Vec<u8>> {
+pub(super) fn encode(message: &Message, config: &Config) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut encoder = BinEncoder::new(&mut bytes);
     if config.disable_compression {

@@ -10,7 +10,7 @@ use tribune_core::Call;
 use tribune_core::request::dns::{AnswerKey, LastAnswers};
 use tribune_core::rpc::Recipient;
 
-use super::wire::{HEADER_LEN, answer_key, first_question, rcode};
+use super::wire::{adapted, answer_key, rcode};
 use super::{ReceivedQuestion, Source, ask};
 use crate::handle::AgentHandle;
 
@@ -48,7 +48,7 @@ pub(super) async fn ask_server(
         return response;
     }
     let last = lock(agent).repeat(&key, (&agent.view(), agent.now()), &config);
-    last.map(|it| addressed(&it, &question.packet)).or(response)
+    last.and_then(|it| adapted(&it, question, &config)).map(Bytes::from).or(response)
 }
 
 /// A server also fails a question whose token it does not know.
@@ -59,17 +59,6 @@ async fn forget_if_revoked(agent: &AgentHandle, key: &AnswerKey) {
     {
         lock(agent).forget(key.token());
     }
-}
-
-/// Returns `response` with the id of `packet`, and with its spelling of the name.
-fn addressed(response: &[u8], packet: &[u8]) -> Bytes {
-    let mut response = response.to_vec();
-    let name = first_question(packet).map(|it| it.0).unwrap_or_default();
-    if let Some(start) = response.get_mut(..HEADER_LEN + name.len()) {
-        start[..2].copy_from_slice(&packet[..2]);
-        start[HEADER_LEN..].copy_from_slice(name);
-    }
-    response.into()
 }
 
 fn lock(agent: &AgentHandle) -> MutexGuard<'_, LastAnswers> {

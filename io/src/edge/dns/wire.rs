@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::op::{Edns, Message, Query};
-use hickory_proto::rr::Name;
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use hickory_proto::rr::{Name, RData};
 use tribune_api::dns::{
     self, Answer, Config, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
 };
@@ -16,6 +16,7 @@ use tribune_core::View;
 use tribune_core::request::dns::{AnswerKey, Attempt};
 
 use super::encode::{Header, Names, Section, Writer};
+use super::recursor::encode;
 use super::{ReceivedQuestion, Source};
 
 /// The transport of a question and its response.
@@ -148,7 +149,7 @@ pub(super) fn refuse(packet: &[u8], rcode: Rcode) -> Vec<u8> {
     response
 }
 
-/// Returns the key of the responses that suit a question, once they have its id and its spelling of the name.
+/// Returns the key of the responses that suit a question, once they are [`adapted`].
 pub(super) fn answer_key(
     ReceivedQuestion { packet, transport, .. }: &ReceivedQuestion,
     agent: (&Attempt, &View),
@@ -158,13 +159,9 @@ pub(super) fn answer_key(
         (Message::from_vec(packet).ok()?, first_question(packet)?);
     let (query, client) =
         (message.queries.first()?, Client::new(*transport, message.edns.as_ref()));
-    let mut form =
-        [&spelled.to_ascii_lowercase(), kind_and_class, &packet[2..4], &[*transport as u8]]
-            .concat();
-    if let Some(edns) = &client.edns {
-        form.extend(edns.len_max.to_be_bytes().into_iter().chain([edns.dnssec_ok.into()]));
-        form.extend(edns.subnet.iter().flatten());
-    }
+    let subnet = client.edns.as_ref().and_then(|it| it.subnet.as_deref()).unwrap_or_default();
+    let form = [&spelled.to_ascii_lowercase(), kind_and_class, subnet].concat();
+    let format = u32::from(client.edns.is_some()) << 16 | client.len_max as u32;
     let (mut name, kind) = (String::new(), kind(query.query_type().into()));
     write_name(query.name(), &mut name);
     let question = Question {
@@ -174,7 +171,45 @@ pub(super) fn answer_key(
         query_source: &QuerySource::default(),
         found: None,
     };
-    Some(AnswerKey::new(agent, &question, config, form))
+    Some(AnswerKey::new(agent, &question, config, form).with_format(format))
+}
+
+/// Returns the response to an earlier question as one to this question: with its id, flags, spelling and EDNS, and with the
+/// records that fit.
+pub(super) fn adapted(
+    response: &[u8],
+    question: &ReceivedQuestion,
+    config: &Config,
+) -> Option<Vec<u8>> {
+    let (mut message, request) =
+        (Message::from_vec(response).ok()?, Message::from_vec(&question.packet).ok()?);
+    let client = Client::new(question.transport, request.edns.as_ref());
+    message.metadata.id = request.metadata.id;
+    message.metadata.recursion_desired = request.metadata.recursion_desired;
+    message.metadata.checking_disabled = request.metadata.checking_disabled;
+    message.metadata.truncation &= client.transport == Transport::Udp;
+    message.queries = request.queries;
+    message.edns = client.edns.as_ref().map(|own| {
+        let mut edns = message.edns.take().unwrap_or_default();
+        edns.set_max_payload(own.len_max).set_dnssec_ok(own.dnssec_ok);
+        edns
+    });
+    loop {
+        let encoded = encode(&message, config)?;
+        if encoded.len() <= client.len_max {
+            return Some(encoded);
+        }
+        let count = message.answers.len().checked_sub(1)? * 3 / 4;
+        message.answers.truncate(count);
+        let is_target = |name: &Name| {
+            message
+                .answers
+                .iter()
+                .any(|it| matches!(&it.data, RData::SRV(it) if it.target == *name))
+        };
+        message.additionals.retain(|it| is_target(&it.name));
+        message.metadata.truncation |= config.enable_truncate || count == 0;
+    }
 }
 
 /// Returns the name of the first question in a message, and its type and class.

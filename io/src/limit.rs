@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tribune_base::time::Duration;
 
 /// Counts the open connections of each address. Clones share their counts.
 #[derive(Clone, Debug)]
@@ -14,6 +15,8 @@ pub struct Connections {
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
     /// A permit for each connection that may still be opened, from any address.
     permits: Arc<Semaphore>,
+    /// The permits for short connections, which get them when the others are taken.
+    spare: Arc<Semaphore>,
 }
 
 /// The permission for one connection. Dropping it makes room for another.
@@ -22,6 +25,8 @@ pub(crate) struct Admitted {
     from: IpAddr,
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
     _permit: OwnedSemaphorePermit,
+    /// Whether the connection must end soon, because it has one of the last permits.
+    pub(crate) is_spare: bool,
 }
 
 /// Which limit a refused connection would exceed.
@@ -42,7 +47,16 @@ impl Connections {
             per_address_max: Arc::new(AtomicUsize::new(per_address_max)),
             by_address: Arc::default(),
             permits: Arc::new(Semaphore::new(max)),
+            spare: Arc::new(Semaphore::new(0)),
         }
+    }
+
+    /// Keeps a few of the connections for short requests, so that idle clients cannot lock out operators.
+    #[must_use]
+    pub fn with_spare(self) -> Self {
+        let count = (self.permits.available_permits() / 16).min(SPARE_MAX);
+        self.spare.add_permits(self.permits.forget_permits(count));
+        self
     }
 
     /// Returns limits for another protocol, with its own count and limit for each address. Both
@@ -53,6 +67,7 @@ impl Connections {
             per_address_max: Arc::new(AtomicUsize::new(per_address_max)),
             by_address: Arc::default(),
             permits: Arc::clone(&self.permits),
+            spare: Arc::clone(&self.spare),
         }
     }
 
@@ -63,6 +78,11 @@ impl Connections {
 
     /// Admits a connection from `from`, unless it would exceed a limit.
     pub(crate) fn admit(&self, from: IpAddr) -> Result<Admitted, Refusal> {
+        self.admit_with(from, true)
+    }
+
+    /// Like [`admit`](Self::admit). Without `has_room`, only a spare connection is admitted.
+    pub(crate) fn admit_with(&self, from: IpAddr, has_room: bool) -> Result<Admitted, Refusal> {
         let mut by_address =
             self.by_address.lock().expect("no code panics while it holds the lock");
         let count = by_address.get(&from).copied().unwrap_or(0);
@@ -70,9 +90,12 @@ impl Connections {
         if max != 0 && max <= count {
             return Err(Refusal::Address);
         }
-        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Refusal::Agent)?;
+        let take = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
+        let ordinary = has_room.then(|| take(&self.permits)).flatten();
+        let is_spare = ordinary.is_none();
+        let permit = ordinary.or_else(|| take(&self.spare)).ok_or(Refusal::Agent)?;
         by_address.insert(from, count + 1);
-        Ok(Admitted { from, by_address: Arc::clone(&self.by_address), _permit: permit })
+        Ok(Admitted { from, by_address: Arc::clone(&self.by_address), _permit: permit, is_spare })
     }
 }
 
@@ -87,6 +110,11 @@ impl Drop for Admitted {
         }
     }
 }
+
+/// How long a spare connection may be silent.
+pub(crate) const SPARE_IDLE_MAX: Duration = Duration::from_secs(1);
+
+const SPARE_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {

@@ -73,8 +73,9 @@ impl Purpose {
     pub const fn refusal(self) -> Error {
         let limit = match self {
             Self::Bodies => "the memory for the bodies of all requests (limits.requests_max_size)",
-            Self::Queries | Self::Connections => {
-                "the memory for all blocking queries (limits.requests_max_size)"
+            Self::Queries => "the memory for all blocking queries (limits.requests_max_size)",
+            Self::Connections => {
+                "the number of connections (limits.requests_max_size, or the limit of open files)"
             }
             Self::Answers | Self::Cache | Self::Restore | Self::Subscriptions => {
                 "the memory for all answers in progress (limits.requests_max_size)"
@@ -161,6 +162,14 @@ pub const fn default_for(memory: usize) -> usize {
 /// The maximum number of connections of clients under an account of `max` bytes.
 pub const fn connections_max(max: usize) -> usize {
     max / CONNECTION_LEN * 2
+}
+
+/// Whether a request looks like a blocking query or a stream, which would keep its connection for long.
+pub fn may_wait(path: &str, query: &str) -> bool {
+    let mut parameters = query.split('&').filter_map(|it| it.split_once('='));
+    parameters.any(|it| matches!(it, ("index" | "hash", value) if !matches!(value, "" | "0")))
+        || ["/v1/changes/", "/v1/agent/monitor"].iter().any(|it| path.contains(it))
+        || path.ends_with("/stream")
 }
 
 /// A long text without the spare room of its buffer. Allocators keep that room when a buffer shrinks.

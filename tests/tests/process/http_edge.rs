@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::dns::{answer_count, question};
 
 /// Sends `bytes`, and reads until the agent closes the connection or sends nothing for a while.
 fn send(agent: &Agent, bytes: &[u8]) -> String {
@@ -37,7 +38,7 @@ fn an_invalid_request_gets_an_error_status() {
 }
 
 #[test]
-fn a_server_at_its_connection_limit_refuses_clients_and_serves_open_connections() {
+fn a_server_at_its_connection_limit_refuses_watchers_and_serves_short_requests() {
     let mut agent = Agent::prepare(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1"]);
     agent.limit_open_files(256);
     agent.spawn();
@@ -54,10 +55,16 @@ fn a_server_at_its_connection_limit_refuses_clients_and_serves_open_connections(
     };
     write();
     let idle: Vec<_> = (0..300).map(|_| TcpStream::connect(agent.http).unwrap()).collect();
-    eventually("a client is refused", || {
-        let answer = send(&agent, b"GET /v1/status/leader HTTP/1.1\r\nHost: x\r\n\r\n");
+    let ask = |path| send(&agent, format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes());
+    eventually("an operator is served once", || {
+        let answer = ask("/v1/operator/raft/configuration");
+        answer.starts_with("HTTP/1.1 200") && answer.contains("Connection: close")
+    });
+    eventually("a watcher is refused", || {
+        let answer = ask("/v1/kv/a?index=1");
         answer.starts_with("HTTP/1.1 503") && answer.contains("limit of open files")
     });
+    assert_eq!(answer_count(&agent.dns_tcp(&question("consul.service.consul"))), 1);
     for _ in 0..100 {
         write();
     }

@@ -14,7 +14,7 @@ use tracing::debug;
 use tribune_base::rng::Rng;
 
 use super::{ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at};
-use crate::limit::Connections;
+use crate::limit::{Connections, SPARE_IDLE_MAX};
 use crate::net::{Listener, Peer, Stream};
 
 /// Accepts and serves the connections of `listener`, without end.
@@ -39,7 +39,8 @@ where
         let Ok(admitted) = limits.admit(from.ip()) else { continue };
         let responder = Responder::new(Arc::clone(&source), rng.draw());
         connections.spawn(async move {
-            if let Err(error) = connection(stream, responder, from, IDLE_MAX).await {
+            let idle_max = if admitted.is_spare { SPARE_IDLE_MAX } else { IDLE_MAX };
+            if let Err(error) = connection(stream, responder, from, idle_max).await {
                 debug!(%error, %from, "a DNS connection failed");
             }
             drop(admitted);

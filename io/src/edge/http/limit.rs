@@ -63,7 +63,7 @@ async fn refuse<S: Stream>(mut stream: S, refusal: Refusal) {
     };
     let response = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\n\
-         Connection: close\r\nContent-Length: {}\r\n\r\n{text}",
+         Retry-After: 1\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{text}",
         text.len()
     );
     let refuse = async {

@@ -40,7 +40,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
-use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
 use tribune_api::{acl, flags, snapshot};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
@@ -51,7 +51,7 @@ use crate::edge::execute::execute;
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
-use crate::limit::{Admitted, Connections, Refusal};
+use crate::limit::{Admitted, Connections, Refusal, SPARE_IDLE_MAX};
 use crate::net::{Listener, Peer, Stream};
 use crate::observe::monitor::Monitor;
 use body::ResponseBody;
@@ -95,11 +95,11 @@ pub struct Api {
 impl Api {
     /// Admits a connection until the result is dropped. With TLS, it takes twice the memory.
     fn admit(&self, from: SocketAddr, has_tls: bool) -> Result<(Admitted, Option<Share>), Refusal> {
-        let (admitted, account) =
-            (self.connections.admit(from.ip())?, self.agent.protection().account());
+        let account = self.agent.protection().account();
         let share =
             has_tls.then(|| account.take(Purpose::Connections, Rank::Urgent, CONNECTION_LEN));
-        Ok((admitted, share.transpose().map_err(|_| Refusal::Agent)?))
+        let admitted = self.connections.admit_with(from.ip(), !matches!(share, Some(Err(_))))?;
+        Ok((admitted, share.and_then(Result::ok)))
     }
 
     fn admission(&self) -> &HttpAdmission {
@@ -131,7 +131,7 @@ where
                 Ok(admitted) => {
                     let (api, stop) = (Arc::clone(&api), stop.clone());
                     tasks.spawn(async move {
-                        serve(stream, from, api, stop).await;
+                        serve(stream, (from, admitted.0.is_spare), api, stop).await;
                         drop(admitted);
                     });
                 }
@@ -153,15 +153,15 @@ where
 }
 
 /// Serves one connection until either side closes it, or until `stop` is true and the current
-/// response is sent.
+/// response is sent. A connection that `is_spare` serves one request, which must not wait.
 async fn serve<S: Stream>(
     mut stream: S,
-    from: SocketAddr,
+    (from, is_spare): (SocketAddr, bool),
     api: Arc<Api>,
     stop: watch::Receiver<bool>,
 ) {
     let is_refused = AtomicBool::new(false);
-    answer_requests(&mut stream, from, api, &stop, &is_refused).await;
+    answer_requests(&mut stream, (from, is_spare), api, &stop, &is_refused).await;
     // Closing now would reset a client that still sends its body, before it has read why the body was refused.
     if is_refused.into_inner() && !*stop.borrow() {
         _ = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
@@ -172,7 +172,7 @@ async fn serve<S: Stream>(
 /// `is_refused` says whether the last request had a body and has failed.
 async fn answer_requests<S: Stream>(
     stream: &mut S,
-    from: SocketAddr,
+    (from, is_spare): (SocketAddr, bool),
     api: Arc<Api>,
     stop: &watch::Receiver<bool>,
     is_refused: &AtomicBool,
@@ -180,14 +180,15 @@ async fn answer_requests<S: Stream>(
     let date = api.date;
     let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
     let phase = Phase::default();
-    let mut head = HeadDeadline::new(phase.clone(), api.timeouts);
+    let short = Timeouts { head: SPARE_IDLE_MAX, idle: Some(SPARE_IDLE_MAX) };
+    let mut head = HeadDeadline::new(phase.clone(), if is_spare { short } else { api.timeouts });
     let stream = Counted::new(stream, api.agent.protection().account(), phase.clone());
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());
         let has_body = !request.body().is_end_stream();
         async move {
-            let response = handle(request, from, &api, guard).await;
+            let response = handle(request, (from, is_spare), &api, guard).await;
             is_refused.store(has_body && !response.status().is_success(), Ordering::Relaxed);
             Ok::<_, Infallible>(response)
         }
@@ -195,6 +196,7 @@ async fn answer_requests<S: Stream>(
     let connection = http1::Builder::new()
         .title_case_headers(true) // `X-Consul-Index`: some clients compare the names byte by byte.
         .auto_date_header(date)
+        .keep_alive(!is_spare)
         .max_buf_size(head_len_max)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
@@ -227,7 +229,7 @@ async fn answer_requests<S: Stream>(
 /// Processes a request. Every error becomes a response.
 async fn handle(
     request: hyper::Request<Incoming>,
-    from: SocketAddr,
+    (from, is_spare): (SocketAddr, bool),
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
@@ -255,7 +257,13 @@ async fn handle(
     let is_read = body.is_ok();
     // These bodies mean nothing. They are read only because the next request comes after them.
     let is_ignored = matches!(method, Method::Get | Method::Head | Method::Options);
-    let body = if is_ignored { Ok(Bytes::new()) } else { body };
+    let body = if is_spare && memory::may_wait(path, head.uri.query().unwrap_or_default()) {
+        Err(Purpose::Connections.refusal())
+    } else if is_ignored {
+        Ok(Bytes::new())
+    } else {
+        body
+    };
     let mut response =
         respond((head, method), body, is_restore.then_some(incoming), from, api, guard).await;
     if !is_read || is_restore && !response.status().is_success() {

@@ -40,7 +40,7 @@ impl LiveSettings {
         Self {
             credentials,
             dns: Settings::new(settings::dns(config)),
-            connections: Connections::new(per_address_max, connections_max),
+            connections: Connections::new(per_address_max, connections_max).with_spare(),
             checks: Checks::new(config.check_connector.clone()),
         }
     }

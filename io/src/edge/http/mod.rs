@@ -131,7 +131,8 @@ where
                 Ok(admitted) => {
                     let (api, stop) = (Arc::clone(&api), stop.clone());
                     tasks.spawn(async move {
-                        serve(stream, (from, admitted.0.is_spare), api, stop).await;
+                        let remote = Remote { from, is_spare: admitted.0.is_spare };
+                        serve(stream, remote, api, stop).await;
                         drop(admitted);
                     });
                 }
@@ -152,16 +153,24 @@ where
     while tasks.join_next().await.is_some() {}
 }
 
+/// The other end of an admitted connection.
+#[derive(Clone, Copy)]
+struct Remote {
+    from: SocketAddr,
+    /// A spare connection serves one request, which must not wait.
+    is_spare: bool,
+}
+
 /// Serves one connection until either side closes it, or until `stop` is true and the current
-/// response is sent. A connection that `is_spare` serves one request, which must not wait.
+/// response is sent.
 async fn serve<S: Stream>(
     mut stream: S,
-    (from, is_spare): (SocketAddr, bool),
+    remote: Remote,
     api: Arc<Api>,
     stop: watch::Receiver<bool>,
 ) {
     let is_refused = AtomicBool::new(false);
-    answer_requests(&mut stream, (from, is_spare), api, &stop, &is_refused).await;
+    answer_requests(&mut stream, remote, api, &stop, &is_refused).await;
     // Closing now would reset a client that still sends its body, before it has read why the body was refused.
     if is_refused.into_inner() && !*stop.borrow() {
         _ = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
@@ -172,7 +181,7 @@ async fn serve<S: Stream>(
 /// `is_refused` says whether the last request had a body and has failed.
 async fn answer_requests<S: Stream>(
     stream: &mut S,
-    (from, is_spare): (SocketAddr, bool),
+    remote: Remote,
     api: Arc<Api>,
     stop: &watch::Receiver<bool>,
     is_refused: &AtomicBool,
@@ -181,14 +190,15 @@ async fn answer_requests<S: Stream>(
     let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
     let phase = Phase::default();
     let short = Timeouts { head: SPARE_IDLE_MAX, idle: Some(SPARE_IDLE_MAX) };
-    let mut head = HeadDeadline::new(phase.clone(), if is_spare { short } else { api.timeouts });
+    let timeouts = if remote.is_spare { short } else { api.timeouts };
+    let mut head = HeadDeadline::new(phase.clone(), timeouts);
     let stream = Counted::new(stream, api.agent.protection().account(), phase.clone());
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());
         let has_body = !request.body().is_end_stream();
         async move {
-            let response = handle(request, (from, is_spare), &api, guard).await;
+            let response = handle(request, remote, &api, guard).await;
             is_refused.store(has_body && !response.status().is_success(), Ordering::Relaxed);
             Ok::<_, Infallible>(response)
         }
@@ -196,7 +206,7 @@ async fn answer_requests<S: Stream>(
     let connection = http1::Builder::new()
         .title_case_headers(true) // `X-Consul-Index`: some clients compare the names byte by byte.
         .auto_date_header(date)
-        .keep_alive(!is_spare)
+        .keep_alive(!remote.is_spare)
         .max_buf_size(head_len_max)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
@@ -215,21 +225,21 @@ async fn answer_requests<S: Stream>(
         is_registered = true;
         let polled = repoll.poll(cx, |cx| connection.as_mut().poll(cx));
         if polled.is_pending() && head.has_passed(cx) {
-            debug!(%from, "closed a connection: the head of a request did not arrive in time");
+            debug!(from = %remote.from, "closed a connection: the head of a request did not arrive in time");
             return Poll::Ready(Ok(()));
         }
         polled
     })
     .await;
     if let Err(error) = served {
-        debug!(%from, %error, "an HTTP connection failed");
+        debug!(from = %remote.from, %error, "an HTTP connection failed");
     }
 }
 
 /// Processes a request. Every error becomes a response.
 async fn handle(
     request: hyper::Request<Incoming>,
-    (from, is_spare): (SocketAddr, bool),
+    Remote { from, is_spare }: Remote,
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {

@@ -42,7 +42,8 @@ fn connect_to(store: &Store) -> DuplexStream {
     let (client, server) = tokio::io::duplex(8 << 20);
     let (stop_sender, stop) = watch::channel(false);
     tokio::spawn(async move {
-        serve(server, (([127, 0, 0, 1], 1).into(), false), api, stop).await;
+        let remote = Remote { from: ([127, 0, 0, 1], 1).into(), is_spare: false };
+        serve(server, remote, api, stop).await;
         drop((stop_sender, queue));
     });
     client
@@ -155,7 +156,7 @@ async fn other_tasks_run_while_a_long_list_is_sent() {
 #[test]
 fn the_future_that_each_request_moves_is_small() {
     fn len<'a, F>(
-        _: fn(hyper::Request<Incoming>, (SocketAddr, bool), &'a Arc<Api>, ResponseGuard) -> F,
+        _: fn(hyper::Request<Incoming>, Remote, &'a Arc<Api>, ResponseGuard) -> F,
     ) -> usize {
         size_of::<F>()
     }

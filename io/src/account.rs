@@ -24,6 +24,8 @@ struct Shared {
     books: Mutex<Books>,
     /// Large requests get room in the order of their arrival.
     line: tokio::sync::Mutex<()>,
+    /// See [`Account::turn_to_build`].
+    builder: tokio::sync::Mutex<()>,
     released: Notify,
     shrink_cache: OnceLock<Box<dyn Fn(usize) + Send + Sync>>,
     /// The length of all entries that the log has got.
@@ -155,6 +157,11 @@ impl Account {
                 None => released.await,
             }
         }
+    }
+
+    /// Waits until no other answer of unknown length is built without a share. The turn ends when the result is dropped.
+    pub(crate) async fn turn_to_build(&self) -> impl Send + '_ {
+        self.0.builder.lock().await
     }
 
     pub(crate) fn refuse(&self, purpose: Purpose) -> Error {

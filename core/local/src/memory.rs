@@ -37,13 +37,13 @@ pub(crate) fn of_service(definition: &ServiceDefinition) -> usize {
     of_file(&persist::service(definition))
 }
 
-/// A check with its longest output, and with the name and the tags of its service.
+/// A check with the name and the tags of its service. Its row and the catalog's copy each have the longest output.
 pub(crate) fn of_check(
     definition: &CheckDefinition,
     output_max: usize,
     (service, tags): (&str, &[String]),
 ) -> usize {
-    of_file(&persist::check(definition)) + output_max + copied_len(&[service], tags)
+    of_file(&persist::check(definition)) + 2 * output_max + copied_len(&[service], tags)
 }
 
 pub(crate) fn of_local_check(LocalCheck { definition, output_max, row, .. }: &LocalCheck) -> usize {

@@ -1,6 +1,6 @@
 //! Takes a request from its first step to its answer, for clients and for other agents.
 
-use tribune_api::agent::Counter;
+use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_api::memory::CONNECTION_LEN;
@@ -137,6 +137,22 @@ impl AgentHandle {
     }
 }
 
+/// Whether the answer grows with the agent's own services or with its pool.
+const fn is_list_of_agent(call: &Call) -> bool {
+    use AgentCall::{Checks, Containers, HealthByName, Members, Services};
+    matches!(
+        call,
+        Call::Agent(
+            Checks { .. }
+                | Containers { .. }
+                | HealthByName { .. }
+                | Members { .. }
+                | Services { .. },
+            _
+        )
+    )
+}
+
 /// Executes a step, and measures it. Calls about the process are answered here, all others by the agent. If another
 /// agent has forwarded the request, that agent waits for `wait_max`.
 pub(crate) async fn execute(
@@ -163,6 +179,12 @@ pub(crate) async fn execute(
     if matches!(call, Call::Read { .. }) {
         agent.meter().count(Counter::RpcQuery, 1);
     }
+    // The agent would build the lists of all waiting requests before the account sees the first.
+    let _turn = if is_list_of_agent(&call) {
+        Some(agent.protection().account().turn_to_build().await)
+    } else {
+        None
+    };
     let timed = meter::write_timer(&call).map(|it| (it, agent.now()));
     let mut reply = agent.submit_within(call, wait_max).await;
     if let Some((timer, start)) = timed {

@@ -164,7 +164,7 @@ fn the_numbers_of_services_and_checks_are_limited() {
 
 #[test]
 fn the_memory_of_services_and_checks_is_limited() {
-    let mut agent = TestAgent::with(Config { memory_max: 100_000, ..config() }, Store::default());
+    let mut agent = TestAgent::with(Config { memory_max: 112_000, ..config() }, Store::default());
     let long = "x".repeat(12_000);
     let service = |name| format!(r#"{{"Name":"{name}","Tags":["{long}"],"Check":{{"TTL":"1h"}}}}"#);
     let check = |name| format!(r#"{{"Name":"{name}","Notes":"{long}","TTL":"1h"}}"#);

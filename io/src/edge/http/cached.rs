@@ -209,12 +209,19 @@ impl ResponseCache {
             let fits = account.read().0.used(Purpose::Cache) + len <= LEN_MAX;
             fits.then(|| account.take_spare(Purpose::Cache, Rank::Large, len)).flatten()
         };
-        let share = take().or_else(|| {
-            let mut times: Vec<_> = slots.values().map(|it| it.asked).collect();
+        // Answers for unknown names give way first, and never displace others.
+        let mut displace = |may_go: fn(&Response) -> bool| {
+            let mut times: Vec<_> =
+                slots.values().filter(|it| may_go(&it.response)).map(|it| it.asked).collect();
             times.sort_unstable();
-            slots.retain(|_, it| times[(times.len() - 1) / 2] < it.asked);
+            let middle = *times.get(times.len().checked_sub(1)? / 2)?;
+            slots.retain(|_, it| !may_go(&it.response) || middle < it.asked);
             take()
-        });
+        };
+        let mut share = take().or_else(|| displace(lists_nothing));
+        if share.is_none() && !lists_nothing(response) {
+            share = displace(|_| true);
+        }
         if let Some(_share) = share {
             // The answer itself counts as one that is being sent.
             let response = Response { body: response.body.to_vec().into(), ..response.clone() };
@@ -222,7 +229,7 @@ impl ResponseCache {
         }
     }
 
-    /// Returns a function that drops the longest answers, until the others have at most the given size.
+    /// Returns a function that drops the empty and then the longest answers, until the others have at most the given size.
     pub(crate) fn shrinker(&self) -> impl Fn(usize) + Send + Sync + use<> {
         let slots = Arc::downgrade(&self.0);
         move |len_max| _ = slots.upgrade().map(|it| Self(it).shrink(len_max))
@@ -231,7 +238,7 @@ impl ResponseCache {
     fn shrink(&self, mut room: usize) {
         let mut slots = self.lock();
         let mut all = Vec::from_iter(std::mem::take(&mut *slots));
-        all.sort_by_key(|it| it.1.response.body.len());
+        all.sort_by_cached_key(|(_, it)| (lists_nothing(&it.response), it.response.body.len()));
         slots.extend(all.into_iter().take_while(|(_, it)| {
             room.checked_sub(cost(&it.response)).inspect(|rest| room = *rest).is_some()
         }));
@@ -252,6 +259,14 @@ impl ResponseCache {
 
 const fn cost(response: &Response) -> usize {
     response.body.len() + 1_024
+}
+
+/// Whether the response is like that for an unknown name, also from a template of prepared queries.
+fn lists_nothing(response: &Response) -> bool {
+    let text = if response.body.len() <= 1_024 { str::from_utf8(&response.body) } else { Ok("") };
+    let text = text.unwrap_or_default().trim_end();
+    matches!(text, "[]" | "{}" | "null")
+        || [r#""Nodes":[]"#, r#""Nodes": []"#].iter().any(|it| text.contains(it))
 }
 
 /// Whether a view has given the response.
@@ -348,6 +363,23 @@ mod tests {
         let _requests = account.record(Purpose::Bodies, 16 << 20);
         assert!(account.take(Purpose::Bodies, Rank::Large, 1).is_err());
         assert_eq!([10, 2 << 20, 1_000].map(|it| cache.contains(&key(it))), [true, false, true]);
+    }
+
+    #[test]
+    fn answers_for_unknown_names_displace_no_other() {
+        for empty in ["[]", "null\n", r#"{"Service":"a","Nodes":[]}"#] {
+            let (cache, account, start) =
+                (ResponseCache::default(), Account::new(64 << 10), Instant::now());
+            let key = |n| policy(&format!("cached={n}")).key;
+            let store = |n, body| {
+                let asked = start + Duration::from_secs(n);
+                cache.store(key(n), &Response::text(200, body), asked, &account);
+            };
+            (0..100).for_each(|n| store(n, if n % 50 == 0 { "[12345]" } else { empty }));
+            assert_eq!([0, 1, 50, 99].map(|n| cache.contains(&key(n))), [true, false, true, true]);
+            cache.shrink(2_100);
+            assert_eq!([0, 50, 99].map(|n| cache.contains(&key(n))), [true, true, false]);
+        }
     }
 
     #[test]

@@ -166,6 +166,12 @@ impl Agent {
         }
     }
 
+    /// Refuses the [lists of this agent](tribune_api::agent::AgentCall::is_list) that would take more than `len_max` bytes
+    /// of memory.
+    pub const fn limit_lists(&mut self, len_max: usize) {
+        self.local.list_len_max = len_max;
+    }
+
     /// The wall clock shows `wall` at `now`. The shell reports it before its other inputs. Tokens, certificates
     /// and time stamps follow this clock; leases, sessions and timeouts do not.
     pub fn follow_clock(&mut self, now: Instant, wall: WallTime) {

@@ -29,6 +29,8 @@ pub(crate) struct LocalSync {
     is_permissive: bool,
     /// Why the last attempt to write the registrations has failed.
     pub(crate) save_error: Option<String>,
+    /// See [`Agent::limit_lists`](crate::Agent::limit_lists).
+    pub(crate) list_len_max: usize,
 }
 
 /// The registrations in the data directory and in the configuration.
@@ -52,6 +54,7 @@ impl LocalSync {
             services: local,
             is_permissive: config.context.acl.mode == Mode::Permissive,
             save_error: None,
+            list_len_max: usize::MAX,
         }
     }
 
@@ -112,12 +115,12 @@ impl LocalSync {
         {
             self.services.lend_token(service.to_owned(), secret);
         }
-        let (response, change) = tribune_api::agent::perform(
+        let (response, change) = tribune_api::agent::perform_within(
             call,
             &caller.visibility(),
             &mut self.services,
             |it| facts(cx, it),
-            now,
+            (now, self.list_len_max),
         );
         match change {
             None => cx.reply(id, response),

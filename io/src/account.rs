@@ -1,17 +1,19 @@
 //! Keeps the [account of memory](tribune_api::memory) for all tasks of an agent, and lets them wait for room.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::{fmt, io, thread};
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tribune_api::error::Error;
 use tribune_api::memory::{self, CONNECTION_LEN, Ledger, Purpose, Rank};
 use tribune_base::time::Duration;
+
+use crate::memory::{Gauge, has_gap, trim};
 
 /// The account of one agent. Clones share it.
 #[derive(Clone)]
@@ -24,8 +26,10 @@ struct Shared {
     books: Mutex<Books>,
     /// Large requests get room in the order of their arrival.
     line: tokio::sync::Mutex<()>,
-    /// See [`Account::turn_to_build`].
-    builder: tokio::sync::Mutex<()>,
+    /// `None` in simulations, and on systems that do not tell.
+    gauge: OnceLock<Gauge>,
+    /// Changes when idle connections and blocking queries must end.
+    shedding: watch::Sender<()>,
     released: Notify,
     shrink_cache: OnceLock<Box<dyn Fn(usize) + Send + Sync>>,
     /// The length of all entries that the log has got.
@@ -88,6 +92,63 @@ impl Account {
         _ = self.0.shrink_cache.set(Box::new(shrink));
     }
 
+    /// Measures the memory of the process from now on. That has a thread of its own, because all others may be busy.
+    pub(crate) fn follow(&self, gauge: Gauge) -> io::Result<()> {
+        let account = Arc::downgrade(&self.0);
+        _ = self.0.gauge.set(gauge);
+        let follow = move || {
+            while let Some(pause) = account.upgrade().map(|it| Self(it).review()) {
+                thread::sleep(pause);
+            }
+        };
+        thread::Builder::new().name("memory".into()).stack_size(256 << 10).spawn(follow).map(drop)
+    }
+
+    /// Acts on a new measurement. Returns the time until the next one, in which the process cannot use up its memory.
+    fn review(&self) -> Duration {
+        let mut ledger = self.measure();
+        let has_lacked = self.has_lacked();
+        if ledger.is_short() || has_lacked && ledger.free() < self.max().saturating_mul(2) {
+            trim();
+            ledger = self.measure();
+        }
+        if ledger.must_shed() {
+            self.0.shedding.send_replace(());
+        }
+        if has_lacked {
+            self.0.released.notify_waiters();
+        }
+        Duration::from_millis((ledger.free() >> 20).clamp(10, 1_000) as u64)
+    }
+
+    /// The longest answer that can be built now without a share.
+    pub(crate) fn answer_len_max(&self) -> usize {
+        let mut len = self.measure().answer_len_max();
+        while memory::SHORT_LEN_MAX < len && !has_gap(len) {
+            len /= 2;
+        }
+        len
+    }
+
+    /// The account after a new measurement.
+    fn measure(&self) -> Ledger {
+        let measured = self.0.gauge.get().and_then(|it| Some((it.available, it.used()?)));
+        let ledger = &mut self.lock().ledger;
+        if let Some((memory, used)) = measured {
+            ledger.on_measured(memory, used);
+        }
+        ledger.clone()
+    }
+
+    /// Changes when idle connections and blocking queries must end.
+    pub(crate) fn shedding(&self) -> watch::Receiver<()> {
+        self.0.shedding.subscribe()
+    }
+
+    pub(crate) fn admits_connection(&self) -> bool {
+        self.lock().ledger.admits_connection()
+    }
+
     /// The account as it is now, and the number of requests that it has refused.
     pub(crate) fn read(&self) -> (Ledger, u64) {
         let books = self.lock();
@@ -115,13 +176,19 @@ impl Account {
 
     /// Takes a share if there is room, if necessary that of the cache.
     fn try_take(&self, purpose: Purpose, rank: Rank, len: usize) -> Option<Share> {
-        self.take_spare(purpose, rank, len).or_else(|| {
+        let take = || {
+            let is_scattered = memory::FIRST_PIECE_LEN <= len
+                && self.read().0.admits(purpose, rank, len)
+                && !has_gap(len);
+            if is_scattered { None } else { self.take_spare(purpose, rank, len) }
+        };
+        take().or_else(|| {
             // An outage lets requests pile up, and needs the last answers.
             let kept = self.max() / 16;
             if kept < self.read().0.used(Purpose::Cache) {
                 self.0.shrink_cache.get().inspect(|shrink| shrink(kept));
             }
-            self.take_spare(purpose, rank, len).or_else(|| {
+            take().or_else(|| {
                 self.lock().lacked = Some(Instant::now());
                 None
             })
@@ -157,11 +224,6 @@ impl Account {
                 None => released.await,
             }
         }
-    }
-
-    /// Waits until no other answer of unknown length is built without a share. The turn ends when the result is dropped.
-    pub(crate) async fn turn_to_build(&self) -> impl Send + '_ {
-        self.0.builder.lock().await
     }
 
     pub(crate) fn refuse(&self, purpose: Purpose) -> Error {
@@ -231,8 +293,11 @@ impl Account {
 
     /// Whether a client that has held its share for so long has to give it to others.
     pub(crate) fn is_needed_after(&self, held: Duration) -> bool {
-        let has_lacked = || self.lock().lacked.is_some_and(|it| it.elapsed() <= WAIT_MAX);
-        STALL <= held && has_lacked() || self.hinders_restore(held)
+        STALL <= held && self.has_lacked() || self.hinders_restore(held)
+    }
+
+    fn has_lacked(&self) -> bool {
+        self.lock().lacked.is_some_and(|it| it.elapsed() <= WAIT_MAX)
     }
 
     /// A follower cannot let a restore wait, so its clients give way sooner, even if they read.
@@ -280,6 +345,12 @@ impl Account {
 }
 
 impl Share {
+    /// Refuses the blocking query with this share, as soon as others need its memory.
+    pub(crate) async fn shed(&self) -> Error {
+        _ = self.account.shedding().changed().await;
+        self.account.refuse(self.purpose)
+    }
+
     /// Grows the share to `len` bytes, or refuses its request.
     pub(crate) fn grow_to(&mut self, rank: Rank, len: usize) -> Result<(), Error> {
         if self.len < len {
@@ -290,6 +361,11 @@ impl Share {
             *self = grown.inspect_err(|_| self.resize(before))?;
         }
         Ok(())
+    }
+
+    /// Grows the share to `len` bytes, also without room.
+    pub(crate) fn raise_to(&mut self, len: usize) {
+        self.resize(self.len.max(len));
     }
 
     /// Gives the share another size, also without room.

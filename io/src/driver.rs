@@ -472,6 +472,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         match message {
             ToAgent::Request { id, call, wait_max, client } => {
                 self.clients.insert(id, client);
+                // The account sees such a list only after it is built.
+                if matches!(&call, tribune_core::Call::Agent(call, _) if call.is_list()) {
+                    self.agent.limit_lists(self.handle.protection().account().answer_len_max());
+                }
                 self.agent.handle(now, Input::Request { id, call, wait_max });
             }
             ToAgent::Report(input) => {

@@ -1,9 +1,91 @@
-//! How much memory this process may use.
+//! How much memory this process may use, and how much it uses.
 
-use std::fs;
+use std::fs::{self, File};
+use std::hint::black_box;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use rustix::process::{Resource, getrlimit};
+
+/// What the program knows about its allocator.
+#[derive(Clone, Copy, Debug)]
+pub struct Heap {
+    /// The size of the heap in bytes, if it is fixed.
+    pub len: Option<usize>,
+    /// Returns unused memory to the system at once.
+    pub trim: fn(),
+}
+
+static HEAP: OnceLock<Heap> = OnceLock::new();
+
+/// Describes the allocator of this process.
+pub fn set_heap(heap: Heap) {
+    _ = HEAP.set(heap);
+}
+
+pub(crate) fn trim() {
+    HEAP.get().inspect(|it| (it.trim)());
+}
+
+/// Whether there is room for `len` bytes in one piece. Only a heap of a fixed size can lack that while it has the bytes.
+pub(crate) fn has_gap(len: usize) -> bool {
+    let mut probe = Vec::<u8>::new();
+    let has_gap = heap_len().is_none() || probe.try_reserve_exact(len).is_ok();
+    drop(black_box(probe));
+    has_gap
+}
+
+fn heap_len() -> Option<usize> {
+    HEAP.get()?.len
+}
+
+/// The bytes that `ulimit -d` leaves beside the stacks of an agent, and the bytes that it counts now. `None`: that is not
+/// the least limit, or `ulimit -v` also counts files.
+pub fn room_for_heap() -> Option<(usize, usize)> {
+    let gauge = Gauge::open()?;
+    let is_least = getrlimit(Resource::Data).current == Some(gauge.available as u64);
+    let stacks = (16 << 20) + gauge.available / 16;
+    let room = gauge.available.checked_sub(stacks)?;
+    let [.., data] = gauge.read()?;
+    (is_least && getrlimit(Resource::As).current.is_none()).then_some((room, data))
+}
+
+/// Measures the memory of this process.
+#[derive(Debug)]
+pub(crate) struct Gauge {
+    /// What the process may use, in bytes.
+    pub(crate) available: usize,
+    /// It stays open, because memory is often short when descriptors are.
+    statm: File,
+}
+
+impl Gauge {
+    /// `None`: the system does not tell.
+    pub(crate) fn open() -> Option<Self> {
+        let available = usize::try_from(available()?).ok()?;
+        Some(Self { available, statm: File::open("/proc/self/statm").ok()? })
+    }
+
+    /// The resident bytes without those of files, which the system can drop, and all bytes outside a fixed heap.
+    pub(crate) fn used(&self) -> Option<usize> {
+        let [_, resident, of_files, ..] = self.read()?;
+        let outside = heap_len().map_or(0, |it| self.available.saturating_sub(it));
+        Some(resident.saturating_sub(of_files) + outside)
+    }
+
+    /// The first fields of `statm`, in bytes.
+    fn read(&self) -> Option<[usize; 6]> {
+        let mut text = [0; 128];
+        let len = self.statm.read_at(&mut text, 0).ok()?;
+        let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ');
+        let mut fields = [0; 6];
+        for field in &mut fields {
+            *field = pages.next()?.parse::<usize>().ok()? * rustix::param::page_size();
+        }
+        Some(fields)
+    }
+}
 
 /// The least of the machine's memory and the limits of the process and its control groups, in bytes. `None`: the
 /// system tells none of them.
@@ -54,4 +136,11 @@ fn the_least_limit_counts() {
     assert_eq!(least("0::/c\n", &unified), Some(8_192));
     let container = [("/sys/fs/cgroup/memory/memory.limit_in_bytes", "300\n")];
     assert_eq!(least("5:cpu:/\n4:memory:/docker/1\n", &container), Some(300));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_gauge_counts_memory_that_was_written() {
+    let (gauge, written) = (Gauge::open().unwrap(), black_box(vec![1_u8; 64 << 20]));
+    assert!((written.len()..gauge.available).contains(&gauge.used().unwrap()));
 }

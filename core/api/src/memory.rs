@@ -1,6 +1,8 @@
 //! The account of memory: what the requests of an agent have taken, and whether another one fits.
 //!
-//! Each request is bounded by [its own limits](crate::limits). The account bounds their sum.
+//! Each request is bounded by [its own limits](crate::limits). The account bounds their sum. Its shares are
+//! estimates, and the state, the views and the agent's own services have none. So it also follows [what the process really
+//! uses](Ledger::on_measured).
 
 use bytes::Bytes;
 
@@ -42,6 +44,17 @@ pub enum Rank {
 pub struct Ledger {
     max: usize,
     used: [usize; Purpose::ALL.len()],
+    measured: Measured,
+}
+
+/// What the process had left at its last measurement.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Measured {
+    free: usize,
+    /// The sum of all shares at that time.
+    total: usize,
+    /// The unit of the reserves: a sixteenth of the memory.
+    step: usize,
 }
 
 impl Purpose {
@@ -102,7 +115,8 @@ impl Default for Ledger {
 impl Ledger {
     /// An empty account of `max` bytes.
     pub const fn new(max: usize) -> Self {
-        Self { max, used: [0; Purpose::ALL.len()] }
+        let measured = Measured { free: usize::MAX, total: 0, step: 0 };
+        Self { max, used: [0; Purpose::ALL.len()], measured }
     }
 
     /// The size of the account.
@@ -120,12 +134,65 @@ impl Ledger {
         self.used[purpose as usize] = self.used[purpose as usize] - from + to;
     }
 
-    /// Whether `len` more bytes fit.
-    ///
-    /// Stalled readers cannot lock out watchers or short requests, so these do not count all other shares.
+    /// The process may use `memory` bytes, and is seen to use `seen` bytes.
+    pub fn on_measured(&mut self, memory: usize, seen: usize) {
+        let step = memory / 16;
+        // A limit also counts sockets, and the parts of buffers and pages that were never written.
+        let unseen = ((16 << 20) + step).min(memory / 4) + self.used(Purpose::Connections) / 8 * 5;
+        let free = memory.saturating_sub(seen + unseen);
+        self.measured = Measured { free, total: self.total(), step };
+    }
+
+    /// The memory that the process has left: that of the last measurement, without the shares that were added since.
+    pub fn free(&self) -> usize {
+        self.measured.free.saturating_sub(self.total().saturating_sub(self.measured.total))
+    }
+
+    /// The same, unless the process was never measured.
+    pub(crate) fn measured_free(&self) -> Option<usize> {
+        (self.measured.step != 0).then(|| self.free())
+    }
+
+    /// Whether memory is so short that further connections, blocking queries and cached answers get none.
+    pub fn is_short(&self) -> bool {
+        self.free() < 2 * self.measured.step
+    }
+
+    /// Whether a further connection may stay open.
+    pub fn admits_connection(&self) -> bool {
+        !self.is_short() || self.has_few_clients()
+    }
+
+    /// Whether idle connections and blocking queries must end, because something that cannot wait needs their memory.
+    pub fn must_shed(&self) -> bool {
+        self.free() < self.measured.step && !self.has_few_clients()
+    }
+
+    /// The longest answer that can be built without a share before memory runs out.
+    pub fn answer_len_max(&self) -> usize {
+        (self.measured.free.saturating_sub(self.measured.step / 2) / 5 * 4).max(SHORT_LEN_MAX)
+    }
+
+    /// Whether `len` more bytes fit, both into the account and into the memory that is left.
     pub fn admits(&self, purpose: Purpose, rank: Rank, len: usize) -> bool {
         use Purpose::{Answers, Bodies, Cache, Connections, Queries, Restore, Subscriptions};
-        let (total, in_transit) = (self.used.iter().sum(), self.in_transit());
+        let leaves = |reserve: usize| len.saturating_add(reserve) <= self.free();
+        let is_left = match (purpose, rank) {
+            (Cache, _) => !self.is_short() || self.used(Cache) + len <= self.max / 16,
+            (Connections | Queries, _) => self.admits_connection(),
+            (Restore, _) => true,
+            (Answers | Bodies | Subscriptions, Rank::Urgent) => {
+                leaves(0) || self.in_transit().saturating_add(len) <= self.max / 8
+            }
+            (Answers | Bodies | Subscriptions, Rank::Large) => leaves(self.measured.step / 2),
+        };
+        is_left && self.has_room(purpose, rank, len)
+    }
+
+    /// Stalled readers cannot lock out watchers or short requests, so these do not count all other shares.
+    fn has_room(&self, purpose: Purpose, rank: Rank, len: usize) -> bool {
+        use Purpose::{Answers, Bodies, Cache, Connections, Queries, Restore, Subscriptions};
+        let (total, in_transit) = (self.total(), self.in_transit());
         let fits = |used: usize, quarters: usize| {
             used.saturating_add(len) <= (self.max / 4).saturating_mul(quarters)
         };
@@ -146,6 +213,15 @@ impl Ledger {
                 fits(total, 4) || in_transit + self.used(Restore) <= self.max / 8
             }
         }
+    }
+
+    /// So few connections and blocking queries go on in any case.
+    const fn has_few_clients(&self) -> bool {
+        self.used(Purpose::Connections) + self.used(Purpose::Queries) <= self.max / 8
+    }
+
+    fn total(&self) -> usize {
+        self.used.iter().sum()
     }
 
     const fn in_transit(&self) -> usize {
@@ -256,6 +332,40 @@ mod tests {
         };
         assert!(goes_on(16, 70) && goes_on(30, 34) && goes_on(90, 8));
         assert!(!goes_on(30, 35) && !goes_on(90, 9));
+    }
+
+    /// A process of 320 MiB, of which 284 can be resident.
+    fn measured(shares: &[(Purpose, usize)], resident: usize) -> Ledger {
+        let mut ledger = with(shares);
+        ledger.on_measured(320 * MIB, resident * MIB);
+        ledger
+    }
+
+    #[test]
+    fn a_large_request_needs_memory_that_is_really_left_even_if_it_is_alone() {
+        let mut ledger = measured(&[], 208);
+        assert_eq!([66, 67].map(|it| ledger.admits(Answers, Rank::Large, it * MIB)), [true, false]);
+        ledger.resize(Bodies, 0, 6 * MIB);
+        assert_eq!([60, 61].map(|it| ledger.admits(Answers, Rank::Large, it * MIB)), [true, false]);
+    }
+
+    #[test]
+    fn many_watchers_are_refused_and_then_ended_as_memory_runs_out() {
+        let fate = |queries, resident| {
+            let ledger = measured(&[(Queries, queries)], resident);
+            (ledger.admits(Queries, Rank::Urgent, 8_000), ledger.must_shed())
+        };
+        assert_eq!(
+            [240, 250, 270].map(|it| fate(9, it)),
+            [(true, false), (false, false), (false, true)]
+        );
+        assert_eq!(fate(8, 320), (true, false));
+    }
+
+    #[test]
+    fn a_few_short_requests_go_on_without_any_memory_left() {
+        let admits = |mib| measured(&[(Answers, mib)], 320).admits(Answers, Rank::Urgent, 150_000);
+        assert_eq!([7, 8].map(admits), [true, false]);
     }
 
     #[test]

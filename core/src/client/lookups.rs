@@ -73,7 +73,7 @@ impl Lookups {
         let view = self
             .off_until
             .is_none()
-            .then(|| self.table.touch(now, key, token, is_watched))
+            .then(|| self.table.touch(now, (key, token), cx.config().context.views_max, is_watched))
             .flatten();
         let is_new = view.is_none_or(|it| self.table.is_loading(it));
         match (view, read) {

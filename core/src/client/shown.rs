@@ -57,7 +57,7 @@ pub struct LocalView {
     /// their index.
     pub is_amended: bool,
     /// The rows without the failures that gossip reports, if there are any. They give the answers that would be empty.
-    pub(crate) before_failures: Option<Excerpt>,
+    pub(crate) before_failures: Option<Box<Excerpt>>,
     pub(crate) grant: Grant,
     /// The answers to the first queries.
     answers: [OnceLock<Box<Kept>>; ANSWERS_MAX],
@@ -178,7 +178,7 @@ impl Contact {
 
 impl LocalView {
     pub(super) fn new(
-        (rows, before_failures): (Excerpt, Option<Excerpt>),
+        (rows, before_failures): (Excerpt, Option<Box<Excerpt>>),
         is_amended: bool,
         grant: Grant,
         rendered: &Arc<Rendered>,

@@ -39,6 +39,22 @@ pub(super) struct Table {
     rendered: Arc<Rendered>,
 }
 
+/// How many views an agent may have.
+#[derive(Clone, Copy, Debug)]
+struct Places {
+    all: usize,
+    /// For views with rows of the catalog, and as many for views with keys.
+    with_rows: usize,
+}
+
+impl Places {
+    /// Even a view without rows takes memory, which its size does not count.
+    fn within(size_max: usize) -> Self {
+        let all = (size_max / PLACE_LEN).clamp(PLACES_MIN, VIEWS_MAX);
+        Self { all, with_rows: all / 2 }
+    }
+}
+
 /// Views of one class take only each other's places, except that those without rows give way to all.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Class {
@@ -54,7 +70,7 @@ struct Entry {
     class: Class,
     used: Instant,
     /// The rows as the servers have them. `None` before the first update.
-    rows: Option<Excerpt>,
+    rows: Option<Box<Excerpt>>,
     /// The index of the last update. Zero: the next one must be whole.
     known: Index,
     grant: Grant,
@@ -69,8 +85,8 @@ impl Table {
     pub(super) fn touch(
         &mut self,
         now: Instant,
-        key: ViewKey,
-        token: Option<Secret>,
+        (key, token): (ViewKey, Option<Secret>),
+        size_max: usize,
         is_watched: impl Fn(ViewId) -> bool,
     ) -> Option<ViewId> {
         if let Some(&id) = self.ids.get(&key) {
@@ -85,7 +101,9 @@ impl Table {
         // The name may not exist, so the view takes no place of one with rows.
         let is_of_keys = matches!(key.1, Subject::Key(_) | Subject::Prefix(_));
         let class = Class { is_of_keys, has_rows: bug!(V11) };
-        if self.refused.contains_key(&key) || !self.make_room(now, class, is_watched) {
+        if self.refused.contains_key(&key)
+            || !self.make_room(now, class, Places::within(size_max), is_watched)
+        {
             return None;
         }
         self.last_id += 1;
@@ -120,16 +138,17 @@ impl Table {
         &mut self,
         now: Instant,
         class: Class,
+        places: Places,
         is_watched: impl Fn(ViewId) -> bool,
     ) -> bool {
         let count: usize =
             self.by_use[usize::from(class.is_of_keys)].iter().map(BTreeSet::len).sum();
         if bug!(V11) {
-            return count < ROWS_MAX || self.evict(now, class.is_of_keys);
+            return count < places.with_rows || self.evict(now, class.is_of_keys);
         }
-        let has_share = count < ROWS_MAX + TRIALS_MAX;
+        let has_share = count < places.with_rows + TRIALS_MAX;
         let other = Class { is_of_keys: !class.is_of_keys, ..class };
-        has_share && (self.views.len() < VIEWS_MAX || self.evict_empty(now, other, &is_watched))
+        has_share && (self.views.len() < places.all || self.evict_empty(now, other, &is_watched))
             || self.evict_empty(now, class, &is_watched)
     }
 
@@ -218,7 +237,7 @@ impl Table {
     ) {
         let &Changed { id, ref update, grant } = changed;
         let Some(entry) = self.views.get_mut(&id) else { return };
-        let rows = entry.rows.get_or_insert_with(|| Excerpt::new(entry.key.1.clone()));
+        let rows = entry.rows.get_or_insert_with(|| Excerpt::new(entry.key.1.clone()).into());
         self.size -= rows.state().size();
         let is_applied = (update.is_whole || entry.known != Index(0)) && rows.apply(update).is_ok();
         let (size, has_rows) = (rows.state().size(), !rows.is_empty() || bug!(V11));
@@ -231,8 +250,9 @@ impl Table {
         let class = Class { has_rows, ..entry.class };
         let is_added = class != entry.class && has_rows;
         self.unconfirmed.insert(id, false);
-        let has_place =
-            !is_added || self.of_class(class).len() < ROWS_MAX || self.evict(now, class.is_of_keys);
+        let has_place = !is_added
+            || self.of_class(class).len() < Places::within(size_max).with_rows
+            || self.evict(now, class.is_of_keys);
         self.file(id, |it| it.class = class);
         while size <= size_max
             && size_max < self.size
@@ -273,7 +293,7 @@ impl Table {
         let views = self
             .views
             .iter()
-            .filter(|(_, it)| !it.class.is_of_keys && it.rows.as_ref().is_some_and(has_node));
+            .filter(|(_, it)| !it.class.is_of_keys && it.rows.as_deref().is_some_and(has_node));
         let ids: Vec<_> = views.map(|(id, _)| *id).collect();
         ids.into_iter().filter(|it| self.show(*it, knowledge, false)).collect()
     }
@@ -292,7 +312,7 @@ impl Table {
         before_failures.iter_mut().chain([&mut rows]).for_each(|it| it.raise_index(entry.raised));
         let is_amended = entry.raised != Index(0);
         let view = Arc::new(LocalView::new(
-            (rows, before_failures),
+            (rows, before_failures.map(Box::new)),
             is_amended,
             entry.grant,
             &self.rendered,
@@ -368,10 +388,12 @@ impl Table {
     }
 }
 
-/// The maximum number of views with rows of the catalog, and that of views with keys.
-const ROWS_MAX: usize = VIEWS_MAX / 2;
+/// The memory of a view besides its rows.
+const PLACE_LEN: usize = 8 << 10;
 
-/// Beyond these, this many views may find out whether their names exist.
+const PLACES_MIN: usize = 512;
+
+/// Beyond the views with rows, this many views may find out whether their names exist.
 const TRIALS_MAX: usize = 128;
 
 /// How often a lookup tells the agent that its view is in use.
@@ -402,7 +424,7 @@ mod tests {
         size_max: usize,
     ) -> Option<ViewId> {
         let (now, subject) = (at(minute), Subject::Key(key.clone().into()));
-        let id = table.touch(now, (None, subject.clone()), None, |_| false)?;
+        let id = table.touch(now, ((None, subject.clone()), None), size_max, |_| false)?;
         let (mut store, value) = (Store::default(), vec![0; 1_000].into());
         if exists {
             store.apply(Index(1), &kv::Command::Set { key: key.into(), value, flags: 0 }.into());
@@ -452,23 +474,27 @@ mod tests {
 
     #[test]
     fn a_known_name_takes_the_place_of_another_one_only_if_that_is_idle() {
-        let mut table = Table::default();
-        let mut add = |minute, key: usize| {
-            let id = look_up(&mut table, minute, (key.to_string(), true), usize::MAX).unwrap();
-            (table.get(id).is_some(), table.len())
-        };
-        assert!((0..ROWS_MAX).all(|it| add(0, it).0));
-        assert_eq!([add(1, ROWS_MAX), add(2, ROWS_MAX + 1)], [(false, ROWS_MAX), (true, ROWS_MAX)]);
+        for (size_max, count) in [(usize::MAX, 2_048), (16 << 20, 1_024)] {
+            let mut table = Table::default();
+            let mut add = |minute, key: usize| {
+                let id = look_up(&mut table, minute, (key.to_string(), true), size_max).unwrap();
+                (table.get(id).is_some(), table.len())
+            };
+            assert!((0..count).all(|it| add(0, it).0));
+            assert_eq!([add(1, count), add(2, count + 1)], [(false, count), (true, count)]);
+        }
     }
 
     #[test]
     fn an_empty_view_that_a_query_waits_for_keeps_its_place() {
         let mut table = Table::default();
-        let count = ROWS_MAX + TRIALS_MAX;
+        let count = PLACES_MIN / 2 + TRIALS_MAX;
         let ids: Vec<_> = (0..count)
             .filter_map(|it| look_up(&mut table, 0, (it.to_string(), false), 0))
             .collect();
-        table.touch(at(1), (None, Subject::Key("new".into())), None, |it| it == ids[0]).unwrap();
+        table
+            .touch(at(1), ((None, Subject::Key("new".into())), None), 0, |it| it == ids[0])
+            .unwrap();
         assert_eq!([0, 1].map(|it| table.get(ids[it]).is_some()), [true, false]);
     }
 

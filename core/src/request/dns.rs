@@ -178,7 +178,7 @@ impl Attempt {
         if !views.has_leader()
             && found.answers.iter().all(|it| matches!(it.data, RecordData::Cname(_)))
         {
-            found = answer(|it| it.before_failures.as_ref().unwrap_or(&it.rows));
+            found = answer(|it| it.before_failures.as_deref().unwrap_or(&it.rows));
         }
         found.elsewhere = lacking.take().or(found.elsewhere);
         found

@@ -1,9 +1,11 @@
 //! Takes a request from its first step to its answer, for clients and for other agents.
 
-use tribune_api::agent::{AgentCall, Counter};
+use std::pin::pin;
+
+use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
-use tribune_api::memory::CONNECTION_LEN;
+use tribune_api::memory::{self, CONNECTION_LEN};
 use tribune_api::operator::OperatorReply;
 use tribune_api::{acl, snapshot};
 use tribune_base::id::Index;
@@ -137,20 +139,24 @@ impl AgentHandle {
     }
 }
 
-/// Whether the answer grows with the agent's own services or with its pool.
-const fn is_list_of_agent(call: &Call) -> bool {
-    use AgentCall::{Checks, Containers, HealthByName, Members, Services};
-    matches!(
-        call,
-        Call::Agent(
-            Checks { .. }
-                | Containers { .. }
-                | HealthByName { .. }
-                | Members { .. }
-                | Services { .. },
-            _
-        )
-    )
+/// Like [`execute`], with a share of the account for a call that can wait. A blocking query ends when others need it.
+pub(crate) async fn execute_counted(
+    agent: &AgentHandle,
+    (step, request): (Step, &Request<'_>),
+    wait_max: Option<Duration>,
+) -> Result<Reply, Error> {
+    let share = match &step {
+        Step::Submit(call) => agent.protection().share_for(call, request)?,
+        Step::Done(_) | Step::Download(_) | Step::Login(_) | Step::Join { .. } => None,
+    };
+    let executing = pin!(execute(agent, step, wait_max));
+    let is_blocking = || !request.changes() && memory::may_wait(request.path, request.query);
+    let Some(share) = share.as_ref().filter(|_| is_blocking()) else { return executing.await };
+    tokio::select! {
+        biased;
+        reply = executing => reply,
+        error = share.shed() => Err(error),
+    }
 }
 
 /// Executes a step, and measures it. Calls about the process are answered here, all others by the agent. If another
@@ -179,12 +185,6 @@ pub(crate) async fn execute(
     if matches!(call, Call::Read { .. }) {
         agent.meter().count(Counter::RpcQuery, 1);
     }
-    // The agent would build the lists of all waiting requests before the account sees the first.
-    let _turn = if is_list_of_agent(&call) {
-        Some(agent.protection().account().turn_to_build().await)
-    } else {
-        None
-    };
     let timed = meter::write_timer(&call).map(|it| (it, agent.now()));
     let mut reply = agent.submit_within(call, wait_max).await;
     if let Some((timer, start)) = timed {

@@ -27,7 +27,7 @@ use tribune_core::{Answer, Attempt, Call, Step};
 
 use crate::account::{BODY_COPIES, Share, WAIT_MAX};
 use crate::edge::dns::{self, Settings};
-use crate::edge::execute::execute;
+use crate::edge::execute::{execute, execute_counted};
 use crate::edge::held;
 use crate::edge::protection::{Origin, guard};
 use crate::handle::AgentHandle;
@@ -188,11 +188,7 @@ async fn answer_http(
         if matches!(step, Step::Submit(Call::Agent(..) | Call::ForceLeave { .. })) {
             agent.protection().admission.admit_forwarded(request)?;
         }
-        let _share = match &step {
-            Step::Submit(call) => agent.protection().share_for(call, request)?,
-            Step::Done(_) | Step::Download(_) | Step::Login(_) | Step::Join { .. } => None,
-        };
-        execute(agent, step, Some(wait)).await
+        execute_counted(agent, (step, request), Some(wait)).await
     }));
     let relayed = is_fetch.then(|| http::Request { path: AUDITED_PATH, ..request.clone() });
     let answer = guard(agent, relayed.as_ref().unwrap_or(request), origin, answer).await?;

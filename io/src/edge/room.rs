@@ -115,7 +115,7 @@ impl<'a> Room<'a> {
             None => &mut answer.response.body,
         };
         if body.len() <= memory::CONNECTION_LEN {
-            return true;
+            return answer.response.status != 503 || !self.retries(answer, request);
         }
         // A transaction that only reads has metadata. The number of backups has a limit of its own.
         let may_repeat = (!request.changes() || has_meta) && !is_backup;
@@ -124,6 +124,17 @@ impl<'a> Room<'a> {
             self.account().hold(body, (may_repeat && self.waited.is_none()).then_some(rank));
         self.lack.set((!is_held).then(|| Lack::Share(rank, memory::cost(body.len()))));
         is_held
+    }
+
+    /// Whether the agent had no memory for one of its own lists, and the request waits once for the others to be sent.
+    #[cold]
+    fn retries(&self, answer: &Answer, request: &Request<'_>) -> bool {
+        let retries = self.waited.is_none()
+            && request.path.starts_with("/v1/agent/")
+            && !request.changes()
+            && answer.response == Purpose::Answers.refusal().into();
+        self.lack.set(retries.then(|| Lack::Share(Rank::Large, self.account().max() / 2 + 1)));
+        retries
     }
 
     /// Lets an answer for many clients take over the share in which it was built.

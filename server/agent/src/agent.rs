@@ -136,7 +136,15 @@ fn start(config: Config, loader: ConfigLoader) -> Result<(), Failed> {
 
 /// Starts the threads for HTTP, DNS, rendering and health checks.
 fn runtime() -> Result<Runtime, Failed> {
-    Builder::new_multi_thread()
+    let mut builder = Builder::new_multi_thread();
+    if let Some(count) = settings::fewer_threads() {
+        builder.worker_threads(count);
+    }
+    // A limit of the process counts the whole stack of a thread that only waits.
+    if let Some(memory) = tribune_io::memory::of_process() {
+        builder.max_blocking_threads((memory >> 26).clamp(4, 512) as usize);
+    }
+    builder
         .thread_name("edge")
         .enable_all()
         .build()

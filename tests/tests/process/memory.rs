@@ -320,6 +320,70 @@ fn stalled_readers_lose_their_share_to_a_request_that_was_refused() {
     assert!(server.get("/v1/operator/diagnose").text().contains("memory_full"));
 }
 
+/// Without a quota, the state takes the memory that the watchers had when they were admitted.
+#[test]
+fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
+    let limits = "-hcl=limits { http_max_conns_per_client = 0, state_max_size = 0 }";
+    let mut server = Agent::prepare(&["-dev", limits]);
+    server.limit_memory(192 << 20);
+    server.spawn();
+    server.wait_until_ready();
+    eventually("the server leads", || server.put("/v1/kv/small", "").status == 200);
+    let connect = |query: &str| {
+        let mut stream = TcpStream::connect(server.http).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        write!(stream, "GET /v1/kv/small?{query} HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+        stream
+    };
+    let clients: Vec<_> =
+        (0..200).map(|_| [connect("index=99999999"), connect("index=0")]).collect();
+    let put = |n| server.put(&format!("/v1/kv/t/{n}"), vec![0; 500_000]);
+    let refusal = (0..400).map(put).find(|it| it.status != 200).unwrap();
+    assert_eq!((refusal.status, refusal.header("retry-after")), (503, Some("1")));
+    for client in clients {
+        let [watcher, idle] = client.map(|it| io::read_to_string(it).unwrap());
+        assert!(
+            watcher.starts_with("HTTP/1.1 503") && watcher.contains("Retry-After"),
+            "{watcher}"
+        );
+        assert!(idle.starts_with("HTTP/1.1 200"), "{idle}");
+    }
+    assert_eq!(server.put("/v1/kv/small", "x").status, 200);
+    assert!(server.gauge("consul.memory.free_bytes") < f64::from(24 << 20));
+
+    assert_eq!(server.call("DELETE", "/v1/kv/t/?recurse", b"").status, 200);
+    eventually("the memory is free again", || put(0).status == 200);
+}
+
+/// JSON needs six bytes for each of these characters.
+#[test]
+fn a_list_of_the_agent_that_cannot_fit_is_refused() {
+    let all = Datacenter::start_with(Mode::Secure, |agent| {
+        configure(agent);
+        agent.add_argument("-hcl=check_output_max_size = 131072");
+    });
+    for n in 0..100 {
+        let check = json!({ "Name": format!("c{n}"), "TTL": "1h" });
+        assert_eq!(all.client.put("/v1/agent/check/register", check.to_string()).status, 200);
+        let update =
+            json!({ "Status": "passing", "Output": "\u{1}".repeat(128 << 10) }).to_string();
+        assert_eq!(all.client.put(&format!("/v1/agent/check/update/c{n}"), update).status, 200);
+    }
+    for list in ["/v1/agent/checks", "/v1/agent/checks?pretty"] {
+        let refusal = all.client.get(list);
+        assert_eq!((refusal.status, refusal.header("retry-after")), (503, Some("1")));
+    }
+    let caller = &all.client.caller();
+    let part =
+        || caller.call("GET", "/v1/agent/checks?filter=Name+matches+%22c1.$%22", b"").unwrap();
+    thread::scope(|scope| {
+        let readers = [(); 10].map(|()| scope.spawn(part));
+        let statuses = readers.map(|it| it.join().unwrap().status);
+        assert!(statuses.contains(&200) && statuses.iter().all(|it| matches!(it, 200 | 503)));
+    });
+    assert_eq!(part().json().as_object().unwrap().len(), 10);
+}
+
 #[test]
 fn tokens_share_the_memory_of_their_large_policies() {
     let all = Datacenter::start(Mode::Secure);

@@ -27,6 +27,8 @@ struct Slot {
     response: Response,
     /// When the request for `response` was sent.
     asked: Instant,
+    /// See [`lists_nothing`].
+    is_empty: bool,
     /// Whether a client has since got `response` because the servers did not answer.
     has_failed: bool,
     /// One client at a time asks for a newer answer.
@@ -210,22 +212,26 @@ impl ResponseCache {
             fits.then(|| account.take_spare(Purpose::Cache, Rank::Large, len)).flatten()
         };
         // Answers for unknown names give way first, and never displace others.
-        let mut displace = |may_go: fn(&Response) -> bool| {
+        let mut displace = |may_go: fn(&Slot) -> bool| {
             let mut times: Vec<_> =
-                slots.values().filter(|it| may_go(&it.response)).map(|it| it.asked).collect();
+                slots.values().filter(|it| may_go(it)).map(|it| it.asked).collect();
             times.sort_unstable();
             let middle = *times.get(times.len().checked_sub(1)? / 2)?;
-            slots.retain(|_, it| !may_go(&it.response) || middle < it.asked);
+            slots.retain(|_, it| !may_go(it) || middle < it.asked);
             take()
         };
-        let mut share = take().or_else(|| displace(lists_nothing));
-        if share.is_none() && !lists_nothing(response) {
+        let is_empty = lists_nothing(response);
+        let mut share = take().or_else(|| displace(|it| it.is_empty));
+        if share.is_none() && !is_empty {
             share = displace(|_| true);
         }
         if let Some(_share) = share {
             // The answer itself counts as one that is being sent.
             let response = Response { body: response.body.to_vec().into(), ..response.clone() };
-            slots.insert(key, Slot { response, asked, has_failed: false, refresh, _share });
+            slots.insert(
+                key,
+                Slot { response, asked, is_empty, has_failed: false, refresh, _share },
+            );
         }
     }
 
@@ -238,7 +244,7 @@ impl ResponseCache {
     fn shrink(&self, mut room: usize) {
         let mut slots = self.lock();
         let mut all = Vec::from_iter(std::mem::take(&mut *slots));
-        all.sort_by_cached_key(|(_, it)| (lists_nothing(&it.response), it.response.body.len()));
+        all.sort_by_cached_key(|(_, it)| (it.is_empty, it.response.body.len()));
         slots.extend(all.into_iter().take_while(|(_, it)| {
             room.checked_sub(cost(&it.response)).inspect(|rest| room = *rest).is_some()
         }));

@@ -47,7 +47,7 @@ use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
 use crate::account::Share;
-use crate::edge::execute::execute;
+use crate::edge::execute::execute_counted;
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
@@ -98,7 +98,8 @@ impl Api {
         let account = self.agent.protection().account();
         let share =
             has_tls.then(|| account.take(Purpose::Connections, Rank::Urgent, CONNECTION_LEN));
-        let admitted = self.connections.admit_with(from.ip(), !matches!(share, Some(Err(_))))?;
+        let has_room = share.as_ref().map_or_else(|| account.admits_connection(), Result::is_ok);
+        let admitted = self.connections.admit_with(from.ip(), has_room)?;
         Ok((admitted, share.and_then(Result::ok)))
     }
 
@@ -161,8 +162,8 @@ struct Remote {
     is_spare: bool,
 }
 
-/// Serves one connection until either side closes it, or until `stop` is true and the current
-/// response is sent.
+/// Serves one connection until either side closes it. If `stop` is true or memory runs out, it ends after the current
+/// response.
 async fn serve<S: Stream>(
     mut stream: S,
     remote: Remote,
@@ -193,6 +194,7 @@ async fn answer_requests<S: Stream>(
     let timeouts = if remote.is_spare { short } else { api.timeouts };
     let mut head = HeadDeadline::new(phase.clone(), timeouts);
     let stream = Counted::new(stream, api.agent.protection().account(), phase.clone());
+    let shedding = api.agent.protection().account().shedding();
     let stream = EscapingReader::new(stream, phase.clone());
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, guard) = (Arc::clone(&api), phase.start_response());
@@ -211,13 +213,21 @@ async fn answer_requests<S: Stream>(
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     let mut repoll = Repoll::default();
-    let mut watcher = stop.clone();
-    let mut stopped = pin!(watcher.changed());
+    let mut watchers = (stop.clone(), shedding.clone());
+    let mut stopped = pin!(async {
+        tokio::select! {
+            biased;
+            _ = watchers.0.changed() => {}
+            _ = watchers.1.changed(), if !remote.is_spare => {}
+        }
+    });
     let (mut is_registered, mut is_stopping) = (false, false);
     // `select!` would poll `stop` whenever this task runs, and all connections would contend for its lock.
     // One poll is enough to register the waker.
     let served = poll_fn(|cx| {
-        let must_poll = !is_stopping && (!is_registered || stop.has_changed().unwrap_or(true));
+        let has_changed =
+            || stop.has_changed().unwrap_or(true) || shedding.has_changed().unwrap_or(true);
+        let must_poll = !is_stopping && (!is_registered || has_changed());
         if must_poll && stopped.as_mut().poll(cx).is_ready() {
             is_stopping = true;
             connection.as_mut().graceful_shutdown();
@@ -402,14 +412,11 @@ async fn admit(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, Er
         if matches!(call, Call::Forward { .. }) {
             agent.protection().rates.admit_forward(agent, request)?;
         }
-        Some((
-            agent.protection().park(call, request.remote)?,
-            agent.protection().share_for(call, request)?,
-        ))
+        agent.protection().park(call, request.remote)?
     } else {
         None
     };
-    execute(agent, step, None).await
+    execute_counted(agent, (step, request), None).await
 }
 
 /// Requests a reload of the configuration, and waits for the result.

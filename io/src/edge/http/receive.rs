@@ -67,6 +67,11 @@ impl Phase {
         self.0.load(Ordering::Relaxed) == RECEIVING_HEAD
     }
 
+    /// Whether a request has its whole head, and its response is not sent yet.
+    pub(super) fn is_responding(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == RESPONDING
+    }
+
     /// Records that the head of a request is complete.
     pub(super) fn start_response(&self) -> ResponseGuard {
         self.0.store(RESPONDING, Ordering::Relaxed);

@@ -106,6 +106,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
             return Poll::Ready(Ok(()));
         }
         let grown = 2 * self.head_len;
+        // A body has been admitted.
+        if self.phase.is_responding() {
+            self.buffer.raise_to(grown);
+            return Poll::Ready(Ok(()));
+        }
         Poll::Ready(self.buffer.grow_to(Rank::Urgent, grown).map_err(io::Error::other))
     }
 }

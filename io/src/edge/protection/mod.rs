@@ -19,6 +19,7 @@ use tribune_core::{Answer, Call};
 use crate::account::{Account, Share};
 use crate::handle::AgentHandle;
 use crate::limit::{Admitted, Connections};
+use crate::memory::Gauge;
 pub use audit::AuditLog;
 pub(crate) use audit::Operation;
 use rate::Source;
@@ -65,6 +66,16 @@ impl Protection {
     #[must_use]
     pub fn with_memory(self, max: usize) -> Self {
         Self { account: Account::new(max), ..self }
+    }
+
+    /// Also refuses requests when the process as a whole has little memory left, unless their memory has no limit.
+    ///
+    /// # Errors
+    ///
+    /// The system cannot start another thread.
+    pub fn follow_process(&self) -> std::io::Result<()> {
+        let is_limited = self.account.max() != usize::MAX;
+        Gauge::open().filter(|_| is_limited).map_or(Ok(()), |it| self.account.follow(it))
     }
 
     pub(crate) const fn account(&self) -> &Account {

@@ -46,7 +46,8 @@ impl Edge {
         let recursion = Some(Arc::new(Recursion::default()));
         let catalog = Arc::new(Catalog::new(agent.clone(), live.dns.clone(), recursion));
         let mut rng = Rng::stream(seed, "edge");
-        let sockets = thread::available_parallelism().map_or(1, usize::from);
+        let sockets = settings::fewer_threads()
+            .unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
         let mut dns = Vec::new();
         for addr in &config.dns_listen {
             let addr = &with_ipv6(*addr, config.dns_listen.iter().copied());
@@ -115,7 +116,9 @@ pub(super) fn protection(config: &Config, seed: u64) -> Result<Arc<Protection>, 
     let rates = RateLimiter::new(config.rates, Rng::stream(seed, "rates").draw());
     let audit = AuditLog::open(&config.audit).map_err(|it| Failed::new("audit", it))?;
     let protection = Protection::new(admission, rates, audit, settings::REQUESTS_MAX);
-    Ok(Arc::new(protection.with_memory(settings::requests_max_size(config))))
+    let protection = protection.with_memory(settings::requests_max_size(config));
+    protection.follow_process().map_err(|it| Failed::new("threads cannot be started", it))?;
+    Ok(Arc::new(protection))
 }
 
 /// Answers DNS packets at `addr` in a thread of its own, until the process ends. The kernel distributes the

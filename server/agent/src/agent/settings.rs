@@ -97,6 +97,13 @@ pub(super) fn requests_max_size(config: &Config) -> usize {
     config.limits.requests_max_size.unwrap_or_else(|| of_memory(tribune_api::memory::default_for))
 }
 
+/// The number of threads for requests, if the memory is too small for one on each processor. Each thread has a stack,
+/// and pages of its own in the allocator.
+pub(super) fn fewer_threads() -> Option<usize> {
+    let count = of_memory(|it| it / (128 << 20)).max(2);
+    std::thread::available_parallelism().is_ok_and(|it| count < it.get()).then_some(count)
+}
+
 /// A part of the memory that this process may use.
 fn of_memory(part: fn(usize) -> usize) -> usize {
     tribune_io::memory::available().and_then(|it| usize::try_from(it).ok()).map_or(usize::MAX, part)
@@ -182,7 +189,8 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         containers: config.containers.registration.clone(),
         external_checks: config.catalog.external_checks,
         limits: config.limits.work,
-        memory_max: of_memory(|it| it / 4),
+        // A server needs most of its memory for a restore.
+        memory_max: of_memory(if config.server { |it| it / 16 } else { |it| it / 4 }),
         ..tribune_local::Config::new(&config.node_name, id, &address)
     }
 }

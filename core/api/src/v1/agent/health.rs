@@ -4,7 +4,7 @@ use tribune_local::{LocalServices, ServiceHealth};
 use tribune_state::{Check, Status};
 
 use super::render::AgentService;
-use crate::limits::Exceeded;
+use crate::memory::Purpose;
 use crate::v1::health::check_fields;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
@@ -29,11 +29,20 @@ pub(super) fn by_id(local: &LocalServices, id: &str, text: bool, pretty: bool) -
     response(code(health.status), health.status.as_str(), json, text, pretty)
 }
 
-pub(super) fn by_name(local: &LocalServices, name: &str, text: bool, pretty: bool) -> Response {
+pub(super) fn by_name(
+    local: &LocalServices,
+    name: &str,
+    (text, pretty): (bool, bool),
+    len_max: usize,
+) -> Response {
     let all = local.health_of_services_named(name);
     // Each service repeats the checks of the node.
     let limit = local.config().limits.answer;
-    let json = || Json::limited(&List(all.iter().map(|it| Health(it, local))), limit);
+    let json = || {
+        let list = List(all.iter().map(|it| Health(it, local)));
+        let json = Json::up_to(&list, limit.max.min(len_max)).within(limit)?;
+        if json.is_whole() { Ok(json) } else { Err(Purpose::Answers.refusal()) }
+    };
     match all.iter().map(|it| it.status).max() {
         Some(worst) => response(code(worst), worst.as_str(), json, text, pretty),
         None => response(404, &format!("ServiceName {name} Not Found"), json, text, pretty),
@@ -44,17 +53,14 @@ pub(super) fn by_name(local: &LocalServices, name: &str, text: bool, pretty: boo
 fn response(
     status: u16,
     reason: &str,
-    json: impl FnOnce() -> Result<Json, Exceeded>,
+    json: impl FnOnce() -> Result<Json, Error>,
     text: bool,
     pretty: bool,
 ) -> Response {
     let response = if text {
         Response::text(status, reason.to_owned())
     } else {
-        json().map_or_else(
-            |it| Error::from(it).into(),
-            |it| Response { status, ..it.response(pretty) },
-        )
+        json().map_or_else(Response::from, |it| Response { status, ..it.response(pretty) })
     };
     response.with_header("X-Consul-Reason", reason.to_owned())
 }

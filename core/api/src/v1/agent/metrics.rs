@@ -189,6 +189,11 @@ const METRICS: &[Metric] = &[
         Gauge(|it| it.server().map(|_| it.agent.lan.servers as f64)),
     ),
     Metric(
+        "memory.free_bytes",
+        "The memory that the process has left, as far as the system tells.",
+        Gauge(|it| it.process.resources.account.measured_free().map(|it| it as f64)),
+    ),
+    Metric(
         "memory.max_bytes",
         "The size of the account of memory for requests.",
         Gauge(|it| Some(it.process.resources.account.max() as f64)),

@@ -6,9 +6,18 @@ use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
 
 use super::{AgentCall, AgentService, NodeFacts, containers, health, itself, needs, render};
 use crate::limits::{Exceeded, Steps};
+use crate::memory::Purpose;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
 use crate::wire::json::Json;
+
+impl AgentCall {
+    /// Whether the answer grows with the agent's own services or with its pool.
+    pub const fn is_list(&self) -> bool {
+        use AgentCall::{Checks, HealthByName, Members, Services};
+        matches!(self, Checks { .. } | HealthByName { .. } | Members { .. } | Services { .. })
+    }
+}
 
 /// Executes `call` and returns its response.
 ///
@@ -22,6 +31,19 @@ pub fn perform(
     facts: impl FnOnce(&LocalServices) -> NodeFacts,
     now: Instant,
 ) -> (Response, Option<ChangeSeq>) {
+    perform_within(call, visibility, local, facts, (now, usize::MAX))
+}
+
+/// Like [`perform`], but refuses a [list](AgentCall::is_list) whose text would take more than `len_max` bytes of memory.
+pub fn perform_within(
+    call: AgentCall,
+    visibility: &Visibility,
+    local: &mut LocalServices,
+    facts: impl FnOnce(&LocalServices) -> NodeFacts,
+    (now, len_max): (Instant, usize),
+) -> (Response, Option<ChangeSeq>) {
+    // Indenting makes a longer copy.
+    let len_max = |pretty| if pretty { len_max / 3 } else { len_max };
     let read = |response| (response, None);
     let sees = |(resource, name): (Resource, &str)| {
         visibility.permits(resource, name.as_bytes(), Access::Read)
@@ -36,17 +58,20 @@ pub fn perform(
         AgentCall::Members { wan, filter, pretty } => {
             let facts = facts(local);
             let members = if wan { &facts.members_wan } else { &facts.members };
-            filtered(render::members(members, filter.as_ref(), steps, visibility), pretty)
+            filtered(
+                render::members(members, (filter.as_ref(), steps), visibility, len_max(pretty)),
+                pretty,
+            )
         }
         AgentCall::Services { filter, pretty } => {
             let visible = local.services().filter(|it| sees((Resource::Service, &it.name)));
             let services: Vec<_> =
                 visible.map(|it| AgentService::of(it, &local.config().datacenter)).collect();
-            filtered(render::services(&services, filter.as_ref(), steps), pretty)
+            filtered(render::services(&services, (filter.as_ref(), steps), len_max(pretty)), pretty)
         }
         AgentCall::Checks { filter, pretty } => {
             let checks: Vec<_> = local.checks().filter(|it| sees(needs::owner(it))).collect();
-            filtered(render::checks(&checks, filter.as_ref(), steps), pretty)
+            filtered(render::checks(&checks, (filter.as_ref(), steps), len_max(pretty)), pretty)
         }
         AgentCall::Containers { pretty } => {
             read(containers::list(local, |name| sees((Resource::Service, name))).response(pretty))
@@ -54,7 +79,7 @@ pub fn perform(
         AgentCall::Service(call) => read(call.answer(local)),
         AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),
         AgentCall::HealthByName { name, text, pretty } => {
-            read(health::by_name(local, &name, text, pretty))
+            read(health::by_name(local, &name, (text, pretty), len_max(pretty)))
         }
         AgentCall::RegisterService { definition, replace_checks } => {
             let admitted = local.admit_service(&definition, replace_checks);
@@ -93,9 +118,13 @@ pub fn perform(
     }
 }
 
-/// The response with a list, unless its filter has taken too many steps.
+/// The response with a list, unless its filter has taken too many steps or it is too long.
 fn filtered(json: Json, steps: &Steps, pretty: bool) -> Response {
-    steps.check().map_or_else(|it| Error::from(it).into(), |()| json.response(pretty))
+    match steps.check() {
+        Ok(()) if json.is_whole() => json.response(pretty),
+        Ok(()) => Purpose::Answers.refusal().into(),
+        Err(exceeded) => Error::from(exceeded).into(),
+    }
 }
 
 fn register(

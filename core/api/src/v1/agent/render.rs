@@ -14,31 +14,35 @@ use crate::wire::json::{Json, Map, Or, object};
 /// The answer to `/v1/agent/services`: an object by id.
 pub(super) fn services(
     services: &[AgentService<'_>],
-    filter: Option<&Filter>,
-    steps: &Steps,
+    (filter, steps): (Option<&Filter>, &Steps),
+    len_max: usize,
 ) -> Json {
-    let wanted = services.iter().filter(|it| accepts(filter, *it, steps));
-    Json::of(&Map(wanted.map(|it| (&it.service.id, it))))
+    let wanted: Vec<_> = services.iter().filter(|it| accepts(filter, *it, steps)).collect();
+    Json::up_to(&Map(wanted.iter().copied().map(|it| (&it.service.id, it))), len_max)
 }
 
 /// The answer to `/v1/agent/checks`: an object by id.
-pub(super) fn checks(checks: &[&Check], filter: Option<&Filter>, steps: &Steps) -> Json {
-    let wanted = checks.iter().filter(|it| accepts(filter, **it, steps));
-    Json::of(&Map(wanted.map(|it| (&it.id, it))))
+pub(super) fn checks(
+    checks: &[&Check],
+    (filter, steps): (Option<&Filter>, &Steps),
+    len_max: usize,
+) -> Json {
+    let wanted: Vec<_> = checks.iter().filter(|it| accepts(filter, **it, steps)).collect();
+    Json::up_to(&Map(wanted.iter().copied().map(|it| (&it.id, it))), len_max)
 }
 
 /// The answer to `/v1/agent/members`.
 pub(super) fn members(
     members: &[Member],
-    filter: Option<&Filter>,
-    steps: &Steps,
+    (filter, steps): (Option<&Filter>, &Steps),
     visibility: &Visibility,
+    len_max: usize,
 ) -> Json {
     let sees = |it: &&Member| visibility.permits(Resource::Node, it.name.as_bytes(), Access::Read);
     let wanted =
         || members.iter().filter(sees).filter(|it| accepts(filter, *it, steps)).collect::<Vec<_>>();
     // An agent is always a member of its own pools, so without members it is not in this pool.
-    Json::of(&(!members.is_empty()).then(wanted))
+    Json::up_to(&(!members.is_empty()).then(wanted), len_max)
 }
 
 /// The answer to `/v1/agent/service/<id>`, with a hash of its other fields.

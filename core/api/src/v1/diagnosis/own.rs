@@ -278,9 +278,13 @@ fn memory(node: &str, recent: &Measures, process: &ProcessStats) -> Option<Findi
     let used: Vec<_> =
         used.map(|it| format!("{} MiB for {}", account.used(it) >> 20, it.name())).collect();
     let problem = format!(
-        "{node} has recently refused {count} requests for lack of memory. Of its account of {} MiB, it now uses {}.",
+        "{node} has recently refused {count} requests for lack of memory. Of its account of {} MiB, it now uses {}.{}",
         account.max() >> 20,
-        if used.is_empty() { "less than 1 MiB".to_owned() } else { used.join(", ") }
+        if used.is_empty() { "less than 1 MiB".to_owned() } else { used.join(", ") },
+        account
+            .measured_free()
+            .map(|it| format!(" The process has {} MiB left.", it >> 20))
+            .unwrap_or_default()
     );
     let advice = "Find the clients that ask for large answers at once or do not read them, or give the agent more \
                   memory. If limits.requests_max_size is set, raise it.";

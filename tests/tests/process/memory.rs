@@ -362,7 +362,7 @@ fn a_list_of_the_agent_that_cannot_fit_is_refused() {
         configure(agent);
         agent.add_argument("-hcl=check_output_max_size = 131072");
     });
-    for n in 0..100 {
+    for n in 0..60 {
         let check = json!({ "Name": format!("c{n}"), "TTL": "1h" });
         assert_eq!(all.client.put("/v1/agent/check/register", check.to_string()).status, 200);
         let update =

@@ -190,7 +190,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         external_checks: config.catalog.external_checks,
         limits: config.limits.work,
         // A server needs most of its memory for a restore.
-        memory_max: of_memory(if config.server { |it| it / 16 } else { |it| it / 4 }),
+        memory_max: of_memory(if config.server { |it| it / 16 } else { |it| it / 8 }),
         ..tribune_local::Config::new(&config.node_name, id, &address)
     }
 }

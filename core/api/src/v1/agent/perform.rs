@@ -58,10 +58,8 @@ pub fn perform_within(
         AgentCall::Members { wan, filter, pretty } => {
             let facts = facts(local);
             let members = if wan { &facts.members_wan } else { &facts.members };
-            filtered(
-                render::members(members, (filter.as_ref(), steps), visibility, len_max(pretty)),
-                pretty,
-            )
+            let filter = (filter.as_ref(), steps);
+            filtered(render::members(members, filter, visibility, len_max(pretty)), pretty)
         }
         AgentCall::Services { filter, pretty } => {
             let visible = local.services().filter(|it| sees((Resource::Service, &it.name)));

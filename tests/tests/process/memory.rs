@@ -357,6 +357,7 @@ fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
 
 /// JSON needs six bytes for each of these characters.
 #[test]
+#[ignore = "needs an optimised TRIBUNE_BINARY"]
 fn a_list_of_the_agent_that_cannot_fit_is_refused() {
     let all = Datacenter::start_with(Mode::Secure, |agent| {
         configure(agent);

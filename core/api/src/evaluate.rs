@@ -12,7 +12,7 @@ use tribune_state::{Node, Reader, Snapshot, Topic, catalog};
 use crate::endpoint::Query;
 use crate::filter::{Filter, Row};
 use crate::limits::{Limit, Steps};
-use crate::memory;
+use crate::memory::{self, Purpose};
 use crate::page::Page;
 use crate::plan::Context;
 use crate::regexp;
@@ -213,10 +213,11 @@ impl Answer {
         self
     }
 
-    /// The type and the bytes of the body, with indented JSON if `pretty`.
-    pub(crate) fn finish(self, pretty: bool) -> (Content, Bytes) {
-        let indent = pretty && self.content == Content::Json;
-        (self.content, if indent { pretty::indent(&self.body).into() } else { self.body })
+    /// The type and the bytes of the body, with indented JSON if `pretty`. `None`: the request needs more room.
+    pub(crate) fn finish(self, pretty: bool) -> Option<(Content, Bytes)> {
+        let (indent, body) =
+            (pretty && self.content == Content::Json, self.is_whole.then_some(self.body)?);
+        Some((self.content, if indent { pretty::indent(&body)?.into() } else { body }))
     }
 
     /// Sets the index, where the look-up of the rows has found it too. This saves
@@ -317,10 +318,16 @@ impl Query {
         pretty: bool,
     ) -> Evaluation {
         let evaluation = self.evaluate_within(snapshot, coordinates, context, pretty, usize::MAX);
-        evaluation.expect("only the limits of the context apply")
+        evaluation.unwrap_or_else(|| self.refusal(snapshot.snapshot()))
     }
 
-    /// Like [`evaluate`](Self::evaluate). `None`: the answer or its first piece would be longer than `len_max` bytes.
+    /// The evaluation if there is no memory for the answer.
+    pub fn refusal(&self, snapshot: &Snapshot) -> Evaluation {
+        Evaluation::of_error(Purpose::Answers.refusal(), self.index(snapshot))
+    }
+
+    /// Like [`evaluate`](Self::evaluate). `None`: the answer or its first piece would be longer than `len_max` bytes, or
+    /// the heap has no room for it.
     /// Single rows and pages of the web interface are not stopped.
     pub fn evaluate_within(
         &self,
@@ -342,7 +349,6 @@ impl Query {
         let answer = match (module.evaluate(&cx), steps.check()) {
             (_, Err(exceeded)) => Err(exceeded.into()),
             (Err(Error::TooLarge(_)), Ok(())) if is_lower => return None,
-            (Ok(it), Ok(())) if !it.is_whole => return None,
             (Ok(it), Ok(())) if is_shorter && it.rest.is_some() && len_max <= it.body.len() => {
                 return None;
             }
@@ -353,7 +359,7 @@ impl Query {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
                 let (status, next, header) = (answer.status, answer.next.clone(), answer.header);
-                let (rest, (content, body)) = (answer.rest.clone(), answer.finish(pretty));
+                let (rest, (content, body)) = (answer.rest.clone(), answer.finish(pretty)?);
                 Evaluation {
                     index,
                     status,
@@ -384,7 +390,7 @@ impl Query {
         let cx = QueryContext { page, ..QueryContext::new(snapshot, coordinates, context, steps) };
         let mut answer = self.module().evaluate(&cx).expect("the first part had no error");
         let rest = answer.rest.take();
-        (answer.finish(pretty).1, rest)
+        (answer.finish(pretty).expect("a piece is short").1, rest)
     }
 }
 

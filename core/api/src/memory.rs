@@ -254,6 +254,13 @@ pub(crate) fn fitted(text: Vec<u8>) -> Bytes {
     if is_wasteful { Bytes::copy_from_slice(&text) } else { text.into() }
 }
 
+/// An empty buffer for a text of `len` bytes. `None`: the text is long, and the heap has no room for it in one piece. A share
+/// does not rule that out, because others can take parts of the room before it is used.
+pub(crate) fn buffer(len: usize) -> Option<Vec<u8>> {
+    let mut buffer = Vec::with_capacity(if len <= DOUBLED_LEN_MAX { len } else { 0 });
+    buffer.try_reserve_exact(len).is_ok().then_some(buffer)
+}
+
 /// The memory for a text of `len` bytes, with the room that its buffer and the allocator leave unused.
 pub const fn cost(len: usize) -> usize {
     len.saturating_add(len / 2)

@@ -41,17 +41,17 @@ pub(super) struct Table {
 
 /// How many views an agent may have.
 #[derive(Clone, Copy, Debug)]
-struct Places {
-    all: usize,
-    /// For views with rows of the catalog, and as many for views with keys.
-    with_rows: usize,
-}
+struct Places(usize);
 
 impl Places {
     /// Even a view without rows takes memory, which its size does not count.
     fn within(size_max: usize) -> Self {
-        let all = (size_max / PLACE_LEN).clamp(PLACES_MIN, VIEWS_MAX);
-        Self { all, with_rows: all / 2 }
+        Self((size_max / PLACE_LEN).clamp(PLACES_MIN, VIEWS_MAX))
+    }
+
+    /// For views with rows of the catalog, and as many for views with keys.
+    const fn with_rows(self) -> usize {
+        self.0 / 2
     }
 }
 
@@ -144,11 +144,11 @@ impl Table {
         let count: usize =
             self.by_use[usize::from(class.is_of_keys)].iter().map(BTreeSet::len).sum();
         if bug!(V11) {
-            return count < places.with_rows || self.evict(now, class.is_of_keys);
+            return count < places.with_rows() || self.evict(now, class.is_of_keys);
         }
-        let has_share = count < places.with_rows + TRIALS_MAX;
+        let has_share = count < places.with_rows() + TRIALS_MAX;
         let other = Class { is_of_keys: !class.is_of_keys, ..class };
-        has_share && (self.views.len() < places.all || self.evict_empty(now, other, &is_watched))
+        has_share && (self.views.len() < places.0 || self.evict_empty(now, other, &is_watched))
             || self.evict_empty(now, class, &is_watched)
     }
 
@@ -251,7 +251,7 @@ impl Table {
         let is_added = class != entry.class && has_rows;
         self.unconfirmed.insert(id, false);
         let has_place = !is_added
-            || self.of_class(class).len() < Places::within(size_max).with_rows
+            || self.of_class(class).len() < Places::within(size_max).with_rows()
             || self.evict(now, class.is_of_keys);
         self.file(id, |it| it.class = class);
         while size <= size_max

@@ -47,11 +47,12 @@ struct Answer {
 
 impl Answers for AnswerCache {
     fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
-        self.evaluate_within(view, question, usize::MAX).expect("only the limits of the view apply")
+        self.evaluate_within(view, question, usize::MAX)
+            .unwrap_or_else(|| question.0.refusal(&view.snapshot))
     }
 
     fn digest(&self, view: &View, question: Question<'_>) -> u64 {
-        self.digest_within(view, question, usize::MAX).expect("only the limits of the view apply")
+        self.digest_within(view, question, usize::MAX).unwrap_or_default()
     }
 }
 

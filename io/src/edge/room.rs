@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use tokio::time::Instant;
 use tribune_api::error::Error;
-use tribune_api::http::{Content, Request};
+use tribune_api::http::{Content, Request, Response};
 use tribune_api::memory::{self, FIRST_PIECE_LEN, Purpose, Rank};
 use tribune_api::plan::Evaluation;
 use tribune_core::{Answer, Answers, Question, View};
@@ -69,6 +69,8 @@ impl<'a> Room<'a> {
             Some(Lack::Longer { pretty }) => {
                 let is_ample = memory::cost_of_building(longest, pretty) <= account.max() / 8;
                 waited.len_max = match len_max {
+                    // It is the heap that has no room for the answer.
+                    ENDLESS.. => return Err(account.refuse(Purpose::Answers)),
                     // Only the size of the state limits a list that has each row once.
                     _ if longest <= len_max => len_max.saturating_mul(2),
                     _ if is_ample => longest,
@@ -132,7 +134,7 @@ impl<'a> Room<'a> {
         let retries = self.waited.is_none()
             && request.path.starts_with("/v1/agent/")
             && !request.changes()
-            && answer.response == Purpose::Answers.refusal().into();
+            && answer.response.body == Response::from(Purpose::Answers.refusal()).body;
         self.lack.set(retries.then(|| Lack::Share(Rank::Large, self.account().max() / 2 + 1)));
         retries
     }
@@ -157,9 +159,8 @@ impl<'a> Room<'a> {
 impl Answers for Room<'_> {
     fn evaluate(&self, view: &View, question: Question<'_>) -> Evaluation {
         let evaluate = |len_max| self.agent.answers().evaluate_within(view, question, len_max);
-        self.evaluate_with(question.2, evaluate).unwrap_or_else(|| {
-            Evaluation::of_error(Purpose::Answers.refusal(), question.0.index(&view.snapshot))
-        })
+        self.evaluate_with(question.2, evaluate)
+            .unwrap_or_else(|| question.0.refusal(&view.snapshot))
     }
 
     #[inline]
@@ -182,3 +183,6 @@ impl Answers for Room<'_> {
         })
     }
 }
+
+/// No answer is this long.
+const ENDLESS: usize = 1 << 36;

@@ -357,7 +357,6 @@ fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
 
 /// JSON needs six bytes for each of these characters.
 #[test]
-#[ignore = "needs an optimised TRIBUNE_BINARY"]
 fn a_list_of_the_agent_that_cannot_fit_is_refused() {
     let all = Datacenter::start_with(Mode::Secure, |agent| {
         configure(agent);
@@ -378,8 +377,9 @@ fn a_list_of_the_agent_that_cannot_fit_is_refused() {
     let part =
         || caller.call("GET", "/v1/agent/checks?filter=Name+matches+%22c1.$%22", b"").unwrap();
     thread::scope(|scope| {
-        let readers = [(); 10].map(|()| scope.spawn(part));
-        let statuses = readers.map(|it| it.join().unwrap().status);
+        let count = if variable("TRIBUNE_FLOOD_SECONDS").is_some() { 10 } else { 2 };
+        let readers: Vec<_> = (0..count).map(|_| scope.spawn(part)).collect();
+        let statuses: Vec<_> = readers.into_iter().map(|it| it.join().unwrap().status).collect();
         assert!(statuses.contains(&200) && statuses.iter().all(|it| matches!(it, 200 | 503)));
     });
     assert_eq!(part().json().as_object().unwrap().len(), 10);

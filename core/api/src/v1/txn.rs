@@ -106,7 +106,10 @@ pub(crate) fn response(outcomes: &[Outcome], only_reads: bool, pretty: bool) -> 
         return Error::Refused(text.clone()).into();
     }
     let (status, json) = results(outcomes, only_reads);
-    Response { status, ..json.response(pretty) }
+    json.try_response(status, pretty).unwrap_or_else(|| {
+        let text = "The transaction has taken effect, but there is no memory for its answer";
+        Error::Refused(text.into()).into()
+    })
 }
 
 fn results(outcomes: &[Outcome], only_reads: bool) -> (u16, Json) {
@@ -130,7 +133,7 @@ fn results(outcomes: &[Outcome], only_reads: bool) -> (u16, Json) {
             fields!(json, "Index": 0_u64, "LastContact": 0_u64, "KnownLeader": true, "ConsistencyLevel": "");
         }
     });
-    (status, Json::of(&document))
+    (status, Json::up_to(&document, usize::MAX))
 }
 
 fn transact(ask: &Ask<'_>) -> Result<Plan, Error> {

@@ -20,6 +20,7 @@ use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 use tribune_state::limits::{Exceeded, Limit};
 
+use crate::memory::{self, Purpose};
 use crate::wire::http::Response;
 use crate::wire::pretty;
 
@@ -51,12 +52,21 @@ pub(crate) struct Json {
 impl Json {
     /// The document that consists of `value`.
     pub(crate) fn of(value: &(impl Render + ?Sized)) -> Self {
-        Self::up_to(value, usize::MAX)
+        Self::build(value, usize::MAX, |len| Some(Vec::with_capacity(len)))
     }
 
-    /// The same, unless its lists take it beyond `len_max` bytes. It is then not [whole](Self::is_whole). A long document
-    /// is measured first, so that its buffer has no spare room.
+    /// The same, unless its lists take it beyond `len_max` bytes, or there is no [buffer](memory::buffer) for it. It is then
+    /// not [whole](Self::is_whole).
     pub(crate) fn up_to(value: &(impl Render + ?Sized), len_max: usize) -> Self {
+        Self::build(value, len_max, memory::buffer)
+    }
+
+    /// A long document is measured first, so that its buffer has no spare room.
+    fn build(
+        value: &(impl Render + ?Sized),
+        len_max: usize,
+        buffer: fn(usize) -> Option<Vec<u8>>,
+    ) -> Self {
         let (kept_max, measured_max) = (len_max.min(DOUBLED_LEN_MAX), len_max);
         let mut json = Self { kept_max, measured_max, ..Self::with_capacity(CAPACITY) };
         loop {
@@ -64,7 +74,8 @@ impl Json {
             if json.is_whole() || len_max < json.measured {
                 return json;
             }
-            json = Self::with_capacity(json.measured + json.len());
+            let Some(bytes) = buffer(json.measured + json.len()) else { return json };
+            json = Self { bytes, ..Self::with_capacity(0) };
         }
     }
 
@@ -94,7 +105,13 @@ impl Json {
 
     /// A response with status 200 and this document, indented if `pretty`.
     pub(crate) fn response(self, pretty: bool) -> Response {
-        Response::json(200, if pretty { pretty::indent(&self.bytes) } else { self.bytes })
+        self.try_response(200, pretty).unwrap_or_else(|| Purpose::Answers.refusal().into())
+    }
+
+    /// The same with any status. `None`: there is no memory for it.
+    pub(crate) fn try_response(self, status: u16, pretty: bool) -> Option<Response> {
+        let bytes = self.is_whole().then_some(self.bytes)?;
+        Some(Response::json(status, if pretty { pretty::indent(&bytes)? } else { bytes }))
     }
 
     /// Makes room for a row of `len` bytes, in a document that ends with the row that brings it to `len_max`.
@@ -538,6 +555,14 @@ mod tests {
             let stopped = Json::up_to(&value, len_max);
             assert!(!stopped.is_whole() && stopped.measured < len_max + 200_000);
         }
+    }
+
+    #[test]
+    fn a_document_without_a_buffer_is_refused() {
+        let endless = Object(|json: &mut Json| json.measured += 1 << 60);
+        let json = || Json::up_to(&endless, usize::MAX);
+        assert_eq!(json().response(false).status, 503);
+        assert_eq!(crate::evaluate::Answer::from(json()).finish(false), None);
     }
 
     #[test]

@@ -1,16 +1,20 @@
 //! Indented JSON, for people who read answers.
 
+use crate::memory;
+
 /// A longer document is measured before it is indented.
 const GUESSED_LEN_MAX: usize = 16 << 10;
 
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
 /// stay on one line. The last lines of a long document that is nested deeply are not indented.
-pub(crate) fn indent(compact: &[u8]) -> Vec<u8> {
+///
+/// `None`: there is no [buffer](memory::buffer) for it.
+pub(crate) fn indent(compact: &[u8]) -> Option<Vec<u8>> {
     let is_long = GUESSED_LEN_MAX < compact.len();
-    let mut out =
-        Vec::with_capacity(if is_long { write(compact, |_| {}) } else { compact.len() * 2 + 1 });
+    let len = if is_long { write(compact, |_| {}) } else { compact.len() * 2 + 1 };
+    let mut out = memory::buffer(len)?;
     write(compact, |it| out.extend_from_slice(it));
-    out
+    Some(out)
 }
 
 /// Passes the parts of the indented document to `out`. Returns its length.
@@ -75,13 +79,13 @@ fn elements_are_on_their_own_lines() {
         (r#"["{\"a\":[,]}\\"]"#, "[\n    \"{\\\"a\\\":[,]}\\\\\"\n]\n"),
     ];
     for (compact, want) in cases {
-        let got = String::from_utf8(indent(compact.as_bytes())).unwrap();
+        let got = String::from_utf8(indent(compact.as_bytes()).unwrap()).unwrap();
         assert_eq!(got, want, "{compact}");
     }
 }
 
 #[test]
 fn a_long_document_gets_a_buffer_of_its_own_length() {
-    let indented = indent(format!("[{}1]", r#"{"a":[1,"b"]},"#.repeat(20_000)).as_bytes());
+    let indented = indent(format!("[{}1]", r#"{"a":[1,"b"]},"#.repeat(20_000)).as_bytes()).unwrap();
     assert_eq!(indented.capacity(), indented.len());
 }

@@ -11,7 +11,7 @@ struct Container<'a>(Summary<'a>, Vec<Service<'a>>);
 struct Service<'a>(ServiceHealth<'a>);
 
 /// `sees` tells whether the caller may see the service with a name.
-pub(super) fn list(local: &LocalServices, sees: impl Fn(&str) -> bool) -> Json {
+pub(super) fn list(local: &LocalServices, sees: impl Fn(&str) -> bool, len_max: usize) -> Json {
     let all = local.containers();
     let is_enabled = all.is_some();
     let mut containers = Vec::new();
@@ -22,7 +22,8 @@ pub(super) fn list(local: &LocalServices, sees: impl Fn(&str) -> bool) -> Json {
     }
     containers.sort_by_key(|it| it.0.name);
     let error = local.engine_error().unwrap_or_default();
-    Json::of(&object! { "Enabled": is_enabled, "EngineError": error, "Containers": containers })
+    let list = object! { "Enabled": is_enabled, "EngineError": error, "Containers": containers };
+    Json::up_to(&list, len_max)
 }
 
 object! { Container<'_>, it =>

@@ -40,8 +40,7 @@ pub(super) fn by_name(
     let limit = local.config().limits.answer;
     let json = || {
         let list = List(all.iter().map(|it| Health(it, local)));
-        let json = Json::up_to(&list, limit.max.min(len_max)).within(limit)?;
-        if json.is_whole() { Ok(json) } else { Err(Purpose::Answers.refusal()) }
+        Ok(Json::up_to(&list, limit.max.min(len_max)).within(limit)?)
     };
     match all.iter().map(|it| it.status).max() {
         Some(worst) => response(code(worst), worst.as_str(), json, text, pretty),
@@ -60,7 +59,8 @@ fn response(
     let response = if text {
         Response::text(status, reason.to_owned())
     } else {
-        json().map_or_else(Response::from, |it| Response { status, ..it.response(pretty) })
+        let response = |it: Json| it.try_response(status, pretty).ok_or(Purpose::Answers.refusal());
+        json().and_then(response).unwrap_or_else(Response::from)
     };
     response.with_header("X-Consul-Reason", reason.to_owned())
 }

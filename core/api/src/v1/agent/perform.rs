@@ -6,7 +6,6 @@ use tribune_local::{ChangeSeq, LocalServices, Origin, RegisterError};
 
 use super::{AgentCall, AgentService, NodeFacts, containers, health, itself, needs, render};
 use crate::limits::{Exceeded, Steps};
-use crate::memory::Purpose;
 use crate::wire::error::Error;
 use crate::wire::http::Response;
 use crate::wire::json::Json;
@@ -14,8 +13,15 @@ use crate::wire::json::Json;
 impl AgentCall {
     /// Whether the answer grows with the agent's own services or with its pool.
     pub const fn is_list(&self) -> bool {
-        use AgentCall::{Checks, HealthByName, Members, Services};
-        matches!(self, Checks { .. } | HealthByName { .. } | Members { .. } | Services { .. })
+        use AgentCall::{Checks, Containers, HealthByName, Members, Services};
+        matches!(
+            self,
+            Checks { .. }
+                | Containers { .. }
+                | HealthByName { .. }
+                | Members { .. }
+                | Services { .. }
+        )
     }
 }
 
@@ -72,7 +78,8 @@ pub fn perform_within(
             filtered(render::checks(&checks, (filter.as_ref(), steps), len_max(pretty)), pretty)
         }
         AgentCall::Containers { pretty } => {
-            read(containers::list(local, |name| sees((Resource::Service, name))).response(pretty))
+            let sees = |name: &str| sees((Resource::Service, name));
+            read(containers::list(local, sees, len_max(pretty)).response(pretty))
         }
         AgentCall::Service(call) => read(call.answer(local)),
         AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),
@@ -118,11 +125,7 @@ pub fn perform_within(
 
 /// The response with a list, unless its filter has taken too many steps or it is too long.
 fn filtered(json: Json, steps: &Steps, pretty: bool) -> Response {
-    match steps.check() {
-        Ok(()) if json.is_whole() => json.response(pretty),
-        Ok(()) => Purpose::Answers.refusal().into(),
-        Err(exceeded) => Error::from(exceeded).into(),
-    }
+    steps.check().map_or_else(|it| Error::from(it).into(), |()| json.response(pretty))
 }
 
 fn register(

@@ -18,6 +18,7 @@ use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 use super::execute::{Executed, Execution, Resolved};
 use super::rows::{RemoteQuery, Rows};
 use crate::limits::{Limit, Limits};
+use crate::memory::Purpose;
 use crate::plan::Context;
 use crate::v1::coordinate::Coordinates;
 use crate::wire::error::Error;
@@ -119,8 +120,13 @@ impl Failover {
     /// The response to the client. `meta` describes the freshness of this server's state.
     pub fn response(&self, meta: ReadMeta) -> Response {
         let instances: Vec<_> = self.found.iter().map(OwnedInstance::borrow).collect();
-        let (content, body) = match self.executed(&instances).answer(&self.execution, self.limit) {
-            Ok(answer) => answer.finish(self.pretty),
+        let (content, body) = match self
+            .executed(&instances)
+            .answer(&self.execution, self.limit)
+            .map(|it| it.finish(self.pretty))
+        {
+            Ok(Some(finished)) => finished,
+            Ok(None) => return Purpose::Answers.refusal().into(),
             Err(exceeded) => return Error::from(exceeded).into(),
         };
         Response { content, body, meta: Some(meta), ..Response::empty(200) }

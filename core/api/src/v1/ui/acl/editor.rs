@@ -61,7 +61,8 @@ pub(super) fn form(row: &Row, cx: &QueryContext<'_>) -> String {
 
 /// The settings of an auth method. Its credential is not among them.
 pub(super) fn settings(method: &AuthMethod) -> String {
-    String::from_utf8_lossy(&pretty::indent(method.config.as_bytes())).into_owned()
+    let config = method.config.as_bytes();
+    String::from_utf8_lossy(pretty::indent(config).as_deref().unwrap_or(config)).into_owned()
 }
 
 /// The identities and templated policies of a row, each after the name of its field: `web:dc1,dc2`.

@@ -123,11 +123,7 @@ impl Account {
 
     /// The longest answer that can be built now without a share.
     pub(crate) fn answer_len_max(&self) -> usize {
-        let mut len = self.measure().answer_len_max();
-        while memory::SHORT_LEN_MAX < len && !has_gap(len) {
-            len /= 2;
-        }
-        len
+        self.measure().answer_len_max()
     }
 
     /// The account after a new measurement.

@@ -122,7 +122,7 @@ pub enum Change {}
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Topic;
 
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 #[cbor(flat)]
 pub(crate) enum Record {
     #[n(0)]

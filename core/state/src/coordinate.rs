@@ -46,7 +46,7 @@ pub enum Change {}
 pub enum Topic {}
 
 /// A row.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 pub(crate) struct Record {
     #[cbor(n(0), with = "tribune_base::cbor::shared")]
     node: Name,

@@ -153,7 +153,14 @@ impl Update {
             }
             Subject::Node(name) => Box::new(all.node(name).1.cloned().map(Row::Node).into_iter()),
             Subject::Key(key) => Box::new(all.kv_get(key).1.cloned().map(Row::Key).into_iter()),
-            Subject::Prefix(it) => Box::new(all.kv_from(it, it).map(|it| Row::Key(it.1.clone()))),
+            Subject::Prefix(prefix) => {
+                let rows = || all.kv_from(prefix, prefix).map(|it| it.1);
+                // Finding that out by encoding would take three times `len_max` bytes.
+                rows().try_fold(len_max, |rest, it| {
+                    rest.checked_sub(it.key().len() + it.value().len())
+                })?;
+                Box::new(rows().cloned().map(Row::Key))
+            }
         };
         Self::new(state, subject, rows, len_max)
     }

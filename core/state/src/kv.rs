@@ -170,7 +170,7 @@ pub enum Change {}
 pub type Changes = ChangeLog<Entry, { 16 << 20 }>;
 
 /// A record of a snapshot. The table comes first, then keys and tombstones in order.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 #[cbor(flat)]
 pub(crate) enum Record {
     #[n(1)]

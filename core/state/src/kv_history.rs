@@ -103,7 +103,7 @@ pub enum Change {}
 pub struct Topic;
 
 /// A record of a snapshot. The rules come first, then the versions in order.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 #[cbor(flat)]
 pub(crate) enum Record {
     #[n(1)]

@@ -148,7 +148,7 @@ pub enum Change {}
 pub struct Topic;
 
 /// A row.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 #[cbor(transparent)]
 pub(crate) struct Record(#[cbor(n(0), with = "cbor::shared")] Arc<PreparedQuery>);
 

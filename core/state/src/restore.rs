@@ -33,7 +33,7 @@ pub use self::preview::{Difference, preview};
 use crate::format::Format;
 use crate::kv_history;
 use crate::outcome::{Outcome, Reason, Refusal, Reply};
-use crate::snapshot::{Loader, RestoreError};
+use crate::snapshot::{KeptChunk, Loader, RestoreError};
 use crate::table::{self, Snapshot, Tx};
 
 /// A step of a restore. Each may be repeated if its outcome is unknown.
@@ -102,7 +102,7 @@ pub enum Change {}
 pub enum Topic {}
 
 /// A record of a snapshot, so that a server can restart during an upload.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 #[cbor(flat)]
 pub(crate) enum Record {
     #[n(1)]
@@ -131,7 +131,7 @@ struct Upload {
     id: Uuid,
     /// When the leader discards the upload, unless another chunk arrives.
     due: LeaderTime,
-    chunks: Tree<usize, Bytes>,
+    chunks: Tree<usize, KeptChunk>,
     /// The rows of `chunks`.
     loader: Loader,
     /// All versions of this upload share it.
@@ -177,7 +177,7 @@ impl table::Table for Table {
                 };
                 match number.checked_sub(upload.chunks.len() as u64) {
                     None => {}
-                    Some(0) => upload.add(bytes.clone()).map_err(invalid)?,
+                    Some(0) => upload.add(bytes).map_err(invalid)?,
                     Some(_) => return Err(invalid("a part of the backup is missing")),
                 }
                 table.upload = Some(upload.into());
@@ -211,7 +211,7 @@ impl table::Table for Table {
         self.jumps.iter().for_each(|(at, known)| out(Record::Jump(*at, *known)));
         if let Some(upload) = &self.upload {
             out(Record::Upload(upload.id, upload.due));
-            upload.chunks.values().for_each(|it| out(Record::Chunk(it.clone())));
+            upload.chunks.values().for_each(|it| out(Record::Chunk(it.to_bytes())));
         }
     }
 
@@ -222,7 +222,7 @@ impl table::Table for Table {
             Record::Upload(id, due) => self.upload = Some(Upload::new(id, due).into()),
             Record::Chunk(bytes) => {
                 let upload = self.upload.as_mut().ok_or("a chunk belongs to no upload")?;
-                Arc::make_mut(upload).add(bytes).map_err(|_| "a chunk of an upload is damaged")?;
+                Arc::make_mut(upload).add(&bytes).map_err(|_| "a chunk of an upload is damaged")?;
             }
         }
         Ok(())
@@ -319,9 +319,8 @@ impl Upload {
         }
     }
 
-    fn add(&mut self, chunk: Bytes) -> Result<(), RestoreError> {
-        self.loader.add(&chunk)?;
-        self.chunks.insert(self.chunks.len(), chunk);
+    fn add(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        self.chunks.insert(self.chunks.len(), self.loader.add_and_keep(chunk)?);
         Ok(())
     }
 }

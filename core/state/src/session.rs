@@ -109,7 +109,7 @@ pub enum Topic {
 }
 
 /// A row.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 pub(crate) struct Record {
     #[cbor(n(0), with = "cbor::shared")]
     session: Arc<Session>,

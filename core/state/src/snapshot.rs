@@ -13,6 +13,8 @@
 //! Indexes over rows are not saved. Restoring builds them again. Equal states have equal bytes, so the digest
 //! of the bytes identifies the state.
 
+mod kept;
+
 use std::convert::Infallible;
 use std::{iter, mem};
 
@@ -23,6 +25,7 @@ use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
+pub(crate) use self::kept::KeptChunk;
 use crate::format::Format;
 use crate::store::Store;
 use crate::table::{NUMBERS, Record, Snapshot};

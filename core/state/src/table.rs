@@ -207,7 +207,7 @@ macro_rules! tables {
         pub enum Command { $(#[n($number)] $Variant(#[n(0)] crate::$module::Command),)* }
 
         /// One record of a snapshot.
-        #[derive(Decode, Encode)]
+        #[derive(Clone, Decode, Encode)]
         #[cbor(flat)]
         pub(crate) enum Record { $(#[n($number)] $Variant(#[n(0)] crate::$module::Record),)* }
 

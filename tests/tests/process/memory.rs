@@ -438,40 +438,44 @@ fn a_health_update_waits_for_a_busy_disk() {
     server.end_flush_delay();
 }
 
-/// The two states have no key in common, and each fills the quota with short ones.
+/// The states have no key in common, and each fills the quota with values of one length.
 #[test]
 #[ignore = "needs an optimised TRIBUNE_BINARY"]
 fn a_restore_that_fits_the_quota_ends_no_server() {
     let mut all = Datacenter::start_with(Mode::Secure, configure);
     let leader = &all.servers[all.leader()];
-    let fill = |folder: &str| {
-        let (caller, mut count) = (leader.caller(), 0);
-        let set = |n: usize| json!({ "KV": { "Verb": "set", "Key": format!("{folder}/{n:07}"), "Value": "A".repeat(52) } });
-        while caller
-            .call(
-                "PUT",
-                "/v1/txn",
-                Value::from_iter((count..count + 128).map(set)).to_string().as_bytes(),
-            )
-            .unwrap()
-            .status
-            != 507
-        {
-            count += 128;
+    let fill = |folder: &str, len: usize| {
+        assert_eq!(leader.call("DELETE", "/v1/kv/t/?recurse", b"").status, 200);
+        let (caller, mut count, step) = (leader.caller(), 0, (400_000 / len).min(128));
+        let set = |n: usize| json!({ "KV": { "Verb": "set", "Key": format!("t/{folder}/{n:07}"), "Value": "A".repeat(len) } });
+        let body = |first| Value::from_iter((first..first + step).map(set)).to_string();
+        while caller.call("PUT", "/v1/txn", body(count).as_bytes()).unwrap().status == 200 {
+            count += step;
         }
-        count
+        assert!(80e6 < leader.gauge("consul.state.bytes"));
+        backup(leader)
     };
-    let count = fill("a");
-    let backup = backup(leader);
-    assert_eq!(leader.call("DELETE", "/v1/kv/a/?recurse", b"").status, 200);
-    assert!(400_000 < count && 400_000 < fill("b"));
-    let restored = leader.put("/v1/snapshot", backup);
-    assert_eq!(restored.status, 200, "{}", restored.text());
+    let backups = [fill("a", 4), fill("b", 400_000), fill("c", 52), fill("d", 400_000)];
+    let (token, is_over) = (leader.token.as_ref().unwrap(), &AtomicBool::new(false));
+    let lists = ["recurse", "recurse&stale"]
+        .map(|it| ("GET".into(), format!("/v1/kv/t/?{it}"), Vec::new()));
+    let statuses = thread::scope(|scope| {
+        for n in 0..12 {
+            let (agent, lists) = (([leader.http, all.client.http][n % 2], &**token), &lists[..]);
+            scope.spawn(move || flood(agent, [lists; 2], Rng::new(n as u64), is_over));
+        }
+        let restore = |it: usize| leader.caller().call("PUT", "/v1/snapshot", &backups[it]);
+        let statuses = [0, 1, 2, 0, 3, 1].map(|it| restore(it).map(|it| it.status).ok());
+        is_over.store(true, Ordering::Relaxed);
+        statuses
+    });
+    assert_eq!(statuses, [Some(200); 6]);
     for server in &all.servers {
         eventually("each server has the backup", || {
-            server.get("/v1/kv/a/0000007?stale").status == 200
+            server.get("/v1/kv/t/b/0000007?stale").status == 200
         });
     }
+    assert!(leader.gauge("consul.state.bytes") < 1.02 * leader.gauge("consul.state.quota_bytes"));
     all.servers.iter_mut().for_each(Agent::assert_runs);
     eprintln!("peaks in MiB: {:?}", all.servers.iter().map(peak_mib).collect::<Vec<_>>());
 }

@@ -190,6 +190,10 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
     let client = &all.client;
     eventually("the agent notices", || 0.0 < client.gauge("views.age"));
     says_all(client);
+    for target in &cached {
+        let response = Agent::call_at(client.http, "GET", target, b"").unwrap();
+        assert_eq!(response.header("x-consul-knownleader"), Some("false"), "{target}");
+    }
     let spelled = question("PQ.Query.consul");
     assert_eq!(client.dns(&spelled)[12..spelled.len()], spelled[12..]);
     assert_eq!(answer_count(&client.dns_tcp(&spelled)), 1);

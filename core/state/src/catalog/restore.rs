@@ -11,7 +11,7 @@ use super::{Changes, Entry, Newest, Table, Topic};
 
 /// A record of a snapshot. Nodes come in order, each followed by its services and then its checks.
 /// Services by name come last, without their instances.
-#[derive(Decode, Encode)]
+#[derive(Clone, Decode, Encode)]
 #[cbor(flat)]
 pub(crate) enum Record {
     #[n(1)]

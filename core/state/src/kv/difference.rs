@@ -47,7 +47,11 @@ pub(crate) fn restore_keys(tx: &mut Tx<'_>, backup: &Snapshot) {
             }
             [_, None] => apply_difference(tx, rows),
         }
-        // All readers start again after a restore, so only the history needs each change of a large one.
+        // All readers start again after a restore, so none needs the tombstones of a large one, and only the history needs
+        // each change.
+        if TOMBSTONES_SIZE_MAX < tx.state.kv.tombstones.size {
+            tx.state.kv.reap(tx.effects.at);
+        }
         let has_history = rows.iter().flatten().any(|it| tx.state.kv_history.covers(it.key()));
         if NOTED_MAX <= count && !has_history && tx.effects.forget_key_changes(noted) {
             has_gaps = true;
@@ -74,6 +78,29 @@ fn is_in_use(kv: &Table, entry: &Entry) -> bool {
 
 /// For how many keys a restore notes the changes, which take as much memory as short keys do.
 const NOTED_MAX: usize = 20_000;
+
+/// The [size](crate::size) of the tombstones that a restore may leave. They count for the quota.
+const TOMBSTONES_SIZE_MAX: usize = 1 << 20;
+
+#[test]
+fn a_large_restore_leaves_few_tombstones_and_no_index_goes_back() {
+    use crate::table::Effects;
+    use tribune_base::id::Index;
+
+    let (mut state, mut backup) = (Snapshot::default(), Snapshot::default());
+    for it in [&mut state, &mut backup] {
+        it.kv.set(b"0/stays", b"", 0, &mut Effects::new(Index(1)));
+    }
+    state.kv.set(b"0/old", b"", 0, &mut Effects::new(Index(1)));
+    state.kv.delete_tree(b"0/o", &mut Effects::new(Index(2)));
+    for key in (0..50_000).map(|n| format!("{n}/old")) {
+        state.kv.set(key.as_bytes(), b"", 0, &mut Effects::new(Index(5)));
+    }
+    let effects = Effects::new(Index(6));
+    restore_keys(&mut Tx { state: &mut state, stamp: Default::default(), effects }, &backup);
+    assert!(state.size() <= backup.size() + TOMBSTONES_SIZE_MAX, "{}", state.size());
+    assert_eq!([state.kv.index_of(b"0/old"), state.kv.index_under(b"0/")], [Index(6); 2]);
+}
 
 #[test]
 fn a_large_restore_does_not_note_each_change_and_the_change_log_says_so() {

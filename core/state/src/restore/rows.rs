@@ -23,24 +23,33 @@ pub(super) fn write(tx: &mut Tx<'_>, backup: &Snapshot, parts: &[Part]) {
                 continue;
             }
             Part::Mesh => mesh::restore_commands(tx.state, backup),
-            Part::Catalog => catalog_commands(current, saved),
+            Part::Catalog => {
+                write_catalog(tx, saved);
+                continue;
+            }
             Part::Query => query_commands(current, saved),
             Part::Autopilot => autopilot_command(saved).into_iter().collect(),
         };
         for command in commands {
-            // A command is refused only if a row that stays has the same name.
-            _ = Snapshot::apply(tx, &command);
+            apply(tx, command);
         }
     }
 }
 
-fn catalog_commands(current: Reader<'_>, saved: Reader<'_>) -> Vec<Command> {
-    let mut commands = Vec::new();
+/// A command is refused only if a row that stays has the same name.
+fn apply(tx: &mut Tx<'_>, command: impl Into<Command>) {
+    _ = Snapshot::apply(tx, &command.into());
+}
+
+/// Writes one node at a time, because the commands for all of them would be another copy of the backup.
+fn write_catalog(tx: &mut Tx<'_>, saved: Reader<'_>) {
+    let before = tx.state.clone();
+    let current = before.all();
     for node in current.nodes().1.filter(|it| !has_agent(current, it)) {
         let wanted = saved.node(&node.name).1.filter(|it| it.id == node.id);
         let wanted = wanted.map(|it| registration(saved, it));
         let removals = removals(&registration(current, node), wanted.as_ref());
-        commands.extend(removals.into_iter().map(Command::from));
+        removals.into_iter().for_each(|it| apply(tx, it));
     }
     for node in saved.nodes().1 {
         let renamed = node.id.and_then(|id| current.resolve_node(&id.to_string()));
@@ -50,13 +59,12 @@ fn catalog_commands(current: Reader<'_>, saved: Reader<'_>) -> Vec<Command> {
         let mut wanted = registration(saved, node);
         let known = current.node_checks(&node.name).1;
         wanted.checks.iter_mut().for_each(|it| update_status(it, &known));
-        commands.push(catalog::Command::Register(wanted).into());
+        apply(tx, catalog::Command::Register(wanted));
         if let Some(coordinate) = saved.coordinate(&node.name) {
             let (node, coordinate) = (node.name.clone(), coordinate.into());
-            commands.push(coordinate::Command::Set { node, coordinate }.into());
+            apply(tx, coordinate::Command::Set { node, coordinate });
         }
     }
-    commands
 }
 
 /// Removes the services and checks of a node that are not wanted, or the whole node.

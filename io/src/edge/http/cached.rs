@@ -44,9 +44,10 @@ pub(super) async fn answer(
 ) -> Result<Answer, Error> {
     let cache_control =
         headers.get(CACHE_CONTROL).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    let (context, is_server, has_views) = {
+    let (context, is_server, has_views, is_cut_off) = {
         let view = api.agent.view();
-        (Arc::clone(&view.context), view.is_server, view.local_views.is_some())
+        let is_cut_off = view.local_views.as_ref().is_some_and(|it| it.is_cut_off());
+        (Arc::clone(&view.context), view.is_server, view.local_views.is_some(), is_cut_off)
     };
     let (cache, account) = (&api.agent.shared().edge.responses, api.agent.protection().account());
     let of_view = has_views
@@ -83,7 +84,7 @@ pub(super) async fn answer(
             whole(&owned.as_request(), &own_api).await.unwrap_or_else(Response::from)
         };
         let is_guarded = request.token.is_some() || context.acl.is_on();
-        let response = cache.answer(policy, (is_guarded, account), ask).await;
+        let response = cache.answer(policy, (is_guarded, is_cut_off, account), ask).await;
         if response.status != TOO_LONG {
             return Ok(response.into());
         }
@@ -134,11 +135,11 @@ const TOO_LONG: u16 = 206;
 
 impl ResponseCache {
     /// Returns an earlier answer, or the one that `ask` gets from the servers. If the request `is_guarded` by access
-    /// control, servers that are only busy still decide about its token.
+    /// control, servers that are only busy still decide about its token, until the agent `is_cut_off`.
     async fn answer(
         &self,
         Policy { key, fresh, fallback }: Policy,
-        (is_guarded, account): (bool, &Account),
+        (is_guarded, is_cut_off, account): (bool, bool, &Account),
         ask: impl Future<Output = Response> + Send + 'static,
     ) -> Response {
         let hit = |age_max, has_failed| self.hit(&key, (age_max, has_failed), account);
@@ -147,8 +148,11 @@ impl ResponseCache {
         }
         let (refresh, has_failed) =
             self.lock().get(&key).map(|it| (Arc::clone(&it.refresh), it.has_failed)).unzip();
-        let patience =
-            if is_guarded && has_failed != Some(true) { GUARDED_WAIT_MAX } else { WAIT_MAX };
+        let patience = if is_guarded && !is_cut_off && has_failed != Some(true) {
+            GUARDED_WAIT_MAX
+        } else {
+            WAIT_MAX
+        };
         let permit = timeout(patience, async { refresh?.acquire_owned().await.ok() }).await;
         if let Some(response) =
             if permit.is_ok() { hit(fresh, false) } else { hit(fresh.max(fallback), true) }
@@ -184,6 +188,9 @@ impl ResponseCache {
         let slot = slots.get_mut(key).filter(|it| it.asked.elapsed() < age_max)?;
         slot.has_failed |= has_failed;
         let (mut response, age) = (slot.response.clone(), slot.asked.elapsed());
+        if has_failed && let Some(meta) = &mut response.meta {
+            meta.known_leader = false;
+        }
         response
             .headers
             .extend([("X-Cache", "HIT".to_owned()), ("Age", age.as_secs().to_string())]);
@@ -352,7 +359,7 @@ mod tests {
                 sleep(Duration::from_secs(delay)).await;
                 Response::text(status, body)
             };
-            let got = cache.answer(policy("cached"), (is_guarded, &account), ask).await;
+            let got = cache.answer(policy("cached"), (is_guarded, false, &account), ask).await;
             let body = got.body.escape_ascii().to_string();
             assert_eq!(got.headers.iter().fold(body, |text, it| text + " " + &it.1), want);
         }

@@ -123,7 +123,9 @@ impl Account {
 
     /// The longest answer that can be built now without a share.
     pub(crate) fn answer_len_max(&self) -> usize {
-        self.measure().answer_len_max()
+        let len = self.measure().answer_len_max();
+        // A longer answer asks for its own gap. The buffer of a shorter one doubles.
+        if has_gap(2 * GAP_LEFT) { len } else { len.min(GAP_LEFT / 8) }
     }
 
     /// The account after a new measurement.
@@ -173,9 +175,9 @@ impl Account {
     /// Takes a share if there is room, if necessary that of the cache.
     fn try_take(&self, purpose: Purpose, rank: Rank, len: usize) -> Option<Share> {
         let take = || {
-            let is_scattered = memory::FIRST_PIECE_LEN <= len
+            let is_scattered = (rank == Rank::Large || GAP_LEFT / 2 <= len)
                 && self.read().0.admits(purpose, rank, len)
-                && !has_gap(len);
+                && !has_gap(len.saturating_add(GAP_LEFT));
             if is_scattered { None } else { self.take_spare(purpose, rank, len) }
         };
         take().or_else(|| {
@@ -220,6 +222,16 @@ impl Account {
                 None => released.await,
             }
         }
+    }
+
+    /// Refuses a read shortly before its agent stops waiting for it, if requests lack room then. That agent would take the
+    /// silence for a failure of this one.
+    pub(crate) async fn refuse_within(&self, wait: Duration) -> Error {
+        sleep(wait - (wait / 8).min(Duration::from_millis(500))).await;
+        if !self.has_lacked() {
+            std::future::pending::<()>().await;
+        }
+        self.refuse(Purpose::Answers)
     }
 
     pub(crate) fn refuse(&self, purpose: Purpose) -> Error {
@@ -420,6 +432,9 @@ pub(crate) const STALL: Duration = Duration::from_secs(5);
 /// After this time, it loses the share in any case.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(300);
 
+/// A large request leaves this many bytes in one piece, for the buffers that cannot be refused.
+const GAP_LEFT: usize = 4 << 20;
+
 /// Responses of this many bytes may wait for their requests, however small the account is.
 const ARRIVED_MIN: usize = 4 << 20;
 
@@ -475,6 +490,19 @@ mod tests {
         drop(answer);
         account.let_answers_end(start + 2 * WAIT_MAX).await;
         assert_eq!((start.elapsed(), account.read().1), (WAIT_MAX, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_read_of_another_agent_is_refused_in_time_only_while_room_is_lacking() {
+        let account = Account::new(8 * MIB);
+        let status = async || {
+            let refusal = tokio::time::timeout(WAIT_MAX, account.refuse_within(WAIT_MAX)).await;
+            refusal.ok().map(|it| it.status())
+        };
+        assert_eq!(status().await, None);
+        let _full = account.record(Purpose::Answers, 8 * MIB);
+        account.take(Purpose::Answers, Rank::Large, MIB).unwrap_err();
+        assert_eq!(status().await, Some(503));
     }
 
     #[tokio::test(start_paused = true)]

@@ -77,12 +77,22 @@ impl ForwardedRequests {
         // The agent executes changes on this thread. Planning writes of keys here saves two thread switches.
         // Other requests can take long to parse or to render, and would delay heartbeats.
         let is_cheap = matches!(&forward.request, Request::Http(it) if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000);
-        let changes = is_cheap && forward.request.changes();
-        let runtime = if changes { Handle::current() } else { self.edge.clone() };
+        let changes = forward.request.changes();
+        let may_refuse = !changes && matches!(forward.request, Request::Http(_));
+        let runtime = if is_cheap && changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
-            let mut result = answer(&agent, &dns, (from, &peer), forward, wait).await;
-            let _share = room_to_send(&agent, &mut result).await;
+            let answering = pin!(async {
+                let mut result = answer(&agent, &dns, (from, &peer), forward, wait).await;
+                (room_to_send(&agent, &mut result).await, result)
+            });
+            let (_share, result) = tokio::select! {
+                biased;
+                answered = answering => answered,
+                error = agent.protection().account().refuse_within(wait), if may_refuse => {
+                    (None, Reply::to_forward(Err(error)))
+                }
+            };
             responses.send(id.call, result);
             id
         };

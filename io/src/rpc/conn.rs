@@ -305,7 +305,7 @@ impl<N: Net> Conn<N> {
         let mut filled = false;
         while outgoing.is_empty() || outgoing.len() < limits.write_len_max {
             let next = self.waiting.pop_front().or_else(|| self.queue.try_recv().ok());
-            let Some(queued) = next else { break };
+            let Some(mut queued) = next else { break };
             if !self.may_receive(peer, &queued) {
                 continue;
             }
@@ -318,7 +318,7 @@ impl<N: Net> Conn<N> {
                 }
                 Kind::Message => {}
             }
-            frame::put(&queued.payload, outgoing);
+            queued.payload.put(outgoing);
             filled = true;
         }
         filled

@@ -63,6 +63,13 @@ impl Payload {
         self.full.len() * PART_LEN + self.last.len()
     }
 
+    /// Moves the whole frame to `out`.
+    pub(super) fn put(&mut self, out: &mut BytesMut) {
+        out.reserve(HEADER_LEN + self.len());
+        self.put_header(out);
+        while !self.put_part(out) {}
+    }
+
     /// Appends the header of the frame. The [parts](Self::put_part) must follow it.
     pub(super) fn put_header(&self, out: &mut BytesMut) {
         put_header(self.len(), self.full.iter().chain([&self.last]), out);

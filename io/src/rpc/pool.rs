@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::error;
-use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Group, Reply, RpcError};
 use tribune_raft::ProbeResult;
 
 use super::conn::Conn;
+use super::frame::Payload;
 use super::{Limits, Rpc, probe};
 use crate::net::Net;
 
@@ -45,7 +44,9 @@ struct Queue {
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) since: Instant,
-    pub(super) payload: Bytes,
+    pub(super) payload: Payload,
+    /// The length of the payload before it is sent.
+    len: usize,
     pub(super) kind: Kind,
     /// The agents that may receive the frame. `None`: all.
     pub(super) recipients: Option<Group<String>>,
@@ -96,7 +97,7 @@ impl<N: Net> Pool<N> {
     fn enqueue(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) -> Result<(), RpcError> {
         let rpc = self.rpc.clone();
         let (counts, limits) = (rpc.counts(), &rpc.0.limits);
-        let payload = cbor::encode(frame);
+        let payload = Payload::of(frame);
         let len = payload.len();
         if limits.frame_len_max < len {
             error!(target: "rpc", peer = %to, len, "dropped an outgoing message that is too long");
@@ -156,10 +157,11 @@ impl Kind {
 }
 
 impl Queued {
-    fn new(frame: &Frame, payload: Bytes, bytes: &Arc<AtomicUsize>) -> Self {
-        bytes.fetch_add(payload.len(), Ordering::Relaxed);
+    fn new(frame: &Frame, payload: Payload, bytes: &Arc<AtomicUsize>) -> Self {
+        let len = payload.len();
+        bytes.fetch_add(len, Ordering::Relaxed);
         let (kind, recipients) = (Kind::of(frame), frame.route().map(|it| it.recipients.owned()));
-        Self { since: Instant::now(), payload, kind, recipients, bytes: Arc::clone(bytes) }
+        Self { since: Instant::now(), payload, len, kind, recipients, bytes: Arc::clone(bytes) }
     }
 
     /// Whether this frame has waited for so long that it is useless.
@@ -170,6 +172,6 @@ impl Queued {
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        self.bytes.fetch_sub(self.payload.len(), Ordering::Relaxed);
+        self.bytes.fetch_sub(self.len, Ordering::Relaxed);
     }
 }

@@ -13,7 +13,7 @@ use tribune_api::error::Error;
 use tribune_api::memory::{self, CONNECTION_LEN, Ledger, Purpose, Rank};
 use tribune_base::time::Duration;
 
-use crate::memory::{Gauge, has_gap, trim};
+use crate::memory::{Gauge, has_gaps, trim};
 
 /// The account of one agent. Clones share it.
 #[derive(Clone)]
@@ -125,7 +125,7 @@ impl Account {
     pub(crate) fn answer_len_max(&self) -> usize {
         let len = self.measure().answer_len_max();
         // A longer answer asks for its own gap. The buffer of a shorter one doubles.
-        if has_gap(2 * GAP_LEFT) { len } else { len.min(GAP_LEFT / 8) }
+        if has_gaps([GAP, 2 * GAP]) { len } else { len.min(GAP / 8) }
     }
 
     /// The account after a new measurement.
@@ -175,9 +175,9 @@ impl Account {
     /// Takes a share if there is room, if necessary that of the cache.
     fn try_take(&self, purpose: Purpose, rank: Rank, len: usize) -> Option<Share> {
         let take = || {
-            let is_scattered = (rank == Rank::Large || GAP_LEFT / 2 <= len)
+            let is_scattered = (rank == Rank::Large || GAP / 2 <= len)
                 && self.read().0.admits(purpose, rank, len)
-                && !has_gap(len.saturating_add(GAP_LEFT));
+                && !has_gaps([len, GAP, GAP]);
             if is_scattered { None } else { self.take_spare(purpose, rank, len) }
         };
         take().or_else(|| {
@@ -244,6 +244,9 @@ impl Account {
     pub(crate) fn hold(&self, body: &mut Bytes, rank: Option<Rank>) -> bool {
         if body.len() <= CONNECTION_LEN {
             return true;
+        }
+        if rank == Some(Rank::Large) && !has_gaps([GAP; 2]) {
+            return false;
         }
         let mut books = self.lock();
         let Books { ledger, held, arrived, .. } = &mut *books;
@@ -432,8 +435,8 @@ pub(crate) const STALL: Duration = Duration::from_secs(5);
 /// After this time, it loses the share in any case.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(300);
 
-/// A large request leaves this many bytes in one piece, for the buffers that cannot be refused.
-const GAP_LEFT: usize = 4 << 20;
+/// A large request leaves two gaps of this many bytes in the heap, for a response of another agent and for its decoding.
+const GAP: usize = 3 << 20;
 
 /// Responses of this many bytes may wait for their requests, however small the account is.
 const ARRIVED_MIN: usize = 4 << 20;

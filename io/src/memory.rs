@@ -28,16 +28,23 @@ pub(crate) fn trim() {
     HEAP.get().inspect(|it| (it.trim)());
 }
 
-/// Whether there is room for `len` bytes in one piece. Only a heap of a fixed size can lack that while it has the bytes.
-pub(crate) fn has_gap(len: usize) -> bool {
-    let mut probe = Vec::<u8>::new();
-    let has_gap = heap_len().is_none() || probe.try_reserve_exact(len).is_ok();
-    drop(black_box(probe));
-    has_gap
+/// Whether there is room for buffers of these lengths, each in one piece. Only a heap of a fixed size can lack that while it
+/// has the bytes.
+pub(crate) fn has_gaps<const N: usize>(lens: [usize; N]) -> bool {
+    let probe = |len| {
+        let mut buffer = Vec::<u8>::new();
+        buffer.try_reserve_exact(len).ok().map(|()| buffer)
+    };
+    heap_len().is_none() || black_box(lens.map(probe)).iter().all(Option::is_some)
 }
 
 fn heap_len() -> Option<usize> {
     HEAP.get()?.len
+}
+
+/// The part of the [available] memory that long-lived rows may be sized by, in bytes. In a fixed heap, they must leave gaps.
+pub fn for_rows() -> Option<u64> {
+    heap_len().map(|it| it.saturating_sub(32 << 20).max(it / 2) as u64).or_else(available)
 }
 
 /// The bytes that `ulimit -d` leaves beside the stacks of an agent, and the bytes that it counts now. `None`: that is not
@@ -67,10 +74,12 @@ impl Gauge {
         Some(Self { available, statm: File::open("/proc/self/statm").ok()? })
     }
 
-    /// The resident bytes without those of files, which the system can drop, and all bytes outside a fixed heap.
+    /// The resident bytes without those of files, which the system can drop, and all bytes that a fixed heap lacks.
     pub(crate) fn used(&self) -> Option<usize> {
         let [_, resident, of_files, ..] = self.read()?;
-        let outside = heap_len().map_or(0, |it| self.available.saturating_sub(it));
+        // Each thread has partly used pages, which take room in the heap without being resident.
+        let usable = |heap: usize| heap - (heap / 8).min(12 << 20);
+        let outside = heap_len().map_or(0, |it| self.available.saturating_sub(usable(it)));
         Some(resident.saturating_sub(of_files) + outside)
     }
 

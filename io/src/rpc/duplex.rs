@@ -10,8 +10,12 @@ use std::task::Poll;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::{Instant, sleep};
+use tribune_base::time::Duration;
 
 use super::frame;
+use crate::account::WAIT_MAX;
+use crate::memory::has_gaps;
 
 /// A stream with a buffer for each direction.
 #[derive(Debug)]
@@ -25,6 +29,8 @@ pub(super) struct Duplex<S> {
     outgoing_peak: usize,
     /// Whether `incoming` was allocated for a long frame.
     is_incoming_long: bool,
+    /// Since when a long frame has waited for its buffer.
+    lacks_room_since: Option<Instant>,
 }
 
 /// A step of a connection.
@@ -47,21 +53,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
             outgoing: BytesMut::new(),
             outgoing_peak: 0,
             is_incoming_long: false,
+            lacks_room_since: None,
         }
     }
 
     /// Gives a long frame a buffer of its own length, and frees that afterwards. A buffer that doubles would take up to
-    /// three times as much, and stay. The owner has checked the length.
-    fn fit_incoming(&mut self) {
+    /// three times as much, and stay. The owner has checked the length. Returns false if the heap has no room for the
+    /// frame and its decoding.
+    fn fit_incoming(&mut self) -> bool {
         let long = frame::announced_len(&self.incoming).filter(|it| READ_LEN < *it);
         let needed =
             long.map_or(0, |it| frame::HEADER_LEN + it).max(self.incoming.len()) + READ_LEN;
         let was_long = std::mem::replace(&mut self.is_incoming_long, long.is_some());
         let fits = if long.is_some() { needed <= self.incoming.capacity() } else { !was_long };
         if !fits {
+            if long.is_some() && !has_gaps([needed; 2]) {
+                return false;
+            }
             let rest = std::mem::replace(&mut self.incoming, BytesMut::with_capacity(needed));
             self.incoming.extend_from_slice(&rest);
         }
+        true
     }
 
     /// Waits until bytes are written or read. No bytes are lost if the future is dropped.
@@ -73,7 +85,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
             (self.outgoing, self.outgoing_peak) = (self.outgoing[..].into(), 0);
         }
         self.outgoing_peak = self.outgoing_peak.max(self.outgoing.len());
-        self.fit_incoming();
+        while !self.fit_incoming() {
+            if WAIT_MAX <= self.lacks_room_since.get_or_insert_with(Instant::now).elapsed() {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        self.lacks_room_since = None;
         let Self { stream, incoming, outgoing, .. } = self;
         poll_fn(|cx| {
             if !outgoing.is_empty()

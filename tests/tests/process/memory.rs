@@ -361,10 +361,14 @@ fn a_list_of_the_agent_that_cannot_fit_is_refused() {
     let all = Datacenter::start_with(Mode::Secure, |agent| {
         configure(agent);
         agent.add_argument("-hcl=check_output_max_size = 131072");
+        // Checks from the configuration may exceed the memory for the agent's own services.
+        if agent.arguments.iter().all(|it| it != "-server") {
+            let checks: Value =
+                (0..60).map(|n| json!({ "name": format!("c{n}"), "ttl": "1h" })).collect();
+            agent.add_argument(format!("-hcl=checks = {checks}"));
+        }
     });
     for n in 0..60 {
-        let check = json!({ "Name": format!("c{n}"), "TTL": "1h" });
-        assert_eq!(all.client.put("/v1/agent/check/register", check.to_string()).status, 200);
         let update =
             json!({ "Status": "passing", "Output": "\u{1}".repeat(128 << 10) }).to_string();
         assert_eq!(all.client.put(&format!("/v1/agent/check/update/c{n}"), update).status, 200);

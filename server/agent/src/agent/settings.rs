@@ -109,6 +109,11 @@ fn of_memory(part: fn(usize) -> usize) -> usize {
     tribune_io::memory::available().and_then(|it| usize::try_from(it).ok()).map_or(usize::MAX, part)
 }
 
+/// The memory for the views or the services of the agent: one of so many `parts`.
+fn for_rows(parts: u64) -> usize {
+    tribune_io::memory::for_rows().and_then(|it| (it / parts).try_into().ok()).unwrap_or(usize::MAX)
+}
+
 fn gossip(config: &Config) -> tribune_gossip::Config {
     let defaults = if config.dev {
         tribune_gossip::Config::local(config.datacenter.as_str())
@@ -190,7 +195,7 @@ fn local_services(config: &Config, id: NodeId) -> tribune_local::Config {
         external_checks: config.catalog.external_checks,
         limits: config.limits.work,
         // A server needs most of its memory for a restore.
-        memory_max: of_memory(if config.server { |it| it / 16 } else { |it| it / 8 }),
+        memory_max: for_rows(if config.server { 16 } else { 8 }),
         ..tribune_local::Config::new(&config.node_name, id, &address)
     }
 }
@@ -223,7 +228,7 @@ pub(super) fn context(config: &Config) -> Context {
         views_max: config
             .limits
             .views_max_size
-            .unwrap_or_else(|| of_memory(|it| it / 8).min(Context::VIEWS_MAX)),
+            .unwrap_or_else(|| for_rows(8).min(Context::VIEWS_MAX)),
         mass_failure: config.catalog.mass_failure,
         config_entries: config.catalog.config_entries.clone(),
         health_history_max: config.limits.health_history,

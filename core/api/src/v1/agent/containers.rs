@@ -1,5 +1,6 @@
 //! `/v1/agent/containers`: the containers of this agent's engine, with their services or the reasons for having none.
 
+use tribune_acl::{Access, Resource, Visibility};
 use tribune_local::container::Summary;
 use tribune_local::{LocalServices, ServiceHealth};
 
@@ -11,7 +12,8 @@ struct Container<'a>(Summary<'a>, Vec<Service<'a>>);
 struct Service<'a>(ServiceHealth<'a>);
 
 /// `sees` tells whether the caller may see the service with a name.
-pub(super) fn list(local: &LocalServices, sees: impl Fn(&str) -> bool, len_max: usize) -> Json {
+pub(super) fn list(local: &LocalServices, visibility: &Visibility, len_max: usize) -> Json {
+    let sees = |name: &str| visibility.permits(Resource::Service, name.as_bytes(), Access::Read);
     let all = local.containers();
     let is_enabled = all.is_some();
     let mut containers = Vec::new();

@@ -78,8 +78,7 @@ pub fn perform_within(
             filtered(render::checks(&checks, (filter.as_ref(), steps), len_max(pretty)), pretty)
         }
         AgentCall::Containers { pretty } => {
-            let sees = |name: &str| sees((Resource::Service, name));
-            read(containers::list(local, sees, len_max(pretty)).response(pretty))
+            read(containers::list(local, visibility, len_max(pretty)).response(pretty))
         }
         AgentCall::Service(call) => read(call.answer(local)),
         AgentCall::HealthById { id, text, pretty } => read(health::by_id(local, &id, text, pretty)),

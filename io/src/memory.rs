@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::OnceLock;
 
+use nix::unistd::{SysconfVar, sysconf};
 use rustix::process::{Resource, getrlimit};
 
 /// What the program knows about its allocator.
@@ -65,13 +66,16 @@ pub(crate) struct Gauge {
     pub(crate) available: usize,
     /// It stays open, because memory is often short when descriptors are.
     statm: File,
+    page_len: usize,
 }
 
 impl Gauge {
     /// `None`: the system does not tell.
     pub(crate) fn open() -> Option<Self> {
         let available = usize::try_from(available()?).ok()?;
-        Some(Self { available, statm: File::open("/proc/self/statm").ok()? })
+        // The function of rustix crashes under Valgrind.
+        let page_len = sysconf(SysconfVar::PAGE_SIZE).ok()??.try_into().ok()?;
+        Some(Self { available, statm: File::open("/proc/self/statm").ok()?, page_len })
     }
 
     /// The resident bytes without those of files, which the system can drop, and all bytes that a fixed heap lacks.
@@ -90,7 +94,7 @@ impl Gauge {
         let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ');
         let mut fields = [0; 6];
         for field in &mut fields {
-            *field = pages.next()?.parse::<usize>().ok()? * rustix::param::page_size();
+            *field = pages.next()?.parse::<usize>().ok()? * self.page_len;
         }
         Some(fields)
     }

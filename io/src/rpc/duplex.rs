@@ -140,7 +140,7 @@ async fn a_long_frame_takes_its_own_length_and_leaves_no_buffer() {
     tokio::spawn(async move {
         for payload in sent {
             frame::write(&mut peer, &payload).await.unwrap();
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            sleep(Duration::from_millis(1)).await;
         }
     });
     for payload in payloads {

@@ -121,7 +121,7 @@ async fn whole(request: &Request<'_>, api: &Arc<Api>) -> Result<Response, Error>
             (None, Some(later)) => poll_fn(|cx| later.poll_piece(cx))
                 .await
                 .transpose()
-                .map_err(|_| Purpose::Answers.refusal())?,
+                .map_err(|_| Error::Refused("The server has not sent the whole list".into()))?,
             (None, None) => None,
         };
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::v1::snapshot;
 use crate::wire::error::Error;
 use crate::wire::http::Request;
-use crate::wire::json::DOUBLED_LEN_MAX;
+use crate::wire::json::{DOUBLED_LEN_MAX, NO_ROOM};
 
 /// What a share of the account is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -90,9 +90,7 @@ impl Purpose {
             Self::Connections => {
                 "the number of connections (limits.requests_max_size, or the limit of open files)"
             }
-            Self::Answers | Self::Cache | Self::Restore | Self::Subscriptions => {
-                "the memory for all answers in progress (limits.requests_max_size)"
-            }
+            Self::Answers | Self::Cache | Self::Restore | Self::Subscriptions => return NO_ROOM,
         };
         Error::Limited { limit, retry_after_secs: 1, is_last_resort: true }
     }
@@ -252,13 +250,6 @@ pub fn may_wait(path: &str, query: &str) -> bool {
 pub(crate) fn fitted(text: Vec<u8>) -> Bytes {
     let is_wasteful = SHORT_LEN_MAX < text.len() && text.len() / 8 < text.capacity() - text.len();
     if is_wasteful { Bytes::copy_from_slice(&text) } else { text.into() }
-}
-
-/// An empty buffer for a text of `len` bytes. `None`: the text is long, and the heap has no room for it in one piece. A share
-/// does not rule that out, because others can take parts of the room before it is used.
-pub(crate) fn buffer(len: usize) -> Option<Vec<u8>> {
-    let mut buffer = Vec::with_capacity(if len <= DOUBLED_LEN_MAX { len } else { 0 });
-    buffer.try_reserve_exact(len).is_ok().then_some(buffer)
 }
 
 /// The memory for a text of `len` bytes, with the room that its buffer and the allocator leave unused.

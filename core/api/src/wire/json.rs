@@ -20,12 +20,26 @@ use tribune_base::time::Duration;
 use tribune_base::{duration, json};
 use tribune_state::limits::{Exceeded, Limit};
 
-use crate::memory::{self, Purpose};
+use crate::wire::error::Error;
 use crate::wire::http::Response;
 use crate::wire::pretty;
 
 /// Beyond this length, an answer is measured instead of doubling its buffer again.
 pub(crate) const DOUBLED_LEN_MAX: usize = 3 << 20;
+
+/// The error if there is no memory for an answer.
+pub(crate) const NO_ROOM: Error = Error::Limited {
+    limit: "the memory for all answers in progress (limits.requests_max_size)",
+    retry_after_secs: 1,
+    is_last_resort: true,
+};
+
+/// An empty buffer for a text of `len` bytes. `None`: the text is long, and the heap has no room for it in one piece. A share
+/// does not rule that out, because others can take parts of the room before it is used.
+pub(super) fn buffer(len: usize) -> Option<Vec<u8>> {
+    let mut buffer = Vec::with_capacity(if len <= DOUBLED_LEN_MAX { len } else { 0 });
+    buffer.try_reserve_exact(len).is_ok().then_some(buffer)
+}
 
 /// A value that has a JSON form. [`object!`] implements it for structures.
 pub(crate) trait Render {
@@ -55,10 +69,10 @@ impl Json {
         Self::build(value, usize::MAX, |len| Some(Vec::with_capacity(len)))
     }
 
-    /// The same, unless its lists take it beyond `len_max` bytes, or there is no [buffer](memory::buffer) for it. It is then
+    /// The same, unless its lists take it beyond `len_max` bytes, or there is no [`buffer`] for it. It is then
     /// not [whole](Self::is_whole).
     pub(crate) fn up_to(value: &(impl Render + ?Sized), len_max: usize) -> Self {
-        Self::build(value, len_max, memory::buffer)
+        Self::build(value, len_max, buffer)
     }
 
     /// A long document is measured first, so that its buffer has no spare room.
@@ -105,7 +119,7 @@ impl Json {
 
     /// A response with status 200 and this document, indented if `pretty`.
     pub(crate) fn response(self, pretty: bool) -> Response {
-        self.try_response(200, pretty).unwrap_or_else(|| Purpose::Answers.refusal().into())
+        self.try_response(200, pretty).unwrap_or_else(|| NO_ROOM.into())
     }
 
     /// The same with any status. `None`: there is no memory for it.
@@ -562,7 +576,7 @@ mod tests {
         let endless = Object(|json: &mut Json| json.measured += 1 << 60);
         let json = || Json::up_to(&endless, usize::MAX);
         assert_eq!(json().response(false).status, 503);
-        assert_eq!(crate::evaluate::Answer::from(json()).finish(false), None);
+        assert!(!json().is_whole());
     }
 
     #[test]

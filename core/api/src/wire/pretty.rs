@@ -1,6 +1,6 @@
 //! Indented JSON, for people who read answers.
 
-use crate::memory;
+use crate::wire::json::buffer;
 
 /// A longer document is measured before it is indented.
 const GUESSED_LEN_MAX: usize = 16 << 10;
@@ -8,11 +8,11 @@ const GUESSED_LEN_MAX: usize = 16 << 10;
 /// Indents compact JSON by four spaces per level and appends a newline. Empty objects and arrays
 /// stay on one line. The last lines of a long document that is nested deeply are not indented.
 ///
-/// `None`: there is no [buffer](memory::buffer) for it.
+/// `None`: there is no [`buffer`] for it.
 pub(crate) fn indent(compact: &[u8]) -> Option<Vec<u8>> {
     let is_long = GUESSED_LEN_MAX < compact.len();
     let len = if is_long { write(compact, |_| {}) } else { compact.len() * 2 + 1 };
-    let mut out = memory::buffer(len)?;
+    let mut out = buffer(len)?;
     write(compact, |it| out.extend_from_slice(it));
     Some(out)
 }

@@ -439,3 +439,9 @@ pub(crate) fn catalog_index(topic: &Topic, snapshot: &Snapshot) -> Index {
 
 /// The node name that stands for the agent that received the request.
 pub(crate) const AGENT: &str = "_agent";
+
+#[test]
+fn an_answer_that_is_not_whole_needs_more_room() {
+    let finish = |len_max| Answer::from(Json::up_to(&["row"; 9][..], len_max)).finish(false);
+    assert_eq!([10, 100].map(|it| finish(it).is_some()), [false, true]);
+}

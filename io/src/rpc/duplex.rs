@@ -31,6 +31,7 @@ pub(super) struct Duplex<S> {
     is_incoming_long: bool,
     /// Since when a long frame has waited for its buffer.
     lacks_room_since: Option<Instant>,
+    has_gaps: fn([usize; 2]) -> bool,
 }
 
 /// A step of a connection.
@@ -54,6 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
             outgoing_peak: 0,
             is_incoming_long: false,
             lacks_room_since: None,
+            has_gaps,
         }
     }
 
@@ -67,7 +69,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex<S> {
         let was_long = std::mem::replace(&mut self.is_incoming_long, long.is_some());
         let fits = if long.is_some() { needed <= self.incoming.capacity() } else { !was_long };
         if !fits {
-            if long.is_some() && !has_gaps([needed; 2]) {
+            if long.is_some() && !(self.has_gaps)([needed; 2]) {
                 return false;
             }
             let rest = std::mem::replace(&mut self.incoming, BytesMut::with_capacity(needed));
@@ -153,4 +155,20 @@ async fn a_long_frame_takes_its_own_length_and_leaves_no_buffer() {
         assert_eq!(received, payload);
         assert!(duplex.incoming.capacity() < 3 * READ_LEN, "{}", duplex.incoming.capacity());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_frame_waits_for_room_and_then_ends_its_connection() {
+    let mut sent = BytesMut::new();
+    frame::put(&vec![1; 2 * READ_LEN], &mut sent);
+    let (mut peer, stream) = tokio::io::duplex(sent.len());
+    peer.write_all(&sent[100..]).await.unwrap();
+    let (mut duplex, start) = (Duplex::new(stream, sent[..100].into()), Instant::now());
+    duplex.has_gaps = |_| false;
+    assert_eq!(duplex.progress().await.unwrap_err().kind(), io::ErrorKind::OutOfMemory);
+    assert_eq!(start.elapsed(), WAIT_MAX);
+
+    duplex.has_gaps = |_| true;
+    assert_eq!(duplex.progress().await.unwrap(), Progress::Read);
+    assert_eq!(duplex.incoming, sent);
 }

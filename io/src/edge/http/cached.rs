@@ -84,7 +84,9 @@ pub(super) async fn answer(
             whole(&owned.as_request(), &own_api).await.unwrap_or_else(Response::from)
         };
         let is_guarded = request.token.is_some() || context.acl.is_on();
-        let response = cache.answer(policy, (is_guarded, is_cut_off, account), ask).await;
+        // Servers that are only busy still decide about a token.
+        let patience = if is_guarded && !is_cut_off { GUARDED_WAIT_MAX } else { WAIT_MAX };
+        let response = cache.answer(policy, (is_guarded, patience, account), ask).await;
         if response.status != TOO_LONG {
             return Ok(response.into());
         }
@@ -134,12 +136,12 @@ async fn whole(request: &Request<'_>, api: &Arc<Api>) -> Result<Response, Error>
 const TOO_LONG: u16 = 206;
 
 impl ResponseCache {
-    /// Returns an earlier answer, or the one that `ask` gets from the servers. If the request `is_guarded` by access
-    /// control, servers that are only busy still decide about its token, until the agent `is_cut_off`.
+    /// Returns an earlier answer, or the one that `ask` gets from the servers within the `patience`. If the request
+    /// `is_guarded` by access control, only an outage brings back an old answer.
     async fn answer(
         &self,
         Policy { key, fresh, fallback }: Policy,
-        (is_guarded, is_cut_off, account): (bool, bool, &Account),
+        (is_guarded, patience, account): (bool, Duration, &Account),
         ask: impl Future<Output = Response> + Send + 'static,
     ) -> Response {
         let hit = |age_max, has_failed| self.hit(&key, (age_max, has_failed), account);
@@ -148,11 +150,7 @@ impl ResponseCache {
         }
         let (refresh, has_failed) =
             self.lock().get(&key).map(|it| (Arc::clone(&it.refresh), it.has_failed)).unzip();
-        let patience = if is_guarded && !is_cut_off && has_failed != Some(true) {
-            GUARDED_WAIT_MAX
-        } else {
-            WAIT_MAX
-        };
+        let patience = if has_failed == Some(true) { WAIT_MAX } else { patience };
         let permit = timeout(patience, async { refresh?.acquire_owned().await.ok() }).await;
         if let Some(response) =
             if permit.is_ok() { hit(fresh, false) } else { hit(fresh.max(fallback), true) }
@@ -353,13 +351,14 @@ mod tests {
 
     async fn check(steps: &[(u64, u64, u16, &'static str, &str)], is_guarded: bool) {
         let (cache, account) = (ResponseCache::default(), Account::default());
+        let patience = if is_guarded { GUARDED_WAIT_MAX } else { WAIT_MAX };
         for &(pause, delay, status, body, want) in steps {
             sleep(Duration::from_secs(pause)).await;
             let ask = async move {
                 sleep(Duration::from_secs(delay)).await;
                 Response::text(status, body)
             };
-            let got = cache.answer(policy("cached"), (is_guarded, false, &account), ask).await;
+            let got = cache.answer(policy("cached"), (is_guarded, patience, &account), ask).await;
             let body = got.body.escape_ascii().to_string();
             assert_eq!(got.headers.iter().fold(body, |text, it| text + " " + &it.1), want);
         }

@@ -79,6 +79,7 @@ pub mod page;
 pub mod plan;
 #[doc(hidden)]
 pub mod regexp;
+pub mod repeated;
 pub mod v1;
 mod wan;
 pub mod wire;

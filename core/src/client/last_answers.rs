@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
 use tribune_api::dns::{self, Config, Question, Rcode, Source};
+use tribune_api::http::Response;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::excerpt::Subject;
@@ -34,7 +35,7 @@ pub struct AnswerKey {
 
 #[derive(Debug)]
 struct Last {
-    response: Bytes,
+    response: Response,
     /// When its question was sent.
     asked: Instant,
     /// When the servers have last failed to answer, or were last asked since then.
@@ -71,8 +72,9 @@ impl AnswerKey {
         self.token
     }
 
-    const fn len(&self, response: &Bytes) -> usize {
-        response.len() + 2 * self.form.len() + 256
+    fn len(&self, response: &Response) -> usize {
+        let headers: usize = response.headers.iter().map(|it| it.1.len()).sum();
+        response.body.len() + headers + 2 * self.form.len() + 384
     }
 }
 
@@ -107,7 +109,7 @@ impl LastAnswers {
         key: &AnswerKey,
         (view, now): (&View, Instant),
         config: &Config,
-    ) -> Option<Bytes> {
+    ) -> Option<Response> {
         let last = self.usable(key, (view, now), config)?;
         last.failed.get_or_insert(now);
         Some(last.response.clone())
@@ -131,7 +133,7 @@ impl LastAnswers {
     }
 
     /// A server has answered a question that was sent at `asked`. Only names that exist are remembered.
-    pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &[u8]) {
+    pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &Response) {
         if rcode == Rcode::ServFail || self.by_key.get(&key).is_some_and(|it| asked < it.asked) {
             return;
         }
@@ -143,7 +145,8 @@ impl LastAnswers {
             self.len -= it.len(&last.response);
         }
         if rcode == Rcode::NoError {
-            let response = Bytes::copy_from_slice(response);
+            let response =
+                Response { body: Bytes::copy_from_slice(&response.body), ..response.clone() };
             self.len += key.len(&response);
             self.by_key.insert(key, Last { response, asked, failed: None });
         }
@@ -192,9 +195,13 @@ mod tests {
         Instant::START + Duration::from_millis(millis)
     }
 
+    fn response(body: &'static [u8]) -> Response {
+        Response { body: body.into(), ..Response::empty(200) }
+    }
+
     fn with_one_answer() -> LastAnswers {
         let mut last = LastAnswers::default();
-        last.record(key(0), at(0), Rcode::NoError, b"first");
+        last.record(key(0), at(0), Rcode::NoError, &response(b"first"));
         last
     }
 
@@ -203,13 +210,13 @@ mod tests {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
         assert_eq!(last.patience(&key(0), (&view, at(1)), &config), Some(PATIENCE));
-        last.record(key(0), at(1), Rcode::ServFail, b"failure");
-        assert_eq!(last.repeat(&key(0), (&view, at(2)), &config).unwrap(), "first");
+        last.record(key(0), at(1), Rcode::ServFail, &response(b"failure"));
+        assert_eq!(last.repeat(&key(0), (&view, at(2)), &config).unwrap().body, "first");
         let waits = [3, 1_002, 1_003].map(|it| last.patience(&key(0), (&view, at(it)), &config));
         assert_eq!(waits, [Duration::ZERO, PATIENCE_IN_OUTAGE, Duration::ZERO].map(Some));
-        last.record(key(0), at(1_002), Rcode::NoError, b"second");
+        last.record(key(0), at(1_002), Rcode::NoError, &response(b"second"));
         assert_eq!(last.patience(&key(0), (&view, at(1_004)), &config), Some(PATIENCE));
-        last.record(key(0), at(1_004), Rcode::NxDomain, b"");
+        last.record(key(0), at(1_004), Rcode::NxDomain, &response(b""));
         assert_eq!((last.repeat(&key(0), (&view, at(1_005)), &config), last.len), (None, 0));
     }
 
@@ -217,11 +224,11 @@ mod tests {
     fn another_format_gets_the_newest_response_until_the_name_is_gone() {
         let (view, config) = (View::new(Context::new("dc1", "c1").into()), Config::new("dc1"));
         let mut last = with_one_answer();
-        last.record(key(0).with_format(1), at(1), Rcode::NoError, b"second");
+        last.record(key(0).with_format(1), at(1), Rcode::NoError, &response(b"second"));
         let mut repeat =
-            |it| last.repeat(&key(0).with_format(it), (&view, at(2)), &config).unwrap();
+            |it| last.repeat(&key(0).with_format(it), (&view, at(2)), &config).unwrap().body;
         assert_eq!([repeat(0), repeat(2)], ["first", "second"]);
-        last.record(key(0).with_format(2), at(3), Rcode::NxDomain, b"");
+        last.record(key(0).with_format(2), at(3), Rcode::NxDomain, &response(b""));
         assert_eq!((last.by_key.len(), last.len), (0, 0));
     }
 
@@ -252,9 +259,13 @@ mod tests {
     #[test]
     fn only_names_that_exist_take_room_and_the_oldest_give_way() {
         let mut last = with_one_answer();
-        (1..100).for_each(|it| last.record(key(it), at(it.into()), Rcode::NxDomain, &[0; 60_000]));
+        (1..100).for_each(|it| {
+            last.record(key(it), at(it.into()), Rcode::NxDomain, &response(&[0; 60_000]))
+        });
         assert_eq!(last.by_key.len(), 1);
-        (1..100).for_each(|it| last.record(key(it), at(it.into()), Rcode::NoError, &[0; 60_000]));
+        (1..100).for_each(|it| {
+            last.record(key(it), at(it.into()), Rcode::NoError, &response(&[0; 60_000]))
+        });
         assert!(last.len <= LEN_MAX);
         assert_eq!([0, 99].map(|it| last.by_key.contains_key(&key(it))), [false, true]);
     }

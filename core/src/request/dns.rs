@@ -12,7 +12,8 @@ use std::cell::Cell;
 use tribune_acl::{Caller, Resource};
 use tribune_api::acl::Credential;
 use tribune_api::dns::{
-    self, Answer, Config, Elsewhere, ForwardedQuestion, Question, Rcode, RecordData, Source,
+    self, Answer, Config, Elsewhere, ForwardedQuestion, OwnRecords, Question, Rcode, RecordData,
+    Source,
 };
 use tribune_api::operator;
 use tribune_api::plan::{Consistency, Read};
@@ -182,6 +183,21 @@ impl Attempt {
         }
         found.elsewhere = lacking.take().or(found.elsewhere);
         found
+    }
+
+    /// The records of the client agent that has forwarded a question, after this server has answered it.
+    pub fn own_records(
+        &self,
+        (view, now): (&View, Instant),
+        question: &Question<'_>,
+        config: &Config,
+    ) -> Option<OwnRecords> {
+        if self.is_remote || !config.allow_stale {
+            return None;
+        }
+        let caller = view.caller(self.token(view).map(|it| it.digest), now)?;
+        let visibility = caller.visibility_of(&[Resource::Node, Resource::Service]);
+        OwnRecords::find(question, (view.snapshot.reader(&visibility), &view.coordinates), config)
     }
 
     /// The call after which the question starts again, [confirmed](Self::confirmed). `None`: `elsewhere` is not

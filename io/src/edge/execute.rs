@@ -7,6 +7,7 @@ use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_api::memory::{self, CONNECTION_LEN};
 use tribune_api::operator::OperatorReply;
+use tribune_api::repeated::OwnHealth;
 use tribune_api::{acl, snapshot};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
@@ -130,6 +131,17 @@ impl AgentHandle {
         from: Option<&'a Recipient>,
     ) -> Arrival<'a, AnswerCache> {
         Arrival { from, view, now: self.now(), answers: self.answers() }
+    }
+
+    /// Reads the health of these instances of the agent, for an answer that it repeats.
+    pub(super) async fn own_health(&self, ids: Vec<&str>) -> OwnHealth {
+        let mut health = OwnHealth::default();
+        for id in ids {
+            if let Ok(reply) = self.submit(Call::from(OwnHealth::call(id))).await {
+                health.insert(id, &Answer::from(reply).response);
+            }
+        }
+        health
     }
 
     /// Reports a request that only the permissive mode permits.

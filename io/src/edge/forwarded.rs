@@ -144,8 +144,8 @@ async fn answer(
         Request::Report => Box::pin(answer_report(agent, peer, None)).await,
         Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
         Request::Dns(question) => {
-            let body = dns::answer_forwarded(agent, dns, *question, &recipient).await;
-            return Reply::to_forward(Ok(Response { body, ..Response::empty(200) }));
+            let response = dns::answer_forwarded(agent, dns, *question, &recipient).await;
+            return Reply::to_forward(Ok(response));
         }
     };
     Reply::to_forward(match answer {

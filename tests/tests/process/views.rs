@@ -205,6 +205,51 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
 }
 
 #[test]
+fn a_repeated_answer_follows_the_own_services_and_checks_of_the_agent() {
+    let mut all = Datacenter::start(Mode::Secure);
+    let (client, servers) = (&all.client, &mut all.cluster.servers);
+    let put = |path: &str, body: Value| assert_eq!(client.put(path, body.to_string()).status, 200);
+    put("/v1/agent/token/dns", json!({ "Token": client.token }));
+    // All instances of the agent have the same address.
+    for (id, name, port) in [("a", "web", 1), ("b", "web", 2), ("c", "db", 3)] {
+        let check = json!({ "CheckID": id, "TTL": "1h", "Status": "passing" });
+        let service = json!({ "ID": id, "Name": name, "Port": port, "Check": check });
+        put("/v1/agent/service/register", service);
+    }
+    let other = json!({ "Node": "x", "Address": "10.0.0.9", "Service": { "Service": "web" } });
+    put("/v1/catalog/register", other);
+    for name in ["web", "db"] {
+        let query =
+            json!({ "Name": name, "Service": { "Service": name, "IgnoreCheckIDs": ["c"] } });
+        assert_eq!(client.call("POST", "/v1/query", query.to_string().as_bytes()).status, 200);
+    }
+    let mut hosts = question("web.query.consul");
+    *hosts.iter_mut().nth_back(2).unwrap() = 33;
+    // The addresses, the SRV records and the rows of `web`, and the answer for `db`.
+    let counts = || {
+        let rows = client.get("/v1/query/web/execute?cached").json()["Nodes"].take();
+        let (addresses, hosts) =
+            (resolve(client, "web.query").1, answer_count(&client.dns(&hosts)));
+        (addresses, hosts, rows.as_array().map_or(0, Vec::len), resolve(client, "db.query"))
+    };
+    eventually("all instances are known", || counts() == (2, 3, 3, (0, 1)));
+    servers.iter_mut().for_each(Agent::kill);
+    eventually("the cached answer is no longer fresh", || {
+        client.get("/v1/query/web/execute?cached").header("x-consul-knownleader") == Some("false")
+    });
+    for (change, want) in [
+        ("check/fail/a", (2, 2, 2, (0, 1))),
+        ("service/deregister/b", (1, 1, 1, (0, 1))),
+        ("check/pass/a", (2, 2, 2, (0, 1))),
+        ("check/fail/c", (2, 2, 2, (0, 1))),
+        ("maintenance?enable=true", (1, 1, 1, (SERVFAIL, 0))),
+    ] {
+        assert_eq!(client.put(&format!("/v1/agent/{change}"), "").status, 200);
+        assert_eq!(counts(), want, "{change}");
+    }
+}
+
+#[test]
 fn rendered_answers_count_for_the_size_of_the_views() {
     let server = Agent::durable();
     let join = format!("-retry-join={}", server.lan);

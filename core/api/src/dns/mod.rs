@@ -23,6 +23,7 @@ mod forward;
 mod host;
 mod lookup;
 pub mod name;
+mod own;
 mod record;
 mod reverse;
 mod service;
@@ -36,6 +37,7 @@ mod tests;
 pub use answer::{Source, answer, answer_from_excerpt, answer_from_excerpts, source, unavailable};
 pub use config::{Config, Recursors, ServiceTtl, Soa};
 pub use forward::ForwardedQuestion;
+pub use own::{Destination, OwnRecords};
 pub use record::{
     Answer, Elsewhere, Owner, Question, Rcode, Record, RecordData, RecordKind, SoaData,
 };

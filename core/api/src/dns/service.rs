@@ -8,7 +8,7 @@ use tribune_base::rng::Rng;
 use super::host::{self, Target};
 use super::lookup::Candidate;
 use super::zone::Zone;
-use super::{Answer, Owner, Question, Record, RecordData, RecordKind, alias, txt};
+use super::{Answer, Destination, Owner, Question, Record, RecordData, RecordKind, alias, txt};
 
 /// Adds the addresses of `candidates`, in their order.
 ///
@@ -79,11 +79,7 @@ pub(super) fn hosts(
 
         let (address, is_node) =
             registered(candidate, RecordKind::Srv, name, zone.config.wan_addresses);
-        let target = match address {
-            Target::Ip(_) if is_node => zone.node_name(&node.name),
-            Target::Ip(address) => zone.address_name(address),
-            Target::Host(host) => host.to_owned(),
-        };
+        let (target, port) = host_and_port(zone, candidate, (address, is_node));
         let rows = &mut answer.additionals;
         // Several instances can have the same host.
         if named.insert(target.clone()) {
@@ -101,9 +97,39 @@ pub(super) fn hosts(
             let owner = zone.node_name(&node.name);
             rows.extend(txt::rows(node, &Owner::Name(owner), ttl, rng));
         }
-        let port = u16::try_from(host::port(service, zone.config.wan_addresses)).unwrap_or(0);
         let data = RecordData::Srv { priority: 1, weight: candidate.weight(), port, target };
         answer.answers.push(Record::of_question(ttl, data));
+    }
+}
+
+/// The host and the port in the SRV record of an instance with this [`registered`] address.
+fn host_and_port(
+    zone: &Zone<'_>,
+    Candidate { node, service, .. }: &Candidate<'_>,
+    (address, is_node): (Target<'_>, bool),
+) -> (String, u16) {
+    let host = match address {
+        Target::Ip(_) if is_node => zone.node_name(&node.name),
+        Target::Ip(address) => zone.address_name(address),
+        Target::Host(host) => host.to_owned(),
+    };
+    (host, u16::try_from(host::port(service, zone.config.wan_addresses)).unwrap_or(0))
+}
+
+/// Where the record of an instance leads.
+pub(super) fn destination(
+    zone: &Zone<'_>,
+    kind: RecordKind,
+    name: &str,
+    candidate: &Candidate<'_>,
+) -> Destination {
+    match registered(candidate, kind, name, zone.config.wan_addresses) {
+        address if kind == RecordKind::Srv => {
+            let (host, port) = host_and_port(zone, candidate, address);
+            (host.trim_end_matches('.').to_ascii_lowercase(), Some(port))
+        }
+        (Target::Ip(address), _) => (address.to_string(), None),
+        (Target::Host(host), _) => (host.to_ascii_lowercase(), None),
     }
 }
 

@@ -379,7 +379,11 @@ const HEADERS: &[&str] = &[
     NEXT_AFTER,
     FENCING_TOKEN,
     FILTERED,
+    OWN_RECORDS,
 ];
+
+/// Goes with the response to a DNS question that a client agent has forwarded. No client gets it.
+pub(crate) const OWN_RECORDS: &str = "X-Own-Records";
 
 /// Tells a caller with a token that an answer lacks rows which it may not see.
 pub const FILTERED: &str = "X-Consul-Results-Filtered-By-ACLs";

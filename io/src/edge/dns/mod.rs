@@ -32,7 +32,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tribune_acl::Caller;
 use tribune_api::acl::Credential;
-use tribune_api::dns::{self, Config, Elsewhere, ForwardedQuestion, Question, Rcode};
+use tribune_api::dns::{self, Config, Elsewhere, ForwardedQuestion, OwnRecords, Question, Rcode};
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::query::{Execution, QuerySource, Rows};
@@ -256,7 +256,7 @@ async fn ask_outside<S: Source>(
         (Elsewhere::Datacenter(datacenter), Some(agent)) => {
             let recipient = Recipient::Datacenter(datacenter);
             match ask(agent, question, &**source, recipient).await {
-                Ok(response) => response,
+                Ok(response) => response.body,
                 Err(Error::NoPathToDatacenter) => fallback,
                 Err(_) => recursor::failure(&**source, question),
             }
@@ -277,7 +277,7 @@ fn ask<S: Source>(
     question: &ReceivedQuestion,
     source: &S,
     recipient: Recipient,
-) -> impl Future<Output = Result<Bytes, Error>> + use<S> {
+) -> impl Future<Output = Result<Response, Error>> + use<S> {
     let config = &*source.config();
     let forwarded = ForwardedQuestion {
         packet: question.packet.clone(),
@@ -290,7 +290,7 @@ fn ask<S: Source>(
     };
     let call = source.attempt().forward(forwarded, recipient, &agent.view());
     let agent = agent.clone();
-    async move { Ok(Response::from(Answer::from(agent.submit(call).await?)).body) }
+    async move { Ok(Response::from(Answer::from(agent.submit(call).await?))) }
 }
 
 /// Answers a question that another agent has forwarded to this server. `own` are the settings of this server.
@@ -299,7 +299,7 @@ pub(crate) async fn answer_forwarded(
     own: &Settings,
     forwarded: ForwardedQuestion,
     recipient: &Recipient,
-) -> Bytes {
+) -> Response {
     let attempt = Attempt::forwarded(&forwarded, recipient);
     let settings = Settings::new(attempt.config(&forwarded, &own.get()));
     let source = Arc::new(Catalog { attempt, ..Catalog::new(agent.clone(), settings, None) });
@@ -307,10 +307,14 @@ pub(crate) async fn answer_forwarded(
     let from = (forwarded.client, 0).into();
     let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
     let (response, elsewhere) = respond(&source, &question, None);
-    match elsewhere {
+    let body = match elsewhere {
         Some(elsewhere) => ask_elsewhere(&source, &question, elsewhere, response).await,
         None => response,
-    }
+    };
+    let own = wire::with_question(&question.packet, |_, it| {
+        source.attempt.own_records((&agent.view(), agent.now()), it, &source.config())
+    });
+    Response { body, headers: own.iter().map(OwnRecords::header).collect(), ..Response::empty(200) }
 }
 
 /// Executes a prepared query, and returns the instances that it finds in any datacenter. Returns `None` if

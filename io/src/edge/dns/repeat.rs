@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use tribune_api::dns::Rcode;
+use tribune_api::dns::{OwnRecords, Rcode};
 use tribune_api::error::Error;
 use tribune_core::Call;
 use tribune_core::request::dns::{AnswerKey, LastAnswers};
@@ -23,19 +23,19 @@ pub(super) async fn ask_server(
     let (config, asked) = (source.config(), agent.now());
     let asking = ask(agent, question, source, Recipient::AnyServer);
     let Some(key) = answer_key(question, (source.attempt(), &agent.view()), &config) else {
-        return asking.await.ok();
+        return Some(asking.await.ok()?.body);
     };
     let (own_agent, own_key) = (agent.clone(), key.clone());
     let recording = async move {
         let response = asking.await.ok()?;
         let rcode = [Rcode::NoError, Rcode::ServFail]
             .into_iter()
-            .find(|it| rcode(&response) == Some(*it as u8));
+            .find(|it| rcode(&response.body) == Some(*it as u8));
         if rcode == Some(Rcode::ServFail) {
             forget_if_revoked(&own_agent, &own_key).await;
         }
         lock(&own_agent).record(own_key, asked, rcode.unwrap_or(Rcode::NxDomain), &response);
-        Some(response)
+        Some(response.body)
     };
     let patience = lock(agent).patience(&key, (&agent.view(), asked), &config);
     let response = match patience {
@@ -48,7 +48,10 @@ pub(super) async fn ask_server(
         return response;
     }
     let last = lock(agent).repeat(&key, (&agent.view(), agent.now()), &config);
-    last.and_then(|it| adapted(&it, question, &config)).map(Bytes::from).or(response)
+    let Some(last) = last else { return response };
+    let own = OwnRecords::of(&last);
+    let withdrawn = own.withdrawn(&agent.own_health(own.ids().collect()).await);
+    adapted((&last.body, &withdrawn), question, &config).map(Bytes::from).or(response)
 }
 
 /// A server also fails a question whose token it does not know.

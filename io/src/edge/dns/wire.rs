@@ -1,6 +1,7 @@
 //! Decodes questions, and encodes answers within the length that the client accepts.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, RData};
 use tribune_api::dns::{
-    self, Answer, Config, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
+    self, Answer, Config, Destination, Elsewhere, Owner, Question, Rcode, RecordData, RecordKind,
 };
 use tribune_api::query::{QuerySource, Rows};
 use tribune_base::rng::Rng;
@@ -155,13 +156,23 @@ pub(super) fn answer_key(
     agent: (&Attempt, &View),
     config: &Config,
 ) -> Option<AnswerKey> {
-    let (message, (spelled, kind_and_class)) =
-        (Message::from_vec(packet).ok()?, first_question(packet)?);
-    let (query, client) =
-        (message.queries.first()?, Client::new(*transport, message.edns.as_ref()));
-    let subnet = client.edns.as_ref().and_then(|it| it.subnet.as_deref()).unwrap_or_default();
-    let form = [&spelled.to_ascii_lowercase(), kind_and_class, subnet].concat();
-    let format = u32::from(client.edns.is_some()) << 16 | client.len_max as u32;
+    with_question(packet, |message, question| {
+        let (spelled, kind_and_class) = first_question(packet)?;
+        let client = Client::new(*transport, message.edns.as_ref());
+        let subnet = client.edns.as_ref().and_then(|it| it.subnet.as_deref()).unwrap_or_default();
+        let form = [&spelled.to_ascii_lowercase(), kind_and_class, subnet].concat();
+        let format = u32::from(client.edns.is_some()) << 16 | client.len_max as u32;
+        Some(AnswerKey::new(agent, question, config, form).with_format(format))
+    })
+}
+
+/// Decodes a packet, and passes on the name and the type of its question.
+pub(super) fn with_question<T>(
+    packet: &[u8],
+    read: impl FnOnce(&Message, &Question<'_>) -> Option<T>,
+) -> Option<T> {
+    let message = Message::from_vec(packet).ok()?;
+    let query = message.queries.first()?;
     let (mut name, kind) = (String::new(), kind(query.query_type().into()));
     write_name(query.name(), &mut name);
     let question = Question {
@@ -171,19 +182,26 @@ pub(super) fn answer_key(
         query_source: &QuerySource::default(),
         found: None,
     };
-    Some(AnswerKey::new(agent, &question, config, form).with_format(format))
+    read(&message, &question)
 }
 
 /// Returns the response to an earlier question as one to this question: with its id, flags, spelling and EDNS, and with the
-/// records that fit.
+/// records that fit and are not `withdrawn`. `None`: all are withdrawn, and only servers know whether the name has others.
 pub(super) fn adapted(
-    response: &[u8],
+    (response, withdrawn): (&[u8], &BTreeSet<&Destination>),
     question: &ReceivedQuestion,
     config: &Config,
 ) -> Option<Vec<u8>> {
     let (mut message, request) =
         (Message::from_vec(response).ok()?, Message::from_vec(&question.packet).ok()?);
     let client = Client::new(question.transport, request.edns.as_ref());
+    let count = message.answers.len();
+    message.answers.retain(|it| destination(&it.data).is_none_or(|it| !withdrawn.contains(&it)));
+    if message.answers.len() < count {
+        let name = request.queries.first()?.name();
+        message.answers.iter().find(|it| it.name == *name)?;
+        drop_unused_hosts(&mut message);
+    }
     message.metadata.id = request.metadata.id;
     message.metadata.recursion_desired = request.metadata.recursion_desired;
     message.metadata.checking_disabled = request.metadata.checking_disabled;
@@ -201,14 +219,30 @@ pub(super) fn adapted(
         }
         let count = message.answers.len().checked_sub(1)? * 3 / 4;
         message.answers.truncate(count);
-        let is_target = |name: &Name| {
-            message
-                .answers
-                .iter()
-                .any(|it| matches!(&it.data, RData::SRV(it) if it.target == *name))
-        };
-        message.additionals.retain(|it| is_target(&it.name));
+        drop_unused_hosts(&mut message);
         message.metadata.truncation |= config.enable_truncate || count == 0;
+    }
+}
+
+/// Keeps only the additional records about the hosts of SRV records.
+fn drop_unused_hosts(Message { answers, additionals, .. }: &mut Message) {
+    additionals.retain(|host| {
+        answers.iter().any(|it| matches!(&it.data, RData::SRV(it) if it.target == host.name))
+    });
+}
+
+fn destination(data: &RData) -> Option<Destination> {
+    let host = |name: &Name| {
+        let mut text = String::new();
+        write_name(name, &mut text);
+        text.trim_end_matches('.').to_ascii_lowercase()
+    };
+    if let RData::SRV(it) = data {
+        Some((host(&it.target), Some(it.port)))
+    } else if let RData::CNAME(it) = data {
+        Some((host(it), None))
+    } else {
+        data.ip_addr().map(|it| (it.to_string(), None))
     }
 }
 

@@ -12,6 +12,7 @@ use tribune_api::cached::{Key, Policy, ViewTerms};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::memory::{self, Purpose, Rank};
+use tribune_api::repeated::OwnRows;
 use tribune_base::time::Duration;
 use tribune_core::Answer;
 
@@ -87,12 +88,32 @@ pub(super) async fn answer(
         // Servers that are only busy still decide about a token.
         let patience = if is_guarded && !is_cut_off { GUARDED_WAIT_MAX } else { WAIT_MAX };
         let response = cache.answer(policy, (is_guarded, patience, account), ask).await;
+        if response.meta.is_some_and(|it| !it.known_leader)
+            && !is_server
+            && let Some(rows) = OwnRows::of(request, &response.body, &context)
+        {
+            return with_own_health(response, &rows, api).await.map(Answer::from);
+        }
         if response.status != TOO_LONG {
             return Ok(response.into());
         }
     }
     let answer = super::answer_in_pieces(&sent, api).await?;
     Ok(Answer { response: miss(answer.response), ..answer })
+}
+
+/// Applies the agent's own services and checks to an answer that no leader has confirmed.
+async fn with_own_health(response: Response, rows: &OwnRows, api: &Api) -> Result<Response, Error> {
+    let (account, len) = (api.agent.protection().account(), response.body.len());
+    let purpose = (Purpose::Answers, Rank::of("", len));
+    let _copy = if memory::CONNECTION_LEN < len {
+        Some(account.wait_for(purpose, len, Instant::now() + crate::account::WAIT_MAX).await?)
+    } else {
+        None
+    };
+    let mut body = rows.amended(&api.agent.own_health(rows.ids().collect()).await)?;
+    account.hold(&mut body, None);
+    Ok(Response { body, ..response })
 }
 
 const fn is_whole(answer: &Answer) -> bool {

@@ -111,9 +111,8 @@ impl Execution {
         snapshot: Reader<'a>,
         coordinates: &Coordinates,
     ) -> Vec<HealthInstance<'a>> {
+        let mut found = self.selected(query, snapshot);
         let (rules, snapshot) = (&query.service, snapshot.for_query(query));
-        let route = if rules.connect || self.connect { Route::Connect } else { Route::Direct };
-        let mut found = select(rules, route, snapshot);
         Rng::new(self.seed).shuffle(&mut found);
         if let Some(near) = self.near(rules, snapshot) {
             coordinates.sort(&mut found, near, snapshot, |it| &it.node.name);
@@ -128,6 +127,17 @@ impl Execution {
             found.truncate(self.limit);
         }
         found
+    }
+
+    /// All instances that a query selects in this datacenter, sorted by node and id.
+    pub(crate) fn selected<'a>(
+        &self,
+        query: &PreparedQuery,
+        snapshot: Reader<'a>,
+    ) -> Vec<HealthInstance<'a>> {
+        let route =
+            if query.service.connect || self.connect { Route::Connect } else { Route::Direct };
+        select(&query.service, route, snapshot.for_query(query))
     }
 
     /// The node from which distances are measured. The request takes precedence over the prepared

@@ -1,0 +1,107 @@
+//! The records that stand for the instances of the client agent that has forwarded a question. A server sends them beside
+//! its response, because a record does not name its service. The agent needs them to [repeat](crate::repeated) the response.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use tribune_state::Reader;
+use tribune_state::mesh::Route;
+
+use super::lookup::{self, Candidate};
+use super::name::{self, Lookup};
+use super::zone::Zone;
+use super::{Config, Question, service};
+use crate::repeated::{OWN_MAX, OwnHealth};
+use crate::v1::coordinate::Coordinates;
+use crate::v1::query::{Execution, Resolved};
+use crate::wire::http::{OWN_RECORDS, Response};
+
+/// Where a record leads: an address, or a host in lower case and without the last dot. Only SRV records have a port.
+pub type Destination = (String, Option<u16>);
+
+/// The instances of one agent that a name has, and the rules for their health.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct OwnRecords {
+    /// Each with its id. No instance of another node has one of these destinations.
+    instances: Vec<(String, Destination)>,
+    only_passing: bool,
+    ignored_checks: Vec<String>,
+}
+
+impl OwnRecords {
+    /// Finds the instances on the node of `config`. `None`: the name has none.
+    pub fn find(
+        question: &Question<'_>,
+        (snapshot, coordinates): (Reader<'_>, &Coordinates),
+        config: &Config,
+    ) -> Option<Self> {
+        let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
+        let (parsed, datacenter) = (name::parse(&name, config).ok()?, &config.datacenter);
+        let mut own = Self { only_passing: config.only_passing, ..Self::default() };
+        let candidates = match parsed.lookup {
+            _ if parsed.datacenter.is_some_and(|it| it != datacenter) => return None,
+            Lookup::Service { name, tag } | Lookup::Location { name, tag } => {
+                lookup::candidates(snapshot, config, name, Route::Direct, tag)
+            }
+            Lookup::Mesh(name, route) => lookup::candidates(snapshot, config, name, route, None),
+            Lookup::PreparedQuery(name) => {
+                let resolved = Resolved::find(snapshot, name).ok()?;
+                let query = resolved.query();
+                own.only_passing = query.service.only_passing;
+                own.ignored_checks = query.service.ignore_check_ids.clone().unwrap_or_default();
+                let instances = Execution::default().selected(query, snapshot);
+                instances.iter().map(Candidate::of).collect()
+            }
+            Lookup::Address(_)
+            | Lookup::Apex
+            | Lookup::Inner
+            | Lookup::Node(_)
+            | Lookup::Reverse(_) => return None,
+        };
+        let is_own = |it: &&Candidate<'_>| it.node.name.eq_ignore_ascii_case(&config.node);
+        if !(1..=OWN_MAX).contains(&candidates.iter().filter(is_own).count()) {
+            return None;
+        }
+        let domain = parsed.domain;
+        let zone =
+            Zone { config, snapshot, coordinates, datacenter, domain, now_unix: 0, excerpts: None };
+        let destination = |it| service::destination(&zone, question.kind, &name, it);
+        let shared: BTreeSet<_> =
+            candidates.iter().filter(|it| !is_own(it)).map(destination).collect();
+        let all =
+            candidates.iter().filter(is_own).map(|it| (it.service.id.clone(), destination(it)));
+        own.instances = all.filter(|it| !shared.contains(&it.1)).collect();
+        Some(own)
+    }
+
+    /// The header with which a server sends these. Earlier releases ignore it.
+    pub fn header(&self) -> (&'static str, String) {
+        (OWN_RECORDS, serde_json::to_string(self).expect("texts and numbers are JSON"))
+    }
+
+    /// Reads that header.
+    pub fn of(response: &Response) -> Self {
+        let header = response.headers.iter().find(|it| it.0 == OWN_RECORDS);
+        header.and_then(|it| serde_json::from_str(&it.1).ok()).unwrap_or_default()
+    }
+
+    /// The ids of the instances.
+    pub fn ids(&self) -> impl Iterator<Item = &str> {
+        self.instances.iter().map(|it| it.0.as_str())
+    }
+
+    /// The destinations that have no usable instance left.
+    pub fn withdrawn(&self, health: &OwnHealth) -> BTreeSet<&Destination> {
+        let accepts = |check: &str, status: &str| {
+            status == "passing"
+                || status == "warning" && !self.only_passing
+                || self.ignored_checks.iter().any(|it| it == check)
+        };
+        let mut withdrawn: BTreeSet<_> = self.instances.iter().map(|it| &it.1).collect();
+        for (_, it) in self.instances.iter().filter(|it| !health.is_withdrawn(&it.0, accepts)) {
+            withdrawn.remove(it);
+        }
+        withdrawn
+    }
+}

@@ -1,0 +1,221 @@
+//! The agent's own instances in an answer that it repeats without servers. The agent knows their health better than the
+//! answer does. [`OwnRows`] finds them in JSON, and [`OwnRecords`](crate::dns::OwnRecords) in DNS.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use tribune_state::catalog::SERF_HEALTH;
+
+use crate::plan::Context;
+use crate::v1::agent::AgentCall;
+use crate::wire::error::Error;
+use crate::wire::http::{Request, Response};
+use crate::wire::parameter::pairs;
+
+/// The current checks of some instances of this agent, by id. `None`: the agent no longer has the instance.
+#[derive(Debug, Default)]
+pub struct OwnHealth(BTreeMap<String, Option<Vec<Value>>>);
+
+impl OwnHealth {
+    /// The call that reads the health of an instance.
+    pub fn call(id: &str) -> AgentCall {
+        AgentCall::HealthById { id: id.to_owned(), text: false, pretty: false }
+    }
+
+    /// Records the response to that call.
+    pub fn insert(&mut self, id: &str, response: &Response) {
+        if let Ok(health) = serde_json::from_slice::<Value>(&response.body) {
+            self.0.insert(id.to_owned(), (response.status != 404).then(|| checks(&health).into()));
+        }
+    }
+
+    /// Whether the instance is gone, or has a check whose id and status a list does not accept.
+    pub(crate) fn is_withdrawn(&self, id: &str, accepts: impl Fn(&str, &str) -> bool) -> bool {
+        let fails = |it: &Vec<Value>| statuses(it).any(|(id, status)| !accepts(id, status));
+        self.0.get(id).is_some_and(|it| it.as_ref().is_none_or(fails))
+    }
+}
+
+/// A list of instances in JSON, of which some are this agent's.
+#[derive(Debug)]
+pub struct OwnRows {
+    body: Bytes,
+    kind: ListKind,
+    /// Where each row is in the body, and its id if it is this agent's. Invariant: one of them is.
+    rows: Vec<(Range<usize>, Option<String>)>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum ListKind {
+    All,
+    Passing,
+    PreparedQuery,
+}
+
+impl OwnRows {
+    /// Finds the instances of this agent in the answer to a request. `None`: it has none.
+    pub fn of(request: &Request<'_>, body: &Bytes, context: &Context) -> Option<Self> {
+        let text = str::from_utf8(body).ok()?;
+        let node = Value::from(&*context.node).to_string();
+        let is_passing =
+            |(name, value): (&str, &str)| name == "passing" && !value.starts_with(['0', 'f', 'F']);
+        let (kind, start) = match request.path.split('/').collect::<Vec<_>>()[..] {
+            _ if !text.contains(&node) => return None,
+            [_, _, "query", ..] => (ListKind::PreparedQuery, text.find(r#""Nodes":"#)?),
+            [_, _, "health", "service" | "connect", ..] if pairs(request.query).any(is_passing) => {
+                (ListKind::Passing, 0)
+            }
+            [_, _, "catalog" | "health", "service" | "connect", ..] => (ListKind::All, 0),
+            _ => return None,
+        };
+        let own_id = |row: &str| {
+            let row: Value = Some(row).filter(|it| it.contains(&node))?.parse().ok()?;
+            let (node, id) = match row.get("ServiceID") {
+                Some(id) => (&row, id),
+                None => (&row["Node"], &row["Service"]["ID"]),
+            };
+            let is_own = node["Node"] == *context.node && node["Datacenter"] == *context.datacenter;
+            id.as_str().filter(|_| is_own).map(str::to_owned)
+        };
+        let rows = elements(text, start)?.into_iter().map(|it| (it.clone(), own_id(&text[it])));
+        let list = Self { body: body.clone(), kind, rows: rows.collect() };
+        (1..=OWN_MAX).contains(&list.ids().count()).then_some(list)
+    }
+
+    /// The ids of the agent's instances.
+    pub fn ids(&self) -> impl Iterator<Item = &str> {
+        self.rows.iter().filter_map(|it| it.1.as_deref())
+    }
+
+    /// The body with the current health of these instances.
+    ///
+    /// # Errors
+    ///
+    /// No instance of a prepared query is left. Only servers know which others it would select.
+    pub fn amended(&self, health: &OwnHealth) -> Result<Bytes, Error> {
+        let (start, end) = (self.rows[0].0.start, self.rows[self.rows.len() - 1].0.end);
+        let rows = self.rows.iter().filter_map(|(place, id)| {
+            let row = self.body.slice(place.clone());
+            if let Some(id) = id { self.amended_row(row, id, health) } else { Some(row) }
+        });
+        let mut parts = vec![self.body.slice(..start)];
+        parts.extend(rows.flat_map(|it| [Bytes::from_static(b","), it]).skip(1));
+        if parts.len() == 1 && self.kind == ListKind::PreparedQuery {
+            return Err(Error::NoServers);
+        }
+        parts.push(self.body.slice(end..));
+        Ok(parts.concat().into())
+    }
+
+    /// `None`: the list no longer has the instance.
+    fn amended_row(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
+        let mut row: Value = serde_json::from_slice(&text).ok()?;
+        let before: BTreeMap<_, _> = statuses(checks(&row)).collect();
+        let accepts = |check: &str, status: &str| match self.kind {
+            // The servers have listed the instance with this status.
+            _ if before.get(check) == Some(&status) => true,
+            ListKind::All => true,
+            ListKind::Passing => status == "passing",
+            ListKind::PreparedQuery => status != "critical",
+        };
+        if health.is_withdrawn(id, accepts) {
+            return None;
+        }
+        let Some(Some(own)) = health.0.get(id) else { return Some(text) };
+        let of_agent = checks(&row).iter().filter(|it| it["CheckID"] == SERF_HEALTH);
+        let now: Vec<_> = of_agent.chain(own).cloned().collect();
+        if row.get("Checks").is_none() || before == statuses(&now).collect() {
+            return Some(text);
+        }
+        row["Checks"] = now.into();
+        Some(row.to_string().into())
+    }
+}
+
+/// The places of the elements of the first array after `start`. Parsing all of them would take ten times their memory.
+fn elements(text: &str, start: usize) -> Option<Vec<Range<usize>>> {
+    let (mut at, mut places) = (start + text[start..].find('[')?, Vec::new());
+    while !text[at..].starts_with(']') {
+        let rest = text.get(at + 1..)?;
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        places.push(at + 1..at + 1 + values.byte_offset());
+        at = text.len() - rest[values.byte_offset()..].trim_start().len();
+    }
+    Some(places)
+}
+
+fn checks(instance: &Value) -> &[Value] {
+    instance["Checks"].as_array().map_or(&[], Vec::as_slice)
+}
+
+fn statuses(checks: &[Value]) -> impl Iterator<Item = (&str, &str)> {
+    checks.iter().filter_map(|it| it["CheckID"].as_str().zip(it["Status"].as_str()))
+}
+
+/// An answer with more instances of the agent stays as it is, because each takes a call.
+pub(crate) const OWN_MAX: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::wire::http::Method;
+
+    fn row(node: &str, datacenter: &str, status: &str) -> Value {
+        json!({
+            "Node": { "Node": node, "Datacenter": datacenter },
+            "Service": { "ID": "web", "Tags": ["c1", "],["] },
+            "Checks": [{ "CheckID": "alive", "Status": status }],
+        })
+    }
+
+    /// The answer of `c1`, whose instance has this status or is gone.
+    fn amended(target: &str, list: &Value, status: Option<&str>) -> Option<Value> {
+        let (path, query) = target.split_once('?').unwrap();
+        let (request, mut health) =
+            (Request::new(Method::Get, path, query, Bytes::new()), OwnHealth::default());
+        let current = row("", "", status.unwrap_or_default()).to_string();
+        health.insert("web", &Response::text(status.map_or(404, |_| 200), current));
+        let [compact, pretty] = [format!("{list}"), format!("{list:#}\n")].map(|body| {
+            let rows = OwnRows::of(&request, &body.into(), &Context::new("dc1", "c1")).unwrap();
+            rows.amended(&health).ok().map(|it| serde_json::from_slice(&it).unwrap())
+        });
+        assert_eq!(compact, pretty);
+        compact
+    }
+
+    #[test]
+    fn a_list_has_the_current_checks_of_the_agent_or_omits_its_instance() {
+        let list = |own: Option<&str>| -> Value {
+            let others = [row("c2", "dc1", "passing"), row("c1", "dc2", "passing")];
+            own.map(|it| row("c1", "dc1", it)).into_iter().chain(others).collect()
+        };
+        for (query, status, want) in [
+            ("passing", Some("passing"), Some("passing")),
+            ("passing", Some("warning"), None),
+            ("passing=false", Some("critical"), Some("critical")),
+            ("", None, None),
+        ] {
+            let target = format!("/v1/health/service/web?{query}");
+            assert_eq!(amended(&target, &list(Some("passing")), status), Some(list(want)));
+        }
+        let catalog = json!([{ "Node": "c1", "Datacenter": "dc1", "ServiceID": "web" }]);
+        let got =
+            [Some("critical"), None].map(|it| amended("/v1/catalog/service/a?", &catalog, it));
+        assert_eq!(got, [Some(catalog), Some(json!([]))]);
+    }
+
+    #[test]
+    fn a_prepared_query_fails_rather_than_list_nothing() {
+        let list = |status| json!({ "Service": "[", "Nodes": [row("c1", "dc1", status)], "A": 1 });
+        let after = |before, now| amended("/v1/query/pq/execute?", &list(before), Some(now));
+        assert_eq!(after("passing", "warning"), Some(list("warning")));
+        assert_eq!(after("passing", "critical"), None);
+        assert_eq!(after("critical", "critical"), Some(list("critical")), "the query ignores it");
+    }
+}

@@ -14,4 +14,5 @@ pub mod cli;
 mod reference;
 
 pub use tribune_agent::{agent, config, log, pid, signal};
-use tribune_agent::{client, program, remote_exec, text, watch};
+use tribune_agent::{remote_exec, watch};
+use tribune_client::{self as client, program, text};

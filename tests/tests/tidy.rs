@@ -108,14 +108,27 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         ],
     ),
     (
-        "server/agent",
-        &["acl", "api", "base", "core", "gossip", "io", "local", "raft", "state"],
+        "server/client",
+        &["base", "io", "local"],
         &[
             "bytes",
-            "gotmpl",
             "http-body-util",
             "hyper",
             "hyper-util",
+            "rustix",
+            "serde",
+            "serde_json",
+            "thiserror",
+            "tokio",
+        ],
+    ),
+    (
+        "server/agent",
+        &["acl", "api", "base", "client", "core", "gossip", "io", "local", "raft", "state"],
+        &[
+            "bytes",
+            "gotmpl",
+            "hyper",
             "nix",
             "regex",
             "rustix",
@@ -130,7 +143,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "server/delivery",
-        &["agent", "api", "base", "io"],
+        &["api", "base", "client", "io"],
         &[
             "bytes",
             "chrono",
@@ -147,7 +160,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "server",
-        &["agent", "api", "base", "core", "delivery", "io", "local", "state"],
+        &["agent", "api", "base", "client", "core", "delivery", "io", "local", "state"],
         &[
             "bytes",
             "chrono",

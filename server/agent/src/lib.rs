@@ -10,17 +10,14 @@
 pub mod agent;
 pub mod config;
 pub mod log;
-pub mod pid;
 pub mod signal;
 
 // The commands share these modules with the agent. They may change in any release.
 #[doc(hidden)]
-pub mod client;
-#[doc(hidden)]
-pub mod program;
-#[doc(hidden)]
 pub mod remote_exec;
 #[doc(hidden)]
-pub mod text;
-#[doc(hidden)]
 pub mod watch;
+
+pub use tribune_client::pid;
+#[doc(hidden)]
+pub use tribune_client::{self as client, program, text};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::time::{sleep, timeout};
-use tribune_agent::program::{Program, ending};
+use tribune_client::program::{Program, ending};
 use tribune_io::tail::{self, Tail};
 
 use crate::template::Environment;

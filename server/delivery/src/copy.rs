@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tribune_agent::client::describe;
 use tribune_base::secret::Digest;
+use tribune_client::describe;
 
 use crate::data::{Answer, Data, Part};
 use crate::install::Destination;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
-use tribune_agent::client::ApiClient;
 use tribune_base::duration;
+use tribune_client::ApiClient;
 use tribune_io::{clock, entropy};
 
 use crate::copy::CopyFile;
@@ -373,7 +373,7 @@ fn enumerate(sources: &[Source]) -> String {
 fn print(path: &str, content: &[u8]) {
     let mut bytes = [format!("> {path}\n").as_bytes(), content].concat();
     if io::stdout().is_terminal() {
-        bytes = tribune_agent::text::inert(&String::from_utf8_lossy(&bytes)).into_bytes();
+        bytes = tribune_client::text::inert(&String::from_utf8_lossy(&bytes)).into_bytes();
     }
     _ = io::stdout().write_all(&bytes).and_then(|()| io::stdout().flush());
 }

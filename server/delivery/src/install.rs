@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use tribune_agent::client::describe;
+use tribune_client::describe;
 
 use crate::child::Command;
 use crate::log::Level;

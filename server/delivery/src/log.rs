@@ -3,7 +3,9 @@
 use std::cell::Cell;
 use std::io::{self, Write as _};
 
-use tribune_agent::text::inert;
+use chrono::DateTime;
+use tribune_client::text::inert;
+use tribune_io::clock;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Level {
@@ -33,7 +35,12 @@ impl Level {
 
     pub(crate) fn log(self, text: impl AsRef<str>) {
         if self <= SHOWN.get() {
-            let (now, level) = (tribune_agent::log::now(), format!("{self:?}").to_uppercase());
+            let now =
+                DateTime::from_timestamp_millis(clock::wall().0.cast_signed()).unwrap_or_default();
+            let (date, time, level) =
+                (now.date_naive(), now.time(), format!("{self:?}").to_uppercase());
+            let now =
+                format!("{date}T{:.8}.{:03}Z", time.to_string(), now.timestamp_subsec_millis());
             let line = format!("{now} [{level}] {}\n", inert(text.as_ref()));
             _ = io::stderr().write_all(line.as_bytes());
         }

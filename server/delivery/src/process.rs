@@ -6,8 +6,8 @@ use std::io;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::LocalSet;
-use tribune_agent::client::ApiClient;
-use tribune_agent::pid::PidFile;
+use tribune_client::ApiClient;
+use tribune_client::pid::PidFile;
 
 use crate::deliver::{Delivery, Ending, Links};
 use crate::log::Level;

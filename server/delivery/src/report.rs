@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tribune_agent::client::session::{self, Session};
-use tribune_agent::client::{ApiClient, Reply};
+use tribune_client::session::{self, Session};
+use tribune_client::{ApiClient, Reply};
 
 use crate::data::{Answer, Part};
 pub use crate::feed::read::Failure;

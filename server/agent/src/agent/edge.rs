@@ -190,7 +190,7 @@ async fn listen_https(
         info!(address = %addr, "Started HTTPS server");
     }
     if config.http_listen.is_empty() {
-        tasks.spawn(http::listen(OwnListener::new(), Arc::clone(api), stop.clone()));
+        tasks.spawn(http::listen(OwnListener::install(), Arc::clone(api), stop.clone()));
     }
     Ok(())
 }

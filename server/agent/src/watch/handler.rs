@@ -58,7 +58,7 @@ impl Handler {
     /// future ends the program.
     pub async fn notify(&self, change: &Change) -> (String, Result<(), HandlerError>) {
         match self {
-            Self::Program(program) => program.notify(change).await,
+            Self::Program(program) => notify(program, change).await,
             Self::Http(http) => http.notify(change).await,
         }
     }
@@ -73,43 +73,41 @@ impl Handler {
     }
 }
 
-impl Program {
-    async fn notify(&self, change: &Change) -> (String, Result<(), HandlerError>) {
-        let mut tail = tail::Tail::new(OUTPUT_MAX);
-        let started = tail::pipe().and_then(|(reader, writer)| {
-            let mut command = self.command_for(change.index);
-            command.stdout(writer.try_clone()?).stderr(writer).kill_on_drop(true);
-            // `command` owns the writing end of the pipe and is dropped here. Otherwise the reader would
-            // never reach the end.
-            Ok((reader, command.spawn()?))
-        });
-        let (reader, mut child) = match started {
-            Ok(started) => started,
-            Err(error) => return (String::new(), Err(HandlerError::Start(self.explain(&error)))),
-        };
-        let input = write_input(&mut child, change);
-        let (status, ()) = tokio::join!(tail.follow(&mut child, reader), input);
-        let result = match status {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(HandlerError::Ended(status)),
-            Err(error) => Err(HandlerError::Start(self.explain(&error))),
-        };
-        (tail.into_output(), result)
-    }
+async fn notify(program: &Program, change: &Change) -> (String, Result<(), HandlerError>) {
+    let mut tail = tail::Tail::new(OUTPUT_MAX);
+    let started = tail::pipe().and_then(|(reader, writer)| {
+        let mut command = command_for(program, change.index);
+        command.stdout(writer.try_clone()?).stderr(writer).kill_on_drop(true);
+        // `command` owns the writing end of the pipe and is dropped here. Otherwise the reader would
+        // never reach the end.
+        Ok((reader, command.spawn()?))
+    });
+    let (reader, mut child) = match started {
+        Ok(started) => started,
+        Err(error) => return (String::new(), Err(HandlerError::Start(program.explain(&error)))),
+    };
+    let input = write_input(&mut child, change);
+    let (status, ()) = tokio::join!(tail.follow(&mut child, reader), input);
+    let result = match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(HandlerError::Ended(status)),
+        Err(error) => Err(HandlerError::Start(program.explain(&error))),
+    };
+    (tail.into_output(), result)
+}
 
-    /// Returns the command for a change with this index. The program reads the change from its standard
-    /// input.
-    fn command_for(&self, index: u64) -> Command {
-        let mut command = self.command();
-        command.env("CONSUL_INDEX", index.to_string()).stdin(Stdio::piped());
-        command
-    }
+/// Returns the command for a change with this index. The program reads the change from its standard
+/// input.
+fn command_for(program: &Program, index: u64) -> Command {
+    let mut command = program.command();
+    command.env("CONSUL_INDEX", index.to_string()).stdin(Stdio::piped());
+    command
 }
 
 /// Runs `program` with the standard output of this process, and passes it `change`.
 pub async fn run(program: &Program, change: &Change) -> Result<(), HandlerError> {
     let failed = |error: io::Error| HandlerError::Start(program.explain(&error));
-    let mut child = program.command_for(change.index).spawn().map_err(failed)?;
+    let mut child = command_for(program, change.index).spawn().map_err(failed)?;
     let input = write_input(&mut child, change);
     let (status, ()) = tokio::join!(child.wait(), input);
     let status = status.map_err(failed)?;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, sleep_until};
-use tribune_agent::client::events::Events;
-use tribune_agent::client::{ApiClient, RequestError};
+use tribune_client::events::Events;
+use tribune_client::{ApiClient, RequestError};
 
 use crate::data::{Answer, Data, Outage, Part};
 use crate::progress::Backoff;

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tribune_agent::client::connection::Connection;
-use tribune_agent::client::{ApiClient, Reply, RequestError, describe, kv};
+use tribune_client::connection::Connection;
+use tribune_client::{ApiClient, Reply, RequestError, describe, kv};
 
 use super::plan::{self, OPERATIONS_MAX};
 use crate::source::What;
@@ -192,7 +192,7 @@ impl Reader {
                 "the access rules of the token hide all of it".to_owned(),
             ));
         }
-        if reply.denies_by_default && !self.api.headers.iter().any(|it| it.0 == "X-Consul-Token") {
+        if reply.denies_by_default && self.api.token().is_none() {
             let reply = self.get(sample, &[]).await?;
             if reply.status == 403 || is_empty(&reply) {
                 return Err(Failure::Refusal("it needs a token".to_owned()));

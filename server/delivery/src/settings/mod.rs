@@ -14,8 +14,8 @@ use std::{env, fs};
 
 use rustix::process::Signal;
 use serde_json::{Map, Value};
-use tribune_agent::client::describe;
 use tribune_base::{duration, hcl};
+use tribune_client::describe;
 
 use crate::child::Command;
 use crate::feed;
@@ -227,7 +227,7 @@ fn add_file(path: &Path, all: &mut Map<String, Value>) -> Result<(), String> {
         let paths: BTreeSet<_> = paths.filter(|it| !(it.is_symlink() && it.is_dir())).collect();
         return paths.iter().try_for_each(|it| add_file(it, all));
     }
-    let text = tribune_agent::text::read(path).map_err(|it| failed(describe(&it)))?;
+    let text = tribune_client::text::read(path).map_err(|it| failed(describe(&it)))?;
     add_text(&text, all).map_err(failed)
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::unistd::{Group, User};
-use tribune_agent::client::describe;
+use tribune_client::describe;
 
 use super::block::{Block, Taken};
 use super::exec::{self, Inheritance};

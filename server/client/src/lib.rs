@@ -1,13 +1,20 @@
 //! A small HTTP client for the API of agents. Each request uses a connection of its own, unless it is
 //! sent through a [`connection::Connection`].
 //!
-//! The commands and the watches of an agent use it.
+//! The commands, delivery and the watches of an agent use it. They also share [`program`], which runs the programs that
+//! users name, and [`text`]. This crate is a part of the binary `tribune`.
+
+#![forbid(unsafe_code)]
+#![allow(missing_docs)] // Only the other parts of the binary call these items.
 
 pub mod connection;
 pub mod events;
 pub mod kv;
 pub mod own;
+pub mod pid;
+pub mod program;
 pub mod session;
+pub mod text;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -109,6 +116,11 @@ impl ApiClient {
     pub fn new(endpoint: Endpoint) -> Self {
         let (headers, shared) = (Vec::new(), Vec::new());
         Self { endpoint, headers, shared, connector: Connector::default(), tls: Tls::default() }
+    }
+
+    /// The token of each request.
+    pub fn token(&self) -> Option<&str> {
+        self.headers.iter().find(|it| it.0 == "X-Consul-Token").map(|it| it.1.as_str())
     }
 
     /// Sends a request and returns the response, including those with an error status.

@@ -14,7 +14,7 @@ use tribune_io::net::{Listener, Peer};
 pub struct OwnListener(Mutex<mpsc::Receiver<UnixStream>>);
 
 impl OwnListener {
-    pub(crate) fn new() -> Self {
+    pub fn install() -> Self {
         let (sender, receiver) = mpsc::channel(1);
         LISTENER.set(sender).expect("a process runs one agent");
         Self(Mutex::new(receiver))

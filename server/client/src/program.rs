@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 
-use crate::client::describe;
+use crate::describe;
 
 /// A program and its arguments.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -260,11 +260,11 @@ mod tests {
     fn only_names_that_exist_take_room_and_the_oldest_give_way() {
         let mut last = with_one_answer();
         (1..100).for_each(|it| {
-            last.record(key(it), at(it.into()), Rcode::NxDomain, &response(&[0; 60_000]))
+            last.record(key(it), at(it.into()), Rcode::NxDomain, &response(&[0; 60_000]));
         });
         assert_eq!(last.by_key.len(), 1);
         (1..100).for_each(|it| {
-            last.record(key(it), at(it.into()), Rcode::NoError, &response(&[0; 60_000]))
+            last.record(key(it), at(it.into()), Rcode::NoError, &response(&[0; 60_000]));
         });
         assert!(last.len <= LEN_MAX);
         assert_eq!([0, 99].map(|it| last.by_key.contains_key(&key(it))), [false, true]);

@@ -25,7 +25,7 @@ fn each_function_is_compared_with_the_original_and_is_in_the_book() {
         let is_compared = has(include_str!("../../../../tests/templates.txt"), name);
         assert!(is_compared || ["key_or_default", "call"].contains(&name), "{name}");
         assert!(
-            has(include_str!("../../../../docs/templates.md"), name)
+            has(include_str!("../../../../docs/template-functions.md"), name)
                 || has(BUILT_IN, name)
                 || ["index", "print", "println"].contains(&name),
             "{name}"

@@ -83,6 +83,8 @@ pub mod repeated;
 pub mod v1;
 mod wan;
 pub mod wire;
+#[doc(hidden)]
+pub mod yaml;
 
 pub use self::v1::{
     acl, agent, catalog, changes, config, connect, coordinate, diagnosis, event, flags, health,

@@ -15,6 +15,7 @@ mod delivery;
 mod elect;
 mod event;
 mod exec;
+mod flags;
 mod force_leave;
 #[doc(hidden)]
 pub mod fuzz;
@@ -98,6 +99,9 @@ enum Command {
     /// End the connections of a node, and its right to a certificate
     Evict(authority::Named),
     Exec(exec::Exec),
+    /// Import and export feature flags in the format of flagd
+    #[command(subcommand)]
+    Flags(flags::Flags),
     ForceLeave(force_leave::ForceLeave),
     Import(Box<import::Import>),
     Info(info::Info),
@@ -220,6 +224,7 @@ impl Command {
             Self::Event(command) => command.run(terminal),
             Self::Evict(command) => command.evict(terminal),
             Self::Exec(command) => command.run(terminal),
+            Self::Flags(command) => command.run(terminal),
             Self::ForceLeave(command) => command.run(terminal),
             Self::Import(command) => command.run(terminal),
             Self::Info(command) => command.run(terminal),

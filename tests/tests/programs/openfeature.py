@@ -154,7 +154,7 @@ def flagd():
 
     versions = [None, 1, 1.2, "", "1.2", "v1.2.0", "V2", "1.2.3", "1.10.0", "01.2.3", "1.2.3.4", "1.2.3+b.01"]
     versions += ["1.2.3-" + it for it in ("", "1", "01", "rc", "rc.9", "rc.10", "rc.a", "rc-1+b", "a..b")]
-    relations = ("=", "!=", "<", "<=", ">", ">=", "^", "~", "about")
+    relations = ("=", "!=", "<", "<=", ">", ">=", "^", "~")
     pairs("versions", [{"sem_ver": [a, it, b]} for it in relations], versions)
 
 

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use super::HttpAdmission;
+use crate::v1::flags;
 use crate::wire::error::Error;
-use crate::wire::http::Request;
+use crate::wire::http::{Method, Request, Response};
 
 /// The headers of a request that identify the program or page that has sent it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +55,27 @@ impl HttpAdmission {
         Ok(())
     }
 
+    /// Adds the headers that a provider of feature flags needs in a page of the other origin.
+    pub fn invite(&self, request: &Request<'_>, response: &mut Response) {
+        let is_below = |path| request.path.starts_with(path);
+        if self.other_origin.is_none() || !(is_below(flags::PROTOCOL) || is_below(flags::SETS)) {
+            return;
+        }
+        let headers: &[_] = if request.method == Method::Options {
+            &[
+                ("Access-Control-Allow-Methods", "POST"),
+                (
+                    "Access-Control-Allow-Headers",
+                    "Authorization, Content-Type, If-None-Match, X-API-Key, X-Consul-Token",
+                ),
+                ("Access-Control-Max-Age", "600"),
+            ]
+        } else {
+            &[("Access-Control-Expose-Headers", "ETag, Retry-After")]
+        };
+        response.headers.extend(headers.iter().map(|it| (it.0, it.1.to_owned())));
+    }
+
     fn is_own_host(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let matches = |pattern: &str| {
@@ -89,7 +111,7 @@ pub(crate) fn without_port(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::http::Method::{self, Get, Post};
+    use crate::wire::http::Method::{Get, Post};
 
     fn admits(admission: &HttpAdmission, method: Method, from: &str, sender: Sender<'_>) -> bool {
         let request = Request::new(method, "/v1/query", "token=x", bytes::Bytes::new());

@@ -5,8 +5,11 @@
 //!
 //! Only the agent that answers parses the context.
 
+mod check;
 pub(crate) mod edit;
 pub(crate) mod failure;
+#[doc(hidden)]
+pub mod file;
 pub(crate) mod flag;
 mod operator;
 mod rule;
@@ -226,7 +229,7 @@ pub fn revalidate(request: &Request<'_>, known: &str, response: &mut Response) {
 }
 
 /// The folder of all flags and sets.
-pub(crate) const FOLDER: &str = "flags/";
+pub const FOLDER: &str = "flags/";
 
 /// The paths that begin with this belong to this module, although they are not below `/v1/`.
 pub(crate) const PROTOCOL: &str = "/ofrep/v1/";

@@ -350,6 +350,7 @@ async fn respond(
     let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     answer.response.redirect_with(sent);
     flags::revalidate(&request, headers.if_none_match.unwrap_or_default(), &mut answer.response);
+    api.admission().invite(&request, &mut answer.response);
     let status = answer.response.status;
     if 500 <= status {
         api.agent.meter().count(Counter::HttpErrors, 1);

@@ -77,7 +77,7 @@ fn shares(document: &mut Value) -> Option<&mut [Value; 2]> {
 }
 
 /// Collects the arguments of each outermost `fractional`.
-fn find_splits<'a>(rule: &'a mut Value, found: &mut Vec<&'a mut Value>) {
+pub(super) fn find_splits<'a>(rule: &'a mut Value, found: &mut Vec<&'a mut Value>) {
     match rule {
         Value::Array(items) => items.iter_mut().for_each(|it| find_splits(it, found)),
         Value::Object(fields) => {

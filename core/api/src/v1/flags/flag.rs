@@ -4,7 +4,8 @@ use serde_json::{Map, Value};
 
 use super::failure::{Code, Failure};
 use super::rule::{self, Input};
-use super::value;
+use super::split::Hash;
+use super::{check, value};
 
 /// A valid flag.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,7 @@ pub(crate) struct Variants<'a> {
     /// The variant if no rule selects one. `None`: the program uses its own default.
     pub(crate) default: Option<(&'a str, &'a Value)>,
     pub(crate) targeting: Option<&'a Value>,
+    hash: Hash,
     metadata: Option<&'a Value>,
 }
 
@@ -54,6 +56,12 @@ impl<'a> Flag<'a> {
         let has_variants = |it: &&Map<String, Value>| {
             2 <= it.keys().filter(|name| DEFINING_FIELDS.contains(&name.as_str())).count()
         };
+        let inner = &document["flags"];
+        let first = inner.as_object().map_or_else(|| inner.get(0), |it| it.values().next());
+        if first.and_then(Value::as_object).filter(has_variants).is_some() {
+            let details = "The value is a whole file of flags: load it with `tribune flags import`";
+            return Err(Failure::new(Code::Parse, details));
+        }
         match document.as_object().filter(has_variants) {
             Some(fields) => Variants::of(fields).map(Self::Variants).map_err(Code::Parse.because()),
             None => Ok(Self::Constant(document)),
@@ -76,7 +84,7 @@ impl<'a> Flag<'a> {
             return Ok(Resolution::of(flag.default, reason));
         };
         let (result, is_split) =
-            rule::evaluate(targeting, input, steps).map_err(Code::General.because())?;
+            rule::evaluate(targeting, flag.hash, input, steps).map_err(Code::General.because())?;
         if result.is_null() {
             return Ok(Resolution::of(flag.default, Reason::Default));
         }
@@ -101,7 +109,7 @@ impl<'a> Flag<'a> {
 }
 
 impl<'a> Variants<'a> {
-    fn of(fields: &'a Map<String, Value>) -> Result<Self, String> {
+    pub(super) fn of(fields: &'a Map<String, Value>) -> Result<Self, String> {
         let is_known = |it: &str| DEFINING_FIELDS.contains(&it) || OTHER_FIELDS.contains(&it);
         if let Some(name) = fields.keys().find(|it| !is_known(it)) {
             return Err(format!("A flag has no field {name:?}"));
@@ -120,17 +128,22 @@ impl<'a> Variants<'a> {
         let targeting = match field("targeting") {
             Some(Value::Object(it)) if it.is_empty() => None,
             Some(rule @ Value::Object(it)) if it.len() == 1 => {
-                rule::check(rule).map(|()| Some(rule))?
+                check::rule(rule).map(|()| Some(rule))?
             }
             Some(_) => return Err("targeting must be an object with one operator".into()),
             None => None,
+        };
+        let hash = match field("hash").map(Value::as_str) {
+            None | Some(Some("cbor")) => Hash::Cbor,
+            Some(Some("text")) => Hash::Text,
+            Some(_) => return Err("hash must be text or cbor".into()),
         };
         let is_plain = |it: &Value| it.is_string() || it.is_number() || it.is_boolean();
         let metadata = field("metadata");
         if !metadata.is_none_or(|it| it.as_object().is_some_and(|it| it.values().all(is_plain))) {
             return Err("metadata must be an object of strings, numbers and booleans".into());
         }
-        Ok(Self { is_enabled, values, default: default.transpose()?, targeting, metadata })
+        Ok(Self { is_enabled, values, default: default.transpose()?, targeting, hash, metadata })
     }
 }
 
@@ -161,4 +174,4 @@ fn find<'a>(variants: &'a Map<String, Value>, name: &str) -> Option<(&'a str, &'
 const DEFINING_FIELDS: [&str; 4] = ["state", "variants", "defaultVariant", "targeting"];
 
 /// flagd adds the last two to the flags that it exports.
-const OTHER_FIELDS: [&str; 4] = ["metadata", "description", "source", "selector"];
+const OTHER_FIELDS: [&str; 5] = ["hash", "metadata", "description", "source", "selector"];

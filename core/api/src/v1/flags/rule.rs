@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use tribune_base::time::WallTime;
 
 use super::operator::{Operator, argument};
-use super::{split, value};
+use super::split::{self, Hash};
+use super::value;
 use crate::limits::{Exceeded, Limit};
 
 /// All that a rule can read.
@@ -22,32 +23,21 @@ pub(crate) struct Input<'a> {
     pub(crate) now: WallTime,
 }
 
-/// Checks that all operators of a rule exist.
-pub(super) fn check(rule: &Value) -> Result<(), String> {
-    let Some((name, arguments)) = operation(rule) else {
-        return rule.as_array().into_iter().flatten().try_for_each(check);
-    };
-    match Operator::parse(name) {
-        Some(_) => arguments.iter().try_for_each(check),
-        None if LOOPS.contains(&name) => Err(format!("Rules have no loops, such as {name:?}")),
-        None => Err(format!("The operator {name:?} does not exist")),
-    }
-}
-
 /// The result of a rule, and whether a percentage has taken part in it. Adds the work to `steps`.
 pub(super) fn evaluate<'a>(
     rule: &'a Value,
+    hash: Hash,
     input: Input<'a>,
     steps: &mut usize,
 ) -> Result<(Cow<'a, Value>, bool), Exceeded> {
-    let mut run = Run { input, steps: 0, is_split: false };
+    let mut run = Run { hash, input, steps: 0, is_split: false };
     let result = run.evaluate(rule);
     *steps += run.steps;
     Ok((result?, run.is_split))
 }
 
 /// The name of the operator and its arguments, if `rule` is an operation.
-fn operation(rule: &Value) -> Option<(&str, &[Value])> {
+pub(super) fn operation(rule: &Value) -> Option<(&str, &[Value])> {
     let (name, arguments) = rule.as_object().filter(|it| it.len() == 1)?.iter().next()?;
     Some((
         name,
@@ -56,6 +46,7 @@ fn operation(rule: &Value) -> Option<(&str, &[Value])> {
 }
 
 struct Run<'a> {
+    hash: Hash,
     input: Input<'a>,
     steps: usize,
     is_split: bool,
@@ -114,7 +105,7 @@ impl<'a> Run<'a> {
                 let arguments = self.each(rules)?;
                 // The hash reads the name and the targeting key, although they are no arguments.
                 self.steps += self.input.name.len() + steps(&self.input.context["targetingKey"]);
-                let chosen = split::choose(&arguments, self.input);
+                let chosen = split::choose(&arguments, self.hash, self.input);
                 self.is_split |= chosen.is_some();
                 chosen.cloned().map_or(NULL, Cow::Owned)
             }
@@ -184,9 +175,6 @@ fn steps(value: &Value) -> usize {
 }
 
 const NULL: Cow<'_, Value> = Cow::Borrowed(&Value::Null);
-
-/// The operators of `JsonLogic` that apply a rule to each item of a list.
-const LOOPS: [&str; 6] = ["all", "filter", "map", "none", "reduce", "some"];
 
 const STEPS: Limit = Limit::fixed(1_000_000, "steps");
 

@@ -1,7 +1,6 @@
 //! `fractional`: divides users between variants by a hash.
 //!
-//! The hash is that of flagd's evaluator for Python, version 2: `MurmurHash3` of the subject in deterministic CBOR.
-//! Any change of it moves users to other variants.
+//! The hash is `MurmurHash3` of the subject. Any change of it moves users to other variants.
 
 use serde_json::{Value, json};
 
@@ -9,21 +8,39 @@ use super::operator::Arguments;
 use super::rule::Input;
 use super::value::integer;
 
+/// How the subject becomes bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Hash {
+    /// As deterministic CBOR, like flagd's evaluator for Python, version 2.
+    Cbor,
+    /// As plain text, like flagd 0.16. The user stands in for a subject that is null.
+    Text,
+}
+
 /// The result for the user. The arguments are optionally the subject to hash, and then lists of a result and its
 /// weight. `None`: there is no subject, or the weights are invalid.
-pub(super) fn choose<'a>(arguments: &'a Arguments<'_>, input: Input<'_>) -> Option<&'a Value> {
+pub(super) fn choose<'a>(
+    arguments: &'a Arguments<'_>,
+    hash: Hash,
+    input: Input<'_>,
+) -> Option<&'a Value> {
     let mut subject = Vec::new();
-    let shares = match &**arguments.first()? {
-        Value::Null => return None,
-        Value::Array(_) => {
-            let user = input.context["targetingKey"].as_str().filter(|it| !it.is_empty())?;
-            encode(&json!([input.name, user]), &mut subject);
-            arguments
+    let user = input.context["targetingKey"].as_str().filter(|it| !it.is_empty());
+    let first = &**arguments.first()?;
+    match (hash, first) {
+        (Hash::Text, Value::Null | Value::Array(_)) => {
+            subject = [input.name, user?].concat().into()
         }
-        first @ (Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_)) => {
-            encode(first, &mut subject);
-            &arguments[1..]
-        }
+        (Hash::Text, _) => subject = first.as_str()?.into(),
+        (Hash::Cbor, Value::Null) => return None,
+        (Hash::Cbor, Value::Array(_)) => encode(&json!([input.name, user?]), &mut subject),
+        (Hash::Cbor, _) => encode(first, &mut subject),
+    }
+    let shares = &arguments[usize::from(!first.is_array())..];
+    // flagd gives the default weight to a share whose weight is null.
+    let share = |list: &'a Value| match (hash, list.as_array()?.as_slice()) {
+        (Hash::Text, [result, Value::Null]) => Some((result, 1)),
+        _ => share(list),
     };
     let total = shares.iter().map(|it| Some(u64::from(share(it)?.1))).sum::<Option<u64>>()?;
     let total = i32::try_from(total).ok()?;

@@ -7,9 +7,9 @@ use super::*;
 
 /// The result of a rule for the flag `dark`, at second 1,000.
 fn apply(rule: &Value, context: &Value) -> Value {
-    rule::check(rule).unwrap();
+    check::rule(rule).unwrap();
     let input = Input { name: "dark", context, now: WallTime(1_000_999) };
-    rule::evaluate(rule, input, &mut 0).unwrap().0.into_owned()
+    rule::evaluate(rule, split::Hash::Cbor, input, &mut 0).unwrap().0.into_owned()
 }
 
 /// The value of a stored flag as JSON with its reason, or the details of its failure.
@@ -112,11 +112,11 @@ const RULES: &str = r#"
 {"sem_ver":["1.0.0+a","=",1]} true
 {"sem_ver":["1.2.3","^","1.9.0"]} true
 {"sem_ver":["1.2.3","~","1.9.0"]} false
-{"sem_ver":["1.02.3","=","1.2.3"]} null
-{"fractional":["a",["x",-5],["y",1]]} "y"
+{"sem_ver":[{"cat":["1.02.3"]},"=","1.2.3"]} null
+{"fractional":["a",["x",{"-":5}],["y",1]]} "y"
 {"fractional":["a",["x",0]]} null
-{"fractional":["a",["x",0.5]]} null
-{"fractional":["a",["x",2147483647],["y",1]]} null
+{"fractional":["a",["x",{"/":[1,2]}]]} null
+{"fractional":["a",["x",2147483647],["y",{"+":1}]]} null
 {"fractional":[["x",1]]} null"#;
 
 #[test]
@@ -156,6 +156,9 @@ fn a_broken_flag_says_what_is_wrong() {
         (valid.replace("targeting", "targetting"), "no field \"targetting\""),
         (valid.replace("\"off\",", "\"of\","), "defaultVariant must name"),
         (valid.replace("\"targeting\":null", "\"metadata\":{\"a\":[]}"), "metadata must be"),
+        (valid.replace("\"targeting\":null", "\"hash\":\"md5\""), "hash must be"),
+        (format!(r#"{{"flags":{{"a":{valid}}}}}"#), "a whole file"),
+        ("state: DISABLED\nvariants:\n  a: 1".into(), "load YAML with"),
         (with_rule(&json!("on")), "targeting must be"),
         (with_rule(&json!({ "if": [false, [{ "$ref": "a" }]] })), "\"$ref\" does not exist"),
         (with_rule(&json!({ "some": [[], true] })), "no loops"),
@@ -168,6 +171,19 @@ fn a_broken_flag_says_what_is_wrong() {
         assert!(details.contains(want), "{stored:.200}: {details}");
     }
     assert_eq!(resolve(b"\xff\xfea\0", &user(0)).unwrap_err(), "The flag is not UTF-8");
+}
+
+#[test]
+fn a_rule_with_the_wrong_shape_is_an_error_although_no_context_reaches_it() {
+    let rules = r#"{"==":[1,2],"in":[1,[2]]} {} {"==":[1]} {">":[3,2,1]} {"and":[]} {"<":[1,2,3,4]}
+        {"in":["a","b","c"]} {"starts_with":["a",1]} {"var":"$flagd.time"} {"missing":[1]} {"missing_some":["a"]}
+        {"sem_ver":["1","==","1"]} {"sem_ver":["1.x","=","1"]} {"sem_ver":["1","=",1.10]} {"fractional":[]}
+        {"fractional":[["on",99.5]]} {"fractional":[["on","9"]]} {"fractional":[["on",-1]]} {"fractional":["on",1]}
+        {"fractional":[["on",2147483647],["off"]]} {"fractional":[[{"!":1,"!!":1}]]}"#;
+    for rule in rules.split_whitespace() {
+        let flag = with_rule(&json!({ "if": [true, "on", rule.parse::<Value>().unwrap()] }));
+        assert_eq!(Flag::of(&flag.parse().unwrap()).unwrap_err().code, Code::Parse, "{rule}");
+    }
 }
 
 #[test]

@@ -10,10 +10,16 @@ use crate::limits::Limit;
 pub(crate) fn document(value: &[u8]) -> Result<Value, Failure> {
     FLAG_LEN.check("The flag", value.len()).map_err(Code::Parse.because())?;
     let text = clean(value).ok_or_else(|| Failure::new(Code::Parse, "The flag is not UTF-8"))?;
+    let has_line =
+        |start| text.lines().any(|it| it.trim_start_matches([' ', '-']).starts_with(start));
     let document = match serde_json::from_str(text) {
         Ok(document) => document,
         Err(error) if text.starts_with('{') || text.contains("\"variants\"") => {
             return Err(Failure::new(Code::Parse, format!("The flag is not JSON: {error}")));
+        }
+        Err(_) if has_line("variants:") && (has_line("state:") || has_line("defaultVariant:")) => {
+            let details = "The flag is not JSON: load YAML with `tribune flags import`";
+            return Err(Failure::new(Code::Parse, details));
         }
         Err(_) => text.replace("\r\n", "\n").into(),
     };
@@ -74,4 +80,4 @@ fn depth(value: &Value) -> usize {
 
 pub(super) const FLAG_LEN: Limit = Limit::fixed(64 << 10, "bytes");
 const CONTEXT_LEN: Limit = Limit::fixed(16 << 10, "bytes");
-const DEPTH: Limit = Limit::fixed(64, "levels");
+pub(super) const DEPTH: Limit = Limit::fixed(64, "levels");

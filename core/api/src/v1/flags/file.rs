@@ -1,0 +1,114 @@
+//! Converts between flagd's files and the values of keys, for `tribune flags`.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::edit::find_splits;
+use super::flag::{Flag, Variants};
+use super::rule::operation;
+use super::text::{self, DEPTH, FLAG_LEN};
+use crate::yaml::{self, Dialect};
+
+/// The values for the flags of a file, by their names. `hash` is for the percentages of flags that choose none.
+/// The error has a line for each invalid flag.
+pub fn import(text: &str, hash: &str) -> Result<BTreeMap<String, String>, String> {
+    let file: Value = if text.trim_start().starts_with(['{', '[', '/']) {
+        serde_json::from_str(text).map_err(|it| format!("The file is not JSON: {it}"))?
+    } else {
+        yaml::parse(text, Dialect::Flagd).map_err(|it| format!("The file is not YAML: {it}"))?
+    };
+    let flags: Vec<(&str, _)> = match (file["flags"].as_object(), file["flags"].as_array()) {
+        (Some(map), _) => map.iter().map(|(name, it)| (name.as_str(), it)).collect(),
+        (_, Some(list)) => list.iter().map(|it| (it["key"].as_str().unwrap_or(""), it)).collect(),
+        _ => return Err("The file has no object or list \"flags\"".into()),
+    };
+    if !matches!(file["metadata"], Value::Null | Value::Object(_)) {
+        return Err("The metadata of the file is not an object".into());
+    }
+    let (mut values, mut errors) = (BTreeMap::new(), Vec::new());
+    for (name, flag) in flags {
+        let value = if matches!(name, "" | "." | "..") || name.contains('/') {
+            Err("The key of a flag must be a name without a slash".into())
+        } else if values.contains_key(name) {
+            Err("Two flags have this key".into())
+        } else {
+            stored(flag.clone(), &file, hash)
+        };
+        match value {
+            Ok(value) => _ = values.insert(name.to_owned(), value),
+            Err(error) => errors.push(format!("{name:?}: {error}")),
+        }
+    }
+    if errors.is_empty() { Ok(values) } else { Err(errors.join("\n")) }
+}
+
+/// The value of a key as a flag in a file. It has the field `hash` only if flagd would divide its users differently.
+pub fn export(value: &[u8]) -> Result<Value, String> {
+    let mut flag = text::document(value).map_err(|it| it.details)?;
+    if let Flag::Constant(it) = Flag::of(&flag).map_err(|it| it.details)? {
+        return Ok(
+            json!({ "state": "ENABLED", "variants": { "default": it }, "defaultVariant": "default" }),
+        );
+    }
+    let hash = flag.as_object_mut().and_then(|it| it.shift_remove("hash"));
+    if flag.get_mut("targeting").is_some_and(has_split) && hash.is_none_or(|it| it != "text") {
+        flag["hash"] = "cbor".into();
+    }
+    Ok(flag)
+}
+
+/// The text of a flag that no longer needs the rest of its file.
+fn stored(mut flag: Value, file: &Value, hash: &str) -> Result<String, String> {
+    let fields = flag.as_object_mut().ok_or("A flag must be an object")?;
+    fields.shift_remove("key");
+    if let Some(rule) = fields.get_mut("targeting") {
+        expand(rule, &file["$evaluators"], 0, &mut 0)?;
+        if has_split(rule) && fields.get("hash").is_none_or(Value::is_null) {
+            fields.insert("hash".into(), hash.into());
+        }
+    }
+    for (name, value) in file["metadata"].as_object().into_iter().flatten() {
+        let own = fields.entry("metadata").or_insert(Value::Null);
+        if (own.is_null() || own.is_object()) && own.get(name).is_none() {
+            own[name] = value.clone();
+        }
+    }
+    Variants::of(fields)?;
+    let indented = Some(format!("{flag:#}")).filter(|it| it.len() <= INDENTED_MAX);
+    let text = indented.unwrap_or_else(|| flag.to_string());
+    text::document(text.as_bytes()).map_err(|it| it.details)?;
+    Ok(text)
+}
+
+/// Replaces each `$ref` by the shared rule that it names. `copied` counts the bytes of these.
+fn expand(
+    rule: &mut Value,
+    shared: &Value,
+    depth: usize,
+    copied: &mut usize,
+) -> Result<(), String> {
+    DEPTH.check("The nesting of the rule, with each $ref,", depth).map_err(|it| it.to_string())?;
+    if let Some(("$ref", [Value::String(name)])) = operation(rule) {
+        *rule =
+            shared.get(name).ok_or_else(|| format!("$evaluators has no rule {name:?}"))?.clone();
+        *copied += rule.to_string().len();
+        FLAG_LEN.check("The rule, with each $ref,", *copied).map_err(|it| it.to_string())?;
+        return expand(rule, shared, depth + 1, copied);
+    }
+    let inner = |it| expand(it, shared, depth + 1, copied);
+    match rule {
+        Value::Array(items) => items.iter_mut().try_for_each(inner),
+        Value::Object(fields) => fields.values_mut().try_for_each(inner),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(()),
+    }
+}
+
+fn has_split(rule: &mut Value) -> bool {
+    let mut found = Vec::new();
+    find_splits(rule, &mut found);
+    !found.is_empty()
+}
+
+/// Longer flags are stored without white space, which would count against the size of a transaction.
+const INDENTED_MAX: usize = 2 << 10;

@@ -1,0 +1,118 @@
+//! `tribune flags import` and `tribune flags export`
+
+use clap::{Args, Subcommand};
+use serde_json::{Map, Value, json};
+use tribune_api::flags::{FOLDER, file};
+use tribune_base::json::base64;
+use tribune_client::kv::{Pair, path};
+
+use crate::cli::client::Client;
+use crate::cli::target::Target;
+use crate::cli::terminal::{Failure, Terminal};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Flags {
+    /// Print the flags of a set as a file for flagd, in JSON
+    Export(Set),
+    Import(Import),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Set {
+    /// The set of the flags, which is a folder below flags/.
+    #[arg(long, default_value = "", value_name = "string")]
+    set: String,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Write the flags of a file of flagd, in one transaction
+#[derive(Args, Debug)]
+pub(crate) struct Import {
+    /// How percentages divide users: text, like flagd itself, or cbor, like its evaluator for Python.
+    #[arg(long, default_value = "text", value_parser = ["text", "cbor"], value_name = "string")]
+    hash: String,
+    /// Allow several transactions, for a file with more than 128 flags.
+    #[arg(long)]
+    in_parts: bool,
+    #[command(flatten)]
+    set: Set,
+    /// The file in JSON or YAML, or - for the standard input.
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+}
+
+impl Flags {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Export(set) => set.export(terminal),
+            Self::Import(command) => command.run(terminal),
+        }
+    }
+}
+
+impl Set {
+    fn folder(&self) -> String {
+        let names = self.set.split('/').filter(|it| !it.is_empty());
+        names.fold(FOLDER.to_owned(), |folder, name| folder + name + "/")
+    }
+
+    fn export(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+        let (folder, mut flags) = (self.folder(), Map::new());
+        let pairs: Vec<Pair> = client
+            .get(&path(&folder), &[("recurse", "")])
+            .and_then(|it| if it.status == 404 { Ok(Vec::new()) } else { it.json() })
+            .map_err(|it| format!("Error reading the flags: {it}"))?;
+        for pair in pairs {
+            let name = pair.key.strip_prefix(&folder).unwrap_or_default();
+            if name.is_empty() || name.contains('/') {
+                continue;
+            }
+            let flag = file::export(&pair.value()).map_err(|it| format!("{name:?}: {it}"))?;
+            if flag.get("hash").is_some() {
+                terminal
+                    .note(format!("{name:?} has the hash cbor: flagd will divide its users anew"));
+            }
+            flags.insert(name.to_owned(), flag);
+        }
+        if flags.is_empty() {
+            return Err(format!("{folder} has no flags that the token may read").into());
+        }
+        let file = json!({ "$schema": "https://flagd.dev/schema/v0/flags.json", "flags": flags });
+        terminal.line(format!("{file:#}"));
+        Ok(())
+    }
+}
+
+impl Import {
+    fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let text = match self.args.as_slice() {
+            [it] if it == "-" || it.starts_with('@') => terminal.text(it)?,
+            [path] => terminal.text(&format!("@{path}"))?,
+            _ => return Err(Failure::new("Expected one FILE, after the options")),
+        };
+        let flags =
+            file::import(&text, &self.hash).map_err(|it| format!("{it}\nNo flag is imported."))?;
+        if OPERATIONS_MAX < flags.len() && !self.in_parts {
+            let count = flags.len();
+            return Err(Failure::new(format!(
+                "The file has {count} flags, and a transaction takes {OPERATIONS_MAX}. -in-parts allows several."
+            )));
+        }
+        let client = Client::new(&self.set.target, terminal).map_err(|it| it.to_string())?;
+        let pairs = Vec::from_iter(flags.into_iter().map(|it| (self.set.folder() + &it.0, it.1)));
+        for part in pairs.chunks(OPERATIONS_MAX) {
+            let operations = part.iter().map(|(key, value)| {
+                json!({ "KV": { "Verb": "set", "Key": key, "Value": base64(value.as_bytes()) } })
+            });
+            let reply = client.put("/v1/txn", &[], Value::from_iter(operations).to_string());
+            reply.and_then(|it| it.ok()).map_err(|it| format!("Error writing the flags: {it}"))?;
+            part.iter().for_each(|it| terminal.item(format!("Imported: {}", it.0)));
+        }
+        Ok(())
+    }
+}
+
+/// The limit of the servers for one transaction.
+const OPERATIONS_MAX: usize = 128;

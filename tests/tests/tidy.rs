@@ -149,6 +149,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "chrono",
             "gotmpl",
             "hyper",
+            "md-5",
             "nix",
             "regex",
             "rustix",

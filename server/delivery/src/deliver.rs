@@ -67,6 +67,8 @@ pub(crate) struct Delivery {
 struct Rendered {
     used: BTreeMap<Source, Option<Answer>>,
     content: Option<Content>,
+    /// The keys whose last values are in the content. The data alone would not give it, and is no good copy.
+    deleted: Vec<Source>,
 }
 
 #[derive(PartialEq)]
@@ -154,7 +156,9 @@ impl Delivery {
             self.launch(links).await;
         }
         let state = self.progress.state();
-        if let (State::Applied, Some(file), false) = (&state, &self.copy_file, self.uses_copy) {
+        if let (State::Applied, Some(file), false) = (&state, &self.copy_file, self.uses_copy)
+            && self.rendered.iter().all(|it| it.deleted.is_empty())
+        {
             file.store(&data).await.unwrap_or_else(|it| Level::Warn.log(it));
         }
         if self.settings.report.is_some() {
@@ -209,6 +213,13 @@ impl Delivery {
         let (result, used) = match &output.form {
             Form::File(template, _) => {
                 let Rendering { result, used } = template.render(data, clock::wall());
+                let known = std::mem::replace(&mut last.deleted, template.deleted_keys());
+                for key in last.deleted.iter().filter(|it| !known.contains(it)) {
+                    Level::Warn.log(format!(
+                        "{}: {key} is deleted, and keeps its last value",
+                        output.name
+                    ));
+                }
                 (result.map(Content::File), used)
             }
             Form::Variables(variables) => {

@@ -38,3 +38,4 @@ mod variables;
 
 pub use process::{CONFIG_ERROR, run};
 pub use settings::{Connection, Kind, Settings, boolean};
+pub use template::SOCKADDR;

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod generated;
 mod nomad;
 mod openfeature;
 mod opentofu;

@@ -6,25 +6,14 @@ use serde_json::json;
 use tribune_tests::agent::eventually;
 use tribune_tests::templates;
 
-use crate::site::output;
+use crate::site::{Daemon, Site, output};
 use crate::{nomad, sandbox};
 
 #[test]
 #[ignore = "needs Nomad: use tests/run-programs"]
 fn consul_template_gives_the_recorded_outputs() {
     sandbox::run("templates::consul_template_gives_the_recorded_outputs", |site| {
-        templates::prepare(|path, body| _ = site.call("PUT", path, body));
-        // Without an identity, Nomad's templates send no token.
-        let token = json!({ "Token": site.founder.new_token(RULES) });
-        site.call("PUT", "/v1/agent/token/default", &token.to_string());
-        let unconfined =
-            "client {\n template { disable_file_sandbox = true, function_denylist = [] }";
-        let settings = nomad::configuration(site, RULES).replace("client {", unconfined);
-        let lines = settings.lines().filter(|it| !it.contains("_identity"));
-        site.write("nomad.hcl", &lines.map(|it| format!("{it}\n")).collect::<String>());
-        let _nomad = site.spawn("nomad agent -config=nomad.hcl");
-        eventually("Nomad runs", || site.resolves("nomad-client.service.consul"));
-
+        let _nomad = start(site);
         site.write("file", templates::FILE);
         let block =
             |(name, text)| json!({ "EmbeddedTmpl": text, "DestPath": format!("local/{name}") });
@@ -46,6 +35,21 @@ fn consul_template_gives_the_recorded_outputs() {
         let read = |name: &str| fs::read_to_string(site.dir.join("out").join(name)).unwrap();
         tribune_golden::check(templates::path(), &templates::with_outputs(read));
     });
+}
+
+/// Writes the data of the templates, and starts Nomad.
+pub(crate) fn start(site: &Site) -> Daemon {
+    templates::prepare(|path, body| _ = site.call("PUT", path, body));
+    // Without an identity, Nomad's templates send no token.
+    let token = json!({ "Token": site.founder.new_token(RULES) });
+    site.call("PUT", "/v1/agent/token/default", &token.to_string());
+    let unconfined = "client {\n template { disable_file_sandbox = true, function_denylist = [] }";
+    let settings = nomad::configuration(site, RULES).replace("client {", unconfined);
+    let lines = settings.lines().filter(|it| !it.contains("_identity"));
+    site.write("nomad.hcl", &lines.map(|it| format!("{it}\n")).collect::<String>());
+    let nomad = site.spawn("nomad agent -config=nomad.hcl");
+    eventually("Nomad runs", || site.resolves("nomad-client.service.consul"));
+    nomad
 }
 
 const RULES: &str = r#"

@@ -1,7 +1,7 @@
 //! Resolves the addresses in the configuration.
 
 mod select;
-mod template;
+pub(super) mod template;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -35,6 +35,7 @@ mod source;
 mod telemetry;
 mod tls;
 
+pub use address::template::expand_here as expand_address;
 pub use catalog::Catalog;
 pub use containers::Containers;
 #[doc(hidden)]

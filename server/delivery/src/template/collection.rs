@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use gotmpl::Value;
 use serde_json::Value as Json;
+use tribune_api::yaml::{self, Dialect};
 
 use super::member::DEPTH_MAX;
 use super::rows::{get, items, text};
-use super::value::{LEN_MAX, Map, Style, TOO_LONG, Text, list, string};
+use super::value::{LEN_MAX, Map, Style, TOO_LONG, Text, is_record, list, numbered, string};
 use super::{Outcome, Run, texts, unfit};
 
 pub(super) fn group(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
@@ -20,6 +21,11 @@ pub(super) fn group(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
             for row in items(rows) {
                 let tags = items(get(row, "Tags")).iter().filter_map(Value::as_str);
                 tags.for_each(|it| add(it, row.clone()));
+            }
+        }
+        ("byPort", [rows @ (Value::List(_) | Value::Nil)]) => {
+            for row in items(rows) {
+                add(&numbered(get(row, "Port").as_int().ok_or_else(|| unfit(args))?), row.clone());
             }
         }
         ("byMeta", [Value::String(names), Value::List(rows)]) => {
@@ -68,7 +74,9 @@ pub(super) fn explode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
         ("explode", [Value::List(pairs)]) => {
             pairs.iter().map(|it| (text(it, "Key"), get(it, "Value"))).collect()
         }
-        ("explodeMap", [Value::Map(map)]) => map.iter().map(|(key, it)| (&**key, it)).collect(),
+        ("explodeMap", [Value::Map(map)]) if !is_record(map) => {
+            map.iter().map(|(key, it)| (&**key, it)).collect()
+        }
         _ => return Err(unfit(args)),
     };
     let mut top = Map::new();
@@ -90,6 +98,35 @@ pub(super) fn explode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
         }
     }
     Ok(Value::Map(top.into()))
+}
+
+pub(super) fn merge(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    match args {
+        [Value::Map(old), Value::Map(new)] if !is_record(old) && !is_record(new) => {
+            Ok(merged(old, new, name != "mergeMap"))
+        }
+        [map @ Value::Map(_), Value::Nil] | [Value::Nil, map @ Value::Map(_)] => Ok(map.clone()),
+        _ => Err(unfit(args)),
+    }
+}
+
+/// An old value that is empty, zero or false always gives way. A map overrides no other value.
+fn merged(old: &Map, new: &Map, overrides: bool) -> Value {
+    let mut all = old.clone();
+    for (name, new) in new {
+        let value = match (old.get(name), new) {
+            (Some(Value::Map(old)), Value::Map(inner)) => Some(merged(old, inner, overrides))
+                .filter(Value::is_truthy)
+                .unwrap_or_else(|| new.clone()),
+            (_, Value::Nil) if !overrides => continue,
+            (Some(old), _) if old.is_truthy() && (!overrides || matches!(new, Value::Map(_))) => {
+                continue;
+            }
+            _ => new.clone(),
+        };
+        all.insert(Arc::clone(name), value);
+    }
+    Value::Map(all.into())
 }
 
 pub(super) fn search(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
@@ -138,25 +175,33 @@ fn parts<'a>(text: &'a str, separator: &'a str) -> impl Iterator<Item = &'a str>
     text.split(separator).filter(move |it| keeps_empty || !it.is_empty())
 }
 
-pub(super) fn parse_json(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
+pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let [text] = texts(args)?[..] else { return Err(unfit(args)) };
     if text.is_empty() {
         return Ok(Value::Map(Arc::default()));
     }
+    if name == "parseYAML" {
+        return yaml::parse(text, Dialect::ConsulTemplate).map(|it| from_json(it, true));
+    }
     let text = tribune_base::json::repair(&super::value::to_bytes(text));
-    serde_json::from_str(&text).map(from_json).map_err(|it| it.to_string())
+    serde_json::from_str(&text).map(|it| from_json(it, false)).map_err(|it| it.to_string())
 }
 
-/// All numbers become floats, as in Go.
-fn from_json(json: Json) -> Value {
+/// In Go, YAML has integers, and all numbers of JSON are floats.
+fn from_json(json: Json, has_integers: bool) -> Value {
     match json {
         Json::Null => Value::Nil,
         Json::Bool(it) => Value::Bool(it),
-        Json::Number(it) => Value::Float(it.as_f64().unwrap_or_default()),
+        Json::Number(it) => match (it.as_i64(), it.as_u64()) {
+            (Some(it), _) if has_integers => Value::Int(it),
+            (_, Some(it)) if has_integers => Value::Uint(it),
+            _ => Value::Float(it.as_f64().unwrap_or_default()),
+        },
         Json::String(it) => string(it),
-        Json::Array(items) => list(items.into_iter().map(from_json)),
+        Json::Array(items) => list(items.into_iter().map(|it| from_json(it, has_integers))),
         Json::Object(entries) => {
-            let entries = entries.into_iter().map(|(key, it)| (key.into(), from_json(it)));
+            let entries =
+                entries.into_iter().map(|(key, it)| (key.into(), from_json(it, has_integers)));
             Value::Map(Arc::new(entries.collect()))
         }
     }
@@ -167,6 +212,8 @@ pub(super) fn to_json(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let style =
         Style { is_pretty: name.ends_with("Pretty"), escapes_html: !name.contains("Unescaped") };
     let mut out = Text::default();
-    style.write(value, 0, &mut out).or(Err(TOO_LONG))?;
+    style
+        .write(value, 0, &mut out)
+        .map_err(|_| format!("a number is not finite, or {TOO_LONG}"))?;
     Ok(string(out.0))
 }

@@ -3,13 +3,21 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
+use std::sync::OnceLock;
 
 use gotmpl::Value;
 
+use super::names::is_usual;
 use super::rows::{get, items, text};
 use super::value::{from_bytes, list, string};
 use super::{Outcome, Run, texts, unfit};
 use crate::source::{Place, Source, What};
+
+/// What the function `key` has last seen of a key.
+pub(super) struct LastKey {
+    pair: Value,
+    pub(super) is_deleted: bool,
+}
 
 impl Run {
     fn read(&mut self, source: &Source) -> Option<Value> {
@@ -19,6 +27,17 @@ impl Run {
         }
         self.used.insert(source.clone(), answer.clone());
         answer.map(|it| it.value)
+    }
+
+    /// A deleted key keeps its last value, so that the rest of the file still follows its sources.
+    fn or_last(&mut self, source: Source, pair: Option<Value>) -> Option<Value> {
+        let is_deleted = pair.is_none();
+        let pair = pair.or_else(|| Some(self.keys.get(&source)?.pair.clone()));
+        match pair.clone() {
+            Some(pair) => _ = self.keys.insert(source, LastKey { pair, is_deleted }),
+            None => self.missing.push(source),
+        }
+        pair
     }
 
     fn read_list(&mut self, source: &Source) -> Value {
@@ -34,10 +53,11 @@ pub(super) fn key(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     };
     let mut pair = None;
     if !key.is_empty() {
-        let source = Source::key(key)?;
-        pair = items(&run.read_list(&source)).first().cloned();
-        if name == "key" && pair.is_none() {
-            run.missing.push(source);
+        let source = Source::key(&cleaned(key))?;
+        let answer = run.read(&source);
+        pair = answer.as_ref().and_then(|it| items(it).first().cloned());
+        if name == "key" && answer.is_some() {
+            pair = run.or_last(source, pair);
         }
     }
     if name == "keyExists" {
@@ -47,12 +67,27 @@ pub(super) fn key(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     Ok(value.filter(Value::is_truthy).unwrap_or_else(|| string(default)))
 }
 
+/// Resolves empty parts, `.` and `..`, as the HTTP API does for the original.
+fn cleaned(query: &str) -> String {
+    let (path, options) = query.split_at(query.find(['@', '?']).unwrap_or(query.len()));
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => _ = parts.pop(),
+            _ => parts.push(part),
+        }
+    }
+    parts.extend(path.ends_with('/').then_some(""));
+    parts.join("/") + options
+}
+
 pub(super) fn keys(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let [prefix] = texts(args)?[..] else { return Err(unfit(args)) };
     if prefix.is_empty() {
         return Ok(list([]));
     }
-    let source = Source::prefix(prefix)?;
+    let source = Source::prefix(&cleaned(prefix))?;
     let is_listed = |pair: &&Value| {
         let key = text(pair, "Key");
         let is_deep = matches!(name, "ls" | "safeLs") && key.contains('/');
@@ -71,7 +106,7 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     if words.first().is_none_or(|it| it.is_empty()) {
         return Ok(list([]));
     }
-    let query = words.join("|");
+    let (query, unmask) = run.names.mask(args, &words.join("|"));
     let (rest, statuses) = query.split_once('|').unwrap_or((&query, "passing"));
     let statuses: Vec<_> = statuses.split(',').map(str::trim).collect();
     let known = ["any", "passing", "warning", "critical", "maintenance"];
@@ -79,12 +114,18 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
         return Err(format!("{status:?} is none of {}", known.join(", ")));
     }
     let (rest, near) = rest.split_once('~').unwrap_or((rest, ""));
-    let mut tag = String::new();
-    let source = Source::parse(rest, |name| {
-        let (before, service) = name.rsplit_once('.').unwrap_or(("", name));
-        before.clone_into(&mut tag);
-        What::Health { service: service.to_owned(), near: near.to_owned() }
-    })?;
+    let name = rest.split(['@', '?']).next().unwrap_or_default();
+    let (tag, service) = name.rsplit_once('.').unwrap_or(("", name));
+    if !is_usual(service, "-_")
+        || tag != tag.trim()
+        || tag.is_empty() && name != service
+        || !is_node(near)
+    {
+        return Err(format!("{:?} is not of the form tag.name@datacenter~node", words[0]));
+    }
+    let source =
+        Source::parse(rest, |_| What::Health { service: unmask(service), near: unmask(near) })?;
+    let tag = unmask(tag);
     let is_tag = |it: &Value| it.as_str().is_some_and(|it| it.eq_ignore_ascii_case(&tag));
     let is_wanted = |it: &&Value| {
         (statuses.contains(&"any") || statuses.contains(&text(it, "Status")))
@@ -94,17 +135,24 @@ pub(super) fn service(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
 }
 
 pub(super) fn catalog(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
-    let query = texts(args)?.concat();
+    let (query, unmask) = run.names.mask(args, &texts(args)?.concat());
     if name == "node" {
-        let source = Source::parse(&query, |it| What::Node(it.to_owned()))?;
+        if !query.split(['@', '?']).take(1).all(is_node) {
+            return Err(format!("{:?} is not of the form name@datacenter", unmask(&query)));
+        }
+        let source = Source::parse(&query, |it| What::Node(unmask(it)))?;
         return Ok(run.read(&source).unwrap_or(Value::Nil));
     }
     let (rest, near) = query.split_once('~').unwrap_or((&query, ""));
     if !rest.is_empty() && !rest.starts_with(['@', '?']) {
         return Err(format!("{query:?} does not begin with the @ of a datacenter"));
     }
-    let what = if name == "nodes" { What::Nodes { near: near.to_owned() } } else { What::Services };
+    let what = if name == "nodes" { What::Nodes { near: unmask(near) } } else { What::Services };
     Ok(run.read_list(&Source::parse(rest, |_| what)?))
+}
+
+fn is_node(name: &str) -> bool {
+    name.is_empty() || is_usual(name, "-_.")
 }
 
 pub(super) fn datacenters(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
@@ -137,4 +185,14 @@ pub(super) fn variable(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
         return Err(format!("the variable {variable} is empty"));
     }
     Ok(string(value))
+}
+
+type Expander = fn(&str) -> Result<String, String>;
+
+/// Expands the address templates of the function `sockaddr`. The program sets it, because the agent has that language.
+pub static SOCKADDR: OnceLock<Expander> = OnceLock::new();
+
+pub(super) fn address(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let expand = SOCKADDR.get().ok_or("this program cannot list the machine's addresses")?;
+    expand(&format!("{{{{ {} }}}}", texts(args)?.join(" "))).map(string)
 }

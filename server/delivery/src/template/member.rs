@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use gotmpl::Value;
 
+use super::number::integer;
 use super::rows::{self, items};
-use super::value::{Map, is_record, list, record, string};
+use super::value::{Map, from_bytes, is_record, key, list, numbered, record, string, to_bytes};
 use super::{Outcome, Run, unfit};
 
 impl Run {
@@ -36,6 +37,10 @@ impl Run {
                 };
                 Ok(self.typed(Arc::clone(inner), zero))
             }
+            (Some(value), true) if matches!(name, "Name" | "Node" | "Service") => {
+                self.names.add(value);
+                Ok(value.clone())
+            }
             (Some(value), _) => Ok(value.clone()),
             (None, true) => Err(format!("there is no field {name}")),
             (None, false) if self.options.is_strict => Err(format!("the map has no key {name:?}")),
@@ -58,8 +63,60 @@ pub(super) fn index(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
         (Value::Map(map), Value::String(key)) => {
             Ok(map.get(key).cloned().unwrap_or_else(|| run.zero(map)))
         }
+        (Value::Map(map), Value::Int(number))
+            if map.keys().take(1).all(|it| self::key(it).as_str().is_none()) =>
+        {
+            Ok(map.get(&*numbered(*number)).cloned().unwrap_or_else(|| run.zero(map)))
+        }
+        (Value::String(text), _) => {
+            let byte = position(key).and_then(|it| to_bytes(text).get(it).copied());
+            Ok(Value::Int(byte.ok_or(OUTSIDE)?.into()))
+        }
         _ => owner.index(key).map_err(super::describe),
     })
+}
+
+pub(super) fn len(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let len = match args {
+        [Value::String(text)] => Some(to_bytes(text).len()),
+        [_] => collection(run, name, args)?.len(),
+        _ => None,
+    };
+    Ok(Value::Int(len.ok_or_else(|| unfit(args))? as i64))
+}
+
+pub(super) fn slice(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let range = |len: usize| {
+        let mut bounds = args[1..].iter().map(position).collect::<Option<Vec<_>>>()?;
+        bounds.extend(bounds.is_empty().then_some(0).into_iter().chain([len]));
+        bounds.is_sorted().then(|| bounds[0]..bounds[1])
+    };
+    match (args.first(), args.len()) {
+        (Some(Value::List(items)), ..=4) => {
+            Ok(Value::List(items[range(items.len()).ok_or(OUTSIDE)?].into()))
+        }
+        (Some(Value::String(text)), ..=3) => {
+            let bytes = to_bytes(text);
+            Ok(string(from_bytes(&bytes[range(bytes.len()).ok_or(OUTSIDE)?])))
+        }
+        _ => Err(unfit(args)),
+    }
+}
+
+fn position(value: &Value) -> Option<usize> {
+    integer(value)?.try_into().ok()
+}
+
+const OUTSIDE: &str = "an index is out of range";
+
+/// Returns the argument, unless it is a struct, which the library would take for a map.
+pub(super) fn collection(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    match args {
+        [Value::Map(map)] if is_record(map) => {
+            Err("the value has fields, and is no list or map".into())
+        }
+        _ => Ok(args[0].clone()),
+    }
 }
 
 /// The value only stands for the storage of the rendering, which its methods use.

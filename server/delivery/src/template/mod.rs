@@ -1,16 +1,23 @@
 //! consul-template's language: Go's templates with its functions. Only this module runs the template library.
 
 mod collection;
+mod expression;
 mod lookup;
 mod member;
+mod names;
 mod number;
+mod print;
 mod rewrite;
 pub(crate) mod rows;
+mod spelling;
 #[cfg(test)]
 mod tests;
 mod text;
 mod time;
+mod toml;
 pub(crate) mod value;
+mod verb;
+mod yaml;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -24,7 +31,8 @@ use tribune_base::time::WallTime;
 
 use crate::data::{Answer, Data};
 use crate::source::Source;
-use rewrite::{ADDED, AT, FIELD, KEEP, METHOD, Rewriter, SHOW};
+pub use lookup::SOCKADDR;
+use rewrite::{ADDED, AT, FIELD, KEEP, KEY, METHOD, RANGE, Rewriter, SHOW};
 use value::{LEN_MAX, Map, TOO_LONG, Text, string};
 
 /// The variables of a process.
@@ -78,7 +86,10 @@ struct Run {
     scratch: Map,
     /// The value of a missing entry, for the maps whose values have one type. It goes by their addresses.
     zeros: BTreeMap<usize, (Arc<Map>, Value)>,
-    expressions: BTreeMap<String, regex::Regex>,
+    expressions: BTreeMap<String, expression::Expression>,
+    names: names::Names,
+    /// The only part that outlasts the rendering.
+    keys: BTreeMap<Source, lookup::LastKey>,
     line: i64,
     steps: u32,
     depth: u32,
@@ -97,33 +108,43 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("datacenters", lookup::datacenters),
     ("file", lookup::file),
     ("env envOrDefault mustEnv", lookup::variable),
+    ("sockaddr", lookup::address),
     ("timestamp", time::timestamp),
     ("scratch", member::scratch),
     ("index", member::index),
-    ("byTag byKey byMeta", collection::group),
+    ("len", member::len),
+    ("slice", member::slice),
+    ("mergeMap mergeMapWithOverride", collection::merge),
+    ("byTag byKey byMeta byPort", collection::group),
     ("explode explodeMap", collection::explode),
     ("contains in containsAll containsAny containsNone containsNotAll", collection::search),
     ("split splitToMap join", collection::split),
-    ("parseJSON", collection::parse_json),
+    ("parseJSON parseYAML", collection::parse),
+    ("toYAML", yaml::to_yaml),
+    ("toTOML", toml::to_toml),
     ("toJSON toJSONPretty toUnescapedJSON toUnescapedJSONPretty", collection::to_json),
     ("toLower toUpper toTitle trim trimPrefix trimSuffix trimSpace replaceAll", text::edit),
-    ("base64Encode base64Decode base64URLEncode base64URLDecode sha256Hex", text::encode),
+    ("base64Encode base64Decode base64URLEncode base64URLDecode sha256Hex md5sum", text::encode),
+    ("hmacSHA256Hex", text::sign),
     ("regexMatch regexReplaceAll", text::search),
     ("indent", text::indent),
     ("parseBool parseInt parseUint parseFloat", number::parse),
     ("add subtract multiply divide modulo minimum maximum", number::calculate),
     ("loop", number::count),
-    ("print println", print),
+    ("print println", print::print),
+    ("printf", print::printf),
+    ("html js urlquery", print::escape),
     (AT, Run::at),
     (FIELD, member::field),
     (METHOD, member::method),
-    (SHOW, show),
+    (SHOW, print::show),
+    (RANGE, member::collection),
+    (KEY, |_, _, args| Ok(args[0].as_str().map_or_else(|| args[0].clone(), value::key))),
     (KEEP, |_, _, args| Ok(args[0].clone())),
 ];
 
 /// The functions that need no entry above.
-const BUILT_IN: &str =
-    "and or not eq ne lt le gt ge len slice call html js urlquery printf executeTemplate";
+const BUILT_IN: &str = "and or not eq ne lt le gt ge call executeTemplate";
 
 /// The names of all functions that templates may call.
 fn names() -> impl Iterator<Item = &'static str> {
@@ -137,7 +158,9 @@ impl Template {
         let delimiter = |n: usize, default| {
             Some(options.delimiters[n].as_str()).filter(|it| !it.is_empty()).unwrap_or(default)
         };
-        let parsed = Parser::new(text, delimiter(0, "{{"), delimiter(1, "}}"));
+        let (left, right) = (delimiter(0, "{{"), delimiter(1, "}}"));
+        let text = spelling::respell(text, left, right)?;
+        let parsed = Parser::new(&text, left, right);
         let (main, defined) = parsed.and_then(Parser::parse).map_err(describe)?;
         let mut trees = vec![(MAIN.into(), main)];
         trees.extend(defined.into_iter().map(|it| (it.name, it.body)));
@@ -163,10 +186,11 @@ impl Template {
 
     pub(crate) fn render(&self, data: &Data, now: WallTime) -> Rendering<Vec<u8>> {
         let (data, options) = (data.clone(), Arc::clone(&self.options));
-        *lock(&self.run) = Run { data, now: now.0, options, ..Run::default() };
+        let keys = std::mem::take(&mut lock(&self.run).keys);
+        *lock(&self.run) = Run { data, keys, now: now.0, options, ..Run::default() };
         let mut out = Text::default();
         let ended = self.engine.execute_template_fmt(&mut out, MAIN, &Value::Nil);
-        let Run { used, mut missing, line, .. } = std::mem::take(&mut *lock(&self.run));
+        let Run { used, mut missing, mut keys, line, .. } = std::mem::take(&mut *lock(&self.run));
         missing.sort();
         missing.dedup();
         let result = match ended {
@@ -175,7 +199,14 @@ impl Template {
             Ok(()) => Ok(value::to_bytes(&out.0).into_owned()),
             Err(error) => Err(Hindrance::Error(format!("line {line}: {}", describe(error)))),
         };
+        keys.retain(|source, _| result.is_err() || used.contains_key(source));
+        lock(&self.run).keys = keys;
         Rendering { result, used }
+    }
+
+    /// The deleted keys whose last values are in use.
+    pub(crate) fn deleted_keys(&self) -> Vec<Source> {
+        lock(&self.run).keys.iter().filter(|it| it.1.is_deleted).map(|it| it.0.clone()).collect()
     }
 }
 
@@ -190,8 +221,7 @@ fn engine(own: &Weak<gotmpl::Template>, run: &Arc<Mutex<Run>>) -> gotmpl::Templa
     for &(names, function) in FUNCTIONS {
         for name in names.split(' ') {
             let run = Arc::clone(run);
-            engine = engine.func(name, move |args| match function(&mut lock(&run), name, args) {
-                Ok(Value::String(text)) if LEN_MAX < text.len() => Err(failure(TOO_LONG)),
+            engine = engine.func(name, move |args| match lock(&run).call(function, name, args) {
                 Ok(value) => Ok(value),
                 Err(error) if ADDED.contains(&name) => Err(failure(error)),
                 Err(error) => Err(failure(format!("{name}: {error}"))),
@@ -217,6 +247,22 @@ fn engine(own: &Weak<gotmpl::Template>, run: &Arc<Mutex<Run>>) -> gotmpl::Templa
 }
 
 impl Run {
+    fn call(&mut self, function: Function, name: &str, args: &[Value]) -> Outcome {
+        let result = function(self, name, args)?;
+        let Value::String(mut text) = result else { return Ok(result) };
+        if LEN_MAX < text.len() {
+            return Err(TOO_LONG.to_owned());
+        }
+        // Single bytes can have become a character.
+        if !ADDED.contains(&name) && !text.is_ascii() {
+            text = value::from_bytes(&value::to_bytes(&text)).into();
+        }
+        if name.starts_with("print") {
+            self.names.pass_on(args, &text);
+        }
+        Ok(Value::String(text))
+    }
+
     fn at(&mut self, _: &str, args: &[Value]) -> Outcome {
         self.line = args[0].as_int().unwrap_or_default();
         self.steps += 1;
@@ -225,28 +271,6 @@ impl Run {
         }
         Ok(string(""))
     }
-}
-
-fn show(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
-    if let Value::Nil | Value::String(_) = &args[0] {
-        return Ok(args[0].clone());
-    }
-    let mut out = Text::default();
-    value::show(&args[0], &mut out).or(Err(TOO_LONG))?;
-    Ok(string(out.0))
-}
-
-/// `print` has no space beside a text.
-fn print(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
-    let (is_line, mut out) = (name == "println", Text::default());
-    for (n, value) in args.iter().enumerate() {
-        let has_space =
-            0 < n && (is_line || args[n - 1..=n].iter().all(|it| it.as_str().is_none()));
-        out.0.extend(has_space.then_some(' '));
-        value::show(value, &mut out).or(Err(TOO_LONG))?;
-    }
-    out.0.extend(is_line.then_some('\n'));
-    Ok(string(out.0))
 }
 
 /// The arguments of a function that takes only texts.

@@ -9,11 +9,15 @@ use super::{Outcome, Run, texts, unfit};
 pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let [text] = texts(args)?[..] else { return Err(unfit(args)) };
     let text = if text.is_empty() { "0" } else { text };
+    let fits = |it: &f64| it.is_finite() || text.ends_with(char::is_alphabetic);
     let (value, kind) = match name {
         "parseBool" => (crate::settings::boolean(text).map(Value::Bool), "true or false"),
         "parseInt" => (text.parse().ok().map(Value::Int), "an integer"),
-        "parseUint" => (text.parse().ok().map(Value::Uint), "an integer without a sign"),
-        _ => (text.parse().ok().map(Value::Float), "a number"),
+        "parseUint" => (
+            text.parse().ok().filter(|_| !text.starts_with('+')).map(Value::Uint),
+            "an integer without a sign",
+        ),
+        _ => (text.parse().ok().filter(fits).map(Value::Float), "a number"),
     };
     value.ok_or_else(|| format!("{:?} is not {kind}", text.chars().take(40).collect::<String>()))
 }
@@ -22,7 +26,10 @@ pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
 pub(super) fn calculate(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let [right, left] = args else { return Err(unfit(args)) };
     let (Some(a), Some(b)) = (left.as_float(), right.as_float()) else { return Err(unfit(args)) };
-    let integers = integer(left).zip(integer(right));
+    // Beside a signed integer, the other one counts as signed too.
+    let is_unsigned = matches!(args, [Value::Uint(_), Value::Uint(_)]);
+    let operand = |it| integer(it).map(|it| if is_unsigned { it } else { i128::from(it as i64) });
+    let integers = operand(left).zip(operand(right));
     if let "minimum" | "maximum" = name {
         let (is_less, is_greater) = integers.map_or((a < b, b < a), |(a, b)| (a < b, b < a));
         let is_left = if name == "minimum" { is_less } else { is_greater };
@@ -45,13 +52,10 @@ pub(super) fn calculate(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
         _ => a.checked_rem(b).ok_or("division by zero")?,
     };
     // A result that does not fit wraps around, as in Go.
-    Ok(match args {
-        [Value::Uint(_), Value::Uint(_)] => Value::Uint(result as u64),
-        _ => Value::Int(result as i64),
-    })
+    Ok(if is_unsigned { Value::Uint(result as u64) } else { Value::Int(result as i64) })
 }
 
-fn integer(value: &Value) -> Option<i128> {
+pub(super) fn integer(value: &Value) -> Option<i128> {
     if let Value::Uint(number) = value {
         return Some(i128::from(*number));
     }

@@ -4,7 +4,8 @@
 use std::mem;
 
 use gotmpl::parse::{
-    ActionNode, CommandNode, Expr, ListNode, Node, Number, PipeNode, Pos, SmolStr, TemplateNode,
+    ActionNode, BranchNode, CommandNode, Expr, ListNode, Node, Number, PipeNode, Pos, SmolStr,
+    TemplateNode,
 };
 
 // The added functions. No template can spell these names.
@@ -19,8 +20,12 @@ pub(super) const METHOD: &str = "(method)";
 pub(super) const SHOW: &str = "(show)";
 /// Gets a value that is stored in a variable.
 pub(super) const KEEP: &str = "(keep)";
+/// Gets the value of a `range`.
+pub(super) const RANGE: &str = "(range)";
+/// Gets the index, or the name of the entry, in each turn of a `range`.
+pub(super) const KEY: &str = "(key)";
 
-pub(super) const ADDED: [&str; 5] = [AT, FIELD, METHOD, SHOW, KEEP];
+pub(super) const ADDED: [&str; 7] = [AT, FIELD, METHOD, SHOW, KEEP, RANGE, KEY];
 
 /// Collects the functions that the template calls, with their lines.
 #[derive(Debug, Default)]
@@ -58,6 +63,15 @@ impl Rewriter {
                 | Node::Break(_)
                 | Node::Continue(_) => None,
             };
+            if let Node::Range(BranchNode { pos, pipe, body, .. }) = &mut node {
+                pipe.commands.push(command(*pos, RANGE, Vec::new()));
+                if let [name, _] = &pipe.decl[..] {
+                    let key =
+                        command(*pos, KEY, vec![Expr::Variable(*pos, name.clone(), Vec::new())]);
+                    let pipe = assignment(name.clone(), vec![key]);
+                    body.nodes.insert(0, Node::Action(ActionNode { pos: *pos, pipe }));
+                }
+            }
             list.nodes.extend(pos.map(at).into_iter().chain([node]));
         }
     }
@@ -70,6 +84,15 @@ impl Rewriter {
                 args.insert(0, Expr::Identifier(*pos, METHOD.into()));
             }
             args.iter_mut().for_each(|it| self.expression(it));
+        }
+        // The original merges into its first argument, so a variable there gets the result.
+        for next in mem::take(&mut pipe.commands) {
+            let changed = merged_variable(&next);
+            pipe.commands.push(next);
+            if let Some(name) = changed {
+                let inner = Expr::Pipe(pipe.pos, assignment(name, mem::take(&mut pipe.commands)));
+                pipe.commands.push(command(pipe.pos, KEEP, vec![inner]));
+            }
         }
     }
 
@@ -95,6 +118,17 @@ impl Rewriter {
             *expression = Expr::Pipe(pos, pipe(command(pos, FIELD, args.collect())));
         }
     }
+}
+
+fn merged_variable(command: &CommandNode) -> Option<SmolStr> {
+    let [Expr::Identifier(_, function), Expr::Variable(_, name, _), ..] = &command.args[..] else {
+        return None;
+    };
+    function.starts_with("mergeMap").then(|| name.clone())
+}
+
+fn assignment(variable: SmolStr, commands: Vec<CommandNode>) -> PipeNode {
+    PipeNode { pos: commands[0].pos, decl: vec![variable], commands, is_assign: true }
 }
 
 fn fields(expression: &mut Expr) -> Option<&mut Vec<SmolStr>> {

@@ -140,15 +140,19 @@ fn definition(row: &Json) -> Value {
     record(names.split(' ').map(|it| (it, field(it))))
 }
 
-/// The status of an instance with these checks.
+/// The status of an instance with these checks. An unknown status counts as critical.
 pub(super) fn status(checks: &[Value]) -> &'static str {
     let is_maintenance =
         |id: &str| id == "_node_maintenance" || id.starts_with("_service_maintenance:");
     if checks.iter().any(|it| is_maintenance(text(it, "CheckID"))) {
         return "maintenance";
     }
-    let is_there = |status: &&str| checks.iter().any(|it| text(it, "Status") == *status);
-    ["critical", "warning"].into_iter().find(is_there).unwrap_or("passing")
+    let are_all = |known: &[&str]| checks.iter().all(|it| known.contains(&text(it, "Status")));
+    match (are_all(&["passing"]), are_all(&["passing", "warning"])) {
+        (true, _) => "passing",
+        (_, true) => "warning",
+        _ => "critical",
+    }
 }
 
 fn node(row: &Json) -> Value {

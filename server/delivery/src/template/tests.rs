@@ -22,12 +22,13 @@ fn each_function_is_compared_with_the_original_and_is_in_the_book() {
     };
     for name in names() {
         // The original has dropped the old spelling, and no value of a template is a function.
-        let is_compared = has(include_str!("../../../../tests/templates.txt"), name);
+        let is_compared = has(include_str!("../../../../tests/templates.txt"), name)
+            || has(include_str!("../../../../tests/template-grammar.txt"), name);
         assert!(is_compared || ["key_or_default", "call"].contains(&name), "{name}");
         assert!(
             has(include_str!("../../../../docs/template-functions.md"), name)
                 || has(BUILT_IN, name)
-                || ["index", "print", "println"].contains(&name),
+                || has("index len slice print println printf html js urlquery", name),
             "{name}"
         );
     }
@@ -67,6 +68,14 @@ fn an_error_names_its_line_and_its_cause() {
         ("{{ (parseJSON `{}`).a.b }}", "line 1: a value of the type nil has no field b"),
         ("{{ service `web|healthy` }}", "\"healthy\" is none of any, passing"),
         ("{{ key `a?ns=other` }}", "no namespaces"),
+        ("{{ service `web ` }}", "is not of the form"),
+        ("{{ service `web:80` }}", "is not of the form"),
+        ("{{ node `n ` }}", "is not of the form"),
+        ("\n{{ \"\\d\" }}", "line 2: a string has"),
+        ("{{ regexMatch `a++` `` }}", "invalid expression at `++`"),
+        ("{{ range node `n` }}{{ end }}", "is no list or map"),
+        ("{{ parseYAML `on: 1` }}", "put it in quotes"),
+        ("{{ parseYAML `&a [*a]` }}", "the alias has no value"),
         ("{{ 1 | divide 0 }}", "division by zero"),
         ("{{ mustEnv `NONE` }}", "the variable NONE is empty"),
         ("{{ key `none` | parseJSON | len | divide 0 }}", "missing the key \"none\""),

@@ -1,15 +1,17 @@
 //! The functions for texts.
 
 use gotmpl::Value;
+use md5::{Digest as _, Md5};
 use tribune_base::json::{base64, base64_decode};
 use tribune_base::secret::Digest;
 
-use super::value::{LEN_MAX, TOO_LONG, from_bytes, string, to_bytes};
+use super::expression::Expression;
+use super::value::{LEN_MAX, TOO_LONG, Text, carried, from_bytes, string, to_bytes};
 use super::{Outcome, Run, texts, unfit};
 
 pub(super) fn edit(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     Ok(match (name, &texts(args)?[..]) {
-        ("toLower", [text]) => string(each_letter(text, char::to_lowercase)),
+        ("toLower", [text]) => string(each_letter(&text.replace('İ', "i"), char::to_lowercase)),
         ("toUpper", [text]) => string(each_letter(text, char::to_uppercase)),
         ("toTitle", [text]) => string(title(text)),
         ("trimSpace", [text]) => string(text.trim()),
@@ -24,10 +26,12 @@ pub(super) fn edit(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     })
 }
 
-/// Go leaves a letter alone that would become several, like `ß`.
+/// Go leaves a letter alone that would become several, like `ß`. It replaces bytes that are not UTF-8.
 fn each_letter<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
     let one = |it| Some(change(it)).filter(|it| it.len() == 1)?.next();
-    text.chars().map(|it| one(it).unwrap_or(it)).collect()
+    text.chars()
+        .map(|it| if carried(it).is_some() { '\u{fffd}' } else { one(it).unwrap_or(it) })
+        .collect()
 }
 
 /// Digits, `_`, and a single apostrophe, dot or colon do not end a word.
@@ -36,7 +40,8 @@ fn title(text: &str) -> String {
     for it in text.chars() {
         let (is_cased, is_sign) = (it.is_lowercase() || it.is_uppercase(), "'’.:·".contains(it));
         if is_cased && !is_in_word {
-            out.extend(it.to_uppercase());
+            out.extend(it.to_uppercase().take(1));
+            out.extend(it.to_uppercase().skip(1).flat_map(char::to_lowercase));
         } else {
             out.push(it);
         }
@@ -54,28 +59,50 @@ pub(super) fn encode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
         "base64Encode" => base64(&to_bytes(text)),
         "base64URLEncode" => base64(&to_bytes(text)).replace('+', "-").replace('/', "_"),
         "base64Decode" => decode(text)?,
+        "md5sum" => format!("{:032x}", u128::from_be_bytes(Md5::digest(to_bytes(text)).into())),
+        "base64URLDecode" if text.contains(['+', '/']) => {
+            return Err("the text has a + or a /".into());
+        }
         "base64URLDecode" => decode(&text.replace('-', "+").replace('_', "/"))?,
         _ => Digest::of(&[&to_bytes(text)]).to_string(),
     }))
+}
+
+/// HMAC with SHA-256, by RFC 2104.
+pub(super) fn sign(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
+    let [message, key] = texts(args)?[..] else { return Err(unfit(args)) };
+    let key = to_bytes(key);
+    let mut block = if 64 < key.len() { Digest::of(&[&key]).0.to_vec() } else { key.to_vec() };
+    block.resize(64, 0);
+    let round = |mask: u8, text: &[u8]| {
+        Digest::of(&[&Vec::from_iter(block.iter().map(|it| it ^ mask)), text])
+    };
+    Ok(string(round(0x5c, &round(0x36, &to_bytes(message)).0).to_string()))
 }
 
 pub(super) fn search(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let words = texts(args)?;
     let (pattern, rest) = words.split_first().ok_or_else(|| unfit(args))?;
     if !run.expressions.contains_key(*pattern) {
-        run.expressions.insert((*pattern).to_owned(), tribune_api::regexp::compile(pattern)?);
+        if EXPRESSIONS_MAX <= run.expressions.len() {
+            run.expressions.pop_last();
+        }
+        run.expressions.insert((*pattern).to_owned(), Expression::new(pattern)?);
     }
     let expression = &run.expressions[*pattern];
     match (name, rest) {
-        ("regexMatch", [text]) => Ok(Value::Bool(expression.is_match(text))),
+        ("regexMatch", [text]) => Ok(Value::Bool(expression.regex.is_match(text))),
         ("regexReplaceAll", [new, text]) => {
-            check_growth(expression.find_iter(text).count(), new.len())?;
-            check_growth(new.matches('$').count(), text.len())?;
-            Ok(string(expression.replace_all(text, *new)))
+            let mut out = Text::default();
+            expression.replace(text, new, &mut out).or(Err(TOO_LONG))?;
+            Ok(string(out.0))
         }
         _ => Err(unfit(args)),
     }
 }
+
+/// The compiled expressions that a rendering keeps.
+const EXPRESSIONS_MAX: usize = 64;
 
 pub(super) fn indent(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
     let [Value::Int(width), Value::String(text)] = args else { return Err(unfit(args)) };

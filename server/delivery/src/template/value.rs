@@ -1,4 +1,4 @@
-//! What Go's values have and those of the template library lack: structs, bytes, and their ways to be printed.
+//! What Go's values have and those of the template library lack: structs, bytes, numbers as keys, and JSON.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -51,11 +51,21 @@ pub(super) fn is_record(map: &Map) -> bool {
 const ORDER: &str = "\0fields";
 
 /// The fields of a struct in their order, or the sorted entries of a map.
-fn entries(map: &Map) -> Vec<(&str, &Value)> {
+pub(super) fn entries(map: &Map) -> Vec<(&str, &Value)> {
     match map.get(ORDER).and_then(Value::as_str) {
         Some(order) => order.split(' ').filter_map(|it| Some((it, map.get(it)?))).collect(),
         None => map.iter().map(|(name, value)| (&**name, value)).collect(),
     }
+}
+
+/// The name of the entry for a key that is a number. Such names sort like their numbers.
+pub(super) fn numbered(number: i64) -> String {
+    format!("\0#{number:020}")
+}
+
+/// The key for which the name of an entry stands.
+pub(super) fn key(name: &str) -> Value {
+    name.strip_prefix("\0#").and_then(|it| it.parse().ok()).map_or_else(|| string(name), Value::Int)
 }
 
 /// Go's nil map, which is empty, and `null` in JSON.
@@ -103,7 +113,8 @@ pub(crate) fn to_bytes(text: &str) -> Cow<'_, [u8]> {
     bytes.into()
 }
 
-fn carried(it: char) -> Option<u8> {
+/// The byte for which a character stands.
+pub(super) fn carried(it: char) -> Option<u8> {
     u8::try_from(u32::from(it).checked_sub(CARRIER)?).ok().filter(|it| !it.is_ascii())
 }
 
@@ -127,42 +138,9 @@ impl fmt::Write for Text {
     }
 }
 
-/// Writes a value like Go's verb `%v`.
-pub(super) fn show(value: &Value, out: &mut Text) -> fmt::Result {
-    match value {
-        Value::Float(number) if number.is_infinite() => {
-            out.write_str(if 0.0 < *number { "+Inf" } else { "-Inf" })
-        }
-        Value::Float(number) => match scientific(*number, -4..6) {
-            Some((digits, exponent)) => write!(out, "{digits}e{exponent:+03}"),
-            None => write!(out, "{number}"),
-        },
-        Value::List(items) => {
-            out.write_char('[')?;
-            for (n, item) in items.iter().enumerate() {
-                out.write_str(if n == 0 { "" } else { " " })?;
-                show(item, out)?;
-            }
-            out.write_char(']')
-        }
-        Value::Map(map) => {
-            let is_record = is_record(map);
-            out.write_str(if is_record { "{" } else { "map[" })?;
-            for (n, (name, item)) in entries(map).into_iter().enumerate() {
-                out.write_str(if n == 0 { "" } else { " " })?;
-                if !is_record {
-                    write!(out, "{name}:")?;
-                }
-                show(item, out)?;
-            }
-            out.write_char(if is_record { '}' } else { ']' })
-        }
-        Value::Nil
-        | Value::Bool(_)
-        | Value::Int(_)
-        | Value::Uint(_)
-        | Value::String(_)
-        | Value::Function(_) => write!(out, "{value}"),
+impl Text {
+    pub(super) fn add(&mut self, more: &str) -> Result<(), String> {
+        self.write_str(more).map_err(|_| TOO_LONG.to_owned())
     }
 }
 
@@ -188,6 +166,7 @@ impl Style {
             Value::Nil | Value::Function(_) => return out.write_str("null"),
             Value::Map(map) if Arc::ptr_eq(map, &NIL_MAP) => return out.write_str("null"),
             Value::String(text) => return self.quote(text, out),
+            Value::Float(number) if !number.is_finite() => return Err(fmt::Error),
             Value::Float(number) => {
                 return match scientific(*number, -6..21) {
                     Some((digits, exponent)) => write!(out, "{digits}e{exponent:+}"),
@@ -197,7 +176,12 @@ impl Style {
             Value::Bool(_) | Value::Int(_) | Value::Uint(_) => return write!(out, "{value}"),
             Value::List(items) => ("[]", items.iter().map(|it| (None, it)).collect()),
             Value::Map(map) => {
-                ("{}", entries(map).into_iter().map(|(name, it)| (Some(name), it)).collect())
+                let named = |(name, it)| (Some(key(name).to_string()), it);
+                let mut members: Vec<_> = entries(map).into_iter().map(named).collect();
+                if !is_record(map) {
+                    members.sort_by(|a, b| a.0.cmp(&b.0));
+                }
+                ("{}", members)
             }
         };
         out.write_str(&brackets[..1])?;

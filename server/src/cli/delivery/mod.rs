@@ -78,6 +78,7 @@ fn deliver(
     flags: &Value,
     terminal: &mut Terminal<'_>,
 ) -> Result<ExitCode, Failure> {
+    _ = tribune_delivery::SOCKADDR.set(tribune_agent::config::expand_address);
     let mut inherited = terminal.env.clone();
     // consul-template has second names for the variables of the token.
     for name in ["TOKEN", "TOKEN_FILE"] {

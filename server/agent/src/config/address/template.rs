@@ -46,6 +46,14 @@ pub(crate) fn expand(text: &str, host: &Host) -> Result<String, TemplateError> {
     }
 }
 
+/// Expands the address templates in `text` for this machine. The result is empty if it has no such address.
+pub fn expand_here(text: &str) -> Result<String, String> {
+    expand(text, &Host::probe()).or_else(|error| match error {
+        TemplateError::NoAddress => Ok(String::new()),
+        TemplateError::Invalid(reason) => Err(reason),
+    })
+}
+
 /// Repairs the quotes that a shell has removed from the name of an interface, or that are single.
 fn requoted(text: &str) -> String {
     let bare = Regex::new(r"(GetInterfaceIPs?)\s+([\w.@:-]+)").expect("the expression is valid");

@@ -93,7 +93,7 @@ impl Import {
             _ => return Err(Failure::new("Expected one FILE, after the options")),
         };
         let flags =
-            file::import(&text, &self.hash).map_err(|it| format!("{it}\nNo flag is imported."))?;
+            file::import(&text, &self.hash).map_err(|it| format!("No flag is imported:\n{it}"))?;
         if OPERATIONS_MAX < flags.len() && !self.in_parts {
             let count = flags.len();
             return Err(Failure::new(format!(

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use serde_json::{Value, json};
 use tribune_tests::agent::{Agent, Response, eventually, parse};
 use tribune_tests::cluster::Cluster;
+use tribune_tests::delivery::Workplace;
 use tribune_tests::secure::Founder;
 
 const ALL: &str = "/ofrep/v1/evaluate/flags";
@@ -113,4 +114,73 @@ fn a_client_that_may_not_write_gets_flags_while_there_is_no_leader() {
     for _ in 0..20 {
         assert_eq!(value(&client.call("POST", &path, b"")), true);
     }
+}
+
+const FILE: &str = "
+metadata: { team: shop, tier: 1 }
+$evaluators:
+  staff: { var: staff }
+  half: { if: [$ref: staff, on, fractional: [var: company, [on, 50], [off, 50]]] }
+flags:
+  - &first
+    key: dark
+    state: ENABLED
+    variants: { on: 1, off: 0 }
+    targeting: { $ref: half }
+    metadata: { tier: 2 }
+  - { <<: *first, key: secret }
+";
+
+#[test]
+fn a_file_of_flagd_is_imported_whole_or_not_at_all() {
+    let founder = Founder::start();
+    let client = founder.join_client("c1");
+    let place = Workplace::new(client.http);
+    let run = |command: &str, token: &str, more: &[&str]| {
+        place.run(&format!("flags {command} -token={token}"), more)
+    };
+    let limited = founder.new_token(r#"key "flags/dark" { policy = "write" }"#);
+    let many = (0..127).map(|n| format!("  - {{ <<: *first, key: f{n} }}\n"));
+    for (text, token, want) in [
+        (FILE.to_owned(), &limited, "Permission denied"),
+        (FILE.replace("key: secret", "key: dark"), &founder.token, "Two flags"),
+        (FILE.replace("key: secret", "key: a/b"), &founder.token, "without a slash"),
+        (FILE.replace("$ref: staff", "$ref: half"), &founder.token, "with each $ref"),
+        (FILE.replace("$ref: staff", "$ref: none"), &founder.token, "no rule \"none\""),
+        (FILE.replace("off: 0", "off: no"), &founder.token, "different types"),
+        (FILE.replace("off: 0", "on: 0"), &founder.token, "line 10: the key \"on\" is repeated"),
+        (FILE.to_owned() + &String::from_iter(many), &founder.token, "-in-parts"),
+    ] {
+        place.write("in", text);
+        let (code, log) = run("import", token, &["in"]);
+        assert!(code == Some(1) && log.contains(want), "{want}: {log}");
+    }
+    assert!(run("export", &founder.token, &[]).1.contains("has no flags"));
+    assert_eq!(run("import -in-parts", &founder.token, &["in"]).1.matches("Imported").count(), 129);
+}
+
+#[test]
+fn users_keep_their_variants_through_import_and_export() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    let ask = |set: &str, user: u8| {
+        let body = json!({ "context": { "targetingKey": format!("user-{user}") } }).to_string();
+        agent.call("POST", &format!("/v1/flags/{set}{ALL}/dark"), body.as_bytes())
+    };
+    place.write("in", format!("\u{feff}{}", FILE.replace('\n', "\r\n")));
+    for set in ["a", "b"] {
+        assert_eq!(place.run("flags import -set", &[set, "in"]).0, Some(0));
+        // These are the highest bits of `MurmurHash3` for `darkuser-0` and so on, inverted.
+        assert_eq!(
+            String::from_iter((0..24).map(|it| value(&ask(set, it)).to_string())),
+            "010001100110011011011101"
+        );
+        assert_eq!(
+            ask(set, 0).text().parse::<Value>().unwrap()["metadata"],
+            json!({ "team": "shop", "tier": 2 })
+        );
+        place.write("in", place.run("flags export -set", &[set]).1);
+    }
+    place.run("flags import -hash=cbor in", &[]);
+    assert!(place.run("flags export", &[]).1.contains("flagd will divide its users anew"));
 }

@@ -44,3 +44,28 @@ fn a_user_switches_a_flag_sets_its_percentage_and_tries_a_context() {
         browser.wait_for("[aria-labelledby=versions]", "false");
     }
 }
+
+#[test]
+#[cfg_attr(lacks = "browser", ignore = "needs Chromium and its driver")]
+fn a_page_of_the_invited_origin_polls_its_flags() {
+    let (site, closed) = (Agent::dev(), Agent::dev());
+    let header = format!(r#""Access-Control-Allow-Origin" = "http://{}""#, site.http);
+    let open =
+        Agent::start(&["-dev", &format!("-hcl=http_config {{ response_headers {{ {header} }} }}")]);
+    open.put("/v1/kv/flags/dark", "true");
+    let browser = Browser::start(&site, true);
+    // The pages of the web interface may not ask other origins.
+    browser.open("../v1/status/leader");
+    let poll = |agent: &Agent| {
+        browser.eval(&format!("({POLL})('http://{}').catch(it => it.name)", agent.http))
+    };
+    assert_eq!([poll(&open), poll(&closed)], ["true 304", "TypeError"]);
+}
+
+const POLL: &str = "async agent => {
+    const headers = { 'Content-Type': 'application/json', Authorization: 'Bearer a' };
+    const ask = () => fetch(agent + '/ofrep/v1/evaluate/flags', { method: 'POST', headers, body: '{}' });
+    const first = await ask();
+    headers['If-None-Match'] = first.headers.get('ETag');
+    return (await first.json()).flags[0].value + ' ' + (await ask()).status;
+}";

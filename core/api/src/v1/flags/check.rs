@@ -62,7 +62,7 @@ fn shape(name: &str, arguments: &[Value]) -> (bool, &'static str) {
         ),
         "fractional" => (
             are_shares(arguments),
-            "lists of a variant and a weight. Weights are whole, not negative, and at most 2147483647 together",
+            "an optional rule, and lists of a variant and a weight. Weights are whole, not negative, and at most 2147483647 together",
         ),
         _ => (1 <= count, "at least one argument"),
     }
@@ -91,7 +91,7 @@ fn are_related(arguments: &[Value]) -> bool {
 }
 
 fn are_shares(arguments: &[Value]) -> bool {
-    let shares = &arguments[usize::from(arguments.first().is_some_and(is_text))..];
+    let shares = &arguments[usize::from(arguments.first().is_some_and(Value::is_object))..];
     let weight = |share: &Value| match share.as_array()?.as_slice() {
         [_] => Some(1),
         [_, Value::Number(weight)] => value::integer(weight).filter(|it| 0 <= *it),

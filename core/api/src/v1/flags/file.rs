@@ -1,6 +1,7 @@
 //! Converts between flagd's files and the values of keys, for `tribune flags`.
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use serde_json::{Value, json};
 
@@ -74,7 +75,10 @@ fn stored(mut flag: Value, file: &Value, hash: &str) -> Result<String, String> {
             own[name] = value.clone();
         }
     }
-    Variants::of(fields)?;
+    let types = Vec::from_iter(Variants::of(fields)?.values.values().map(mem::discriminant));
+    if types.iter().any(|it| *it != types[0]) {
+        return Err("The variants have different types".into());
+    }
     let indented = Some(format!("{flag:#}")).filter(|it| it.len() <= INDENTED_MAX);
     let text = indented.unwrap_or_else(|| flag.to_string());
     text::document(text.as_bytes()).map_err(|it| it.details)?;

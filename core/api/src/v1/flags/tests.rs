@@ -113,10 +113,10 @@ const RULES: &str = r#"
 {"sem_ver":["1.2.3","^","1.9.0"]} true
 {"sem_ver":["1.2.3","~","1.9.0"]} false
 {"sem_ver":[{"cat":["1.02.3"]},"=","1.2.3"]} null
-{"fractional":["a",["x",{"-":5}],["y",1]]} "y"
-{"fractional":["a",["x",0]]} null
-{"fractional":["a",["x",{"/":[1,2]}]]} null
-{"fractional":["a",["x",2147483647],["y",{"+":1}]]} null
+{"fractional":[{"var":"age"},["x",{"-":5}],["y",1]]} "y"
+{"fractional":[{"var":"age"},["x",0]]} null
+{"fractional":[{"var":"age"},["x",{"/":[1,2]}]]} null
+{"fractional":[{"var":"age"},["x",2147483647],["y",{"+":1}]]} null
 {"fractional":[["x",1]]} null"#;
 
 #[test]
@@ -178,7 +178,7 @@ fn a_rule_with_the_wrong_shape_is_an_error_although_no_context_reaches_it() {
     let rules = r#"{"==":[1,2],"in":[1,[2]]} {} {"==":[1]} {">":[3,2,1]} {"and":[]} {"<":[1,2,3,4]}
         {"in":["a","b","c"]} {"starts_with":["a",1]} {"var":"$flagd.time"} {"missing":[1]} {"missing_some":["a"]}
         {"sem_ver":["1","==","1"]} {"sem_ver":["1.x","=","1"]} {"sem_ver":["1","=",1.10]} {"fractional":[]}
-        {"fractional":[["on",99.5]]} {"fractional":[["on","9"]]} {"fractional":[["on",-1]]} {"fractional":["on",1]}
+        {"fractional":[["on",99.5]]} {"fractional":[["on","9"]]} {"fractional":[["on",-1]]} {"fractional":["a",["on"]]}
         {"fractional":[["on",2147483647],["off"]]} {"fractional":[[{"!":1,"!!":1}]]}"#;
     for rule in rules.split_whitespace() {
         let flag = with_rule(&json!({ "if": [true, "on", rule.parse::<Value>().unwrap()] }));

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs)] // Only the other parts of the binary call these items.
 
+pub mod command;
 pub mod connection;
 pub mod events;
 pub mod kv;

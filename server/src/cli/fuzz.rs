@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use clap::FromArgMatches as _;
+pub use tribune_import::fuzz::import;
 
-pub use super::import::fuzz::import;
 use super::shim::{self, Line};
 use super::{Cli, command_at, explain, full_name, root, unknown};
 

@@ -6,7 +6,6 @@ mod agent;
 mod authority;
 mod bench;
 mod catalog;
-mod client;
 mod completion;
 mod config;
 mod containers;
@@ -19,7 +18,6 @@ mod flags;
 mod force_leave;
 #[doc(hidden)]
 pub mod fuzz;
-mod import;
 mod info;
 mod intention;
 mod join;
@@ -44,9 +42,6 @@ mod service;
 mod shell;
 mod shim;
 mod snapshot;
-mod table;
-mod target;
-mod terminal;
 mod tls;
 mod unknown;
 mod validate;
@@ -59,6 +54,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use tribune_client::command::{client, table, target, terminal};
 
 use shim::Line;
 use terminal::{Failure, Terminal};
@@ -103,7 +99,7 @@ enum Command {
     #[command(subcommand)]
     Flags(flags::Flags),
     ForceLeave(force_leave::ForceLeave),
-    Import(Box<import::Import>),
+    Import(Box<tribune_import::Import>),
     Info(info::Info),
     /// Create, list, check and delete intentions
     #[command(subcommand)]

@@ -11,13 +11,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep, sleep_until};
+use tribune_client::ApiClient;
+use tribune_client::command::client::Reply;
 
 use super::catalog::{Catalog, Check, Head, Node, Service, Side, or_empty};
 use super::machine::Observation;
-use crate::cli::client::Reply;
-use crate::cli::import::http;
-use crate::cli::import::object::{items, text};
-use crate::client::ApiClient;
+use crate::http;
+use crate::object::{items, text};
 
 /// An observation, or the reason why the side cannot be read.
 pub(super) type Seen = (Side, Result<Observation, String>);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use tribune_api::v1::diagnosis::COPY_MARK;
 use tribune_state::catalog::{SERF_HEALTH, SERVERS_SERVICE};
 
-use crate::cli::import::object::{AGENT_HEALTH, COPY_NOTE};
+use crate::object::{AGENT_HEALTH, COPY_NOTE};
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Side {

@@ -6,7 +6,7 @@ use comfy_table::{ContentArrangement, Table};
 use crate::text::one_line;
 
 /// Formats `rows` in left-aligned columns. The first row is the heading.
-pub(crate) fn columns(rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub fn columns(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     for row in rows {
@@ -20,12 +20,12 @@ pub(crate) fn columns(rows: impl IntoIterator<Item = Vec<String>>) -> String {
 }
 
 /// Formats `rows` in columns below their titles.
-pub(crate) fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     columns([titles.iter().map(|it| (*it).to_owned()).collect()].into_iter().chain(rows))
 }
 
 /// Formats names and values in two columns, `gap` spaces apart.
-pub(crate) fn pairs(rows: &[(&str, String)], gap: usize) -> String {
+pub fn pairs(rows: &[(&str, String)], gap: usize) -> String {
     let width = rows.iter().map(|it| it.0.chars().count()).max().unwrap_or(0) + gap;
     let line = |(name, value): &(&str, String)| format!("{name:width$}{}", one_line(value));
     rows.iter().map(line).collect::<Vec<_>>().join("\n")

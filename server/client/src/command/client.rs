@@ -13,20 +13,20 @@ use tribune_local::definition::Tls;
 
 use super::target::Target;
 use super::terminal::{Failure, Terminal, describe};
-use crate::client::{ApiClient, Endpoint, UnknownScheme};
-pub(crate) use crate::client::{Reply, RequestError};
+use crate::{ApiClient, Endpoint, UnknownScheme};
+pub use crate::{Reply, RequestError};
 
 /// Sends requests to one agent.
-pub(crate) struct Client {
-    pub(crate) api: ApiClient,
-    pub(crate) runtime: Runtime,
+pub struct Client {
+    pub api: ApiClient,
+    pub runtime: Runtime,
     /// Whether an import has got a [filtered](Reply::is_filtered) reply since it last asked.
-    pub(crate) has_hidden: AtomicBool,
+    pub has_hidden: AtomicBool,
 }
 
 /// The reason why a client cannot be created. The user has to correct the named setting.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TargetError {
+pub enum TargetError {
     /// The address is invalid.
     #[error(transparent)]
     Endpoint(#[from] UnknownScheme),
@@ -51,14 +51,14 @@ pub(crate) enum TargetError {
 
 impl Client {
     /// Creates a client with the settings of the flags and of the environment. Does not connect yet.
-    pub(crate) fn new(target: &Target, terminal: &Terminal<'_>) -> Result<Self, TargetError> {
+    pub fn new(target: &Target, terminal: &Terminal<'_>) -> Result<Self, TargetError> {
         let api = Self::api(target, terminal)?;
         let runtime = Builder::new_current_thread().enable_all().build();
         Ok(Self { api, runtime: runtime.map_err(TargetError::Runtime)?, has_hidden: false.into() })
     }
 
     /// Like [`new`](Self::new), for a caller that has a runtime.
-    pub(crate) fn api(target: &Target, terminal: &Terminal<'_>) -> Result<ApiClient, TargetError> {
+    pub fn api(target: &Target, terminal: &Terminal<'_>) -> Result<ApiClient, TargetError> {
         let address = target.http_addr.as_deref().or_else(|| terminal.env("CONSUL_HTTP_ADDR"));
         let mut endpoint = Endpoint::parse(address.unwrap_or("127.0.0.1:8500"))?;
         if flag(terminal, "CONSUL_HTTP_SSL") == Some(true) {
@@ -85,10 +85,7 @@ impl Client {
     }
 
     /// Creates a client and checks that its agent answers. Also returns the name of the agent's node.
-    pub(crate) fn connect(
-        target: &Target,
-        terminal: &Terminal<'_>,
-    ) -> Result<(Self, String), Failure> {
+    pub fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<(Self, String), Failure> {
         let client = Self::new(target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let agent = client.get("/v1/agent/self", &[]).and_then(Reply::json::<serde_json::Value>);
@@ -97,12 +94,12 @@ impl Client {
     }
 
     /// Sends a GET request.
-    pub(crate) fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Reply, RequestError> {
+    pub fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Reply, RequestError> {
         self.request(&Method::GET, path, query, Bytes::new())
     }
 
     /// Sends a PUT request.
-    pub(crate) fn put(
+    pub fn put(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -112,11 +109,11 @@ impl Client {
     }
 
     /// Sends a DELETE request.
-    pub(crate) fn delete(&self, path: &str, query: &[(&str, &str)]) -> Result<Reply, RequestError> {
+    pub fn delete(&self, path: &str, query: &[(&str, &str)]) -> Result<Reply, RequestError> {
         self.request(&Method::DELETE, path, query, Bytes::new())
     }
 
-    pub(crate) fn request(
+    pub fn request(
         &self,
         method: &Method,
         path: &str,

@@ -10,9 +10,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tribune_base::hash::fnv1a;
+use tribune_client::command::terminal::describe;
 
 use super::object::{Fingerprint, Id};
-use crate::cli::terminal::describe;
 
 #[derive(Default)]
 pub(super) struct Journal {

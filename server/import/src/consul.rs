@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::Value;
+use tribune_client::command::client::{Client, Reply};
 
 use super::http;
 use super::object::{self, Kind, Objects, Part, handle, text};
 use super::scope::{Listing, Scope};
-use crate::cli::client::{Client, Reply};
 
 type Rows = Vec<(Kind, Value)>;
 type Query = &'static [(&'static str, &'static str)];

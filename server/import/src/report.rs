@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use tribune_client::command::table;
+use tribune_client::command::terminal::{Failure, Terminal};
+
 use super::object::{Id, Kind, Objects, Omission, Part};
 use super::plan::Plan;
-use crate::cli::table;
-use crate::cli::terminal::{Failure, Terminal};
 
 #[derive(Default)]
 pub(super) struct Report {

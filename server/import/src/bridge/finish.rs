@@ -1,13 +1,14 @@
 //! `tribune import -remove-copies`.
 
+use tribune_client::ApiClient;
+use tribune_client::command::terminal::{Failure, Terminal};
+
 use super::catalog::Side;
 use super::work::Work;
 use super::{read, running, write};
-use crate::cli::terminal::{Failure, Terminal};
-use crate::client::ApiClient;
 
 /// Removes the bridge's rows from Tribune, and from Consul if it is given.
-pub(in crate::cli::import) async fn remove_copies(
+pub(crate) async fn remove_copies(
     consul: Option<&ApiClient>,
     tribune: &ApiClient,
     terminal: &mut Terminal<'_>,

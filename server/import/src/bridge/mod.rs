@@ -31,15 +31,15 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribune_api::v1::diagnosis::BRIDGE_SESSION;
 use tribune_base::time::Instant;
+use tribune_client::ApiClient;
+use tribune_client::session::{Session, Settings};
+use tribune_client::text::one_line;
 
 use self::catalog::Side;
 use self::machine::{Bridge, Observation};
 use self::work::Work;
 use super::follow::Event;
 use super::object::text;
-use crate::client::ApiClient;
-use crate::client::session::{Session, Settings};
-use crate::text::one_line;
 
 /// A bridge in threads of its own. Dropping it stops it, and leaves the copies.
 pub(super) struct Running(Option<(oneshot::Sender<()>, JoinHandle<()>)>);

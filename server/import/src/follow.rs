@@ -4,10 +4,11 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 use std::{io, process, thread};
 
+use tokio::signal::unix::{SignalKind, signal};
+use tribune_client::ApiClient;
+
 use super::object::Part;
 use super::{consul, http};
-use crate::client::ApiClient;
-use crate::signal::StopSignals;
 
 pub(super) enum Event {
     /// The part may have changed in the source.
@@ -20,11 +21,18 @@ pub(super) enum Event {
 /// Reports the first signal to stop. The second one ends the process, also in the middle of a pass.
 pub(super) fn report_stop(events: Sender<Event>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut signals = runtime.block_on(async { StopSignals::new() })?;
+    let listen = |kind| runtime.block_on(async { signal(kind) });
+    let mut signals = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     thread::spawn(move || {
-        runtime.block_on(signals.next());
+        let mut next = async || {
+            tokio::select! {
+                _ = signals.0.recv() => {}
+                _ = signals.1.recv() => {}
+            }
+        };
+        runtime.block_on(next());
         _ = events.send(Event::Stop);
-        runtime.block_on(signals.next());
+        runtime.block_on(next());
         process::exit(1);
     });
     Ok(())

@@ -3,13 +3,17 @@
 //! A *pass* reads one part of the data from the `source` and from the target, in the common form of `object`.
 //! `plan` compares both with the `journal` of earlier writes, and `write` sends the differences. Resuming and
 //! following are more passes. The `bridge` mirrors services, and works without passes.
+//!
+//! This crate is a part of the binary `tribune`.
+
+#![forbid(unsafe_code)]
 
 mod bridge;
 mod canonical;
 mod consul;
 mod etcd;
 mod follow;
-pub(super) mod fuzz;
+pub mod fuzz;
 mod http;
 mod journal;
 mod object;
@@ -29,6 +33,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum as _};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tribune_base::duration;
+use tribune_client::command::client::Client;
+use tribune_client::command::target::Target;
+use tribune_client::command::terminal::{Failure, Terminal};
 
 use self::follow::Event;
 use self::journal::Journal;
@@ -37,13 +44,10 @@ use self::plan::{Permissions, Plan};
 use self::report::Report;
 use self::scope::Scope;
 use self::source::Source;
-use super::client::Client;
-use super::target::Target;
-use super::terminal::{Failure, Terminal};
 
 /// Copy data from Consul, a Consul snapshot, etcd or ZooKeeper
 #[derive(Args, Debug)]
-pub(crate) struct Import {
+pub struct Import {
     /// Report what would change, and write nothing.
     #[arg(long)]
     dry_run: bool,
@@ -98,7 +102,8 @@ struct Importer<'a> {
 }
 
 impl Import {
-    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+    /// Runs the command.
+    pub fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         if self.follow && (self.dry_run || self.source.snapshot.is_some()) {
             return Err(Failure::new("-follow cannot be combined with -dry-run or -snapshot"));
         }

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-
-use crate::cli::client::{Client, Reply};
-use crate::client::ApiClient;
+use tribune_client::ApiClient;
+use tribune_client::command::client::{Client, Reply};
 
 /// Sends a request, and repeats it for a minute while it exceeds a rate limit.
 pub(super) fn send(

@@ -5,13 +5,13 @@ use std::{fs, io};
 
 use clap::Args;
 use serde_json::json;
+use tribune_client::command::client::Client;
+use tribune_client::command::target::Target;
+use tribune_client::command::terminal::{Terminal, describe};
 
 use super::object::{Id, Kind, Object, Objects, Omission, Part};
 use super::scope::{self, Scope};
 use super::{consul, etcd, snapshot, zookeeper};
-use crate::cli::client::Client;
-use crate::cli::target::Target;
-use crate::cli::terminal::{Terminal, describe};
 
 #[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Source Options")]

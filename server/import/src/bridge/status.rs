@@ -6,17 +6,17 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::sleep;
 use tribune_base::time::Instant;
+use tribune_client::ApiClient;
+use tribune_client::command::table;
+use tribune_client::command::terminal::{Failure, Terminal};
 
 use super::catalog::{Catalog, Side};
 use super::machine::{Bridge, Observation};
 use super::{read, running};
-use crate::cli::import::object::text;
-use crate::cli::table;
-use crate::cli::terminal::{Failure, Terminal};
-use crate::client::ApiClient;
+use crate::object::text;
 
 /// Prints the status. The exit code is 2 unless a bridge runs and keeps up.
-pub(in crate::cli::import) async fn print(
+pub(crate) async fn print(
     consul: &ApiClient,
     tribune: &ApiClient,
     terminal: &mut Terminal<'_>,

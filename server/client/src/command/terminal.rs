@@ -5,42 +5,42 @@ use std::fs;
 use std::io::{Read, Write};
 use std::process::ExitCode;
 
-pub(crate) use crate::client::describe;
+pub use crate::describe;
 use crate::text::{inert, one_line};
 
 /// The streams and environment variables of a command. Tests replace them.
-pub(crate) struct Terminal<'a> {
+pub struct Terminal<'a> {
     /// The environment variables whose names start with `CONSUL_`.
-    pub(crate) env: BTreeMap<String, String>,
-    pub(crate) input: &'a mut dyn Read,
-    pub(crate) out: &'a mut dyn Write,
-    pub(crate) err: &'a mut dyn Write,
+    pub env: BTreeMap<String, String>,
+    pub input: &'a mut dyn Read,
+    pub out: &'a mut dyn Write,
+    pub err: &'a mut dyn Write,
 }
 
 impl Terminal<'_> {
     /// Writes a text and a line break to the standard output. A closed output is not an error.
-    pub(crate) fn line(&mut self, text: impl AsRef<str>) {
+    pub fn line(&mut self, text: impl AsRef<str>) {
         _ = writeln!(self.out, "{}", inert(text.as_ref()));
     }
 
     /// Writes an item of a list to the standard output. A line break in it cannot begin another item.
-    pub(crate) fn item(&mut self, text: impl AsRef<str>) {
+    pub fn item(&mut self, text: impl AsRef<str>) {
         self.line(one_line(text.as_ref()));
     }
 
     /// Writes a line to the standard error.
-    pub(crate) fn note(&mut self, text: impl AsRef<str>) {
+    pub fn note(&mut self, text: impl AsRef<str>) {
         _ = writeln!(self.err, "{}", inert(text.as_ref()));
     }
 
     /// Returns the value of an environment variable, unless it is unset or empty.
-    pub(crate) fn env(&self, name: &str) -> Option<&str> {
+    pub fn env(&self, name: &str) -> Option<&str> {
         self.env.get(name).map(String::as_str).filter(|it| !it.is_empty())
     }
 
     /// Returns the data of an argument: the content of the file for `@file`, the standard input for `-`,
     /// otherwise the argument itself.
-    pub(crate) fn data(&mut self, argument: &str) -> Result<Vec<u8>, String> {
+    pub fn data(&mut self, argument: &str) -> Result<Vec<u8>, String> {
         if let Some(path) = argument.strip_prefix('@') {
             return fs::read(path).map_err(|error| {
                 format!("Failed to read file: open {path}: {}", describe(&error))
@@ -57,7 +57,7 @@ impl Terminal<'_> {
     }
 
     /// Like [`data`](Self::data), for a text in any encoding that editors save.
-    pub(crate) fn text(&mut self, argument: &str) -> Result<String, String> {
+    pub fn text(&mut self, argument: &str) -> Result<String, String> {
         let data = self.data(argument)?;
         let text = tribune_base::text::decode(&data);
         text.map(Into::into).map_err(|it| format!("{}: {it}", argument.trim_start_matches('@')))
@@ -66,16 +66,16 @@ impl Terminal<'_> {
 
 /// The error message and the exit code of a failed command.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Failure {
-    pub(crate) message: Option<String>,
-    pub(crate) code: u8,
+pub struct Failure {
+    pub message: Option<String>,
+    pub code: u8,
     /// Where to print the usage of the command.
-    pub(crate) usage: Option<Usage>,
+    pub usage: Option<Usage>,
 }
 
 /// The stream for the usage text after a mistake. It is the same as in the original, for scripts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Usage {
+pub enum Usage {
     /// The standard output.
     Out,
     /// The standard error, after the message and an empty line.
@@ -84,26 +84,26 @@ pub(crate) enum Usage {
 
 impl Failure {
     /// Prints `message` and exits with 1.
-    pub(crate) fn new(message: impl Into<String>) -> Self {
+    pub fn new(message: impl Into<String>) -> Self {
         Self { message: Some(message.into()), code: 1, usage: None }
     }
 
     /// Exits without a message.
-    pub(crate) const fn silent(code: u8) -> Self {
+    pub const fn silent(code: u8) -> Self {
         Self { message: None, code, usage: None }
     }
 
     /// Prints the usage: the command was called without arguments.
-    pub(crate) const fn usage() -> Self {
+    pub const fn usage() -> Self {
         Self { message: None, code: 1, usage: Some(Usage::Err) }
     }
 
     /// Also prints the usage.
-    pub(crate) fn with_usage(self, usage: Usage) -> Self {
+    pub fn with_usage(self, usage: Usage) -> Self {
         Self { usage: Some(usage), ..self }
     }
 
-    pub(crate) fn report(self, terminal: &mut Terminal<'_>, usage: &str) -> ExitCode {
+    pub fn report(self, terminal: &mut Terminal<'_>, usage: &str) -> ExitCode {
         let has_message = self.message.is_some();
         if let Some(message) = self.message {
             terminal.note(message);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tribune_base::json::base64;
+use tribune_client::Endpoint;
+use tribune_client::command::client::Client;
 
 use super::source::{Entry, State};
-use crate::cli::client::Client;
-use crate::client::Endpoint;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 

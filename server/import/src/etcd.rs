@@ -3,12 +3,12 @@
 use hyper::Method;
 use serde_json::{Value, json};
 use tribune_base::json::{base64, base64_decode};
+use tribune_client::command::client::Client;
 
 use super::consul::fails_with;
 use super::http;
 use super::object::{items, text};
 use super::source::{Entry, State};
-use crate::cli::client::Client;
 
 /// Gets a token for the next requests, which expires after a few minutes. `credentials` is `user:password`.
 pub(super) fn log_in(client: &mut Client, credentials: Option<&str>) -> Result<(), String> {

@@ -5,13 +5,13 @@ use hyper::Method;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tribune_base::json::base64_decode;
+use tribune_client::command::client::{Client, Reply};
 
 use super::consul::fails_with;
 use super::journal::Journal;
 use super::object::{Kind, Omission, Part, text};
 use super::plan::{Change, Plan};
 use super::{canonical, http};
-use crate::cli::client::{Client, Reply};
 
 /// Executes `plan`. Changes that the target refuses move to its omissions.
 pub(super) fn apply(

@@ -4,38 +4,38 @@ use clap::Args;
 
 /// The agent that receives the requests of a command, and the settings for all of them.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct Target {
+pub struct Target {
     /// The agent's address: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
     /// [env: `CONSUL_HTTP_ADDR`] [default: `127.0.0.1:8500`]
     #[arg(long, value_name = "address", help_heading = HEADING)]
-    pub(crate) http_addr: Option<String>,
+    pub http_addr: Option<String>,
     /// The access token. [env: `CONSUL_HTTP_TOKEN`]
     #[arg(long, value_name = "value", help_heading = HEADING)]
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
     /// A file that contains the access token. [env: `CONSUL_HTTP_TOKEN_FILE`]
     #[arg(long, value_name = "path", help_heading = HEADING)]
-    pub(crate) token_file: Option<String>,
+    pub token_file: Option<String>,
     /// The datacenter that answers the request. [default: the agent's own]
     #[arg(long, value_name = "name", help_heading = HEADING)]
-    pub(crate) datacenter: Option<String>,
+    pub datacenter: Option<String>,
     /// Accept a response from any server, even if it is older than the leader's state.
     #[arg(long, help_heading = HEADING)]
-    pub(crate) stale: bool,
+    pub stale: bool,
     /// A file of certificate authorities to trust. [env: `CONSUL_CACERT`]
     #[arg(long, value_name = "path", help_heading = HEADING)]
-    pub(crate) ca_file: Option<String>,
+    pub ca_file: Option<String>,
     /// A directory of certificate authorities to trust. [env: `CONSUL_CAPATH`]
     #[arg(long, value_name = "path", help_heading = HEADING)]
-    pub(crate) ca_path: Option<String>,
+    pub ca_path: Option<String>,
     /// The certificate to present. [env: `CONSUL_CLIENT_CERT`]
     #[arg(long, value_name = "path", help_heading = HEADING)]
-    pub(crate) client_cert: Option<String>,
+    pub client_cert: Option<String>,
     /// The key of that certificate. [env: `CONSUL_CLIENT_KEY`]
     #[arg(long, value_name = "path", help_heading = HEADING)]
-    pub(crate) client_key: Option<String>,
+    pub client_key: Option<String>,
     /// The name the agent's certificate must have. [env: `CONSUL_TLS_SERVER_NAME`]
     #[arg(long, value_name = "name", help_heading = HEADING)]
-    pub(crate) tls_server_name: Option<String>,
+    pub tls_server_name: Option<String>,
 }
 
 /// A heading for the whole struct would also apply to the arguments that follow it in a command.

@@ -2,13 +2,13 @@
 
 use hyper::Method;
 use serde_json::{Value, json};
+use tribune_client::ApiClient;
+use tribune_client::command::client::Reply;
 
 use super::catalog::Check;
 use super::work::{Operation, Row, Work};
-use crate::cli::client::Reply;
-use crate::cli::import::http;
-use crate::cli::import::object::{items, text};
-use crate::client::ApiClient;
+use crate::http;
+use crate::object::{items, text};
 
 /// Fails unless `source` says that the missing originals do not exist. A list may omit a row without a sign, if the
 /// token may not see it. A transaction that gets the row tells both cases apart.

@@ -61,7 +61,10 @@ impl Quota {
         let is_upload = |it: &Command| {
             matches!(it, Command::Restore(restore::Command::Chunk { number: 1.., .. }))
         };
-        if entry.commands.iter().any(is_upload) && max < state.restore.upload_size() {
+        // A restore keeps the members and some deleted keys, so the backup of a full state can be a little above the quota.
+        if entry.commands.iter().any(is_upload)
+            && max.saturating_add(max / 32) < state.restore.upload_size()
+        {
             return Err(Refusal::new(format!(
                 "{FULL}: the backup alone has more than {max} bytes. limits.state_max_size sets the quota"
             )));

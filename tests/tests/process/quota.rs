@@ -100,3 +100,18 @@ fn a_cluster_warns_early_and_keeps_working_when_it_is_full() {
     assert_eq!(client.call("DELETE", "/v1/kv/fill/0", b"").status, 200);
     assert_eq!(client.put("/v1/kv/new-key", "").status, 200);
 }
+
+#[test]
+fn a_backup_may_be_a_little_above_the_quota() {
+    let source = Agent::dev();
+    for n in 0..10 {
+        assert_eq!(source.put(&format!("/v1/kv/{n}"), vec![b'x'; 200_000]).status, 200);
+    }
+    source.run(&["snapshot", "save", source.dir().join("backup").to_str().unwrap()]);
+    let backup = std::fs::read(source.dir().join("backup")).unwrap();
+    for (quota, status) in [(1_970_000, 200), (1_000_000, 507)] {
+        let setting = format!("-hcl=limits {{ state_max_size = {quota} }}");
+        let response = Agent::start_server("n1", "dc1", &[&setting]).put("/v1/snapshot", &backup);
+        assert_eq!(response.status, status, "{}", response.text());
+    }
+}

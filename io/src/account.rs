@@ -45,6 +45,8 @@ struct Books {
     arrived: usize,
     /// When a request has last found no room.
     lacked: Option<Instant>,
+    /// When a client has last found all connections taken.
+    crowded: Option<Instant>,
     /// How many requests were refused.
     refused: u64,
 }
@@ -206,32 +208,38 @@ impl Account {
         deadline: Instant,
     ) -> Result<Share, Error> {
         match timeout_at(deadline, self.wait_in_line((purpose, rank), len)).await {
-            Ok(share) => Ok(share),
+            Ok(Some(share)) => Ok(share),
             // Only a longer one in front of it may have held this request up.
-            Err(_) => self.take(purpose, rank, len),
+            Ok(None) | Err(_) => self.take(purpose, rank, len),
         }
     }
 
-    async fn wait_in_line(&self, (purpose, rank): (Purpose, Rank), len: usize) -> Share {
+    /// `None`: other clients need the connection of the request.
+    async fn wait_in_line(&self, (purpose, rank): (Purpose, Rank), len: usize) -> Option<Share> {
         let _turn = if rank == Rank::Large { Some(self.0.line.lock().await) } else { None };
         loop {
             let mut released = pin!(self.0.released.notified());
             released.as_mut().enable();
             match self.try_take(purpose, rank, len) {
-                Some(share) => return share,
+                Some(share) => return Some(share),
+                None if rank == Rank::Large && self.is_crowded() => return None,
                 None => released.await,
             }
         }
     }
 
-    /// Refuses a read shortly before its agent stops waiting for it, if requests lack room then. That agent would take the
-    /// silence for a failure of this one.
-    pub(crate) async fn refuse_within(&self, wait: Duration) -> Error {
+    /// Refuses a read shortly before its agent stops waiting for it, if requests lack room then, or for an `other` reason. That
+    /// agent would take the silence for a failure of this one.
+    pub(crate) async fn refuse_within(
+        &self,
+        wait: Duration,
+        other: impl FnOnce() -> Option<Error>,
+    ) -> Error {
         sleep(wait - (wait / 8).min(Duration::from_millis(500))).await;
-        if !self.has_lacked() {
-            std::future::pending::<()>().await;
+        match self.has_lacked().then(|| self.refuse(Purpose::Answers)).or_else(other) {
+            Some(error) => error,
+            None => std::future::pending().await,
         }
-        self.refuse(Purpose::Answers)
     }
 
     pub(crate) fn refuse(&self, purpose: Purpose) -> Error {
@@ -299,12 +307,24 @@ impl Account {
 
     /// Whether a reader that has taken nothing for so long, and has begun at `mark`, loses its answer.
     pub(crate) fn gives_up_on(&self, stalled: Duration, mark: Mark) -> bool {
-        STALL_MAX <= stalled || self.is_outdated(mark) || self.is_needed_after(stalled)
+        STALL_MAX <= stalled
+            || STALL / 20 <= stalled && self.is_crowded()
+            || self.is_outdated(mark)
+            || self.is_needed_after(stalled)
     }
 
     /// Whether a client that has held its share for so long has to give it to others.
     pub(crate) fn is_needed_after(&self, held: Duration) -> bool {
         STALL <= held && self.has_lacked() || self.hinders_restore(held)
+    }
+
+    /// A client has found all connections taken. For a moment, large requests wait neither for room nor for their readers.
+    pub(crate) fn on_crowded(&self) {
+        self.release(|it| it.crowded = Some(Instant::now()));
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.lock().crowded.is_some_and(|it| it.elapsed() <= WAIT_MAX)
     }
 
     fn has_lacked(&self) -> bool {
@@ -499,7 +519,8 @@ mod tests {
     async fn a_late_read_of_another_agent_is_refused_in_time_only_while_room_is_lacking() {
         let account = Account::new(8 * MIB);
         let status = async || {
-            let refusal = tokio::time::timeout(WAIT_MAX, account.refuse_within(WAIT_MAX)).await;
+            let refusal =
+                tokio::time::timeout(WAIT_MAX, account.refuse_within(WAIT_MAX, || None)).await;
             refusal.ok().map(|it| it.status())
         };
         assert_eq!(status().await, None);

@@ -114,7 +114,7 @@ impl Drop for Admitted {
 /// How long a spare connection may be silent.
 pub(crate) const SPARE_IDLE_MAX: Duration = Duration::from_secs(1);
 
-const SPARE_MAX: usize = 64;
+pub(crate) const SPARE_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {

@@ -100,11 +100,17 @@ impl Policy {
         let (path, params) = (request.path, crate::wire::parameter::parse(request.query));
         let has = |name: &str| params.iter().any(|it| it.0 == name);
         let is_execution = path.starts_with("/v1/query/") && path.ends_with("/execute");
-        let is_cacheable = is_execution || PREFIXES.iter().any(|it| path.starts_with(it));
+        let is_key =
+            path.starts_with("/v1/kv/") && !is_server && !has("consistent") && !has("leader");
+        let is_cacheable = is_execution || is_key || PREFIXES.iter().any(|it| path.starts_with(it));
         if !(context.use_cache && request.method == Method::Get && is_cacheable && has("cached")) {
             return Ok(None);
         }
         let (mut fresh, mut fallback) = limits(cache_control)?;
+        // A program sees its own writes.
+        if is_key {
+            fresh = Duration::ZERO;
+        }
         // Only the servers know whether a token is still valid, and what it may see.
         if request.token.is_some() || context.acl.is_on() {
             fresh = fresh.min(if is_server { Duration::ZERO } else { FRESH });

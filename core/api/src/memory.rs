@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use crate::v1::acl::RULES;
 use crate::v1::snapshot;
 use crate::wire::error::Error;
 use crate::wire::http::Request;
@@ -244,6 +245,23 @@ pub fn may_wait(path: &str, query: &str) -> bool {
     parameters.any(|it| matches!(it, ("index" | "hash", value) if !matches!(value, "" | "0")))
         || ["/v1/changes/", "/v1/agent/monitor"].iter().any(|it| path.contains(it))
         || path.ends_with("/stream")
+}
+
+/// Whether a request is a read whose work can grow with the state. Such reads yield to all other requests.
+#[inline]
+pub fn may_be_costly(request: &Request<'_>) -> bool {
+    let has = |name| request.query.contains(name);
+    match request.path {
+        it if it.starts_with("/v1/kv/") => !request.changes() && (has("recurse") || has("keys")),
+        it => !request.changes() && !is_essential(it),
+    }
+}
+
+/// Whether operators need a path, or client agents that authorize a request.
+pub fn is_essential(path: &str) -> bool {
+    path == RULES
+        || path.starts_with("/v1/status/")
+        || OPERATORS.iter().any(|it| path.starts_with(it))
 }
 
 /// A long text without the spare room of its buffer. Allocators keep that room when a buffer shrinks.

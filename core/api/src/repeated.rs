@@ -1,4 +1,4 @@
-//! The agent's own instances in an answer that it repeats without servers. The agent knows their health better than the
+//! The answers that an agent repeats in an outage. It knows the health of its own instances better than such an
 //! answer does. [`OwnRows`] finds them in JSON, and [`OwnRecords`](crate::dns::OwnRecords) in DNS.
 
 use std::collections::BTreeMap;
@@ -9,26 +9,51 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tribune_state::catalog::SERF_HEALTH;
 
+use crate::filter::Filter;
 use crate::plan::Context;
 use crate::v1::agent::AgentCall;
 use crate::wire::error::Error;
-use crate::wire::http::{Request, Response};
+use crate::wire::http::{FOUND_IN, Request, Response, UNREACHABLE};
 use crate::wire::parameter::pairs;
 
-/// The current checks of some instances of this agent, by id. `None`: the agent no longer has the instance.
+/// Whether a prepared query has found nothing, but could not search all its datacenters.
+pub fn lacks_datacenters(response: &Response) -> bool {
+    header(response, UNREACHABLE).is_some()
+}
+
+/// Whether the `last` answer of a prepared query is from a datacenter that a `newer` one [lacks](lacks_datacenters).
+pub fn outlasts(last: &Response, newer: &Response) -> bool {
+    let names = header(newer, UNREACHABLE).zip(header(last, FOUND_IN));
+    names.is_some_and(|(all, name)| all.split(',').any(|it| it == name))
+}
+
+fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
+    response.headers.iter().find(|it| it.0 == name).map(|it| &*it.1)
+}
+
+/// The current checks of some instances of this agent, by id. The empty id stands for the node. `None`: the agent no
+/// longer has the instance.
 #[derive(Debug, Default)]
 pub struct OwnHealth(BTreeMap<String, Option<Vec<Value>>>);
 
 impl OwnHealth {
     /// The call that reads the health of an instance.
     pub fn call(id: &str) -> AgentCall {
+        if id.is_empty() {
+            let filter = Filter::parse(r#"ServiceID == """#).ok();
+            return AgentCall::Checks { filter, pretty: false };
+        }
         AgentCall::HealthById { id: id.to_owned(), text: false, pretty: false }
     }
 
     /// Records the response to that call.
     pub fn insert(&mut self, id: &str, response: &Response) {
         if let Ok(health) = serde_json::from_slice::<Value>(&response.body) {
-            self.0.insert(id.to_owned(), (response.status != 404).then(|| checks(&health).into()));
+            let checks = match health.as_object().filter(|_| id.is_empty()) {
+                Some(by_id) => by_id.values().cloned().collect(),
+                None => checks(&health).into(),
+            };
+            self.0.insert(id.to_owned(), (response.status != 404).then_some(checks));
         }
     }
 
@@ -39,12 +64,12 @@ impl OwnHealth {
     }
 }
 
-/// A list of instances in JSON, of which some are this agent's.
+/// A list of instances or checks in JSON, of which some are this agent's.
 #[derive(Debug)]
 pub struct OwnRows {
     body: Bytes,
     kind: ListKind,
-    /// Where each row is in the body, and its id if it is this agent's. Invariant: one of them is.
+    /// Where each row is in the body, and the id of its instance if it is this agent's. Invariant: one is.
     rows: Vec<(Range<usize>, Option<String>)>,
 }
 
@@ -53,6 +78,11 @@ enum ListKind {
     All,
     Passing,
     PreparedQuery,
+    /// The services of this agent's node.
+    Services,
+    Checks,
+    /// The checks with one status.
+    State,
 }
 
 impl OwnRows {
@@ -62,6 +92,9 @@ impl OwnRows {
         let node = Value::from(&*context.node).to_string();
         let is_passing =
             |(name, value): (&str, &str)| name == "passing" && !value.starts_with(['0', 'f', 'F']);
+        let is_remote = |(name, value): (&str, &str)| {
+            name == "dc" && !["", &*context.datacenter].contains(&value)
+        };
         let (kind, start) = match request.path.split('/').collect::<Vec<_>>()[..] {
             _ if !text.contains(&node) => return None,
             [_, _, "query", ..] => (ListKind::PreparedQuery, text.find(r#""Nodes":"#)?),
@@ -69,15 +102,32 @@ impl OwnRows {
                 (ListKind::Passing, 0)
             }
             [_, _, "catalog" | "health", "service" | "connect", ..] => (ListKind::All, 0),
+            // The other rows do not name their datacenter.
+            _ if pairs(request.query).any(is_remote) => return None,
+            [_, _, "health", "node" | "checks", ..] | [_, _, "health", "state", "any"] => {
+                (ListKind::Checks, 0)
+            }
+            [_, _, "health", "state", _] => (ListKind::State, 0),
+            [_, _, "catalog", "node" | "node-services", name]
+                if name.eq_ignore_ascii_case(&context.node) =>
+            {
+                (ListKind::Services, elements(text, 0)?.get(1)?.start)
+            }
             _ => return None,
         };
         let own_id = |row: &str| {
+            if kind == ListKind::Services {
+                let row: Value = row[after_key(row)?..].parse().ok()?;
+                return row["ID"].as_str().map(str::to_owned);
+            }
             let row: Value = Some(row).filter(|it| it.contains(&node))?.parse().ok()?;
             let (node, id) = match row.get("ServiceID") {
                 Some(id) => (&row, id),
                 None => (&row["Node"], &row["Service"]["ID"]),
             };
-            let is_own = node["Node"] == *context.node && node["Datacenter"] == *context.datacenter;
+            let is_own = node["Node"] == *context.node
+                && node.get("Datacenter").is_none_or(|it| *it == *context.datacenter)
+                && row["CheckID"] != SERF_HEALTH;
             id.as_str().filter(|_| is_own).map(str::to_owned)
         };
         let rows = elements(text, start)?.into_iter().map(|it| (it.clone(), own_id(&text[it])));
@@ -99,7 +149,14 @@ impl OwnRows {
         let (start, end) = (self.rows[0].0.start, self.rows[self.rows.len() - 1].0.end);
         let rows = self.rows.iter().filter_map(|(place, id)| {
             let row = self.body.slice(place.clone());
-            if let Some(id) = id { self.amended_row(row, id, health) } else { Some(row) }
+            let Some(id) = id else { return Some(row) };
+            match self.kind {
+                ListKind::Services => Some(row).filter(|_| !health.is_withdrawn(id, |_, _| true)),
+                ListKind::Checks | ListKind::State => self.amended_check(row, id, health),
+                ListKind::All | ListKind::Passing | ListKind::PreparedQuery => {
+                    self.amended_row(row, id, health)
+                }
+            }
         });
         let mut parts = vec![self.body.slice(..start)];
         parts.extend(rows.flat_map(|it| [Bytes::from_static(b","), it]).skip(1));
@@ -110,6 +167,18 @@ impl OwnRows {
         Ok(parts.concat().into())
     }
 
+    /// `None`: the list no longer has the check.
+    fn amended_check(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
+        let Some(own) = health.0.get(id) else { return Some(text) };
+        let mut row: Value = serde_json::from_slice(&text).ok()?;
+        let now = own.iter().flatten().find(|it| it["CheckID"] == row["CheckID"])?;
+        if now["Status"] == row["Status"] {
+            return Some(text);
+        }
+        (row["Status"], row["Output"]) = (now["Status"].clone(), now["Output"].clone());
+        (self.kind == ListKind::Checks).then(|| row.to_string().into())
+    }
+
     /// `None`: the list no longer has the instance.
     fn amended_row(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
         let mut row: Value = serde_json::from_slice(&text).ok()?;
@@ -117,7 +186,7 @@ impl OwnRows {
         let accepts = |check: &str, status: &str| match self.kind {
             // The servers have listed the instance with this status.
             _ if before.get(check) == Some(&status) => true,
-            ListKind::All => true,
+            ListKind::All | ListKind::Services | ListKind::Checks | ListKind::State => true,
             ListKind::Passing => status == "passing",
             ListKind::PreparedQuery => status != "critical",
         };
@@ -135,17 +204,30 @@ impl OwnRows {
     }
 }
 
-/// The places of the elements of the first array after `start`. Parsing all of them would take ten times their memory.
+/// The places of the elements of the first array or object after `start`. Parsing them would take ten times their memory.
 fn elements(text: &str, start: usize) -> Option<Vec<Range<usize>>> {
-    let (mut at, mut places) = (start + text[start..].find('[')?, Vec::new());
-    while !text[at..].starts_with(']') {
-        let rest = text.get(at + 1..)?;
-        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
-        values.next()?.ok()?;
-        places.push(at + 1..at + 1 + values.byte_offset());
-        at = text.len() - rest[values.byte_offset()..].trim_start().len();
+    let (mut at, mut places) = (start + text[start..].find(['[', '{'])?, Vec::new());
+    while !text[at..].starts_with([']', '}']) {
+        let value = at + 1 + after_key(text.get(at + 1..)?)?;
+        let end = value + value_len(&text[value..])?;
+        places.push(at + 1..end);
+        at = text.len() - text[end..].trim_start().len();
     }
     Some(places)
+}
+
+/// Where the value of an element begins. An element of an array has no key, and is no string here.
+fn after_key(text: &str) -> Option<usize> {
+    if !text.trim_start().starts_with('"') {
+        return Some(0);
+    }
+    let len = value_len(text)?;
+    Some(len + text[len..].find(':')? + 1)
+}
+
+fn value_len(text: &str) -> Option<usize> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next()?.ok().map(|_| values.byte_offset())
 }
 
 fn checks(instance: &Value) -> &[Value] {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
 use tribune_api::dns::{self, Config, Question, Rcode, Source};
 use tribune_api::http::Response;
+use tribune_api::repeated::outlasts;
 use tribune_base::secret::Digest;
 use tribune_base::time::{Duration, Instant};
 use tribune_state::excerpt::Subject;
@@ -29,6 +30,8 @@ pub struct AnswerKey {
     token: Option<Digest>,
     /// The subject whose view could answer the question.
     subject: Option<Subject>,
+    /// In lower case.
+    name: String,
     form: Vec<u8>,
     format: u32,
 }
@@ -54,7 +57,8 @@ impl AnswerKey {
             Source::Excerpt(subject) => Some(subject),
             Source::Name | Source::State => None,
         };
-        Self { token: attempt.token(view).map(|it| it.digest), subject, form, format: 0 }
+        let name = question.name.to_ascii_lowercase();
+        Self { token: attempt.token(view).map(|it| it.digest), subject, name, form, format: 0 }
     }
 
     /// The key for a client whose responses have another length or layout.
@@ -67,6 +71,17 @@ impl AnswerKey {
         self.clone().with_format(0)..=self.clone().with_format(u32::MAX)
     }
 
+    /// The keys of the questions that fail with this one. Names of RFC 2782 exist only for the type SRV.
+    fn all_types(&self) -> RangeInclusive<Self> {
+        let with = |form| Self { form, format: 0, ..self.clone() };
+        // A form begins with the length of a label, which is at most 63.
+        if self.name.starts_with('_') {
+            self.all_formats()
+        } else {
+            with(Vec::new())..=with(vec![u8::MAX])
+        }
+    }
+
     /// The token of the question. `None`: the anonymous one.
     pub const fn token(&self) -> Option<Digest> {
         self.token
@@ -74,7 +89,7 @@ impl AnswerKey {
 
     fn len(&self, response: &Response) -> usize {
         let headers: usize = response.headers.iter().map(|it| it.1.len()).sum();
-        response.body.len() + headers + 2 * self.form.len() + 384
+        response.body.len() + headers + 3 * self.form.len() + 384
     }
 }
 
@@ -137,11 +152,13 @@ impl LastAnswers {
         if rcode == Rcode::ServFail || self.by_key.get(&key).is_some_and(|it| asked < it.asked) {
             return;
         }
-        // A name that is gone is gone in all formats.
+        // A name that is gone is gone in all formats and for all types.
         let is_replaced = |it: &AnswerKey, last: &mut Last| {
-            it.format == key.format || rcode != Rcode::NoError && last.asked <= asked
+            (*it == key || rcode != Rcode::NoError && last.asked <= asked)
+                && !outlasts(&last.response, response)
         };
-        for (it, last) in self.by_key.extract_if(key.all_formats(), is_replaced) {
+        let keys = if rcode == Rcode::NoError { key.all_formats() } else { key.all_types() };
+        for (it, last) in self.by_key.extract_if(keys, is_replaced) {
             self.len -= it.len(&last.response);
         }
         if rcode == Rcode::NoError {
@@ -188,7 +205,7 @@ mod tests {
     use super::*;
 
     fn key(number: u32) -> AnswerKey {
-        AnswerKey { token: None, subject: None, form: number.to_be_bytes().into(), format: 0 }
+        AnswerKey { token: None, subject: None, name: number.to_string(), form: vec![1], format: 0 }
     }
 
     fn at(millis: u64) -> Instant {
@@ -228,7 +245,8 @@ mod tests {
         let mut repeat =
             |it| last.repeat(&key(0).with_format(it), (&view, at(2)), &config).unwrap().body;
         assert_eq!([repeat(0), repeat(2)], ["first", "second"]);
-        last.record(key(0).with_format(2), at(3), Rcode::NxDomain, &response(b""));
+        let other_type = AnswerKey { form: vec![2], ..key(0) };
+        last.record(other_type.with_format(2), at(3), Rcode::NxDomain, &response(b""));
         assert_eq!((last.by_key.len(), last.len), (0, 0));
     }
 

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use tribune_api::agent::{Counter, Timer};
+use tribune_api::error::Error;
+use tribune_api::plan::Query;
 use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId};
 
 use super::{Checks, Driver};
 use crate::disk::storage::Storage;
 use crate::disk::wal::Wal;
 use crate::edge::room::Room;
+use crate::edge::turns::Name;
 use crate::handle::{Client, ToAgent};
 use crate::net::Net;
 
@@ -25,15 +28,28 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let jobs = Arc::clone(&self.render_jobs);
         self.edge.spawn(async move {
             let (mut room, mut at) = (Room::new(&handle), (view, now));
+            let (turns, name) = (&handle.shared().edge.http_turns, name_of(&job.query));
             let (rendered, _permit) = loop {
+                let mut turn = None;
+                if let Some(name) = name.filter(|it| turns.is_costly(*it)) {
+                    // An old view keeps the rows that are replaced meanwhile.
+                    drop(at);
+                    turn = Box::pin(room.turn(name)).await;
+                    at = (handle.shared().view.load_full(), handle.now());
+                    if clients.iter().all(|it| it.1.is_closed()) {
+                        break (Rendered::Answer(Error::Overloaded.into()), None);
+                    }
+                }
                 let permit = jobs.acquire().await;
                 let start = handle.now();
                 let rendered = job.run(&at.0, at.1, &room);
-                handle.meter().time(Timer::Render, handle.now().since(start));
+                let time = handle.now().since(start);
+                handle.meter().time(Timer::Render, time);
+                name.inspect(|it| turns.record(*it, time));
                 if !room.is_lacking() {
                     break (rendered, Some(permit));
                 }
-                drop(permit);
+                drop((permit, turn));
                 if let Err(error) = room.wait().await {
                     break (Rendered::Answer(error.into()), None);
                 }
@@ -53,6 +69,16 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             answer_all(clients, &answer).await;
         });
     }
+}
+
+/// The name under which a query takes its turns. `None`: it reads a single row.
+fn name_of(query: &Query) -> Option<Name> {
+    let text = match query.execution() {
+        Some(it) => it.rules.as_ref().map_or(&it.name, |it| &it.service),
+        None if query.is_cacheable() || query.is_page() => &format!("{:?}", query.topic()),
+        None => return None,
+    };
+    Some(Name::of(text.as_bytes()))
 }
 
 /// Sends the same answer to all `clients`. There may be thousands, so this yields to other tasks in

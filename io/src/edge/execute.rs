@@ -18,6 +18,7 @@ use super::cache::AnswerCache;
 use super::http::abandon;
 use super::login;
 use super::room::Room;
+use super::turns::Name;
 use crate::backup::download;
 use crate::handle::{AgentHandle, ToAgent};
 use crate::observe::{meter, observer};
@@ -39,7 +40,12 @@ impl AgentHandle {
             if room.is_lacking() {
                 Box::pin(room.wait()).await?;
             }
-            let executing = match self.step(&room, request, from, &mut attempt) {
+            let name = memory::may_be_costly(request).then(|| Name::of(request.path.as_bytes()));
+            let turn = match name.filter(|it| self.shared().edge.http_turns.is_costly(*it)) {
+                Some(name) => Box::pin(room.turn(name)).await,
+                None => None,
+            };
+            let executing = match self.step(&room, request, from, &mut attempt, name) {
                 _ if room.is_lacking() => None,
                 Step::Done(mut answer) => {
                     if room.hold(&mut answer, request) {
@@ -61,6 +67,7 @@ impl AgentHandle {
                     Some(Box::pin(execute(step)))
                 }
             };
+            drop(turn);
             if room.is_lacking() {
                 Box::pin(room.wait()).await?;
             }
@@ -102,12 +109,14 @@ impl AgentHandle {
         }
     }
 
+    /// Takes a step, and records its time under `name`.
     pub(crate) fn step(
         &self,
         room: &Room<'_>,
         request: &Request<'_>,
         from: Option<&Recipient>,
         attempt: &mut Attempt,
+        name: Option<Name>,
     ) -> Step {
         let view = self.view();
         if request.path == acl::BOOTSTRAP
@@ -118,6 +127,9 @@ impl AgentHandle {
         }
         let arrival = Arrival { from, view: &view, now: self.now(), answers: room };
         let step = arrival.step(request, attempt, &mut || self.new_id());
+        if let Some(name) = name {
+            self.shared().edge.http_turns.record(name, self.now().since(arrival.now));
+        }
         if let Some(text) = attempt.tolerated.take() {
             self.tolerate(text);
         }

@@ -30,6 +30,7 @@ use crate::edge::dns::{self, Settings};
 use crate::edge::execute::{execute, execute_counted};
 use crate::edge::held;
 use crate::edge::protection::{Origin, guard};
+use crate::edge::turns::Name;
 use crate::handle::AgentHandle;
 use crate::observe::observer;
 use crate::rpc::Responses;
@@ -51,6 +52,8 @@ pub(crate) struct ForwardedRequests {
 impl ForwardedRequests {
     pub(crate) fn new(agent: AgentHandle, dns: Settings, edge: Handle) -> Self {
         let (tasks, running, counts) = (JoinSet::new(), BTreeMap::new(), BTreeMap::new());
+        agent.shared().edge.http_turns.follow(&edge);
+        agent.shared().edge.dns_turns.follow(&edge);
         Self { agent, dns, edge, tasks, running, counts }
     }
 
@@ -78,7 +81,8 @@ impl ForwardedRequests {
         // Other requests can take long to parse or to render, and would delay heartbeats.
         let is_cheap = matches!(&forward.request, Request::Http(it) if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000);
         let changes = forward.request.changes();
-        let may_refuse = !changes && matches!(forward.request, Request::Http(_));
+        let may_refuse = !changes
+            && matches!(&forward.request, Request::Http(it) if !memory::is_essential(&it.path));
         let runtime = if is_cheap && changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
@@ -89,7 +93,7 @@ impl ForwardedRequests {
             let (_share, result) = tokio::select! {
                 biased;
                 answered = answering => answered,
-                error = agent.protection().account().refuse_within(wait), if may_refuse => {
+                error = agent.protection().account().refuse_within(wait, || agent.shared().edge.http_turns.refusal()), if may_refuse => {
                     (None, Reply::to_forward(Err(error)))
                 }
             };
@@ -226,9 +230,13 @@ async fn answer_query(
     query: &RemoteQuery,
     wait: Duration,
 ) -> Result<Answer, Error> {
-    let mut attempt = Attempt::default();
+    let (mut attempt, turns) = (Attempt::default(), &agent.shared().edge.http_turns);
+    let name = Name::of(&cbor::encode(query));
     loop {
+        let (turn, start) = (turns.turn(name, turns.place(name).await).await, agent.now());
         let step = agent.arrival(&agent.view(), None).remote_query(query, &attempt);
+        turns.record(name, agent.now().since(start));
+        drop(turn);
         let reply = execute(agent, step, Some(wait)).await?;
         let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
         attempt.restart(reason);

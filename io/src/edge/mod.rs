@@ -9,6 +9,7 @@ pub mod http;
 pub mod login;
 pub mod protection;
 pub(crate) mod room;
+pub(crate) mod turns;
 pub(crate) mod workers;
 
 /// What the edge keeps between requests.
@@ -18,6 +19,9 @@ pub(crate) struct Memory {
     pub(crate) responses: http::cached::ResponseCache,
     pub(crate) downloads: crate::backup::download::Downloads,
     last_answers: std::sync::Mutex<tribune_core::request::dns::LastAnswers>,
+    pub(crate) http_turns: turns::Turns,
+    dns_turns: turns::Turns,
+    spare_lists: http::spare::SpareLists,
     lists: held::HeldLists,
     pub(crate) logins: login::Verifier,
 }

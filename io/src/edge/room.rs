@@ -12,6 +12,7 @@ use tribune_api::memory::{self, FIRST_PIECE_LEN, Purpose, Rank};
 use tribune_api::plan::Evaluation;
 use tribune_core::{Answer, Answers, Question, View};
 
+use super::turns::{Name, Turn};
 use crate::account::{Account, Share, WAIT_MAX};
 use crate::handle::AgentHandle;
 
@@ -83,6 +84,12 @@ impl<'a> Room<'a> {
         waited.share =
             Some(account.wait_for((Purpose::Answers, rank), len, waited.deadline).await?);
         Ok(())
+    }
+
+    /// Waits until a costly read may be evaluated. One that has waited for room does not go to the end of its line again.
+    pub(crate) fn turn(&self, name: Name) -> impl Future<Output = Option<Turn<'a>>> + use<'a> {
+        let (turns, is_new) = (&self.agent.shared().edge.http_turns, self.waited.is_none());
+        async move { turns.turn(name, if is_new { turns.place(name).await } else { None }).await }
     }
 
     /// Returns the share for a long evaluation, because the request may wait for a change now.

@@ -138,13 +138,21 @@ fn a_query_without_local_instances_fails_over_until_they_are_back() {
 
     assert_eq!(client.put(&format!("{maintenance}true"), "").status, 200);
     eventually("the query fails over", || found_where(&one, "pf") == there());
+    let cached = "/v1/query/pf/execute?cached";
+    assert_eq!(client.get(cached).header("x-failover-datacenter"), Some("dc2"));
     two.kill();
-    for agent in [&one, &client] {
+    // The client agent repeats its last answer.
+    for (agent, rcode) in [(&one, 3), (&client, 0)] {
         let began = Instant::now();
         assert_eq!(found_where(agent, "pf"), ("dc1".to_owned(), 1, Vec::new()));
-        assert_eq!(resolved(agent, "pf.query.consul").0, 3);
+        assert_eq!(resolved(agent, "pf.query.consul").0, rcode);
         assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     }
+    eventually("the servers' empty answers have arrived", || {
+        let (response, records) = (client.get(cached), resolved(&client, "pf.query.consul").1);
+        assert!(response.text().contains(r#""m1""#) && records == 1, "{response:?}");
+        response.header("age").is_some_and(|it| 6 <= it.parse().unwrap())
+    });
     two.spawn();
     two.wait_until_ready();
     eventually("the query fails over again", || found_where(&client, "pf") == there());

@@ -150,13 +150,15 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
         client.call("POST", "/v1/query", br#"{"Name":"pq","Service":{"Service":"db"}}"#).status,
         200
     );
-    let rules = r#"service "db" { policy = "read" } node "x" { policy = "read" }"#;
+    let rules = r#"service "db" { policy = "read" } node "x" { policy = "read" }
+                   key "a/db" { policy = "read" }"#;
+    assert_eq!(client.put("/v1/kv/a/db", "").status, 200);
     client.put("/v1/acl/policy", json!({ "Name": "narrow", "Rules": rules }).to_string());
     let narrow =
         client.put("/v1/acl/token", r#"{"Policies":[{"Name":"narrow"}]}"#).json()["SecretID"]
             .clone();
-    let cached = ["health/service/db", "catalog/services", "query/pq/execute"]
-        .map(|it| format!("/v1/{it}?cached&token={}", narrow.as_str().unwrap()));
+    let cached = ["health/service/db", "catalog/services", "query/pq/execute", "kv/a/"]
+        .map(|it| format!("/v1/{it}?keys&cached&token={}", narrow.as_str().unwrap()));
     // More unknown names than there are places for views.
     (0..2_200).for_each(|it| assert_eq!(resolve(client, &format!("no{it}.service")).0, NXDOMAIN));
     let says_all = |client: &Agent| {
@@ -166,12 +168,15 @@ fn a_client_agent_says_all_that_it_knows_without_the_servers_of_a_secure_datacen
         for target in &cached {
             let response = Agent::call_at(client.http, "GET", target, b"").unwrap();
             assert!(
-                response.status == 200 && response.text().contains(r#""db""#),
+                response.status == 200
+                    && [r#""db""#, r#""a/db""#].iter().any(|it| response.text().contains(it)),
                 "{target}: {response:?}"
             );
         }
     };
     says_all(client);
+    let forbidden = cached[3].replace("a/?keys&", "b?");
+    assert_eq!(Agent::call_at(client.http, "GET", &forbidden, b"").unwrap().status, 403);
     // This query is asked only over TCP, and its answer does not fit into a datagram.
     let instance = |n| {
         let service =
@@ -246,6 +251,40 @@ fn a_repeated_answer_follows_the_own_services_and_checks_of_the_agent() {
     ] {
         assert_eq!(client.put(&format!("/v1/agent/{change}"), "").status, 200);
         assert_eq!(counts(), want, "{change}");
+    }
+}
+
+#[test]
+fn repeated_aliases_checks_and_nodes_follow_the_agent_too() {
+    let mut server = Agent::durable();
+    let client = &client("c1", &server, binary());
+    let put = |path: &str, body: Value| assert_eq!(client.put(path, body.to_string()).status, 200);
+    let check = |name| json!({ "CheckID": name, "Name": name, "TTL": "1h", "Status": "passing" });
+    put("/v1/agent/service/register", json!({ "Name": "web", "Check": check("alive") }));
+    put("/v1/agent/service/register", json!({ "Name": "www", "Address": "web.service.consul" }));
+    put("/v1/agent/check/register", check("disk"));
+    client.call("POST", "/v1/query", br#"{"Name":"www","Service":{"Service":"www"}}"#);
+    let lists = [
+        ("health/node/c1?", r#""critical""#),
+        ("health/state/passing?", r#""CheckID""#),
+        ("catalog/node/c1?pretty&", r#""Service":"#),
+        ("catalog/node-services/c1?", r#""Service":"#),
+    ];
+    let get = |list| client.get(&format!("/v1/{list}cached"));
+    let count = |(list, text)| get(list).json().to_string().matches(text).count();
+    let counts = || (resolve(client, "www.query"), lists.map(count));
+    eventually("all is known", || counts() == ((0, 2), [0, 4, 2, 2]));
+    server.kill();
+    eventually("no answer is fresh", || {
+        lists.iter().all(|it| get(it.0).header("x-consul-knownleader") == Some("false"))
+    });
+    for (change, want) in [
+        ("check/fail/alive", [1, 3, 2, 2]),
+        ("check/fail/disk", [2, 2, 2, 2]),
+        ("service/deregister/web", [1, 2, 1, 1]),
+    ] {
+        assert_eq!(client.put(&format!("/v1/agent/{change}"), "").status, 200);
+        assert_eq!(counts(), ((SERVFAIL, 0), want), "{change}");
     }
 }
 

@@ -39,7 +39,12 @@ impl OwnRecords {
         let name = question.name.strip_suffix('.').unwrap_or(question.name).to_ascii_lowercase();
         let (parsed, datacenter) = (name::parse(&name, config).ok()?, &config.datacenter);
         let mut own = Self { only_passing: config.only_passing, ..Self::default() };
+        let services = snapshot.snapshot().all().node_services(&config.node).1?.services;
+        let lacks = |name: &str| !services.iter().any(|it| it.name.eq_ignore_ascii_case(name));
         let candidates = match parsed.lookup {
+            Lookup::Service { name, .. } | Lookup::Location { name, .. } if lacks(name) => {
+                return None;
+            }
             _ if parsed.datacenter.is_some_and(|it| it != datacenter) => return None,
             Lookup::Service { name, tag } | Lookup::Location { name, tag } => {
                 lookup::candidates(snapshot, config, name, Route::Direct, tag)
@@ -48,6 +53,9 @@ impl OwnRecords {
             Lookup::PreparedQuery(name) => {
                 let resolved = Resolved::find(snapshot, name).ok()?;
                 let query = resolved.query();
+                if !query.service.connect && lacks(&query.service.service) {
+                    return None;
+                }
                 own.only_passing = query.service.only_passing;
                 own.ignored_checks = query.service.ignore_check_ids.clone().unwrap_or_default();
                 let instances = Execution::default().selected(query, snapshot);
@@ -80,10 +88,10 @@ impl OwnRecords {
         (OWN_RECORDS, serde_json::to_string(self).expect("texts and numbers are JSON"))
     }
 
-    /// Reads that header.
-    pub fn of(response: &Response) -> Self {
-        let header = response.headers.iter().find(|it| it.0 == OWN_RECORDS);
-        header.and_then(|it| serde_json::from_str(&it.1).ok()).unwrap_or_default()
+    /// Reads these headers. The names that aliases lead to have their own ones.
+    pub fn of(response: &Response) -> Vec<Self> {
+        let headers = response.headers.iter().filter(|it| it.0 == OWN_RECORDS);
+        headers.filter_map(|it| serde_json::from_str(&it.1).ok()).collect()
     }
 
     /// The ids of the instances.

@@ -18,6 +18,7 @@ use tribune_state::acl::Kind;
 
 pub use self::change::{Change, Prepared, Server};
 pub use self::draft::Draft;
+pub(crate) use self::internal::RULES;
 pub use self::query::{Explanation, Query, Target};
 pub use self::render::Written;
 pub use self::secret::{HIDDEN, split_token};
@@ -76,7 +77,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     (Get, "/v1/acl/templated-policies", |ask| ask.read(Query::Templates)),
     (Get, "/v1/acl/templated-policy/name/", |ask| ask.read(Query::Template(template(ask)?.name))),
     (Post, "/v1/acl/templated-policy/preview/", preview),
-    (Get, internal::RULES, internal::rules),
+    (Get, RULES, internal::rules),
     (Get, internal::CHANGES, internal::changes),
 ];
 

@@ -380,7 +380,15 @@ const HEADERS: &[&str] = &[
     FENCING_TOKEN,
     FILTERED,
     OWN_RECORDS,
+    FOUND_IN,
+    UNREACHABLE,
 ];
+
+/// The other datacenter in which a prepared query has found its instances.
+pub(crate) const FOUND_IN: &str = "X-Failover-Datacenter";
+
+/// The datacenters that have not answered a prepared query without instances, with commas between them.
+pub(crate) const UNREACHABLE: &str = "X-Failover-Unreachable";
 
 /// Goes with the response to a DNS question that a client agent has forwarded. No client gets it.
 pub(crate) const OWN_RECORDS: &str = "X-Own-Records";

@@ -13,6 +13,7 @@
 //!
 //! [`Responder::respond`] answers a packet, for both transports.
 
+mod costly;
 mod encode;
 mod recursor;
 mod repeat;
@@ -41,6 +42,7 @@ use tribune_core::request::dns::{Attempt, answer_for};
 use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Call, View};
 
+use self::costly::Cost;
 pub use self::recursor::Recursion;
 pub use self::udp::Wildcard;
 use self::wire::refuse;
@@ -196,6 +198,19 @@ impl Source for Catalog {
     }
 }
 
+/// Returns the response to any question, wherever its answer is.
+async fn answer<S: Source>(source: &Arc<S>, question: &ReceivedQuestion) -> Response {
+    match respond(source, question, None).await {
+        (fallback, Some(elsewhere)) => ask_elsewhere(source, question, elsewhere, fallback).await,
+        (body, None) => plain(body),
+    }
+}
+
+/// Returns a response without headers for the agent that has forwarded its question.
+fn plain(body: Bytes) -> Response {
+    Response { body, ..Response::empty(200) }
+}
+
 /// Returns the response to a question that needs the leader, a server, other datacenters or recursors. Returns
 /// `fallback` if there are none to ask.
 async fn ask_elsewhere<S: Source>(
@@ -203,13 +218,13 @@ async fn ask_elsewhere<S: Source>(
     question: &ReceivedQuestion,
     elsewhere: Elsewhere,
     fallback: Bytes,
-) -> Bytes {
+) -> Response {
     let Some(mut source) = confirmed(&**source, &elsewhere).await else {
         return ask_outside(source, question, elsewhere, fallback).await;
     };
     loop {
-        let (response, next) = respond(&source, question, None);
-        let Some(next) = next else { return response };
+        let (response, next) = respond(&source, question, None).await;
+        let Some(next) = next else { return plain(response) };
         match confirmed(&*source, &next).await {
             Some(again) => source = again,
             None => return ask_outside(&source, question, next, response).await,
@@ -229,7 +244,7 @@ async fn confirmed(source: &impl Source, elsewhere: &Elsewhere) -> Option<Arc<Ca
 
 /// Returns the response from the data of `source` and from the instances `found` in other datacenters, and
 /// where a better one may be.
-fn respond<S: Source>(
+async fn respond<S: Source>(
     source: &Arc<S>,
     question: &ReceivedQuestion,
     found: Option<&Rows>,
@@ -237,7 +252,11 @@ fn respond<S: Source>(
     let mut responder =
         Responder::new(Arc::clone(source), source.agent().map_or(0, AgentHandle::draw));
     let (caller, mut response) = (caller_at(question.from), Vec::new());
-    responder.respond(&question.packet, question.transport, &caller, found, &mut response);
+    let ReceivedQuestion { packet, transport, .. } = question;
+    let compute = || responder.respond(packet, *transport, &caller, found, &mut response);
+    if Cost::of(&**source, packet).in_turn(compute).await.is_none() {
+        return (recursor::failure(&**source, question), None);
+    }
     (response.into(), responder.elsewhere().filter(|it| source.attempt().follows(it)))
 }
 
@@ -247,7 +266,8 @@ async fn ask_outside<S: Source>(
     question: &ReceivedQuestion,
     elsewhere: Elsewhere,
     fallback: Bytes,
-) -> Bytes {
+) -> Response {
+    let mut headers = Vec::new();
     let response = match (elsewhere, source.agent()) {
         (Elsewhere::Recursor | Elsewhere::Leader | Elsewhere::View(_), _) | (_, None) => fallback,
         (Elsewhere::Server, Some(agent)) => {
@@ -263,12 +283,15 @@ async fn ask_outside<S: Source>(
         }
         (Elsewhere::Query(execution), Some(agent)) => {
             match execute(agent, &**source, execution).await {
-                Some(found) => respond(source, question, Some(&found)).0,
+                Some((found, response)) => {
+                    headers = response.headers;
+                    respond(source, question, Some(&found)).await.0
+                }
                 None => fallback,
             }
         }
     };
-    recursor::complete(source, question, response).await
+    Response { headers, ..plain(recursor::complete(source, question, response).await) }
 }
 
 /// Forwards a question to `recipient`, with the settings of `source`, and returns the response.
@@ -306,30 +329,39 @@ pub(crate) async fn answer_forwarded(
     let transport = if forwarded.tcp { Transport::Tcp } else { Transport::Udp };
     let from = (forwarded.client, 0).into();
     let question = ReceivedQuestion { packet: forwarded.packet, transport, from };
-    let (response, elsewhere) = respond(&source, &question, None);
-    let body = match elsewhere {
-        Some(elsewhere) => ask_elsewhere(&source, &question, elsewhere, response).await,
-        None => response,
+    let mut response = answer(&source, &question).await;
+    if wire::rcode(&response.body) != Some(Rcode::NoError as u8) {
+        return response;
+    }
+    let add_own_records = || {
+        wire::with_question(&question.packet, |_, question| {
+            let aliases = wire::aliases(&response.body);
+            for name in aliases.iter().map(String::as_str).chain([question.name]) {
+                let (at, question) =
+                    ((&**agent.view(), agent.now()), Question { name, ..*question });
+                let own = source.attempt.own_records(at, &question, &source.config());
+                response.headers.extend(own.iter().map(OwnRecords::header));
+            }
+            Some(())
+        })
     };
-    let own = wire::with_question(&question.packet, |_, it| {
-        source.attempt.own_records((&agent.view(), agent.now()), it, &source.config())
-    });
-    Response { body, headers: own.iter().map(OwnRecords::header).collect(), ..Response::empty(200) }
+    Cost::of(&*source, &question.packet).of_second_part().in_turn(add_own_records).await;
+    response
 }
 
-/// Executes a prepared query, and returns the instances that it finds in any datacenter. Returns `None` if
+/// Executes a prepared query, and returns the instances that it finds in any datacenter, with their response. Returns `None` if
 /// that fails.
 async fn execute(
     agent: &AgentHandle,
     source: &impl Source,
     execution: Box<Execution>,
-) -> Option<Rows> {
+) -> Option<(Rows, Response)> {
     let DnsView { view, caller, .. } = source.view(true)?;
     let token = source.attempt().token_to_send(&view);
     let read = Execution { token, ..*execution }.read(caller.visibility());
     let reply = agent.submit(Call::Read { read, seen: None }).await.ok()?;
     let response = Response::from(Answer::from(reply));
-    Rows::decode(&response.body).ok().filter(|_| response.status == 200)
+    Rows::decode(&response.body).ok().filter(|_| response.status == 200).zip(Some(response))
 }
 
 /// The maximum number of connections from one address. The server closes further ones at once.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tribune_api::dns::{OwnRecords, Rcode};
 use tribune_api::error::Error;
+use tribune_api::repeated;
 use tribune_core::Call;
 use tribune_core::request::dns::{AnswerKey, LastAnswers};
 use tribune_core::rpc::Recipient;
@@ -35,22 +36,28 @@ pub(super) async fn ask_server(
             forget_if_revoked(&own_agent, &own_key).await;
         }
         lock(&own_agent).record(own_key, asked, rcode.unwrap_or(Rcode::NxDomain), &response);
-        Some(response.body)
+        Some(response)
     };
     let patience = lock(agent).patience(&key, (&agent.view(), asked), &config);
     let response = match patience {
-        None => return recording.await,
+        None => return Some(recording.await?.body),
         Some(it) if it.is_zero() => None,
         // A slow response is still recorded after its client has got the earlier one.
         Some(it) => timeout(it, tokio::spawn(recording)).await.ok().and_then(Result::ok).flatten(),
     };
-    if response.as_ref().is_some_and(|it| rcode(it) != Some(Rcode::ServFail as u8)) {
+    let is_answered = response.as_ref().is_some_and(|it| {
+        rcode(&it.body) != Some(Rcode::ServFail as u8) && !repeated::lacks_datacenters(it)
+    });
+    let response = response.map(|it| it.body);
+    if is_answered {
         return response;
     }
     let last = lock(agent).repeat(&key, (&agent.view(), agent.now()), &config);
     let Some(last) = last else { return response };
     let own = OwnRecords::of(&last);
-    let withdrawn = own.withdrawn(&agent.own_health(own.ids().collect()).await);
+    let ids = own.iter().flat_map(OwnRecords::ids).collect();
+    let health = agent.own_health(ids).await;
+    let withdrawn = own.iter().flat_map(|it| it.withdrawn(&health)).collect();
     adapted((&last.body, &withdrawn), question, &config).map(Bytes::from).or(response)
 }
 

@@ -13,6 +13,8 @@ use tokio::time::timeout;
 use tracing::debug;
 use tribune_base::rng::Rng;
 
+use super::costly::Cost;
+use super::recursor::failure;
 use super::{ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at};
 use crate::limit::{Connections, SPARE_IDLE_MAX};
 use crate::net::{Listener, Peer, Stream};
@@ -64,7 +66,7 @@ pub(super) async fn connection<S: Source>(
             && in_progress.len() < IN_PROGRESS_MAX
             && let Some((packet, after)) = split(rest)?
         {
-            answer(&mut responder, packet, from, &mut responses, &mut in_progress);
+            answer(&mut responder, packet, from, &mut responses, &mut in_progress).await;
             rest = after;
         }
         let done = pending.len() - rest.len();
@@ -101,7 +103,7 @@ fn split(bytes: &[u8]) -> io::Result<Option<(&[u8], &[u8])>> {
 
 /// Appends the response to `packet` and its length to `responses`. If the response needs other agents or
 /// recursors, adds a task for it to `in_progress` instead.
-fn answer<S: Source>(
+async fn answer<S: Source>(
     responder: &mut Responder<S>,
     packet: &[u8],
     from: SocketAddr,
@@ -111,16 +113,23 @@ fn answer<S: Source>(
     let source = Arc::clone(responder.source());
     let start = responses.len();
     responses.extend_from_slice(&[0; 2]);
-    if !responder.respond(packet, Transport::Tcp, &caller_at(from), None, responses) {
-        responses.truncate(start);
-        return;
+    let compute = || responder.respond(packet, Transport::Tcp, &caller_at(from), None, responses);
+    let question = || ReceivedQuestion::new(packet, Transport::Tcp, from);
+    match Cost::of(&*source, packet).in_turn(compute).await {
+        Some(true) => {}
+        Some(false) => return responses.truncate(start),
+        None => {
+            responses.truncate(start);
+            return append(&failure(&*source, &question()), responses);
+        }
     }
     if let Some(elsewhere) = responder.elsewhere() {
-        let question = ReceivedQuestion::new(packet, Transport::Tcp, from);
+        let question = question();
         let fallback = Bytes::copy_from_slice(&responses[start + 2..]);
         responses.truncate(start);
-        in_progress
-            .spawn(async move { ask_elsewhere(&source, &question, elsewhere, fallback).await });
+        in_progress.spawn(async move {
+            ask_elsewhere(&source, &question, elsewhere, fallback).await.body
+        });
         return;
     }
     let len =

@@ -12,9 +12,11 @@ use tracing::debug;
 use tribune_api::agent::Timer;
 use tribune_api::dns::Elsewhere;
 
+use super::costly::Cost;
 use super::{
-    FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, ask_elsewhere, caller_at,
+    FORWARDS_MAX, ReceivedQuestion, Responder, Source, Transport, answer, ask_elsewhere, caller_at,
 };
+use crate::edge::turns::SLOW;
 use crate::handle::AgentHandle;
 pub(super) use socket::Socket;
 pub use socket::Wildcard;
@@ -25,11 +27,14 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
     let (socket, mut tasks) = (Arc::new(socket), JoinSet::new());
     let mut packet = vec![0; PACKET_LEN_MAX];
     let mut responses = vec![(Vec::new(), SocketAddr::from(([0; 4], 0))); BATCH_MAX];
+    // Single questions are measured only after a slow batch, and while others wait for their turns.
+    let (source, mut was_slow) = (Arc::clone(responder.source()), false);
     loop {
         let mut first = Some(receive(&*socket, &mut packet).await);
-        let (start, mut count, mut ready) =
-            (responder.source().agent().map(AgentHandle::now), 0, 0);
+        let (start, mut count, mut ready) = (source.agent().map(AgentHandle::now), 0, 0);
         let mut asked = Asked::default();
+        while tasks.try_join_next().is_some() {}
+        let measures = was_slow || !tasks.is_empty();
         // Packets often arrive in bursts, whose responses need only one system call.
         for _ in 0..BATCH_MAX {
             let Some((len, route)) = first.take().or_else(|| socket.try_receive(&mut packet).ok())
@@ -44,48 +49,52 @@ pub(super) async fn serve<U: Socket, S: Source>(socket: U, mut responder: Respon
             let from = route.client;
             let (packet, (response, to)) = (&packet[..len], &mut responses[ready]);
             response.clear();
-            let answered =
-                responder.respond(packet, Transport::Udp, &caller_at(from), None, response);
-            match responder.elsewhere() {
-                _ if !answered => {}
-                Some(elsewhere) => {
-                    let question = ReceivedQuestion::new(packet, Transport::Udp, from);
-                    let fallback = Bytes::copy_from_slice(response);
-                    let (source, socket) = (responder.source(), Arc::clone(&socket));
-                    spawn_answer(
-                        &mut tasks,
-                        source,
-                        (socket, asked),
-                        (question, elsewhere, fallback),
-                    );
-                }
-                None => (*to, ready) = (from, ready + 1),
+            let mut answer_later = |begun| {
+                let question = ReceivedQuestion::new(packet, Transport::Udp, from);
+                spawn_answer(&mut tasks, &source, (Arc::clone(&socket), asked), question, begun);
+            };
+            let cost = if measures { Cost::of(&*source, packet) } else { Cost::UNKNOWN };
+            if cost.is_high() {
+                answer_later(None);
+                continue;
+            }
+            let compute =
+                || responder.respond(packet, Transport::Udp, &caller_at(from), None, response);
+            match (cost.measure(compute), responder.elsewhere()) {
+                (false, _) => {}
+                (true, Some(it)) => answer_later(Some((it, Bytes::copy_from_slice(response)))),
+                (true, None) => (*to, ready) = (from, ready + 1),
             }
         }
         send_all(&*socket, &responses[..ready], asked).await;
         // Read the clock once for each batch, and record the average time of its questions.
-        if let (Some(agent), Some(start)) = (responder.source().agent(), start) {
-            let average = agent.now().since(start) / count;
-            agent.meter().time_all(Timer::DnsQuery, average, count.into());
+        if let (Some(agent), Some(start)) = (source.agent(), start) {
+            let time = agent.now().since(start);
+            agent.meter().time_all(Timer::DnsQuery, time / count, count.into());
+            was_slow = SLOW <= time;
         }
     }
 }
 
-/// Starts a task that answers a question with the help of other agents or recursors, so that other questions
-/// do not wait. Drops the question if there are too many such tasks.
+/// Starts a task that answers a costly question, or one that has `begun` and goes on elsewhere, so that other
+/// questions do not wait. Drops the question if there are too many such tasks.
 fn spawn_answer<U: Socket, S: Source>(
     tasks: &mut JoinSet<()>,
     source: &Arc<S>,
     (socket, asked): (Arc<U>, Asked),
-    (question, elsewhere, fallback): (ReceivedQuestion, Elsewhere, Bytes),
+    question: ReceivedQuestion,
+    begun: Option<(Elsewhere, Bytes)>,
 ) {
-    while tasks.try_join_next().is_some() {}
-    if FORWARDS_MAX <= tasks.len() {
+    // Costly questions leave room for the others.
+    if FORWARDS_MAX / if begun.is_some() { 1 } else { 2 } <= tasks.len() {
         return;
     }
     let source = Arc::clone(source);
     tasks.spawn(async move {
-        let response = ask_elsewhere(&source, &question, elsewhere, fallback).await;
+        let response = match begun {
+            Some((it, fallback)) => ask_elsewhere(&source, &question, it, fallback).await.body,
+            None => answer(&source, &question).await.body,
+        };
         if !response.is_empty() {
             send_all(&*socket, &[(response.into(), question.from)], asked).await;
         }

@@ -200,6 +200,7 @@ pub(super) fn adapted(
     if message.answers.len() < count {
         let name = request.queries.first()?.name();
         message.answers.iter().find(|it| it.name == *name)?;
+        message.answers.iter().find(|it| !matches!(it.data, RData::CNAME(_)))?;
         drop_unused_hosts(&mut message);
     }
     message.metadata.id = request.metadata.id;
@@ -222,6 +223,13 @@ pub(super) fn adapted(
         drop_unused_hosts(&mut message);
         message.metadata.truncation |= config.enable_truncate || count == 0;
     }
+}
+
+/// Returns the names that the aliases in a response lead to.
+pub(super) fn aliases(response: &[u8]) -> Vec<String> {
+    let answers = Message::from_vec(response).map(|it| it.answers).unwrap_or_default();
+    let aliases = answers.iter().filter(|it| matches!(it.data, RData::CNAME(_)));
+    aliases.filter_map(|it| Some(destination(&it.data)?.0)).collect()
 }
 
 /// Keeps only the additional records about the hosts of SRV records.

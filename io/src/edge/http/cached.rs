@@ -12,7 +12,7 @@ use tribune_api::cached::{Key, Policy, ViewTerms};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::memory::{self, Purpose, Rank};
-use tribune_api::repeated::OwnRows;
+use tribune_api::repeated::{OwnRows, outlasts};
 use tribune_base::time::Duration;
 use tribune_core::Answer;
 
@@ -194,6 +194,8 @@ impl ResponseCache {
         };
         let response = result.unwrap_or_else(|_| Error::ShuttingDown.into());
         let is_outage = if is_guarded { response.status == 500 } else { is_transient(&response) };
+        let is_outage =
+            is_outage || self.lock().get(&key).is_some_and(|it| outlasts(&it.response, &response));
         is_outage.then(|| hit(fallback, true)).flatten().unwrap_or_else(|| miss(response))
     }
 
@@ -221,12 +223,13 @@ impl ResponseCache {
     /// Stores an answer. A refusal removes the earlier one, and that of a token all its answers.
     fn store(&self, key: Key, response: &Response, asked: Instant, account: &Account) {
         let mut slots = self.lock();
-        if is_transient(response) || slots.get(&key).is_some_and(|it| asked < it.asked) {
+        let is_better = |it: &Slot| asked < it.asked || outlasts(&it.response, response);
+        if is_transient(response) || slots.get(&key).is_some_and(is_better) {
             return;
         }
         let refresh =
             slots.remove(&key).map_or_else(|| Arc::new(Semaphore::new(1)), |it| it.refresh);
-        if response.status == 403 {
+        if response.status == 403 && !response.body.starts_with(b"Permission denied") {
             slots.retain(|it, _| !it.has_token_of(&key));
         }
         if response.status != 200 || is_local(response) {

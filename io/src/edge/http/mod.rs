@@ -12,6 +12,7 @@ mod pieces;
 mod receive;
 mod repoll;
 mod restore;
+pub(super) mod spare;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,7 @@ use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
-use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
+use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_api::{acl, flags, snapshot};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
@@ -120,6 +121,7 @@ where
 {
     let mut refusals = Refusals::default();
     let mut tasks = JoinSet::new();
+    let mut is_refusing = false;
     while !*stop.borrow() {
         let accepted = tokio::select! {
             biased;
@@ -127,26 +129,33 @@ where
             _ = tasks.join_next(), if !tasks.is_empty() => continue,
             accepted = listener.accept() => accepted,
         };
-        match accepted {
-            Ok((stream, Peer { address: from })) => match api.admit(from, L::HAS_TLS) {
-                Ok(admitted) => {
-                    let (api, stop) = (Arc::clone(&api), stop.clone());
-                    tasks.spawn(async move {
-                        let remote = Remote { from, is_spare: admitted.0.is_spare };
-                        serve(stream, remote, api, stop).await;
-                        drop(admitted);
-                    });
-                }
-                Err(refusal) => {
-                    if let Some(response) = refusals.refuse(stream, refusal) {
-                        tasks.spawn(response);
-                    }
-                }
-            },
+        let (stream, Peer { address: from }) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 // The process probably has too many open files. An immediate attempt would fail too.
                 warn!(%error, "cannot accept an HTTP connection");
                 tokio::time::sleep(ACCEPT_RETRY).await;
+                continue;
+            }
+        };
+        let admitted = match api.admit(from, L::HAS_TLS) {
+            Err(Refusal::Agent) if !is_refusing => spare::admit_later(&api, from, L::HAS_TLS).await,
+            admitted => admitted,
+        };
+        is_refusing = matches!(admitted, Err(Refusal::Agent));
+        match admitted {
+            Ok(admitted) => {
+                let (api, stop) = (Arc::clone(&api), stop.clone());
+                tasks.spawn(async move {
+                    let remote = Remote { from, is_spare: admitted.0.is_spare };
+                    serve(stream, remote, api, stop).await;
+                    drop(admitted);
+                });
+            }
+            Err(refusal) => {
+                if let Some(response) = refusals.refuse(stream, refusal) {
+                    tasks.spawn(response);
+                }
             }
         }
     }
@@ -174,7 +183,8 @@ async fn serve<S: Stream>(
     answer_requests(&mut stream, remote, api, &stop, &is_refused).await;
     // Closing now would reset a client that still sends its body, before it has read why the body was refused.
     if is_refused.into_inner() && !*stop.borrow() {
-        _ = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
+        let linger = if remote.is_spare { LINGER_MAX / 8 } else { LINGER_MAX };
+        _ = tokio::time::timeout(linger, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
             .await;
     }
 }
@@ -249,7 +259,7 @@ async fn answer_requests<S: Stream>(
 /// Processes a request. Every error becomes a response.
 async fn handle(
     request: hyper::Request<Incoming>,
-    Remote { from, is_spare }: Remote,
+    remote: Remote,
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
@@ -277,15 +287,9 @@ async fn handle(
     let is_read = body.is_ok();
     // These bodies mean nothing. They are read only because the next request comes after them.
     let is_ignored = matches!(method, Method::Get | Method::Head | Method::Options);
-    let body = if is_spare && memory::may_wait(path, head.uri.query().unwrap_or_default()) {
-        Err(Purpose::Connections.refusal())
-    } else if is_ignored {
-        Ok(Bytes::new())
-    } else {
-        body
-    };
+    let body = if is_ignored { Ok(Bytes::new()) } else { body };
     let mut response =
-        respond((head, method), body, is_restore.then_some(incoming), from, api, guard).await;
+        respond((head, method), body, is_restore.then_some(incoming), remote, api, guard).await;
     if !is_read || is_restore && !response.status().is_success() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -297,7 +301,7 @@ async fn respond(
     (head, method): (Parts, Method),
     body: Result<Bytes, Error>,
     backup: Option<Incoming>,
-    from: SocketAddr,
+    Remote { from, is_spare }: Remote,
     api: &Arc<Api>,
     guard: ResponseGuard,
 ) -> hyper::Response<ResponseBody> {
@@ -325,6 +329,8 @@ async fn respond(
     }
     let mut answer = {
         let answering = pin!(async {
+            let lists = &api.agent.shared().edge.spare_lists;
+            let _place = if is_spare { lists.admit(&request)? } else { None };
             body?;
             api.admission().admit_sender(&request, &headers.sender)?;
             api.admission().admit(&request)?;

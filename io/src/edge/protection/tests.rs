@@ -155,6 +155,7 @@ async fn one_address_gets_a_quarter_of_the_waiting_requests() {
         &request(Get, "/v1/kv/a?index=9"),
         None,
         &mut Default::default(),
+        None,
     ) else {
         panic!("no wait")
     };

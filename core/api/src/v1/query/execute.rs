@@ -140,6 +140,15 @@ impl Execution {
         select(&query.service, route, snapshot.for_query(query))
     }
 
+    /// Whether a query selects an instance. That is fast if one passes all checks, because Raft's thread asks.
+    pub(super) fn selects_any(&self, query: &PreparedQuery, snapshot: Reader<'_>) -> bool {
+        let (rules, wants) = (&query.service, wants(&query.service));
+        let mut all = snapshot.for_query(query).statuses(&rules.service);
+        !(rules.connect || self.connect)
+            && all.any(|(it, status)| status == Status::Passing && wants(it.node, it.service))
+            || !self.selected(query, snapshot).is_empty()
+    }
+
     /// The node from which distances are measured. The request takes precedence over the prepared
     /// query.
     fn near<'a>(&'a self, rules: &'a ServiceQuery, snapshot: Reader<'a>) -> Option<&'a str> {
@@ -164,20 +173,28 @@ fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<H
         || rules.failover.datacenters.as_ref().is_some_and(|it| !it.is_empty());
     // Sets keep the work for an instance independent of the length of the rules.
     let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();
+    let wants = wants(rules);
+    found.retain(|it| {
+        (it.checks.iter().all(|check| ignored.contains(&check.id) || is_healthy(rules, check))
+            || !fails_over && snapshot.is_kept(it))
+            && wants(it.node, it.service)
+    });
+    found
+}
+
+/// Tests the tags and the metadata of an instance.
+fn wants(rules: &ServiceQuery) -> impl Fn(&Node, &Service) -> bool {
     let tags = rules.tags.iter().flatten();
     let unwanted =
         distinct(tags.clone().filter_map(|it| it.strip_prefix('!')).map(str::to_ascii_lowercase));
     let wanted = distinct(tags.filter(|it| !it.starts_with('!')).map(|it| it.to_ascii_lowercase()));
-    let is_unwanted = |it: &String| unwanted.binary_search(&it.to_ascii_lowercase()).is_ok();
-    found.retain(|it| {
-        (it.checks.iter().all(|check| ignored.contains(&check.id) || is_healthy(rules, check))
-            || !fails_over && snapshot.is_kept(it))
-            && wants_node(rules, it.node)
-            && wants_service(rules, it.service)
-            && has_tags(it.service, &wanted)
-            && (unwanted.is_empty() || !it.service.tags.iter().any(is_unwanted))
-    });
-    found
+    move |node, service| {
+        let is_unwanted = |it: &String| unwanted.binary_search(&it.to_ascii_lowercase()).is_ok();
+        wants_node(rules, node)
+            && wants_service(rules, service)
+            && has_tags(service, &wanted)
+            && (unwanted.is_empty() || !service.tags.iter().any(is_unwanted))
+    }
 }
 
 const fn is_healthy(rules: &ServiceQuery, check: &Check) -> bool {

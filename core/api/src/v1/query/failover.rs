@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Unknown datacenters are skipped. A datacenter that does not answer counts as one without
-//! instances.
+//! instances, and a header names it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::memory::Purpose;
 use crate::plan::Context;
 use crate::v1::coordinate::Coordinates;
 use crate::wire::error::Error;
-use crate::wire::http::{ReadMeta, Response};
+use crate::wire::http::{FOUND_IN, ReadMeta, Response, UNREACHABLE};
 
 /// The execution of a prepared query in other datacenters, one after the other.
 #[derive(Clone, Debug)]
@@ -39,6 +39,8 @@ pub struct Failover {
     /// The datacenter that has answered last.
     datacenter: Arc<str>,
     found: Vec<OwnedInstance>,
+    /// The datacenters that have failed.
+    unreachable: Vec<Arc<str>>,
     /// The limit on the response.
     limit: Limit,
 }
@@ -62,7 +64,7 @@ impl Failover {
         let resolved = Resolved::of(execution, snapshot).ok()?;
         let query = resolved.query();
         let remaining = candidates(&query.service, &others);
-        if remaining.is_empty() || !execution.instances(query, snapshot, coordinates).is_empty() {
+        if remaining.is_empty() || execution.selects_any(query, snapshot) {
             return None;
         }
         Some(Self {
@@ -74,6 +76,7 @@ impl Failover {
             current: Arc::clone(&own.name),
             datacenter: Arc::clone(&own.name),
             found: Vec::new(),
+            unreachable: Vec::new(),
             limit: Limits::default().answer,
         })
     }
@@ -108,6 +111,9 @@ impl Failover {
     /// Takes the response of the datacenter that was asked last; `None` if there was none. Returns
     /// whether it contains instances.
     pub fn answered(&mut self, response: Option<&Response>) -> bool {
+        if response.is_none_or(|it| matches!(it.status, 429 | 500..)) {
+            self.unreachable.push(Arc::clone(&self.current));
+        }
         let answer = response.filter(|it| it.status == 200);
         let Some(rows) = answer.and_then(|it| Rows::decode(&it.body).ok()) else {
             return false;
@@ -129,7 +135,12 @@ impl Failover {
             Ok(None) => return Purpose::Answers.refusal().into(),
             Err(exceeded) => return Error::from(exceeded).into(),
         };
-        Response { content, body, meta: Some(meta), ..Response::empty(200) }
+        let headers = match (&*self.found, &*self.unreachable) {
+            ([], []) => Vec::new(),
+            ([], names) => vec![(UNREACHABLE, names.join(","))],
+            _ => vec![(FOUND_IN, self.datacenter.to_string())],
+        };
+        Response { content, body, headers, meta: Some(meta), ..Response::empty(200) }
     }
 
     fn executed<'a>(&'a self, instances: &'a [HealthInstance<'a>]) -> Executed<'a> {

@@ -110,21 +110,20 @@ pub(super) fn merge(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     }
 }
 
-/// An old value that is empty, zero or false always gives way. A map overrides no other value.
+/// An old value that is empty, zero or false always gives way.
 fn merged(old: &Map, new: &Map, overrides: bool) -> Value {
     let mut all = old.clone();
     for (name, new) in new {
         let value = match (old.get(name), new) {
-            (Some(Value::Map(old)), Value::Map(inner)) => Some(merged(old, inner, overrides))
-                .filter(Value::is_truthy)
-                .unwrap_or_else(|| new.clone()),
-            (_, Value::Nil) if !overrides => continue,
-            (Some(old), _) if old.is_truthy() && (!overrides || matches!(new, Value::Map(_))) => {
+            (Some(Value::Map(old)), Value::Map(new)) => {
+                Some(merged(old, new, overrides)).filter(Value::is_truthy)
+            }
+            (old, _) if !overrides && (*new == Value::Nil || old.is_some_and(Value::is_truthy)) => {
                 continue;
             }
-            _ => new.clone(),
+            _ => None,
         };
-        all.insert(Arc::clone(name), value);
+        all.insert(Arc::clone(name), value.unwrap_or_else(|| new.clone()));
     }
     Value::Map(all.into())
 }

@@ -27,6 +27,7 @@ const NEEDS: &[(&str, &str)] = &[
     ("openssl", "command -v openssl"),
     ("python3", "command -v python3"),
     ("root", "unshare --net --mount ip link set lo up"),
+    ("script", "command -v script && command -v setsid"),
     // Attaching to a process that is not a child may need privileges.
     ("strace", "sleep 5 > /dev/null 2>&1 & timeout 0.5 strace -p $! 2>&1 | grep attached"),
 ];

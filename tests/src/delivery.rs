@@ -21,7 +21,7 @@ pub struct Workplace {
 pub struct Running {
     /// The process.
     pub child: Child,
-    log: PathBuf,
+    log: Option<PathBuf>,
 }
 
 impl Workplace {
@@ -71,7 +71,7 @@ impl Workplace {
         let log = logs.find(|it| !it.exists()).expect("the names have no end");
         let file = File::create(&log).expect("the directory is writable");
         command.stdout(file.try_clone().expect("a handle can be cloned")).stderr(file);
-        Running { child: command.spawn().expect("the program is installed"), log }
+        Running { child: command.spawn().expect("the program is installed"), log: Some(log) }
     }
 }
 
@@ -82,9 +82,15 @@ impl Drop for Workplace {
 }
 
 impl Running {
+    /// Starts a command that keeps its own outputs, and so has no log.
+    pub fn start(command: &mut Command) -> Self {
+        Self { child: command.spawn().expect("the program is installed"), log: None }
+    }
+
     /// Its output and its errors.
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+        let bytes = self.log.as_ref().and_then(|it| fs::read(it).ok());
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
     }
 
     /// Waits until the log has this text.

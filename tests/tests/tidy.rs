@@ -117,6 +117,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "http-body-util",
             "hyper",
             "hyper-util",
+            "nix",
             "rustix",
             "serde",
             "serde_json",

@@ -75,6 +75,20 @@ impl ApiClient {
     }
 }
 
+/// The key that Consul reads for this name: its redirect removes the segments that are empty, `.` or `..`.
+pub fn cleaned(key: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in key.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment),
+        }
+    }
+    segments.extend(key.ends_with('/').then_some(""));
+    segments.join("/")
+}
+
 pub fn path(key: &str) -> String {
     format!("/v1/kv/{key}")
 }

@@ -15,6 +15,8 @@ pub mod own;
 pub mod pid;
 pub mod program;
 pub mod session;
+pub mod supervisor;
+pub mod systemd;
 pub mod text;
 
 use std::collections::BTreeMap;

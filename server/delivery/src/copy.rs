@@ -15,9 +15,14 @@ use tribune_client::describe;
 use crate::data::{Answer, Data, Part};
 use crate::install::Destination;
 use crate::source::{Place, What};
+use crate::template::rows::Row;
 
 #[derive(Debug)]
-pub(crate) struct CopyFile(Destination);
+pub(crate) struct CopyFile {
+    file: Destination,
+    /// What this process has last written.
+    stored: Data,
+}
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -41,12 +46,13 @@ impl CopyFile {
     pub(crate) fn new(folder: &Path, outputs: &str) -> Self {
         let path =
             folder.join(format!("{:.16}.json", Digest::of(&[outputs.as_bytes()]).to_string()));
-        Self(Destination { path, mode: Some(0o600), ..Destination::default() })
+        let file = Destination { path, mode: Some(0o600), ..Destination::default() };
+        Self { file, stored: Data::default() }
     }
 
     /// Returns the copy and its age, if there is one.
     pub(crate) fn load(&self) -> Result<Option<(Data, Duration)>, String> {
-        let path = &self.0.path;
+        let path = &self.file.path;
         let failed = |why| format!("the last good copy {} is unusable: {why}", path.display());
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -56,18 +62,23 @@ impl CopyFile {
         Ok(Some((decode(&bytes).map_err(failed)?, Duration::from_secs(age.as_secs()))))
     }
 
-    pub(crate) async fn store(&self, data: &Data) -> Result<(), String> {
+    pub(crate) async fn store(&mut self, data: &Data) -> Result<(), String> {
+        if self.stored.0 == data.0 && self.file.path.exists() {
+            return Ok(());
+        }
         let part = |(place, part): (&Place, &Arc<Part>)| {
             let answers = part.answers.iter().map(|(what, it)| (what.clone(), it.text.to_string()));
             StoredPart { place: place.clone(), index: part.index, answers: answers.collect() }
         };
         let stored = Stored { version: VERSION, parts: data.0.iter().map(part).collect() };
-        let path = &self.0.path;
+        let path = &self.file.path;
         let failed = |why| format!("the last good copy {}: {why}", path.display());
         let bytes = serde_json::to_vec(&stored).map_err(|it| failed(it.to_string()))?;
         let folder = DirBuilder::new().recursive(true).mode(0o700).create(path.with_file_name(""));
         folder.map_err(|it| failed(describe(&it)))?;
-        self.0.install(&bytes).await.map(drop).map_err(failed)
+        self.file.install(&bytes).await.map_err(failed)?;
+        self.stored = data.clone();
+        Ok(())
     }
 }
 
@@ -80,9 +91,24 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Data, String> {
     for StoredPart { place, index, answers } in stored.parts {
         let mut part = Part { index, ..Part::default() };
         for (what, text) in answers {
-            part.answers.insert(what.clone(), Answer::new(&what, &text)?);
+            part.answers
+                .insert(what.clone(), Answer::new(&what, &without_neighbours(&what, text)?)?);
         }
         parts.insert(place, Arc::new(part));
     }
     Ok(Data(parts))
+}
+
+/// In the copy of an earlier release, a prefix also has the keys of neighbouring folders.
+fn without_neighbours(what: &What, answer: String) -> Result<String, String> {
+    let What::Prefix(_) = what else { return Ok(answer) };
+    let mut rows: Vec<Row> = serde_json::from_str(&answer).map_err(|it| it.to_string())?;
+    rows.retain(|it| what.covers(&it.key));
+    serde_json::to_string(&rows).map_err(|it| it.to_string())
+}
+
+#[test]
+fn the_keys_of_a_neighbour_in_an_old_copy_are_left_out() {
+    let data = decode(include_str!("copy-1.json").replace("b/c/d", "bc/d").as_bytes()).unwrap();
+    assert_eq!(&*data.0[&Place::HOME].answers[&What::Prefix("b".into())].text, "[]");
 }

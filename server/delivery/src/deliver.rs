@@ -1,6 +1,7 @@
 //! Carries the data of the feed to the outputs, and does what [`Progress`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
@@ -9,18 +10,20 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_base::duration;
-use tribune_client::ApiClient;
+use tribune_client::{ApiClient, systemd};
 use tribune_io::{clock, entropy};
 
 use crate::copy::CopyFile;
 use crate::data::{Answer, Data};
 use crate::feed::Feed;
 use crate::log::Level;
+use crate::owed::OwedMark;
+use crate::program::Order;
 use crate::progress::{Progress, State};
 use crate::report::{Outbox, Report};
 use crate::settings::{Form, Mode, Settings};
 use crate::source::{Place, Source};
-use crate::supervise::Order;
+use crate::supervise::Program;
 use crate::template::{Environment, Hindrance, Rendering};
 
 /// The ways to the other parts of the process.
@@ -30,8 +33,21 @@ pub(crate) struct Links<'a> {
     pub(crate) reload: &'a Notify,
 }
 
+impl Links<'_> {
+    /// Cancels `work` when the supervisor ends.
+    async fn unless_stopped(&self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            () = self.orders.closed() => {}
+            () = work => {}
+        }
+    }
+}
+
 pub(crate) enum Ending {
     Reload,
+    /// The supervisor has ended.
+    Stopped,
     /// `-once` has delivered.
     Done {
         has_program: bool,
@@ -47,8 +63,6 @@ pub(crate) struct Delivery {
     /// The last rendering of each output.
     rendered: Vec<Rendered>,
     has_new_sources: bool,
-    /// The variables that the program has to have.
-    variables: Environment,
     copy_file: Option<CopyFile>,
     /// The last good copy with its age, until the cluster has answered for all sources.
     copy: Option<(Data, Duration)>,
@@ -56,8 +70,8 @@ pub(crate) struct Delivery {
     /// The places whose outage is in the log.
     outages: BTreeSet<Place>,
     uses_copy: bool,
-    /// Whether the supervisor knows of all that is installed.
-    is_launched: bool,
+    /// Whether systemd was told that all outputs exist.
+    is_ready: bool,
     has_program: bool,
     /// The index and the version of the keys that were last applied.
     applied: (u64, String),
@@ -86,16 +100,18 @@ impl Delivery {
         let copy_file = settings.cache_dir.as_ref().map(|it| CopyFile::new(it, &names.join("\n")));
         let copy =
             copy_file.as_ref().and_then(|it| it.load().map_err(|it| Level::Warn.log(it)).ok()?);
+        let mut progress = Progress::new(settings.outputs.iter().map(|it| (it.wait, it.command)));
+        let owed = marks(&settings).filter(|it| it.1.is_set());
+        owed.for_each(|it| progress.owe(it.0, Instant::now()));
         Self {
             feed: Feed::new(api.clone(), settings.feed.clone()),
-            progress: Progress::new(settings.outputs.iter().map(|it| (it.wait, it.command))),
+            progress,
             rendered: settings.outputs.iter().map(|_| Rendered::default()).collect(),
             has_new_sources: false,
-            variables: Environment::new(),
             started: Instant::now(),
             outages: BTreeSet::new(),
             uses_copy: false,
-            is_launched: false,
+            is_ready: false,
             has_program: false,
             applied: Default::default(),
             settings,
@@ -105,14 +121,12 @@ impl Delivery {
         }
     }
 
-    /// The delivery after a reload. It owes the commands that have not yet succeeded.
+    /// The delivery after a reload.
     pub(crate) fn succeeded_by(self, mut settings: Settings, api: ApiClient) -> Self {
         settings.timeout = settings.timeout.filter(|_| !self.progress.has_all());
         let mut next = Self::new(settings, api);
         (next.applied, next.has_program) = (self.applied, self.has_program);
-        let owed = self.progress.owed().map(|it| &self.settings.commands[it]);
-        let owed = owed.filter_map(|old| next.settings.commands.iter().position(|it| it == old));
-        next.progress.inherit(owed, &self.progress, Instant::now());
+        next.progress.inherit(&self.progress);
         next
     }
 
@@ -127,9 +141,11 @@ impl Delivery {
             let times = [copy_at.filter(|it| Instant::now() < *it), self.give_up_at()];
             let deadline = times.into_iter().flatten().chain(self.progress.deadline()).min();
             tokio::select! {
+                biased;
+                () = links.orders.closed() => return Ending::Stopped,
+                () = links.reload.notified() => return Ending::Reload,
                 _ = self.feed.data.changed() => {}
                 () = sleep_until(deadline.unwrap_or(self.started)), if deadline.is_some() => {}
-                () = links.reload.notified() => return Ending::Reload,
             }
         }
     }
@@ -150,13 +166,13 @@ impl Delivery {
             self.copy = None;
         }
         self.progress.take_overdue(Instant::now()).iter().for_each(|it| Level::Warn.log(it));
-        self.install().await;
+        links.unless_stopped(self.install()).await;
         self.run_commands().await;
         if !self.settings.replaces_process() {
-            self.launch(links).await;
+            links.unless_stopped(self.launch(links)).await;
         }
         let state = self.progress.state();
-        if let (State::Applied, Some(file), false) = (&state, &self.copy_file, self.uses_copy)
+        if let (State::Applied, Some(file), false) = (&state, &mut self.copy_file, self.uses_copy)
             && self.rendered.iter().all(|it| it.deleted.is_empty())
         {
             file.store(&data).await.unwrap_or_else(|it| Level::Warn.log(it));
@@ -164,7 +180,7 @@ impl Delivery {
         if self.settings.report.is_some() {
             self.report(&state, &data, links);
         }
-        self.ending(state, &data)
+        if links.orders.is_closed() { Ok(Some(Ending::Stopped)) } else { self.ending(state, &data) }
     }
 
     fn sources(&self) -> impl Iterator<Item = &Source> {
@@ -280,16 +296,16 @@ impl Delivery {
                 (Form::File(_, destination), Some(Content::File(bytes)))
                     if self.settings.is_dry =>
                 {
-                    print(&destination.path.display().to_string(), bytes);
+                    let path = &destination.path;
+                    if !(path.is_file() && fs::read(path).is_ok_and(|it| it == *bytes)) {
+                        print(&path.display().to_string(), bytes);
+                    }
                     Ok(false)
                 }
                 (Form::File(_, destination), Some(Content::File(bytes))) => {
                     destination.install(bytes).await.map_err(|it| format!("{}: {it}", output.name))
                 }
-                (_, Some(Content::Variables(variables))) => {
-                    self.variables.clone_from(variables);
-                    Ok(false)
-                }
+                (_, Some(Content::Variables(_))) => Ok(false),
                 _ => unreachable!("an output is due only with content"),
             };
             match &result {
@@ -297,7 +313,6 @@ impl Delivery {
                 Ok(false) => {}
                 Err(error) => self.log_failure(error),
             }
-            self.is_launched = false;
             self.progress.on_installed(n, result, Instant::now());
         }
     }
@@ -306,18 +321,34 @@ impl Delivery {
         for n in self.progress.commands(Instant::now()) {
             let result = self.settings.commands[n].run().await;
             let result = result.map_err(|it| format!("the command has failed: {it}"));
-            result.as_ref().err().inspect(|it| self.log_failure(it));
+            match &result {
+                Ok(()) => marks(&self.settings).filter(|it| it.0 == n).for_each(|it| it.1.clear()),
+                Err(error) => self.log_failure(error),
+            }
             self.progress.on_ran(n, result, Instant::now());
         }
     }
 
-    /// Tells the supervisor what has to run. It compares that with what does.
+    /// The program, with the variables of the last rendering.
+    fn program(&self) -> Option<Program> {
+        match self.rendered.first().and_then(|it| it.content.as_ref()) {
+            Some(Content::Variables(variables)) => self.settings.program(variables),
+            Some(Content::File(_)) | None => self.settings.program(&Environment::new()),
+        }
+    }
+
     async fn launch(&mut self, links: &Links<'_>) {
         let Some(has_changes) = self.progress.take_changes() else { return };
-        if std::mem::replace(&mut self.is_launched, true) || self.settings.is_dry {
-            return;
+        if let Some(program) = self.program().filter(|_| !self.settings.is_dry) {
+            self.order(program, has_changes, links).await;
         }
-        let Some(program) = self.settings.program(&self.variables) else { return };
+        if !std::mem::replace(&mut self.is_ready, true) {
+            systemd::ready().unwrap_or_else(|it| Level::Warn.log(it));
+        }
+    }
+
+    /// Tells the supervisor what has to run. It compares that with what does.
+    async fn order(&mut self, program: Program, has_changes: bool, links: &Links<'_>) {
         if std::mem::replace(&mut self.has_program, true) && !program.splay.is_zero() {
             let pause = entropy::draw().unwrap_or_default() % program.splay.as_nanos();
             sleep(Duration::from_nanos(pause as u64)).await;
@@ -359,7 +390,7 @@ impl Delivery {
         }
         match (state, outage) {
             (State::Failed(error), _) => Err(error),
-            (State::Applied, _) => match self.settings.program(&self.variables) {
+            (State::Applied, _) => match self.program() {
                 Some(it) if self.settings.replaces_process() => {
                     Err(it.command.explain(&it.command.prepare(None).exec()))
                 }
@@ -371,6 +402,14 @@ impl Delivery {
             _ => Ok(None),
         }
     }
+}
+
+/// The marks of the files, each with the position of its command.
+fn marks(settings: &Settings) -> impl Iterator<Item = (usize, &OwedMark)> {
+    settings.outputs.iter().filter_map(|output| match &output.form {
+        Form::File(_, destination) => output.command.zip(destination.owed.as_ref()),
+        Form::Variables(_) => None,
+    })
 }
 
 /// Names the first ten.

@@ -1,14 +1,17 @@
 //! Replaces a file, so that its readers see the old or the new content, and never one that fails its check.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
+};
 use std::path::{Path, PathBuf};
 
 use tribune_client::describe;
 
 use crate::child::Command;
 use crate::log::Level;
+use crate::owed::OwedMark;
 
 #[derive(Debug, Default)]
 pub(crate) struct Destination {
@@ -20,6 +23,8 @@ pub(crate) struct Destination {
     pub(crate) creates_folders: bool,
     pub(crate) keeps_backup: bool,
     pub(crate) check: Option<Command>,
+    /// Only a file with a command has one.
+    pub(crate) owed: Option<OwedMark>,
 }
 
 /// A file beside the destination. It is deleted unless it was renamed.
@@ -60,7 +65,7 @@ impl Destination {
             return Ok(None);
         }
         if self.creates_folders {
-            fs::create_dir_all(self.folder())?;
+            DirBuilder::new().recursive(true).mode(0o755).create(self.folder())?;
         }
         let draft = self.beside()?;
         let mut file =
@@ -85,6 +90,7 @@ impl Destination {
                 .or_else(|_| fs::copy(&self.path, &link.0).map(drop))?;
             fs::rename(&link.0, self.path.with_added_extension("bak"))?;
         }
+        self.owed.iter().try_for_each(OwedMark::set)?;
         fs::rename(&draft.0, &self.path)?;
         // The file has changed, so its command is owed even if the folder cannot be flushed.
         _ = File::open(self.folder()).and_then(|it| it.sync_all());

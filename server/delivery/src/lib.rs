@@ -6,7 +6,7 @@
 //!              └──── sources in use ────┘                                    └──► copy, report
 //! ```
 //!
-//! `template`, `variables`, `progress` and `feed::plan` decide, and have no IO: time, files and the environment are
+//! `template`, `variables`, `progress`, `supervise` and `feed::plan` decide, and have no IO: time, files and the environment are
 //! their inputs. A rendering names the sources that it has used. The feed reads them, and the rendering is repeated,
 //! because one answer can name the next source.
 //!
@@ -24,10 +24,12 @@ mod deliver;
 mod feed;
 #[doc(hidden)]
 pub mod fuzz;
-mod init;
 mod install;
 mod log;
+mod naming;
+mod owed;
 mod process;
+mod program;
 mod progress;
 pub mod report;
 mod settings;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Write as _};
 
 use chrono::DateTime;
+use tribune_client::supervisor::terminal;
 use tribune_client::text::inert;
 use tribune_io::clock;
 
@@ -42,7 +43,7 @@ impl Level {
             let now =
                 format!("{date}T{:.8}.{:03}Z", time.to_string(), now.timestamp_subsec_millis());
             let line = format!("{now} [{level}] {}\n", inert(text.as_ref()));
-            _ = io::stderr().write_all(line.as_bytes());
+            terminal::from_background(|| _ = io::stderr().write_all(line.as_bytes()));
         }
     }
 }

@@ -2,18 +2,22 @@
 
 use std::future::pending;
 use std::io;
+use std::pin::pin;
 
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::LocalSet;
 use tribune_client::ApiClient;
 use tribune_client::pid::PidFile;
+use tribune_client::supervisor::init;
+use tribune_client::supervisor::signals::{STOPPING, Signals};
 
 use crate::deliver::{Delivery, Ending, Links};
 use crate::log::Level;
+use crate::program::{self, Order};
 use crate::report::Reporter;
 use crate::settings::{Mode, Settings};
-use crate::supervise::{Order, Signals, Supervisor};
+use crate::supervise::Supervisor;
 
 // The exit codes of consul-template.
 
@@ -27,19 +31,15 @@ pub(crate) type Load<'a> = &'a mut dyn FnMut() -> Result<(Settings, ApiClient), 
 
 /// Delivers until a signal, an error or the end of the program. Returns the exit code. `load` serves reloads.
 pub fn run(settings: Settings, api: ApiClient, load: Load<'_>) -> u8 {
-    let is_init = std::process::id() == 1 && !settings.replaces_process();
-    if !is_init {
+    let as_init =
+        if settings.replaces_process() { None } else { init::run(settings.signals.all()) };
+    let ended = as_init.unwrap_or_else(|| {
         settings.log_notes();
-    }
-    if settings.mode == Mode::ParseOnly {
-        return 0;
-    }
-    let ended = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
-        let ended = if is_init {
-            runtime.block_on(crate::init::run())
-        } else {
-            LocalSet::new().block_on(&runtime, supervised(settings, api, load))
-        };
+        if settings.mode == Mode::ParseOnly {
+            return Ok(0);
+        }
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let ended = LocalSet::new().block_on(&runtime, supervised(settings, api, load));
         // The lookup of a name may still block a thread.
         runtime.shutdown_background();
         ended
@@ -53,8 +53,8 @@ pub fn run(settings: Settings, api: ApiClient, load: Load<'_>) -> u8 {
 async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::Result<u8> {
     let reload = Notify::new();
     let terminated = if settings.mode == Mode::Once { INTERRUPTED } else { 0 };
-    let supervisor =
-        Supervisor { signals: Signals::new()?, own: settings.signals, reload: &reload, terminated };
+    let supervisor = Supervisor::new(settings.signals, terminated);
+    let mut signals = Signals::new(settings.signals.all())?;
     let pid_file = settings.pid_file.as_deref().map(PidFile::create).transpose();
     let _pid_file = pid_file.map_err(|it| io::Error::other(format!("pid_file: {it}")))?;
     let (orders, inbox) = mpsc::channel(1);
@@ -67,17 +67,22 @@ async fn supervised(settings: Settings, api: ApiClient, load: Load<'_>) -> io::R
         }
     };
     let links = Links { orders: &orders, outbox: &outbox, reload: &reload };
-    let delivering = async {
+    let mut delivering = pin!(async {
         if let Some(code) = deliver(Delivery::new(settings, api), &links, load).await {
             _ = orders.send(Order::Exit(code)).await;
         }
-        pending().await
-    };
+        orders.closed().await;
+    });
     let code = tokio::select! {
-        code = supervisor.run(inbox) => code,
-        never = delivering => never,
+        code = program::run(supervisor, &mut signals, inbox, &reload) => code,
+        () = &mut delivering => unreachable!("the supervisor still takes orders"),
         never = reporting => match never {},
     };
+    // The commands of the installed files run to their end, unless a second signal arrives.
+    tokio::select! {
+        () = delivering => {}
+        _ = signals.next_of(&STOPPING) => {}
+    }
     if let Some(reporter) = reporter {
         reporter.leave().await;
     }
@@ -97,6 +102,7 @@ async fn deliver(mut delivery: Delivery, links: &Links<'_>, load: Load<'_>) -> O
                 Err(error) => Level::Error.log(format!("the old settings stay: {error}")),
             },
             Ending::Done { has_program } => return (!has_program).then_some(0),
+            Ending::Stopped => return None,
             Ending::Failed(error) => {
                 Level::Error.log(error);
                 return Some(RUN_ERROR);

@@ -51,7 +51,8 @@ pub(crate) struct Progress {
     outputs: Vec<Output>,
     /// The commands that are owed.
     commands: Vec<Option<Attempt>>,
-    has_changes: bool,
+    /// Set while the program has to learn of an installation: whether that has changed a file.
+    news: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -112,23 +113,17 @@ impl Progress {
             was_installed: false,
         };
         let outputs: Vec<_> = outputs.map(output).collect();
-        Self { commands: outputs.iter().map(|_| None).collect(), outputs, has_changes: false }
+        Self { commands: outputs.iter().map(|_| None).collect(), outputs, news: Some(false) }
     }
 
-    /// The commands that have to run.
-    pub(crate) fn owed(&self) -> impl Iterator<Item = usize> {
-        (0..self.commands.len()).filter(|it| self.commands[*it].is_some())
+    /// An earlier delivery has left this command undone.
+    pub(crate) fn owe(&mut self, command: usize, now: Instant) {
+        self.commands[command] = Some(Attempt::new(now));
     }
 
-    /// Takes over what `earlier` has left undone. Its commands have the positions `owed` here.
-    pub(crate) fn inherit(
-        &mut self,
-        owed: impl Iterator<Item = usize>,
-        earlier: &Self,
-        now: Instant,
-    ) {
-        owed.for_each(|it| self.commands[it] = Some(Attempt::new(now)));
-        self.has_changes = earlier.has_changes;
+    /// Takes over the changes of which `earlier` has not told the program.
+    pub(crate) fn inherit(&mut self, earlier: &Self) {
+        self.news = self.news.max(earlier.news);
     }
 
     /// An output has new content.
@@ -164,9 +159,9 @@ impl Progress {
         match (result, &mut output.phase) {
             (Ok(has_changed), phase) => {
                 (*phase, output.was_installed) = (Phase::Current, true);
-                self.has_changes |= has_changed;
+                self.news = self.news.max(Some(has_changed));
                 if let Some(command) = output.command.filter(|_| has_changed) {
-                    self.commands[command] = Some(Attempt::new(now));
+                    self.owe(command, now);
                 }
             }
             (Err(error), Phase::Due(attempt)) => attempt.fail(error, now),
@@ -211,9 +206,9 @@ impl Progress {
         owed.filter_map(move |(n, it)| Some((n, it.as_ref().filter(|_| is_ready(n))?.at)))
     }
 
-    /// `None` until all outputs exist. Then, whether one has changed since the last call.
+    /// `None` until all outputs exist. Then, once after each installation, whether a file has changed.
     pub(crate) fn take_changes(&mut self) -> Option<bool> {
-        self.has_all().then(|| std::mem::take(&mut self.has_changes))
+        self.has_all().then(|| self.news.take())?
     }
 
     pub(crate) fn has_all(&self) -> bool {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tribune_client::kv::cleaned;
 
 /// Something that is read as a whole.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -66,7 +67,7 @@ impl Source {
     }
 
     pub(crate) fn key(text: &str) -> Result<Self, String> {
-        let source = Self::parse(text, |it| What::Key(without_slash(it)))?;
+        let source = Self::parse(text, |it| What::Key(cleaned(it)))?;
         if source.what == What::Key(String::new()) {
             return Err(format!("{text:?} names no key"));
         }
@@ -74,12 +75,8 @@ impl Source {
     }
 
     pub(crate) fn prefix(text: &str) -> Result<Self, String> {
-        Self::parse(text, |it| What::Prefix(without_slash(it)))
+        Self::parse(text, |it| What::Prefix(cleaned(it)))
     }
-}
-
-fn without_slash(key: &str) -> String {
-    key.strip_prefix('/').unwrap_or(key).to_owned()
 }
 
 impl What {
@@ -91,7 +88,15 @@ impl What {
     /// Whether the answer would contain this key. No prefix contains reports, or each would cause the next one.
     pub(crate) fn covers(&self, key: &str) -> bool {
         let Self::Prefix(prefix) = self else { return self.path() == Some(key) };
-        key.starts_with(prefix) && !is_report(key)
+        key.starts_with(prefix) && !is_report(key) && self.neighbour(key).is_none()
+    }
+
+    /// The folder of a key, if the prefix is only the beginning of its name: `shop/northwest` for `shop/north`.
+    pub(crate) fn neighbour<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let Self::Prefix(prefix) = self else { return None };
+        let rest = key.strip_prefix(prefix)?.find('/')?;
+        (rest != 0 && !prefix.is_empty() && !prefix.ends_with('/'))
+            .then(|| &key[..prefix.len() + rest])
     }
 }
 

@@ -1,28 +1,28 @@
-//! Runs the program: starts it, tells it of changes, passes signals on, and ends with it.
+//! Decides what a change, a signal and the end of the program lead to.
 
-use std::future::{pending, poll_fn};
-use std::io;
-use std::task::Poll;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tokio::signal::unix::{self, SignalKind};
-use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
 
-use crate::child::{self, Child, Command};
-use crate::log::Level;
-use crate::process::{INTERRUPTED, RUN_ERROR};
+use crate::child::Command;
+use crate::process::INTERRUPTED;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Program {
     pub(crate) command: Command,
-    /// Without one, a change restarts the program.
-    pub(crate) reload_signal: Option<Signal>,
-    pub(crate) kill_signal: Signal,
+    pub(crate) reload: Reload,
+    pub(crate) kill_signal: Option<Signal>,
     pub(crate) kill_timeout: Duration,
     /// The longest random pause before a change reaches it.
     pub(crate) splay: Duration,
+}
+
+/// How a program learns of new files.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Reload {
+    Restart,
+    Signal(Signal),
+    ByItself,
 }
 
 /// The signals that are meant for this process.
@@ -32,142 +32,137 @@ pub(crate) struct OwnSignals {
     pub(crate) stop: Option<Signal>,
 }
 
-#[derive(Debug)]
-pub(crate) enum Order {
-    /// Lets the program run, and answers when it does. `has_changes`: its files are new.
-    Run { program: Box<Program>, has_changes: bool, done: oneshot::Sender<()> },
-    /// Stops the program, and exits with this code.
+impl OwnSignals {
+    pub(crate) fn all(self) -> impl Iterator<Item = Signal> {
+        self.reload.into_iter().chain(self.stop)
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Action {
+    /// Start the program, and call [`Supervisor::on_end`] when it has ended.
+    Start(Program),
+    Pass(Signal),
+    Reload(Signal),
+    /// Send the signal to all its processes, and kill them after this time.
+    Stop(Option<Signal>, Duration),
+    ReadSettings,
     Exit(u8),
 }
 
-/// The signals that settings can name. All but the last three are received and passed on.
-pub(crate) const SIGNALS: [(&str, Signal); 11] = [
-    ("SIGHUP", Signal::HUP),
-    ("SIGINT", Signal::INT),
-    ("SIGQUIT", Signal::QUIT),
-    ("SIGTERM", Signal::TERM),
-    ("SIGUSR1", Signal::USR1),
-    ("SIGUSR2", Signal::USR2),
-    ("SIGWINCH", Signal::WINCH),
-    ("SIGALRM", Signal::ALARM),
-    ("SIGABRT", Signal::ABORT),
-    ("SIGCONT", Signal::CONT),
-    ("SIGKILL", Signal::KILL),
-];
-
 #[derive(Debug)]
-pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
-
-impl Signals {
-    pub(crate) fn new() -> io::Result<Self> {
-        let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?));
-        let received = SIGNALS[..SIGNALS.len() - 3].iter();
-        received.map(|it| listen(it.1)).collect::<io::Result<_>>().map(Self)
-    }
-
-    /// Cancel safe.
-    pub(crate) async fn next(&mut self) -> Signal {
-        poll_fn(|cx| {
-            let found =
-                self.0.iter_mut().find_map(|it| it.1.poll_recv(cx).is_ready().then_some(it.0));
-            found.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
-    }
-}
-
-pub(crate) struct Supervisor<'a> {
-    pub(crate) signals: Signals,
-    pub(crate) own: OwnSignals,
-    /// Gets the signal to read the settings again.
-    pub(crate) reload: &'a Notify,
+pub(crate) struct Supervisor {
+    own: OwnSignals,
     /// The exit code after SIGTERM if no program runs.
-    pub(crate) terminated: u8,
+    terminated: u8,
+    running: Option<Program>,
+    phase: Phase,
 }
 
-impl Supervisor<'_> {
-    /// Returns the exit code.
-    pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Order>) -> u8 {
-        let mut running: Option<(Child, Program)> = None;
-        // After SIGTERM, the program decides when to end, and no change restarts it.
-        let mut is_ending = false;
-        loop {
-            let ended = async {
-                match &mut running {
-                    Some((child, _)) => child.wait().await,
-                    None => pending().await,
-                }
-            };
-            let order = tokio::select! {
-                status = ended => return child::code(status),
-                Some(order) = orders.recv(), if !is_ending => order,
-                signal = self.signals.next() => {
-                    is_ending |= signal == Signal::TERM && self.own.reload != Some(signal);
-                    match self.on_signal(signal, running.as_ref().map(|it| &it.0)) {
-                        Some(code) => Order::Exit(code),
-                        None => continue,
-                    }
-                }
-            };
-            let (program, has_changes, done) = match order {
-                Order::Run { program, has_changes, done } => (*program, has_changes, done),
-                Order::Exit(code) => return self.stop(running).await.unwrap_or(code),
-            };
-            match (&running, program.reload_signal) {
-                (Some((_, old)), _) if *old == program && !has_changes => {}
-                (Some((child, old)), Some(signal)) if *old == program => child.signal(signal),
-                _ => {
-                    if let Some(code) = self.stop(running.take()).await {
-                        return code;
-                    }
-                    Level::Info.log(format!("starting {}", program.command.words[0]));
-                    match program.command.start() {
-                        Ok(child) => running = Some((child, program)),
-                        Err(error) => {
-                            Level::Error.log(error);
-                            return RUN_ERROR;
-                        }
-                    }
-                }
-            }
-            _ = done.send(());
+#[derive(Debug, PartialEq)]
+enum Phase {
+    Steady,
+    /// After SIGTERM, the program decides when to end, and no change restarts it.
+    Draining,
+    /// The program was told to stop. This action follows its end.
+    Stopping(Action),
+}
+
+impl Supervisor {
+    pub(crate) const fn new(own: OwnSignals, terminated: u8) -> Self {
+        Self { own, terminated, running: None, phase: Phase::Steady }
+    }
+
+    /// Whether [`on_run`](Self::on_run) may be called.
+    pub(crate) fn is_steady(&self) -> bool {
+        self.phase == Phase::Steady
+    }
+
+    /// This program has to run. `has_changes`: its files are new.
+    pub(crate) fn on_run(&mut self, program: Program, has_changes: bool) -> Option<Action> {
+        match (self.running.as_ref() == Some(&program), has_changes, program.reload) {
+            (true, false, _) | (true, true, Reload::ByItself) => None,
+            (true, true, Reload::Signal(signal)) => Some(Action::Reload(signal)),
+            (true, true, Reload::Restart) | (false, ..) => self.after_stop(Action::Start(program)),
         }
     }
 
-    /// Returns an exit code if the signal ends this process.
-    fn on_signal(&self, signal: Signal, child: Option<&Child>) -> Option<u8> {
-        match child {
-            _ if Some(signal) == self.own.reload => self.reload.notify_one(),
-            _ if Some(signal) == self.own.stop => return Some(INTERRUPTED),
-            Some(child) => child.signal(signal),
-            None if signal == Signal::TERM => return Some(self.terminated),
-            None if [Signal::INT, Signal::QUIT].contains(&signal) => return Some(INTERRUPTED),
-            None => {}
-        }
-        None
+    pub(crate) fn on_exit(&mut self, code: u8) -> Option<Action> {
+        self.after_stop(Action::Exit(code))
     }
 
-    /// Stops the program. Returns an exit code if a signal has meanwhile asked this process to end.
-    async fn stop(&mut self, running: Option<(Child, Program)>) -> Option<u8> {
-        let (mut child, program) = running?;
-        child.signal_all(program.kill_signal);
-        let (deadline, mut code) = (Instant::now() + program.kill_timeout, None);
-        loop {
-            tokio::select! {
-                () = child.wait_for_all() => return code,
-                () = sleep_until(deadline) => break,
-                signal = self.signals.next() => {
-                    code = code.or_else(|| self.on_signal(signal, None));
-                    if signal == Signal::TERM {
-                        child.signal_all(signal);
-                    }
-                }
+    pub(crate) fn on_signal(&mut self, signal: Signal) -> Option<Action> {
+        let is_listening = self.running.is_some() && !matches!(self.phase, Phase::Stopping(_));
+        match signal {
+            _ if Some(signal) == self.own.reload => Some(Action::ReadSettings),
+            _ if Some(signal) == self.own.stop => self.on_exit(INTERRUPTED),
+            Signal::TERM if is_listening => {
+                self.phase = Phase::Draining;
+                Some(Action::Pass(signal))
             }
+            _ if is_listening => Some(Action::Pass(signal)),
+            Signal::TERM => self.on_exit(self.terminated).or_else(|| {
+                let is_new = self.running.as_ref()?.kill_signal != Some(signal);
+                is_new.then_some(Action::Stop(Some(signal), Duration::MAX))
+            }),
+            Signal::INT | Signal::QUIT => self.on_exit(INTERRUPTED),
+            _ => None,
         }
-        Level::Warn
-            .log(format!("{} has not stopped in time, and is killed", program.command.words[0]));
-        child.signal_all(Signal::KILL);
-        child.wait().await;
-        code
+    }
+
+    pub(crate) fn on_end(&mut self, code: u8) -> Option<Action> {
+        self.running = None;
+        match std::mem::replace(&mut self.phase, Phase::Steady) {
+            Phase::Stopping(action) => self.after_stop(action),
+            Phase::Steady | Phase::Draining => Some(Action::Exit(code)),
+        }
+    }
+
+    /// Returns the action if no program runs. Otherwise it has to wait, and the first exit wins.
+    fn after_stop(&mut self, action: Action) -> Option<Action> {
+        let Some(program) = &self.running else {
+            if let Action::Start(program) = &action {
+                self.running = Some(program.clone());
+            }
+            return Some(action);
+        };
+        let stop = match self.phase {
+            Phase::Stopping(Action::Exit(_)) => return None,
+            Phase::Stopping(_) => None,
+            Phase::Steady | Phase::Draining => {
+                Some(Action::Stop(program.kill_signal, program.kill_timeout))
+            }
+        };
+        self.phase = Phase::Stopping(action);
+        stop
+    }
+}
+
+#[test]
+fn each_event_has_its_action() {
+    let time = Duration::from_secs(30);
+    let command = Command { words: vec!["a".into()], timeout: time, environment: [].into() };
+    let cases = [
+        (Reload::Restart, "SIGUSR1:none SIGHUP:ReadSettings SIGTERM:Exit(0)"),
+        (Reload::Restart, "new:Start same:none new:Stop end:Start end:Exit(7)"),
+        (Reload::Restart, "new:Start new:Stop SIGTERM:none SIGINT:none end:Exit(0)"),
+        (Reload::Restart, "new:Start SIGTERM:Pass SIGINT:Stop end:Exit(12)"),
+        (Reload::Signal(Signal::USR2), "new:Start new:Reload SIGTERM:Pass end:Exit(7)"),
+        (Reload::ByItself, "new:Start new:none SIGTTIN:Pass"),
+    ];
+    for (reload, steps) in cases {
+        let (command, kill_signal) = (command.clone(), Some(Signal::TERM));
+        let program = Program { command, reload, kill_signal, kill_timeout: time, splay: time };
+        let own = OwnSignals { reload: Some(Signal::HUP), stop: Some(Signal::INT) };
+        let mut supervisor = Supervisor::new(own, 0);
+        for (event, want) in steps.split(' ').map(|it| it.split_once(':').unwrap()) {
+            let action = match tribune_client::supervisor::signals::parse(event) {
+                Some(signal) => supervisor.on_signal(signal),
+                None if event == "end" => supervisor.on_end(7),
+                None => supervisor.on_run(program.clone(), event == "new"),
+            };
+            let action = action.map_or_else(|| "none".to_owned(), |it| format!("{it:?}"));
+            assert!(action.starts_with(want), "{steps}: {event}: {action}");
+        }
     }
 }

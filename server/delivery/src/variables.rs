@@ -1,10 +1,13 @@
-//! Turns the keys under some prefixes into the variables of a program.
+//! Turns the keys under some prefixes, and services, into the variables of a program.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
+use serde_json::Value;
+
 use crate::data::Data;
+use crate::naming;
 use crate::source::Source;
 use crate::template::rows::{items, text};
 use crate::template::value::to_bytes;
@@ -14,6 +17,8 @@ use crate::template::{Environment, Hindrance, Rendering};
 pub(crate) struct Variables {
     /// A later prefix wins.
     pub(crate) prefixes: Vec<Prefix>,
+    /// They win over the prefixes.
+    pub(crate) services: Vec<Service>,
     pub(crate) upcases: bool,
     pub(crate) sanitizes: bool,
     /// Patterns for the guarded variables that keys may set.
@@ -23,13 +28,64 @@ pub(crate) struct Variables {
 #[derive(Debug)]
 pub(crate) struct Prefix {
     pub(crate) source: Source,
-    /// What stands before and after the name of each key.
-    pub(crate) frame: [String; 2],
+    /// What stands before the name of each key.
+    pub(crate) lead: String,
+    pub(crate) format: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(crate) source: Source,
+    pub(crate) tag: Option<String>,
+    /// One for each of [`FIELDS`].
+    pub(crate) formats: Vec<String>,
+}
+
+/// The variables of a service, with their fields in the API.
+pub(crate) const FIELDS: [(&str, &str); 5] =
+    [("id", "ID"), ("name", "Service"), ("address", "Address"), ("tag", "Tags"), ("port", "Port")];
+
+impl Service {
+    /// The names and values for its last instance in the catalog, healthy or not.
+    fn pairs(&self, data: &Data) -> Result<Vec<(String, String)>, String> {
+        let answer = data.answer(&self.source).map_or("[]", |it| &it.text);
+        let rows: Vec<Value> = serde_json::from_str(answer).map_err(|it| it.to_string())?;
+        let has_tag = |instance: &&Value| {
+            let mut tags = instance["Tags"].as_array().into_iter().flatten();
+            self.tag.as_ref().is_none_or(|tag| tags.any(|it| plain(it).eq_ignore_ascii_case(tag)))
+        };
+        let Some(instance) = rows.iter().map(|it| &it["Service"]).rfind(has_tag) else {
+            return Ok(Vec::new());
+        };
+        let service = plain(&instance["Service"]);
+        let pair = |((key, field), format): ((&str, &str), &String)| {
+            Ok((
+                naming::name(format, &[("service", &service), ("key", key)])?,
+                plain(&instance[field]),
+            ))
+        };
+        FIELDS.into_iter().zip(&self.formats).map(pair).collect()
+    }
+}
+
+/// A list is sorted, and joined by commas.
+fn plain(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => {
+            let mut texts: Vec<_> = items.iter().map(plain).collect();
+            texts.sort();
+            texts.join(",")
+        }
+        Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
+    }
 }
 
 impl Variables {
     pub(crate) fn render(&self, data: &Data) -> Rendering<Environment> {
         let sources = self.prefixes.iter().map(|it| &it.source);
+        let sources = sources.chain(self.services.iter().map(|it| &it.source));
         let used: BTreeMap<_, _> =
             sources.map(|it| (it.clone(), data.answer(it).cloned())).collect();
         let missing: Vec<_> =
@@ -44,20 +100,31 @@ impl Variables {
 
     fn all(&self, data: &Data) -> Result<Environment, String> {
         let mut all = Environment::new();
-        for Prefix { source, frame: [before, after] } in &self.prefixes {
+        for Prefix { source, lead, format } in &self.prefixes {
             let mut paths = BTreeMap::new();
             for pair in data.answer(source).into_iter().flat_map(|it| items(&it.value)) {
                 let (path, key) = (text(pair, "Path"), text(pair, "Key"));
                 if key.trim().is_empty() || key.ends_with('/') {
                     continue;
                 }
-                let name = self.name(&format!("{before}{key}{after}"));
+                let key = format!("{lead}{key}");
+                let name =
+                    format.as_ref().map(|it| naming::name(it, &[("key", &key)])).transpose()?;
+                let name = self.name(&name.unwrap_or(key));
                 let value = to_bytes(text(pair, "Value")).into_owned();
                 self.check(&name, &value).map_err(|why| format!("the key {path:?} {why}"))?;
                 if let Some(other) = paths.insert(name.clone(), path) {
                     return Err(format!("the keys {other:?} and {path:?} both set {name}"));
                 }
                 all.insert(name.into(), OsString::from_vec(value));
+            }
+        }
+        for service in &self.services {
+            for (name, value) in service.pairs(data)? {
+                let name = self.name(&name);
+                self.check(&name, value.as_bytes())
+                    .map_err(|why| format!("{} {why}", service.source))?;
+                all.insert(name.into(), value.into());
             }
         }
         if TOTAL_MAX < all.iter().map(|(name, value)| name.len() + value.len() + 10).sum() {

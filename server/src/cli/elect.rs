@@ -2,8 +2,7 @@
 //! the value.
 
 use std::convert::Infallible;
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::{self, Stdio};
+use std::process;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -19,7 +18,7 @@ use super::terminal::{Failure, Terminal, Usage};
 use crate::client::ApiClient;
 use crate::client::kv::Pair;
 use crate::log;
-use crate::program::Program;
+use crate::program::{Program, exit_code};
 
 /// Run a command while this process leads an election, or show the leader
 #[derive(Args, Debug)]
@@ -107,7 +106,7 @@ impl Elect {
             terminal.note(format!("Elected: {}", self.describe(&leader)));
             let (cause, status) = tokio::select! {
                 biased;
-                ended = contender.run(program, Stdio::null(), token, u32::MAX) => ended?,
+                ended = contender.run(program, false, token, u32::MAX) => ended?,
                 never = self.publish(&api, &session, &leader) => match never {},
             };
             match cause {
@@ -115,8 +114,7 @@ impl Elect {
                     terminal.note(format!("Leadership lost, command stopped: {why}"));
                 }
                 Cause::Finished if !status.success() => {
-                    let code = status.code().or_else(|| status.signal().map(|it| 128 + it));
-                    return Err(Failure::silent(code.unwrap_or(1) as u8));
+                    return Err(Failure::silent(exit_code(status)));
                 }
                 Cause::Finished | Cause::Interrupted => return Ok(()),
             }

@@ -3,9 +3,6 @@
 pub(super) mod contender;
 pub(super) mod resource;
 
-use std::io::{self, IsTerminal as _};
-use std::process::Stdio;
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -103,8 +100,8 @@ impl Lock {
         let token =
             contender.acquire(self.timeout.or(self.try_for).filter(|it| !it.is_zero())).await?;
         self.trace(terminal, "Starting handler");
-        let input = self.input().map_err(|error| format!("Error passing stdin: {error}"))?;
-        let (cause, status) = contender.run(program, input, token, self.monitor_retry).await?;
+        let (cause, status) =
+            contender.run(program, self.pass_stdin, token, self.monitor_retry).await?;
         match cause {
             Cause::Finished => self.trace(terminal, "Child terminated, releasing lock"),
             Cause::Interrupted => self.trace(terminal, "Shutdown triggered, child terminated"),
@@ -115,20 +112,6 @@ impl Lock {
         }
         terminal.note(format!("Error running handler: {}", ending(status)));
         if self.child_exit_code { Err(Failure::silent(2)) } else { Ok(()) }
-    }
-
-    /// The standard input of the command.
-    fn input(&self) -> io::Result<Stdio> {
-        if !self.pass_stdin {
-            return Ok(Stdio::null());
-        }
-        if !io::stdin().is_terminal() {
-            return Ok(Stdio::inherit());
-        }
-        // The command has its own process group, which may not read from the terminal.
-        let (reader, mut writer) = io::pipe()?;
-        thread::spawn(move || io::copy(&mut io::stdin(), &mut writer));
-        Ok(reader.into())
     }
 
     fn trace(&self, terminal: &mut Terminal<'_>, step: &str) {

@@ -204,6 +204,11 @@ fn run_command(root: &clap::Command, words: &[String], terminal: &mut Terminal<'
 
 impl Command {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<ExitCode, Failure> {
+        if let Self::Elect(_) | Self::Lock(_) | Self::Watch(_) = self
+            && let Some(ended) = tribune_client::supervisor::init::run([])
+        {
+            return Ok(ended.map_err(|it| format!("Error starting: {it}"))?.into());
+        }
         match self {
             Self::Acl(command) => command.run(terminal),
             Self::Agent(command) => return command.run(terminal),

@@ -2,16 +2,20 @@
 
 mod stream;
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::{Map, Value};
+use tribune_client::supervisor::Outcome;
+use tribune_client::supervisor::signals::{ENDING, STOPPING, Signals};
 
 use super::client::Client;
 use super::shell::Shell;
 use super::target::Target;
 use super::terminal::{Failure, Terminal, Usage};
 use crate::log;
-use crate::signal::StopSignals;
-use crate::watch::{self, HandlerError, Plan, PlanError, Step, Watcher};
+use crate::program::ending;
+use crate::watch::{self, Plan, PlanError, Step, Watcher};
 
 /// Wait for changes and run a program after each
 #[derive(Args, Debug)]
@@ -64,9 +68,17 @@ impl Watch {
         }
         let program = self.shell.program(&self.args);
         let mut watcher = Watcher::new(client.api.clone(), plan);
-        let watching = async {
+        client.runtime.block_on(async {
+            let mut signals = Signals::new([]).map_err(|it| format!("Error watching: {it}"))?;
             loop {
-                let change = match watcher.step().await {
+                let step = tokio::select! {
+                    signal = signals.next_of(&ENDING) => {
+                        let killed = Failure::silent(128 + signal.as_raw() as u8);
+                        return if STOPPING.contains(&signal) { Ok(()) } else { Err(killed) };
+                    }
+                    step = watcher.step() => step,
+                };
+                let change = match step {
                     Step::Changed(change) => change,
                     Step::Failed { error, retry } => {
                         let message = watcher.describe_failure(&error, retry);
@@ -78,20 +90,20 @@ impl Watch {
                     terminal.line(watch::write(&change.value, Some("    ")));
                     return Ok(());
                 };
-                watch::run(program, &change).await.map_err(|error| {
-                    let what = match &error {
-                        HandlerError::Start(_) => "starting",
-                        HandlerError::Ended(_) | HandlerError::Http(_) => "executing",
-                    };
-                    Failure::new(format!("Error {what} handler: {error}"))
-                })?;
-            }
-        };
-        client.runtime.block_on(async {
-            let mut signals = StopSignals::new().map_err(|it| format!("Error watching: {it}"))?;
-            tokio::select! {
-                _ = signals.next() => Ok(()),
-                result = watching => result,
+                let failed = |error| format!("Error starting handler: {}", program.explain(&error));
+                let mut handler = watch::start(program, &change).map_err(failed)?;
+                match handler.attend(&mut signals).await.map_err(failed)? {
+                    Outcome::Ended(status) if status.success() => {}
+                    Outcome::Ended(status) => {
+                        return Err(format!("Error executing handler: {}", ending(status)).into());
+                    }
+                    Outcome::Interrupted(signal) => {
+                        handler.begin_stop(Some(signal), GRACE);
+                        // A second request to stop kills the handler.
+                        _ = handler.attend(&mut signals).await;
+                        return Ok(());
+                    }
+                }
             }
         })
     }
@@ -134,3 +146,6 @@ impl Watch {
         })
     }
 }
+
+/// How long a handler may run after the watch was stopped.
+const GRACE: Duration = Duration::from_secs(30);

@@ -2,7 +2,10 @@
 
 mod access;
 mod files;
+mod haproxy;
+mod meaning;
 mod outage;
 mod program;
 mod proxy;
 mod status;
+mod supervisor;

@@ -1,10 +1,11 @@
 //! The standard output of agents and commands.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::json;
 use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::delivery::Running;
 
 #[test]
 fn control_characters_in_names_reach_no_terminal() {
@@ -34,16 +35,9 @@ fn control_characters_in_names_reach_no_terminal() {
 
 #[test]
 fn an_output_that_is_not_read_stops_nothing() {
-    struct Running(Child);
-    impl Drop for Running {
-        fn drop(&mut self) {
-            _ = self.0.kill().and_then(|()| self.0.wait());
-        }
-    }
-
     let agent = Agent::prepare(&["-dev"]);
-    let child = Command::new(&agent.binary).args(&agent.arguments).stdout(Stdio::piped()).spawn();
-    let mut running = Running(child.unwrap());
+    let mut running =
+        Running::start(Command::new(&agent.binary).args(&agent.arguments).stdout(Stdio::piped()));
     let put = |path, body: &str| {
         agent.try_call("PUT", path, body.as_bytes()).is_ok_and(|it| it.status == 200)
     };
@@ -54,6 +48,6 @@ fn an_output_that_is_not_read_stops_nothing() {
         let check = json!({ "ID": id(n), "Name": "c", "TTL": "1ms", "Status": "passing" });
         assert!(put("/v1/agent/check/register", &check.to_string()) && put("/v1/kv/a", ""), "{n}");
     }
-    let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
+    let mut lines = BufReader::new(running.child.stdout.take().unwrap()).lines();
     assert!(lines.any(|it| it.unwrap().contains(&id(199))));
 }

@@ -3,22 +3,13 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use tribune_tests::agent::{Agent, binary, eventually, signal};
-
-/// A child process that is killed when the value is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
-}
+use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::delivery::Running;
 
 #[test]
 fn a_handler_receives_every_change_of_a_key() {
@@ -26,8 +17,8 @@ fn a_handler_receives_every_change_of_a_key() {
     let mut child = Command::new(binary());
     child.args(["watch", "-type=key", "-key=colour", "cat"]).stdout(Stdio::piped());
     child.env("CONSUL_HTTP_ADDR", agent.http.to_string());
-    let mut watch = Running(child.spawn().unwrap());
-    let mut lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
+    let mut watch = Running::start(&mut child);
+    let mut lines = BufReader::new(watch.child.stdout.take().unwrap()).lines();
     let mut next = || lines.next().unwrap().unwrap();
 
     assert_eq!(next(), "null");
@@ -48,9 +39,9 @@ fn a_handler_runs_again_after_the_agent_was_restarted() {
     let mut child = Command::new(binary());
     child.args(["watch", "-type=keyprefix", "-prefix=a/", "wc -c"]).stdout(Stdio::piped());
     child.env("CONSUL_HTTP_ADDR", agent.http.to_string()).stderr(Stdio::piped());
-    let mut watch = Running(child.spawn().unwrap());
-    let mut out = BufReader::new(watch.0.stdout.take().unwrap()).lines();
-    let mut err = BufReader::new(watch.0.stderr.take().unwrap()).lines();
+    let mut watch = Running::start(&mut child);
+    let mut out = BufReader::new(watch.child.stdout.take().unwrap()).lines();
+    let mut err = BufReader::new(watch.child.stderr.take().unwrap()).lines();
     assert_eq!(out.next().unwrap().unwrap().trim(), "5");
     agent.kill();
     let error = err.next().unwrap().unwrap();
@@ -145,9 +136,9 @@ fn an_interrupt_ends_a_watch_with_success() {
     let agent = Agent::dev();
     let mut child = Command::new(binary());
     child.args(["watch", "-type=key", "-key=colour", "cat"]).stdout(Stdio::piped());
-    let mut watch = Running(child.env("CONSUL_HTTP_ADDR", agent.http.to_string()).spawn().unwrap());
-    let mut lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
+    let mut watch = Running::start(child.env("CONSUL_HTTP_ADDR", agent.http.to_string()));
+    let mut lines = BufReader::new(watch.child.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "null");
-    signal(&watch.0, "INT");
-    assert_eq!(watch.0.wait().unwrap().code(), Some(0));
+    watch.signal("INT");
+    assert_eq!(watch.wait(), Some(0));
 }

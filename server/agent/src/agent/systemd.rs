@@ -2,11 +2,6 @@
 //! this in time.
 
 use std::env;
-use std::ffi::OsStr;
-use std::io;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -18,16 +13,14 @@ use tribune_io::handle::AgentHandle;
 /// A server of a cluster first catches up with the leader, so that the next server can stop as soon as
 /// `systemctl restart` returns.
 pub(super) async fn ready(agent: AgentHandle) {
-    let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
+    if env::var_os("NOTIFY_SOCKET").is_none() {
+        return;
+    }
     if timeout(CATCH_UP_MAX, catch_up(&agent)).await.is_err() {
         warn!("this server has not caught up with a leader yet: do not stop another server");
     }
-    if let Err(error) = send(&socket) {
-        let socket = socket.to_string_lossy();
-        warn!(
-            "systemd does not know that this agent is ready, and may stop it: cannot write to \
-             NOTIFY_SOCKET {socket}: {error}"
-        );
+    if let Err(error) = tribune_client::systemd::ready() {
+        warn!("systemd does not know that this agent is ready, and may stop it: {error}");
     }
 }
 
@@ -39,14 +32,6 @@ async fn catch_up(agent: &AgentHandle) {
     while is_behind() {
         sleep(CHECK_INTERVAL).await;
     }
-}
-
-fn send(socket: &OsStr) -> io::Result<()> {
-    let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
-    };
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
 }
 
 /// After an outage, the first server that starts finds no leader. Its start must succeed nevertheless.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
+use tribune_client::supervisor::{ProcessGroup, Terms};
 use tribune_io::fetch::Request;
 use tribune_io::tail;
 use tribune_io::tls::Connector;
@@ -107,11 +108,15 @@ fn command_for(program: &Program, index: u64) -> Command {
 /// Runs `program` with the standard output of this process, and passes it `change`.
 pub async fn run(program: &Program, change: &Change) -> Result<(), HandlerError> {
     let failed = |error: io::Error| HandlerError::Start(program.explain(&error));
-    let mut child = command_for(program, change.index).spawn().map_err(failed)?;
-    let input = write_input(&mut child, change);
-    let (status, ()) = tokio::join!(child.wait(), input);
-    let status = status.map_err(failed)?;
+    let status = start(program, change).map_err(failed)?.wait().await.map_err(failed)?;
     if status.success() { Ok(()) } else { Err(HandlerError::Ended(status)) }
+}
+
+/// Like [`run`], for a caller that supervises the program.
+pub fn start(program: &Program, change: &Change) -> io::Result<ProcessGroup> {
+    let mut group = ProcessGroup::start(command_for(program, change.index), Terms::default())?;
+    tokio::spawn(write_input(group.leader(), change));
+    Ok(group)
 }
 
 /// Writes the change to the program's standard input and closes it. Ignores errors, because a program does

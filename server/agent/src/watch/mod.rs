@@ -20,7 +20,7 @@ mod run;
 
 pub use definition::{Configured, DefinitionError};
 pub use form::write;
-pub use handler::{Handler, HandlerError, Http, run};
+pub use handler::{Handler, HandlerError, Http, run, start};
 pub use plan::{Kind, Plan, PlanError};
 pub use progress::Change;
 pub use run::{Step, Watcher};

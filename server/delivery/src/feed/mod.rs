@@ -19,6 +19,7 @@ use tribune_client::events::Events;
 use tribune_client::{ApiClient, RequestError};
 
 use crate::data::{Answer, Data, Outage, Part};
+use crate::log::Level;
 use crate::progress::Backoff;
 use crate::source::{Place, Source, What};
 use plan::{Plan, Stream};
@@ -107,6 +108,7 @@ impl Feed {
             streams: BTreeMap::new(),
             has_met_leader: false,
             failures: 0,
+            warned: BTreeSet::new(),
         };
         self.places.insert(place, (shared, Task(spawn_local(follower.run(self.sender.clone())))));
     }
@@ -123,6 +125,8 @@ struct Follower {
     has_met_leader: bool,
     /// The rounds in a row that have left something to try again.
     failures: u32,
+    /// The prefixes whose neighbours are in the log.
+    warned: BTreeSet<String>,
 }
 
 impl Follower {
@@ -189,6 +193,13 @@ impl Follower {
     async fn read(&mut self, keys: &[What], others: &[What]) -> Result<(), String> {
         if !keys.is_empty() {
             let (index, answers) = self.reader.keys(keys).await?;
+            for (prefix, folder) in &self.reader.neighbours {
+                if self.warned.insert(prefix.clone()) {
+                    Level::Warn.log(format!(
+                        "the prefix {prefix:?} leaves out neighbouring folders such as {folder:?}"
+                    ));
+                }
+            }
             // A key that was not read with these is from another state.
             self.part.answers.retain(|it, _| it.path().is_none() || keys.binary_search(it).is_ok());
             for (what, answer) in answers {

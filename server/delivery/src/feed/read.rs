@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use tribune_client::connection::Connection;
 use tribune_client::{ApiClient, Reply, RequestError, describe, kv};
 
@@ -22,6 +23,12 @@ pub(crate) struct Reader {
     connection: Connection,
     /// How old the next answers may be, if they need no leader.
     pub(super) max_stale: Option<String>,
+    /// The prefixes of the last read that have left out a folder, each with one such folder.
+    pub(super) neighbours: Vec<(String, String)>,
+    /// Whether the servers lack the verb `get-or-empty`, as those of Consul 1.8 do.
+    lacks_verb: bool,
+    /// When the agent or its node was last missing.
+    absent_at: Option<Instant>,
 }
 
 /// Why a read has failed.
@@ -47,17 +54,32 @@ struct Rows {
 
 impl Reader {
     pub(crate) fn new(api: ApiClient) -> Self {
-        Self { api, connection: Connection::default(), max_stale: None }
+        Self {
+            api,
+            connection: Connection::default(),
+            max_stale: None,
+            neighbours: Vec::new(),
+            lacks_verb: false,
+            absent_at: None,
+        }
     }
 
     /// Reads keys and prefixes from one state of the servers. Also returns its index.
     pub(crate) async fn keys(&mut self, keys: &[What]) -> Result<(u64, Keys), String> {
-        let (index, rows) = self.one_state(keys).await?;
+        let lacked_verb = self.lacks_verb;
+        let mut read = self.one_state(keys).await;
+        if self.lacks_verb != lacked_verb {
+            read = self.one_state(keys).await;
+        }
+        let (index, rows) = read?;
+        self.neighbours = keys.iter().filter_map(|it| rows.neighbour(it)).collect();
         Ok((index, keys.iter().map(|it| (it.clone(), rows.answer(it))).collect()))
     }
 
     async fn one_state(&mut self, keys: &[What]) -> Result<(u64, Rows), String> {
-        if let Some(operations) = plan::operations(keys).filter(|_| 1 < keys.len()) {
+        if let Some(operations) =
+            plan::operations(keys).filter(|_| 1 < keys.len() && !self.lacks_verb)
+        {
             let mut rows = Rows::default();
             match self.transaction(&operations, &mut rows).await {
                 Ok(index) => {
@@ -84,9 +106,13 @@ impl Reader {
         let (singles, prefixes): (Vec<_>, Vec<_>) =
             keys.iter().cloned().partition(|it| matches!(it, What::Key(_)));
         let (mut index, mut rows) = (0, Rows::default());
-        for piece in singles.chunks(OPERATIONS_MAX).chain(prefixes.chunks(1)) {
+        let is_plain = self.lacks_verb;
+        for piece in
+            singles.chunks(if is_plain { 1 } else { OPERATIONS_MAX }).chain(prefixes.chunks(1))
+        {
             let read = match piece {
                 [What::Prefix(prefix)] => self.prefix(prefix, &mut rows).await,
+                [What::Key(key)] if is_plain => self.key(key, &mut rows).await,
                 _ => self.transaction(piece, &mut rows).await,
             };
             match read {
@@ -97,7 +123,9 @@ impl Reader {
                 }
             }
         }
-        rows.refuse_omitted(&singles);
+        if !is_plain {
+            rows.refuse_omitted(&singles);
+        }
         Ok((index, rows))
     }
 
@@ -113,9 +141,20 @@ impl Reader {
         };
         let body = keys.iter().map(operation).collect::<Value>().to_string();
         let reply = self.request(&Method::PUT, "/v1/txn", &[], body.into()).await?;
+        self.lacks_verb |=
+            reply.status != 200 && String::from_utf8_lossy(&reply.body).contains("unknown KV verb");
         let index = reply.index.unwrap_or_default();
         rows.add(reply.json::<Results>()?.results.into_iter().flat_map(BTreeMap::into_values));
         Ok(index)
+    }
+
+    async fn key(&mut self, key: &str, rows: &mut Rows) -> Result<u64, Failure> {
+        let reply = self.get(&kv::path(key), &[]).await?;
+        let index = reply.index;
+        if reply.status != 404 || index.is_none() {
+            rows.add(reply.json::<Vec<Row>>()?);
+        }
+        Ok(index.unwrap_or_default())
     }
 
     async fn prefix(&mut self, prefix: &str, rows: &mut Rows) -> Result<u64, Failure> {
@@ -140,14 +179,7 @@ impl Reader {
             }
             What::Services => self.list("/v1/catalog/services", "").await,
             What::Nodes { near } => self.list("/v1/catalog/nodes", near).await,
-            What::Node(name) => {
-                let mut name = name.clone();
-                if name.is_empty() {
-                    let agent: Value = self.get("/v1/agent/self", &[]).await?.json()?;
-                    name += agent["Config"]["NodeName"].as_str().unwrap_or_default();
-                }
-                self.list(&format!("/v1/catalog/node/{name}"), "").await
-            }
+            What::Node(name) => self.node(name).await,
             What::Datacenters { only_reachable } => {
                 let all: Vec<String> = self.get("/v1/catalog/datacenters", &[]).await?.json()?;
                 let mut kept = Vec::new();
@@ -163,6 +195,38 @@ impl Reader {
             }
             What::Key(_) | What::Prefix(_) => unreachable!("keys are read together"),
         }
+    }
+
+    /// An agent that restarts removes its node, and then registers the node and each service again. That is an outage.
+    async fn node(&mut self, name: &str) -> Result<String, Failure> {
+        let full = if name.is_empty() { self.own_name().await? } else { name.to_owned() };
+        let text = self.list(&format!("/v1/catalog/node/{full}"), "").await?;
+        let is_absent = text.trim() == "null";
+        let is_returning = self.absent_at.is_some_and(|it| it.elapsed() < REGISTRATION_MAX);
+        if !(is_absent || is_returning)
+            || self.api.shared.iter().any(|it| it.0 == "dc")
+            || !name.is_empty() && unless_refused(self.own_name().await)? != name
+        {
+            return Ok(text);
+        }
+        if is_absent {
+            self.absent_at = Some(Instant::now());
+        } else {
+            let own = self.get("/v1/agent/services", &[]).await?.json();
+            let own: BTreeMap<String, Value> = unless_refused(own.map_err(Failure::from))?;
+            let node: Value = serde_json::from_str(&text).unwrap_or_default();
+            if own.keys().all(|it| node["Services"].get(it).is_some()) {
+                return Ok(text);
+            }
+        }
+        Err(Failure::Outage(
+            "the agent has not yet registered its node and its services".to_owned(),
+        ))
+    }
+
+    async fn own_name(&mut self) -> Result<String, Failure> {
+        let agent: Value = self.get("/v1/agent/self", &[]).await?.json()?;
+        Ok(agent["Config"]["NodeName"].as_str().unwrap_or_default().to_owned())
     }
 
     async fn is_reachable(&mut self, datacenter: &str) -> bool {
@@ -219,12 +283,16 @@ impl Reader {
         query.extend(self.max_stale.as_deref().map(|it| ("max_stale", it)));
         let reply = self.connection.request(&self.api, method, path, &query, body);
         let late = |_| Failure::Outage(format!("no answer within {} s", TIMEOUT.as_secs()));
-        Ok(tokio::time::timeout(TIMEOUT, reply).await.map_err(late)??)
+        let reply = tokio::time::timeout(TIMEOUT, reply).await.map_err(late)?;
+        Ok(reply.inspect_err(|_| self.absent_at = Some(Instant::now()))?)
     }
 }
 
 /// An agent holds a request for seven seconds while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// After this time, a service that is still missing counts as refused by the servers.
+const REGISTRATION_MAX: Duration = Duration::from_secs(60);
 
 impl Rows {
     fn add(&mut self, rows: impl IntoIterator<Item = Row>) {
@@ -238,6 +306,14 @@ impl Rows {
         for what in operations.iter().filter(is_omitted) {
             self.refusals.entry(what.clone()).or_insert_with(|| "Permission denied".to_owned());
         }
+    }
+
+    fn neighbour(&self, what: &What) -> Option<(String, String)> {
+        let What::Prefix(prefix) = what else { return None };
+        let keys = self.by_key.range(prefix.clone()..).map(|it| it.0);
+        let folder =
+            keys.take_while(|it| it.starts_with(prefix)).find_map(|it| what.neighbour(it))?;
+        Some((prefix.clone(), folder.to_owned()))
     }
 
     fn answer(&self, what: &What) -> Result<String, String> {
@@ -258,6 +334,10 @@ impl From<RequestError> for Failure {
         let text = error.to_string();
         if error.is_transient() { Self::Outage(text) } else { Self::Refusal(text) }
     }
+}
+
+fn unless_refused<T: Default>(read: Result<T, Failure>) -> Result<T, Failure> {
+    if let Err(Failure::Refusal(_)) = read { Ok(T::default()) } else { read }
 }
 
 fn is_empty(reply: &Reply) -> bool {

@@ -1,28 +1,15 @@
-//! The blocks of consul-template's configuration files: how they merge, and how their values are spelled.
+//! The blocks of consul-template's configuration files: how their values are spelled.
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 use tribune_base::{duration, hcl};
+use tribune_client::supervisor::signals;
 
 use crate::progress::Wait;
-use crate::supervise::SIGNALS;
 
-/// Adds a later file, or the flags, to `all`.
-pub(super) fn merge(all: &mut Map<String, Value>, more: Map<String, Value>) {
-    for (name, value) in more {
-        let is_list = ["template", "prefix", "custom", "allowlist", "denylist"].contains(&&*name);
-        let value = if is_list { items(value).into() } else { hcl::one_block(value) };
-        match (all.entry(name).or_insert(Value::Null), value) {
-            (Value::Array(old), Value::Array(new)) if is_list => old.extend(new),
-            (Value::Object(old), Value::Object(new)) => merge(old, new),
-            (old, new) => *old = new,
-        }
-    }
-}
-
-fn items(value: Value) -> Vec<Value> {
+pub(super) fn items(value: Value) -> Vec<Value> {
     if let Value::Array(items) = value {
         return items;
     }
@@ -36,6 +23,8 @@ pub(super) struct Block {
     path: String,
     members: Map<String, Value>,
 }
+
+pub(super) const SIGNAL: &str = "a signal such as SIGHUP";
 
 pub(super) type Taken<T> = Result<Option<T>, String>;
 
@@ -103,10 +92,9 @@ impl Block {
 
     /// An empty name stands for no signal.
     pub(super) fn signal(&mut self, name: &str) -> Taken<Option<Signal>> {
-        let names = SIGNALS.map(|it| it.0).join(", ");
-        self.parsed(name, &format!("one of {names}"), |text| match text {
+        self.parsed(name, SIGNAL, |text| match &*text.to_uppercase() {
             "" | "SIGNULL" => Some(None),
-            _ => SIGNALS.iter().find(|it| it.0.eq_ignore_ascii_case(text)).map(|it| Some(it.1)),
+            name => signals::parse(name).map(Some),
         })
     }
 
@@ -198,18 +186,4 @@ pub fn boolean(text: &str) -> Option<bool> {
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
         _ => None,
     }
-}
-
-/// Whether `name` fits a pattern in which `*` stands for any text.
-pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = name.strip_prefix(first).and_then(|it| it.strip_suffix(last));
-    middle.split('*').fold(inner, |rest, part| Some(rest?.split_once(part)?.1)).is_some()
-}
-
-#[test]
-fn a_star_stands_for_any_text() {
-    let fitting = ["a", "a*", "*a", "*", "a*b*a", "a*a*a", "ab"].map(|it| matches(it, "aba"));
-    assert_eq!(fitting, [false, true, true, true, true, false, false]);
 }

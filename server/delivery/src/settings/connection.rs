@@ -1,9 +1,17 @@
 //! The block `consul`: how to reach the agent.
 
+use std::env;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use super::Kind;
 use super::block::Block;
 use crate::progress::Backoff;
+use crate::template::Environment;
 
 /// The settings of the connection, as the variables that the other commands know: `CONSUL_HTTP_ADDR` and so on.
 pub type Connection = Vec<(&'static str, String)>;
@@ -11,14 +19,30 @@ pub type Connection = Vec<(&'static str, String)>;
 #[derive(Debug)]
 pub(super) struct Consul {
     pub(super) connection: Connection,
+    /// Holds `ca_cert_bytes`. Its path in `connection` is valid only in this process.
+    pub(super) authority: Option<File>,
     pub(super) backoff: Backoff,
     /// The requests that `-once` makes before it gives up. `None`: without end.
     pub(super) attempts: Option<u32>,
 }
 
+impl Consul {
+    /// The variables that commands and the program get. envconsul keeps its token to itself.
+    pub(super) fn passed(&self, kind: Kind) -> Environment {
+        let passed = self.connection.iter().filter(|it| match kind {
+            Kind::Files => it.0 != "CONSUL_CACERT" || self.authority.is_none(),
+            Kind::Variables => it.0 == "CONSUL_HTTP_ADDR",
+        });
+        passed.map(|(name, it)| (name.into(), it.into())).collect()
+    }
+}
+
 pub(super) fn read(mut block: Block, notes: &mut Vec<String>) -> Result<Consul, String> {
     let mut connection = Connection::new();
     let mut set = |name, value: Option<String>| connection.extend(value.map(|it| (name, it)));
+    // consul-template has second names for the variables of the token.
+    set("CONSUL_HTTP_TOKEN", variable("CONSUL_TOKEN"));
+    set("CONSUL_HTTP_TOKEN_FILE", variable("CONSUL_TOKEN_FILE"));
     set("CONSUL_HTTP_ADDR", block.text("address")?);
     let (token, file) = (block.text("token")?, block.text("token_file")?);
     set("CONSUL_HTTP_TOKEN_FILE", file.or_else(|| token.as_ref().map(|_| String::new())));
@@ -32,7 +56,14 @@ pub(super) fn read(mut block: Block, notes: &mut Vec<String>) -> Result<Consul, 
     let certificate = ssl.text("cert")?;
     set("CONSUL_CLIENT_KEY", ssl.text("key")?.or_else(|| certificate.clone()));
     set("CONSUL_CLIENT_CERT", certificate);
-    set("CONSUL_CACERT", ssl.text("ca_cert")?);
+    let path = ssl.text("ca_cert")?;
+    let authority = ssl.text("ca_cert_bytes")?.filter(|_| path.is_none()).map(|it| in_memory(&it));
+    let authority =
+        authority.transpose().map_err(|it| ssl.error("ca_cert_bytes", &it.to_string()))?;
+    set(
+        "CONSUL_CACERT",
+        authority.as_ref().map(|it| format!("/proc/self/fd/{}", it.as_raw_fd())).or(path),
+    );
     set("CONSUL_CAPATH", ssl.text("ca_path")?);
     set("CONSUL_TLS_SERVER_NAME", ssl.text("server_name")?);
     ssl.finish("", notes)?;
@@ -53,7 +84,18 @@ pub(super) fn read(mut block: Block, notes: &mut Vec<String>) -> Result<Consul, 
         return Err(block.error("namespace", "Tribune has no namespaces"));
     }
     block.finish("transport", notes)?;
-    Ok(Consul { connection, backoff, attempts })
+    Ok(Consul { connection, authority, backoff, attempts })
+}
+
+/// A variable of this process. An empty one is none.
+pub(super) fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|it| !it.is_empty())
+}
+
+fn in_memory(text: &str) -> io::Result<File> {
+    let mut file = File::from(memfd_create("ca_cert_bytes", MemfdFlags::CLOEXEC)?);
+    file.write_all(text.as_bytes())?;
+    Ok(file)
 }
 
 /// Takes `"user:password"` or a block.

@@ -4,6 +4,9 @@ mod block;
 mod connection;
 mod exec;
 mod output;
+mod pattern;
+mod spelling;
+mod variables;
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -25,12 +28,12 @@ use crate::report::Address;
 use crate::supervise::{OwnSignals, Program};
 use crate::template::Environment;
 pub use block::boolean;
-pub(crate) use block::matches;
 use block::{Block, Taken};
 pub use connection::Connection;
 use exec::Inheritance;
 pub(crate) use output::Form;
 use output::{Output, Templates};
+pub(crate) use pattern::matches;
 
 /// What is delivered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -53,6 +56,10 @@ pub(crate) enum Mode {
 pub struct Settings {
     /// How to reach the agent.
     pub connection: Connection,
+    /// A file that `connection` names.
+    _authority: Option<fs::File>,
+    /// The part of `connection` that other processes get.
+    passed: Environment,
     kind: Kind,
     pub(crate) mode: Mode,
     pub(crate) is_dry: bool,
@@ -88,16 +95,15 @@ impl Settings {
         if kind == Kind::Variables && files.is_empty() {
             all.insert("reload_signal".into(), "".into());
         }
-        block::merge(&mut all, flags);
+        spelling::add(&mut all, flags, "")?;
         Self::from_members(kind, all)
     }
 
     pub(crate) fn from_members(kind: Kind, all: Map<String, Value>) -> Result<Self, String> {
         let (mut top, mut notes) = (Block::top(all), Vec::new());
         let consul = connection::read(top.block("consul")?, &mut notes)?;
-        let mut environment: Environment = env::vars_os().collect();
-        let address = consul.connection.iter().find(|it| it.0 == "CONSUL_HTTP_ADDR");
-        environment.extend(address.map(|(name, it)| (name.into(), it.into())));
+        let passed = consul.passed(kind);
+        let environment: Environment = env::vars_os().chain(passed.clone()).collect();
         let mode = match (top.flag("parse_only")?, top.flag("once")?) {
             (Some(true), _) => Mode::ParseOnly,
             (_, Some(true)) => Mode::Once,
@@ -107,6 +113,8 @@ impl Settings {
         let max_stale = top.duration("max_stale")?.filter(|it| !it.is_zero()).map(duration::format);
         let mut settings = Self {
             connection: consul.connection,
+            _authority: consul.authority,
+            passed,
             kind,
             mode,
             is_dry: top.flag("dry")?.unwrap_or_default(),
@@ -129,9 +137,7 @@ impl Settings {
                 reload: top.signal("reload_signal")?.unwrap_or(Some(Signal::HUP)),
                 stop: top.signal("kill_signal")?.unwrap_or(Some(Signal::INT)),
             },
-            level: top
-                .parsed("log_level", "trace, debug, info, warn or err", Level::parse)?
-                .unwrap_or(Level::Warn),
+            level: level(&mut top, kind)?,
             notes,
         };
         let wait = top.wait()?.unwrap_or_default();
@@ -153,6 +159,7 @@ impl Settings {
             is_error_fatal: top.flag("template_error_fatal")?.unwrap_or_default(),
             is_dry: self.is_dry || self.mode == Mode::ParseOnly,
             environment: Arc::clone(&self.environment),
+            passed: &self.passed,
             commands: Vec::new(),
             notes: &mut self.notes,
         };
@@ -173,20 +180,22 @@ impl Settings {
 
     fn read_variables(&mut self, top: &mut Block, wait: Wait) -> Result<(), String> {
         self.inheritance.is_pristine |= top.flag("pristine")?.unwrap_or_default();
-        self.outputs.push(output::variables(top, wait)?);
+        self.outputs.push(variables::read(top, wait, &self.environment)?);
         self.program.as_ref().map(drop).ok_or_else(|| "no program is given".to_owned())
     }
 
     /// The program, with these variables from keys.
     pub(crate) fn program(&self, keys: &Environment) -> Option<Program> {
         let mut program = self.program.clone()?;
-        program.command.environment = self.inheritance.apply(&self.environment, keys);
+        let added = if self.kind == Kind::Files { &self.passed } else { keys };
+        program.command.environment = self.inheritance.apply(&self.environment, added);
         Some(program)
     }
 
-    /// Whether the program takes the place of this process.
+    /// Whether the program takes the place of this process. The shell of a line would pass no signal on.
     pub(crate) fn replaces_process(&self) -> bool {
         (self.kind, self.mode) == (Kind::Variables, Mode::Once)
+            && self.program.as_ref().is_some_and(|it| !it.command.is_line())
     }
 
     /// Sets the level of the log, and names the settings that have no effect.
@@ -197,7 +206,17 @@ impl Settings {
 }
 
 const WITHOUT_EFFECT: &str =
-    "block_query_wait deduplicate err_on_failed_lookup log_file nomad syslog vault";
+    "block_query_wait deduplicate err_on_failed_lookup log_file nomad path syslog vault";
+
+fn level(top: &mut Block, kind: Kind) -> Result<Level, String> {
+    let names: &[_] = match kind {
+        Kind::Files => &["CT_LOG", "CONSUL_TEMPLATE_LOG", "CONSUL_TEMPLATE_LOG_LEVEL"],
+        Kind::Variables => &["CT_LOG", "ENVCONSUL"],
+    };
+    let inherited = names.iter().find_map(|it| Level::parse(connection::variable(it)?.trim()));
+    let level = top.parsed("log_level", "trace, debug, info, warn or err", Level::parse)?;
+    Ok(level.or(inherited).unwrap_or(Level::Warn))
+}
 
 fn report(top: &mut Block, mode: Mode) -> Taken<Address> {
     let id = top.text("report_id")?;
@@ -238,6 +257,5 @@ pub(crate) fn add_text(text: &str, all: &mut Map<String, Value>) -> Result<(), S
     else {
         return Err("expected settings".to_owned());
     };
-    block::merge(all, members);
-    Ok(())
+    spelling::add(all, members, text)
 }

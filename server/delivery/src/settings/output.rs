@@ -1,4 +1,4 @@
-//! The blocks `template` and `prefix`: what is delivered.
+//! The block `template`: a file that is delivered.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,11 +12,11 @@ use super::block::{Block, Taken};
 use super::exec::{self, Inheritance};
 use crate::child::Command;
 use crate::install::Destination;
+use crate::owed::OwedMark;
 use crate::progress::Wait;
-use crate::source::Source;
 use crate::template::value::from_bytes;
 use crate::template::{Environment, Options, Template};
-use crate::variables::{self, Prefix, Variables};
+use crate::variables::Variables;
 
 #[derive(Debug)]
 pub(crate) struct Output {
@@ -43,6 +43,7 @@ pub(super) struct Templates<'a> {
     pub(super) is_error_fatal: bool,
     pub(super) is_dry: bool,
     pub(super) environment: Arc<Environment>,
+    pub(super) passed: &'a Environment,
     pub(super) commands: Vec<Command>,
     pub(super) notes: &'a mut Vec<String>,
 }
@@ -84,6 +85,7 @@ impl Templates<'_> {
             creates_folders: block.flag("create_dest_dirs")?.unwrap_or(true),
             keeps_backup: block.flag("backup")?.unwrap_or_default(),
             check,
+            owed: (command.is_some() && !self.is_dry).then(|| OwedMark::beside(path.as_ref())),
         };
         let output = Output {
             name: if path.is_empty() { origin } else { path },
@@ -99,8 +101,7 @@ impl Templates<'_> {
     /// Returns the command and the check.
     fn commands(&mut self, template: &mut Block) -> Result<[Option<Command>; 2], String> {
         let mut block = template.block("exec")?;
-        let environment =
-            Inheritance::read(&mut block)?.apply(&self.environment, &Environment::new());
+        let environment = Inheritance::read(&mut block)?.apply(&self.environment, self.passed);
         let timeout = block.duration("timeout")?.or(template.duration("command_timeout")?);
         let timeout = timeout.unwrap_or(Duration::from_secs(30));
         let words = exec::words(&mut block, "command")?.or(exec::words(template, "command")?);
@@ -141,44 +142,4 @@ fn owner(block: &mut Block, names: [&str; 2], find: fn(&str) -> Option<u32>) -> 
     let Some(name) = block.text(names[0])?.or(block.text(names[1])?) else { return Ok(None) };
     let id = name.parse().ok().or_else(|| find(&name));
     id.map(Some).ok_or_else(|| block.error(names[0], &format!("this machine has no {name:?}")))
-}
-
-/// Reads the settings of `tribune env`.
-pub(super) fn variables(top: &mut Block, wait: Wait) -> Result<Output, String> {
-    let drops_prefixes = top.flag("no_prefix")?;
-    let (mut prefixes, mut paths) = (Vec::new(), Vec::new());
-    for mut block in top.blocks("prefix")? {
-        let path = block.text("path")?.ok_or_else(|| block.error("path", "expected a prefix"))?;
-        let format = block.text("format")?.unwrap_or_default().replace("{{ key }}", "{{key}}");
-        let frame = if format.is_empty() { Some(("", "")) } else { format.split_once("{{key}}") };
-        let Some((before, after)) = frame.filter(|it| !it.0.contains("{{") && !it.1.contains("{{"))
-        else {
-            return Err(block.error("format", "expected a text around one {{ key }}"));
-        };
-        let kept = match block.flag("no_prefix")?.or(drops_prefixes) {
-            Some(false) => variables::sanitized(&path) + "_",
-            _ => String::new(),
-        };
-        block.finish("", &mut Vec::new())?;
-        let frame = [format!("{before}{kept}"), after.to_owned()];
-        prefixes.push(Prefix { source: Source::prefix(&path)?, frame });
-        paths.push(path);
-    }
-    if prefixes.is_empty() {
-        return Err("no prefix is given: use -prefix".to_owned());
-    }
-    let variables = Variables {
-        prefixes,
-        upcases: top.flag("upcase")?.unwrap_or_default(),
-        sanitizes: top.flag("sanitize")?.unwrap_or_default(),
-        allowed: top.texts("allow")?,
-    };
-    let name = format!("the environment of {}", paths.join(", "));
-    Ok(Output {
-        name,
-        form: Form::Variables(variables),
-        wait,
-        command: None,
-        is_error_fatal: false,
-    })
 }

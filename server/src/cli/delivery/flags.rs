@@ -1,5 +1,7 @@
 //! The flags of `template` and `env`. Each stands for a setting of their configuration files.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Value, json};
 
@@ -15,6 +17,12 @@ const FLAGS: &[(u8, &str, &str, &str, &str)] = &[
     (BOTH, "once", "once", "", "Deliver once, and do not follow changes"),
     (FILES, "dry", "dry", "", "Print the files, and run nothing"),
     (FILES, "parse-only", "parse_only", "", "Only check the settings and the templates"),
+    (VARIABLES, "service-query", "service.query", "query...", "Pass the id, name, address, tags and port of an instance of this service"),
+    (VARIABLES, "service-format-id", "service.format_id", "format...", "The name of the variable with the id, for the query before it"),
+    (VARIABLES, "service-format-name", "service.format_name", "format...", "The name of the variable with the name, for the query before it"),
+    (VARIABLES, "service-format-address", "service.format_address", "format...", "The name of the variable with the address, for the query before it"),
+    (VARIABLES, "service-format-tag", "service.format_tag", "format...", "The name of the variable with the tags, for the query before it"),
+    (VARIABLES, "service-format-port", "service.format_port", "format...", "The name of the variable with the port, for the query before it"),
     (VARIABLES, "upcase", "upcase", "", "Write the names in capitals"),
     (VARIABLES, "sanitize", "sanitize", "", "Replace all but letters and digits in the names by _"),
     (VARIABLES, "pristine", "pristine", "", "Pass none of the own variables on"),
@@ -57,6 +65,20 @@ const FLAGS: &[(u8, &str, &str, &str, &str)] = &[
     (BOTH, "consul-retry-attempts", "consul.retry.attempts", "number", "The retries of -once, or 0 for no limit. The default is 12"),
     (BOTH, "consul-retry-backoff", "consul.retry.backoff", "duration", "The first pause after a failed request. The default is 250ms"),
     (BOTH, "consul-retry-max-backoff", "consul.retry.max_backoff", "duration", "The longest such pause. The default is 5s"),
+    (BOTH, "version", "version", "", "Print the version"),
+    // The help omits older spellings, and a flag that is refused.
+    (BOTH, "v", "version", "", ""),
+    (FILES, "retry", "consul.retry.backoff", "duration", ""),
+    (VARIABLES, "retry", "retry", "duration", ""),
+    (VARIABLES, "consul", "consul.address", "address", ""),
+    (VARIABLES, "token", "consul.token", "token", ""),
+    (VARIABLES, "auth", "consul.auth", "user:password", ""),
+    (VARIABLES, "splay", "exec.splay", "duration", ""),
+    (VARIABLES, "ssl", "consul.ssl.enabled", "", ""),
+    (VARIABLES, "ssl-verify", "consul.ssl.verify", "", ""),
+    (VARIABLES, "ssl-ca-cert", "consul.ssl.ca_cert", "path", ""),
+    (VARIABLES, "ssl-cert", "consul.ssl.cert", "path", ""),
+    (VARIABLES, "secret", "secret", "path", ""),
 ];
 
 /// The flags that are accepted without effect, by the setting that the log names for them. `=` marks those with a value.
@@ -75,7 +97,11 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
         "vault-addr= vault-token= vault-agent-token-file= vault-renew-token vault-unwrap-token \
          vault-retry vault-retry-attempts= vault-retry-backoff= vault-retry-max-backoff= vault-ssl \
          vault-ssl-verify vault-ssl-ca-cert= vault-ssl-ca-path= vault-ssl-cert= vault-ssl-key= \
-         vault-ssl-server-name=",
+         vault-ssl-server-name= vault-namespace= vault-client-user-agent= vault-default-lease-duration= \
+         vault-transport-dial-keep-alive= vault-transport-dial-timeout= vault-transport-disable-keep-alives \
+         vault-transport-max-idle-conns-per-host= vault-transport-max-conns-per-host= \
+         vault-transport-tls-handshake-timeout= vault-k8s-auth-role-name= vault-k8s-service-account-token= \
+         vault-k8s-service-account-token-path= vault-k8s-service-mount-path=",
     ),
 ];
 
@@ -122,10 +148,19 @@ impl<const COMMAND: u8> FromArgMatches for Flags<COMMAND> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let values = |name| matches.get_many::<String>(name).into_iter().flatten().cloned();
         let mut settings = json!({});
+        let mut of_services = BTreeMap::new();
         for [name, setting, value, _] in flags(COMMAND) {
+            if let Some(setting) = setting.strip_prefix("service.") {
+                let positions = matches.indices_of(name).into_iter().flatten();
+                of_services.extend(positions.zip(values(name).map(|it| (setting, it))));
+                continue;
+            }
             let Some(last) = values(name).next_back() else { continue };
             *setting.split('.').fold(&mut settings, |block, name| &mut block[name]) =
                 if value.ends_with("...") { values(name).collect() } else { last.into() };
+        }
+        if !of_services.is_empty() {
+            settings["service"] = services(of_services.into_values());
         }
         Ok(Self { files: values("config").collect(), settings })
     }
@@ -133,4 +168,16 @@ impl<const COMMAND: u8> FromArgMatches for Flags<COMMAND> {
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         Self::from_arg_matches(matches).map(|it| *self = it)
     }
+}
+
+/// Each query begins a block, and the formats after it belong to that.
+fn services(flags: impl Iterator<Item = (&'static str, String)>) -> Value {
+    let mut blocks = Vec::<Value>::new();
+    for (setting, value) in flags {
+        match blocks.last_mut().filter(|_| setting != "query") {
+            Some(block) => block[setting] = value.into(),
+            None => blocks.push(json!({ setting: value })),
+        }
+    }
+    blocks.into()
 }

@@ -57,12 +57,32 @@ impl Template {
 impl Env {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<ExitCode, Failure> {
         let mut flags = self.flags.settings.clone();
-        flags["prefix"] = self.prefix.iter().map(|it| json!({ "path": it })).collect();
-        if !self.args.is_empty() {
-            flags["exec"]["command"] = json!(self.args);
+        let block = |path: &String| json!({ "path": path, "name": path.strip_prefix('/') });
+        flags["prefix"] = self.prefix.iter().map(block).collect();
+        match (self.args.first(), flags.pointer("/exec/command").filter(|it| *it != "")) {
+            (None, _) => {}
+            (Some(word), Some(_)) => {
+                terminal.note(format!("Warning: -exec names the program, so {word:?} does not run"))
+            }
+            (Some(_), None) => {
+                if needs_shell(&self.args) {
+                    terminal.note("Warning: no shell reads several words. For a shell, quote the whole command");
+                }
+                flags["exec"]["command"] = json!(self.args);
+            }
         }
         deliver(Kind::Variables, &self.flags.files, &flags, terminal)
     }
+}
+
+/// Whether a word needs the shell to which envconsul passes several words. A script after `-c` has its own.
+fn needs_shell(words: &[String]) -> bool {
+    let [program, _, ..] = words else { return false };
+    let is_script = |it: &str| it.starts_with('-') && it.ends_with('c') && program.ends_with("sh");
+    let is_syntax =
+        |it: &str| it.contains(['$', '`']) || ["|", "||", "&&", ";", "<", ">", ">>"].contains(&it);
+    program.contains('=')
+        || words.iter().map(String::as_str).take_while(|it| !is_script(it)).any(is_syntax)
 }
 
 impl Delivery {
@@ -79,15 +99,14 @@ fn deliver(
     terminal: &mut Terminal<'_>,
 ) -> Result<ExitCode, Failure> {
     _ = tribune_delivery::SOCKADDR.set(tribune_agent::config::expand_address);
-    let mut inherited = terminal.env.clone();
-    // consul-template has second names for the variables of the token.
-    for name in ["TOKEN", "TOKEN_FILE"] {
-        let value = terminal.env(&format!("CONSUL_{name}")).map(str::to_owned);
-        inherited.extend(value.map(|it| (format!("CONSUL_HTTP_{name}"), it)));
+    let mut flags = flags.as_object().cloned().unwrap_or_else(Map::new);
+    if flags.shift_remove("version").is_some_and(|it| it == "true") {
+        super::version::pretty(terminal);
+        return Ok(ExitCode::SUCCESS);
     }
+    let inherited = terminal.env.clone();
     let mut load = || {
-        let settings =
-            Settings::read(kind, files, flags.as_object().cloned().unwrap_or_else(Map::new))?;
+        let settings = Settings::read(kind, files, flags.clone())?;
         terminal.env.clone_from(&inherited);
         terminal.env.extend(settings.connection.iter().map(|it| (it.0.to_owned(), it.1.clone())));
         let api = Client::api(&Target::default(), terminal).map_err(|it| it.to_string())?;

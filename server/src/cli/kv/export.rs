@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::get::found;
-use super::{Entry, Pair, key, path};
+use super::{Entry, Pair, key, read};
 use crate::cli::client::Client;
 use crate::cli::target::Target;
 use crate::cli::terminal::{Failure, Terminal};
@@ -30,7 +30,7 @@ impl Export {
         };
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let reply = client.get(&path(prefix), &[("recurse", "")]);
+        let reply = read(&client, prefix, &[("recurse", "")]);
         let reply = reply.map_err(|error| format!("Error querying Consul agent: {error}"))?;
         let pairs: Vec<Pair> =
             found(reply).map_err(|error| format!("Error querying Consul agent: {error}"))?;

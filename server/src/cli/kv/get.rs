@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Pair, history, key, path};
+use super::{Pair, history, key, read};
 use crate::cli::client::{Client, Reply, RequestError};
 use crate::cli::table;
 use crate::cli::target::Target;
@@ -62,7 +62,7 @@ impl Get {
             Some(at) => {
                 client.get(&format!("/v1/history/kv/{key}"), &[query, &[("at", &at)]].concat())
             }
-            None => client.get(&path(key), query),
+            None => read(&client, key, query),
         };
         let reply = reply.map_err(|error| failed(error.to_string()))?;
         let pairs: Vec<Pair> = found(reply).map_err(failed)?;
@@ -85,7 +85,7 @@ impl Get {
         if !self.separator.is_empty() {
             query.push(("separator", &self.separator));
         }
-        found(client.get(&path(prefix), &query).map_err(|error| error.to_string())?)
+        found(read(client, prefix, &query).map_err(|error| error.to_string())?)
     }
 
     fn show(&self, pairs: &[Pair], terminal: &mut Terminal<'_>) {

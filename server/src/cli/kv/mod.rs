@@ -11,8 +11,9 @@ mod replication;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 
+use super::client::{Client, Reply, RequestError};
 use super::terminal::{Failure, Terminal};
-use crate::client::kv::{Pair, path};
+use crate::client::kv::{Pair, cleaned, path};
 
 /// Read, write, export and import keys
 #[derive(Debug, Subcommand)]
@@ -58,4 +59,11 @@ struct Entry {
 /// Removes a leading slash, which users often write: `/web/port` means `web/port`.
 fn key(argument: &str) -> &str {
     argument.strip_prefix('/').unwrap_or(argument)
+}
+
+/// Reads a key or a prefix. If there is no `a//b`, that name means `a/b`, as in Consul.
+fn read(client: &Client, key: &str, query: &[(&str, &str)]) -> Result<Reply, RequestError> {
+    let (reply, clean) = (client.get(&path(key), query)?, cleaned(key));
+    let is_missed = matches!(reply.status, 403 | 404) && clean != key && !clean.is_empty();
+    if is_missed { client.get(&path(&clean), query) } else { Ok(reply) }
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tribune_base::duration;
+use tribune_client::supervisor::signals::{ENDING, Signals};
+use tribune_client::supervisor::{Outcome, ProcessGroup, Terms};
 
 use super::resource::{LockError, RETRY, Resource};
 use crate::cli::terminal::Failure;
 use crate::client::ApiClient;
 use crate::client::session::{Session, Settings};
-use crate::program::{ProcessGroup, Program};
-use crate::signal::{self, StopSignals};
+use crate::program::Program;
+use crate::signal;
 
 /// The flags that determine how soon another contender follows a holder that has died.
 #[derive(Args, Clone, Copy, Debug)]
@@ -31,7 +33,7 @@ pub(crate) struct Contender {
     resource: Resource,
     settings: Settings,
     pub(crate) session: Session,
-    signals: StopSignals,
+    signals: Signals,
 }
 
 /// Why a program has ended.
@@ -63,7 +65,7 @@ impl Contender {
         api.shared.retain(|it| it.0 != "stale");
         let session = Session::create(&api, &settings).await.map_err(LockError::from)?;
         let signals = signal::ignore_suspend()
-            .and_then(|()| StopSignals::new())
+            .and_then(|()| Signals::new([]))
             .map_err(|error| format!("Error handling signals: {error}"))?;
         Ok(Self { resource, settings, session, signals })
     }
@@ -102,7 +104,7 @@ impl Contender {
         };
         tokio::select! {
             biased;
-            _ = signals.next() => Err(LockError::GaveUp),
+            _ = signals.next_of(&ENDING) => Err(LockError::GaveUp),
             result = attempts => result,
             () = unanswered => Err(LockError::GaveUp),
         }
@@ -113,22 +115,26 @@ impl Contender {
     pub(crate) async fn run(
         &mut self,
         program: &Program,
-        input: Stdio,
+        has_input: bool,
         token: Option<u64>,
         retries_max: u32,
     ) -> Result<(Cause, ExitStatus), Failure> {
         let Self { resource, settings, session, signals } = self;
         let failed = |error| format!("Error starting handler: {}", program.explain(&error));
         let mut command = program.command();
+        let input = if has_input { Stdio::inherit() } else { Stdio::null() };
         command.stdin(input).env("CONSUL_LOCK_HELD", "true");
         command.envs(token.map(|it| ("TRIBUNE_FENCING_TOKEN", it.to_string())));
-        let mut group = ProcessGroup::spawn(command).map_err(failed)?;
+        let terms = Terms { has_input, leftover_grace: None };
+        let mut group = ProcessGroup::start(command, terms).map_err(failed)?;
         let cause = tokio::select! {
             biased;
-            status = group.wait() => return Ok((Cause::Finished, status.map_err(failed)?)),
+            outcome = group.attend(signals) => match outcome.map_err(failed)? {
+                Outcome::Ended(status) => return Ok((Cause::Finished, status)),
+                Outcome::Interrupted(_) => Cause::Interrupted,
+            },
             why = session.keep_alive() => Cause::Lost(why.to_owned()),
             why = monitor(resource, session, retries_max) => Cause::Lost(why),
-            _ = signals.next() => Cause::Interrupted,
         };
         // The program must have ended before the lock delay has.
         let delay_ends = async {

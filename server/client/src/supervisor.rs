@@ -1,0 +1,313 @@
+//! Supervises the programs of `template`, `env`, `lock`, `elect` and `watch`.
+//!
+//! A program is a whole [`ProcessGroup`], whether it was given as words, as a line or as a start script. `life` decides
+//! when it gets which signal and when it has ended, and `recipients` which of its processes get a signal. Both are pure.
+
+pub mod init;
+mod life;
+mod proc;
+mod recipients;
+pub mod signals;
+pub mod terminal;
+
+use std::io::{self, IsTerminal as _, PipeWriter, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+pub use rustix::process::Signal;
+use rustix::process::{
+    Pid, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper,
+    test_kill_process_group, waitpgid,
+};
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
+
+use life::{Census, Life, Step};
+use recipients::Process;
+use signals::{STOPPING, Signals};
+use terminal::Terminal;
+
+/// A running program with all processes that it starts. They are killed if the value is dropped before the
+/// program has ended, and also if this process is killed.
+#[derive(Debug)]
+pub struct ProcessGroup {
+    leader: Child,
+    /// The leader's id, and then the groups that its descendants have started, as `timeout` does.
+    groups: Vec<Pid>,
+    /// Whether the leader was started as a shell. It decides if `/proc` cannot be read.
+    is_shell: bool,
+    life: Life,
+    /// The processes below the shells that were asked to end.
+    draining: Vec<Pid>,
+    /// The status of such a process that has outlived its shell.
+    orphan_status: Option<ExitStatus>,
+    adopts_orphans: bool,
+    guard: Option<Guard>,
+    terminal: Option<Terminal>,
+}
+
+/// How a command runs its program.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Terms {
+    /// Whether it has the standard input of this process. Other programs get the terminal only when they use it.
+    pub has_input: bool,
+    /// How long the processes that it leaves behind have between SIGTERM and SIGKILL. `None`: they may stay.
+    pub leftover_grace: Option<Duration>,
+}
+
+/// Why [`ProcessGroup::attend`] has returned.
+#[derive(Clone, Copy, Debug)]
+pub enum Outcome {
+    Ended(ExitStatus),
+    /// The caller has to stop the program.
+    Interrupted(Signal),
+}
+
+impl ProcessGroup {
+    /// Starts a program that never gets the terminal, and may leave daemons behind.
+    pub fn spawn(mut command: Command) -> io::Result<Self> {
+        let guard = Guard::spawn()?;
+        // The program leads the group, so it stays there if it starts a group of its own.
+        let leader = command.process_group(0).spawn()?;
+        let id = leader.id().and_then(|it| Pid::from_raw(it.cast_signed()));
+        let mut group = Self {
+            leader,
+            groups: vec![id.expect("a new process has an id")],
+            is_shell: proc::is_shell(&command.as_std().get_program().to_string_lossy()),
+            life: Life::new(None),
+            draining: Vec::new(),
+            orphan_status: None,
+            adopts_orphans: false,
+            guard,
+            terminal: None,
+        };
+        if let Some(guard) = &mut group.guard {
+            writeln!(guard.input, "{}", group.groups[0].as_raw_pid())?;
+        }
+        Ok(group)
+    }
+
+    /// Starts a program that shares the terminal of this process.
+    pub fn start(command: Command, terms: Terms) -> io::Result<Self> {
+        let mut group = Self::spawn(command)?;
+        group.life = Life::new(terms.leftover_grace);
+        group.terminal =
+            Terminal::open(group.groups[0], terms.has_input && io::stdin().is_terminal());
+        Ok(group)
+    }
+
+    /// The process that was started, with its pipes.
+    pub const fn leader(&mut self) -> &mut Child {
+        &mut self.leader
+    }
+
+    /// Whether Ctrl-C reaches the program, instead of this process.
+    pub fn has_terminal(&self) -> bool {
+        self.terminal.as_ref().is_some_and(Terminal::is_lent)
+    }
+
+    /// Whether its time to stop has run out.
+    pub const fn was_killed(&self) -> bool {
+        self.life.was_killed
+    }
+
+    /// Passes a signal on. After SIGTERM and SIGINT, the program takes as long as it wants.
+    pub fn pass(&mut self, signal: Signal) {
+        if signal == Signal::CONT {
+            return self.broadcast(signal);
+        }
+        let is_ending = STOPPING.contains(&signal);
+        if is_ending {
+            self.prepare_end(signal);
+        }
+        self.tell(signal, is_ending);
+    }
+
+    /// Lets [`wait`](Self::wait) send a signal as soon as the program can handle it.
+    pub fn reload(&mut self, signal: Signal) {
+        self.life.on_reload(signal, Instant::now());
+    }
+
+    /// Sends a signal to all processes. After `grace`, [`wait`](Self::wait) kills those that still run.
+    pub fn begin_stop(&mut self, signal: Option<Signal>, grace: Duration) {
+        self.prepare_end(signal.unwrap_or(Signal::TERM));
+        self.life.on_stop(grace, Instant::now());
+        if let Some(signal) = signal {
+            self.broadcast(signal);
+        }
+    }
+
+    /// Sends SIGTERM to all processes, and SIGKILL to those that still run when `grace` completes.
+    pub async fn stop(mut self, grace: impl Future) -> io::Result<ExitStatus> {
+        self.begin_stop(Some(Signal::TERM), Duration::MAX);
+        tokio::select! {
+            biased;
+            status = self.wait() => return status,
+            _ = grace => {}
+        }
+        self.begin_stop(None, Duration::ZERO);
+        self.wait().await
+    }
+
+    /// Waits for the end of the program. Cancel safe.
+    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
+        loop {
+            let has_leader = self.leader.try_wait()?.is_none();
+            let census = self.census(has_leader);
+            match self.life.next(census, Instant::now()) {
+                Step::Tell(signal) => self.tell(signal, false),
+                Step::Broadcast(signal) => self.broadcast(signal),
+                Step::End => return self.finish().await,
+                step @ (Step::Wait | Step::Poll) => tokio::select! {
+                    _ = self.leader.wait(), if has_leader => {}
+                    () = sleep(POLL_INTERVAL), if step == Step::Poll => {}
+                    never = Terminal::serve(self.terminal.as_mut()) => match never {},
+                },
+            }
+        }
+    }
+
+    /// Passes signals on until the program ends, or until SIGINT or SIGTERM arrives. Cancel safe.
+    pub async fn attend(&mut self, signals: &mut Signals) -> io::Result<Outcome> {
+        loop {
+            let signal = tokio::select! {
+                biased;
+                status = self.wait() => return status.map(Outcome::Ended),
+                signal = signals.next() => signal,
+            };
+            if STOPPING.contains(&signal) {
+                return Ok(Outcome::Interrupted(signal));
+            }
+            // A suspended job would keep its lock for ever.
+            if signal != Signal::TSTP {
+                self.pass(signal);
+            }
+        }
+    }
+
+    async fn finish(&mut self) -> io::Result<ExitStatus> {
+        let status = self.leader.wait().await?;
+        if let Some(mut guard) = self.guard.take() {
+            guard.shell.start_kill()?;
+        }
+        // A shell that a signal has ended says nothing about the program in it.
+        Ok(self.orphan_status.filter(|_| status.signal().is_some()).unwrap_or(status))
+    }
+
+    fn census(&mut self, has_leader: bool) -> Census {
+        if has_leader {
+            let (leader, reload) = (self.groups[0], self.life.reload());
+            let is_ready = reload.is_none_or(|signal| {
+                self.members().is_none_or(|it| recipients::is_handled(&it, leader, signal))
+            });
+            return Census::Leader { is_ready };
+        }
+        let census = match self.members() {
+            Some(all) if all.is_empty() => Census::Empty,
+            Some(all) if !all.iter().any(|it| self.draining.contains(&it.id)) => Census::Leftovers,
+            None if !self.adopts_orphans || !self.is_shell => Census::Leftovers,
+            Some(_) | None => Census::Draining,
+        };
+        for group in &self.groups {
+            while let Ok(Some((id, status))) = waitpgid(*group, WaitOptions::NOHANG) {
+                if self.draining.contains(&id) && self.orphan_status.is_none_or(|it| it.success()) {
+                    self.orphan_status = Some(ExitStatus::from_raw(status.as_raw()));
+                }
+            }
+        }
+        census
+    }
+
+    /// The processes that run. `None`: there are some, but `/proc` does not show them.
+    fn members(&mut self) -> Option<Vec<Process>> {
+        if self.groups.iter().all(|it| test_kill_process_group(*it).is_err()) {
+            return Some(Vec::new());
+        }
+        proc::members(&mut self.groups)
+    }
+
+    /// Notes which processes will drain. When their shell ends, they become children of this process, which so learns
+    /// their exit codes.
+    fn prepare_end(&mut self, signal: Signal) {
+        let members = self.members().unwrap_or_default();
+        let told = recipients::of_ending(&members, self.groups[0], signal);
+        self.draining.extend(told.iter().filter(|it| !it.is_wrapper(signal)).map(|it| it.id));
+        self.adopts_orphans = set_child_subreaper(Some(getpid())).is_ok();
+    }
+
+    // Signals fail if their processes have already ended.
+
+    fn tell(&mut self, signal: Signal, is_ending: bool) {
+        let choose = if is_ending { recipients::of_ending } else { recipients::of_notice };
+        match self.members().filter(|it| !it.is_empty()) {
+            Some(members) => {
+                for process in choose(&members, self.groups[0], signal) {
+                    _ = kill_process(process.id, signal);
+                }
+            }
+            None if self.is_shell || self.leader.id().is_none() => self.broadcast(signal),
+            None => _ = kill_process(self.groups[0], signal),
+        }
+    }
+
+    fn broadcast(&mut self, signal: Signal) {
+        self.groups.iter().for_each(|it| _ = kill_process_group(*it, signal));
+        if signal == Signal::KILL {
+            // The leader may have left its group.
+            _ = self.leader.start_kill();
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if !self.life.has_ended() {
+            self.members();
+            self.broadcast(Signal::KILL);
+        }
+        if self.adopts_orphans {
+            _ = set_child_subreaper(None);
+        }
+    }
+}
+
+/// A shell that reads the id of a group, and kills the group at the end of its standard input.
+#[derive(Debug)]
+struct Guard {
+    shell: Child,
+    input: PipeWriter,
+}
+
+impl Guard {
+    /// `None` in an image without a shell.
+    fn spawn() -> io::Result<Option<Self>> {
+        let (reader, input) = io::pipe()?;
+        let script = "trap '' HUP INT TERM; read id || exit; read end; kill -KILL -$id";
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", script]).process_group(0);
+        match shell.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            shell => Ok(Some(Self { shell: shell?, input })),
+        }
+    }
+}
+
+/// How often a group is examined. No event reports a new handler, or the end of its last process.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[tokio::test]
+async fn the_children_of_a_stopped_program_get_sigterm_and_time_to_clean_up() {
+    use std::io::Read as _;
+
+    let job = "sh -c 'trap \"sleep 0.1; echo done; exit\" TERM; echo; for i in 1 2 3 4 5; do sleep 1; done'";
+    for line in [format!("{job}; true"), format!("exec timeout 60 {job}")] {
+        let (mut output, writer) = io::pipe().unwrap();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", &line]).stdout(writer).stderr(Stdio::null());
+        let group = ProcessGroup::spawn(command).unwrap();
+        output.read_exact(&mut [0]).unwrap();
+        group.stop(tokio::time::sleep(Duration::from_secs(10))).await.unwrap();
+        assert!(io::read_to_string(output).unwrap().starts_with("done"), "{line}");
+    }
+}

@@ -1,0 +1,184 @@
+//! Decides when a program gets which signal, and when it has ended.
+//!
+//! ```text
+//!  Running ──► Settling ──► Stopping ──► Killed ──► Ended
+//!     └────── on_stop ─────────┘
+//! ```
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::time::Instant;
+
+#[derive(Debug)]
+pub(super) struct Life {
+    phase: Phase,
+    /// When the phase ends at the latest.
+    deadline: Option<Instant>,
+    leftover_grace: Option<Duration>,
+    /// A signal that waits for its handler, until this time.
+    reload: Option<(Signal, Instant)>,
+    pub(super) was_killed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Phase {
+    Running,
+    /// The program has left processes behind. A daemon needs a moment to start its own session.
+    Settling,
+    Stopping,
+    Killed,
+    Ended,
+}
+
+/// The most important process that still runs.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Census {
+    /// `is_ready`: the program handles the signal that waits.
+    Leader {
+        is_ready: bool,
+    },
+    /// One that was asked to end.
+    Draining,
+    Leftovers,
+    Empty,
+}
+
+/// What the caller does before it asks again.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Step {
+    /// Wait for the end of the leader.
+    Wait,
+    /// Wait for a moment.
+    Poll,
+    /// Send the signal to its recipients.
+    Tell(Signal),
+    /// Send the signal to all processes.
+    Broadcast(Signal),
+    End,
+}
+
+impl Life {
+    pub(super) const fn new(leftover_grace: Option<Duration>) -> Self {
+        Self {
+            phase: Phase::Running,
+            deadline: None,
+            leftover_grace,
+            reload: None,
+            was_killed: false,
+        }
+    }
+
+    pub(super) fn reload(&self) -> Option<Signal> {
+        self.reload.map(|it| it.0)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.phase == Phase::Ended
+    }
+
+    pub(super) fn on_reload(&mut self, signal: Signal, now: Instant) {
+        self.reload.get_or_insert((signal, now + HANDLER_WAIT));
+    }
+
+    /// A second stop can only shorten the grace.
+    pub(super) fn on_stop(&mut self, grace: Duration, now: Instant) {
+        match self.phase {
+            Phase::Running | Phase::Settling => self.enter(Phase::Stopping, grace, now),
+            Phase::Stopping => {
+                self.deadline = self.deadline.into_iter().chain(now.checked_add(grace)).min();
+            }
+            Phase::Killed | Phase::Ended => {}
+        }
+    }
+
+    pub(super) fn next(&mut self, census: Census, now: Instant) -> Step {
+        let is_due = self.deadline.is_some_and(|it| it <= now);
+        let (phase, time, step) = match (self.phase, census, self.leftover_grace) {
+            (Phase::Ended, ..)
+            | (_, Census::Empty, _)
+            | (Phase::Running, Census::Leftovers, None) => (Phase::Ended, Duration::MAX, Step::End),
+            (Phase::Running, Census::Leader { is_ready }, _) => {
+                let idle = if self.reload.is_some() { Step::Poll } else { Step::Wait };
+                let due = self.reload.take_if(|it| is_ready || it.1 <= now);
+                return due.map_or(idle, |it| Step::Tell(it.0));
+            }
+            (Phase::Running, Census::Leftovers, _) => (Phase::Settling, SETTLING, Step::Poll),
+            (Phase::Settling, _, Some(grace)) if is_due => {
+                (Phase::Stopping, grace, Step::Broadcast(Signal::TERM))
+            }
+            (Phase::Stopping, ..) if is_due => {
+                (Phase::Killed, DEATH_WAIT, Step::Broadcast(Signal::KILL))
+            }
+            (Phase::Killed, ..) if is_due => (Phase::Ended, Duration::MAX, Step::End),
+            _ => return Step::Poll,
+        };
+        self.enter(phase, time, now);
+        step
+    }
+
+    fn enter(&mut self, phase: Phase, time: Duration, now: Instant) {
+        (self.phase, self.deadline, self.reload) = (phase, now.checked_add(time), None);
+        self.was_killed |= phase == Phase::Killed;
+    }
+}
+
+/// A program that starts would die of a signal, and HAProxy ignores it while it reloads.
+const HANDLER_WAIT: Duration = Duration::from_secs(5);
+
+const SETTLING: Duration = Duration::from_millis(100);
+
+/// SIGKILL does not end a process of another user, or one that waits for a broken disk.
+const DEATH_WAIT: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::Census::{Draining, Empty, Leader, Leftovers};
+    use super::Step::{Broadcast, End, Poll, Tell, Wait};
+    use super::*;
+
+    const GRACE: Duration = Duration::from_secs(30);
+
+    #[track_caller]
+    fn check(life: &mut Life, start: Instant, steps: &[(u64, Census, Step)]) {
+        for &(second, census, step) in steps {
+            assert_eq!(life.next(census, start + Duration::from_secs(second)), step, "at {second}");
+        }
+    }
+
+    #[test]
+    fn a_program_drains_without_a_limit_and_then_its_leftovers_are_stopped() {
+        let steps = [
+            (0, Draining, Poll),
+            (100, Draining, Poll),
+            (101, Leftovers, Poll),
+            (102, Leftovers, Broadcast(Signal::TERM)),
+            (131, Leftovers, Poll),
+            (132, Leftovers, Broadcast(Signal::KILL)),
+            (133, Empty, End),
+        ];
+        check(&mut Life::new(Some(GRACE)), Instant::now(), &steps);
+    }
+
+    #[test]
+    fn a_job_may_leave_a_server_unless_it_is_stopped() {
+        let (mut life, now) = (Life::new(None), Instant::now());
+        check(&mut Life::new(None), now, &[(0, Leftovers, End)]);
+        [Duration::MAX, GRACE, 2 * GRACE].into_iter().for_each(|it| life.on_stop(it, now));
+        let steps =
+            [(29, Leftovers, Poll), (30, Leftovers, Broadcast(Signal::KILL)), (35, Leftovers, End)];
+        check(&mut life, now, &steps);
+    }
+
+    #[test]
+    fn a_reload_waits_a_while_for_its_handler_and_is_sent_once() {
+        let (mut life, now) = (Life::new(None), Instant::now());
+        let [starting, ready] = [false, true].map(|is_ready| Leader { is_ready });
+        for (second, census) in [(1, ready), (5, starting)] {
+            life.on_reload(Signal::HUP, now);
+            let steps =
+                [(0, starting, Poll), (second, census, Tell(Signal::HUP)), (9, ready, Wait)];
+            check(&mut life, now, &steps);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Runs the program, as [`Supervisor`] decides.
+
+use std::future::pending;
+use std::os::unix::process::ExitStatusExt as _;
+
+use tokio::sync::{Notify, mpsc, oneshot};
+use tribune_client::program::exit_code;
+use tribune_client::supervisor::signals::Signals;
+use tribune_client::supervisor::{ProcessGroup, Signal};
+
+use crate::log::Level;
+use crate::process::{INTERRUPTED, RUN_ERROR};
+use crate::supervise::{Action, Program, Supervisor};
+
+#[derive(Debug)]
+pub(crate) enum Order {
+    /// Lets the program run, and answers when it does. `has_changes`: its files are new.
+    Run { program: Box<Program>, has_changes: bool, done: oneshot::Sender<()> },
+    /// Stops the program, and exits with this code.
+    Exit(u8),
+}
+
+/// Returns the exit code. `reload` gets the requests to read the settings again.
+pub(crate) async fn run(
+    mut supervisor: Supervisor,
+    signals: &mut Signals,
+    mut orders: mpsc::Receiver<Order>,
+    reload: &Notify,
+) -> u8 {
+    let (mut group, mut unanswered) = (None, None);
+    loop {
+        let action = tokio::select! {
+            biased;
+            signal = signals.next() => supervisor.on_signal(signal),
+            code = end(&mut group) => supervisor.on_end(code),
+            Some(order) = orders.recv(), if supervisor.is_steady() => match order {
+                Order::Run { program, has_changes, done } => {
+                    unanswered = Some(done);
+                    supervisor.on_run(*program, has_changes)
+                }
+                Order::Exit(code) => supervisor.on_exit(code),
+            },
+        };
+        match (action, &mut group) {
+            (Some(Action::Exit(code)), _) => return code,
+            (Some(Action::ReadSettings), _) => reload.notify_one(),
+            (Some(Action::Start(program)), _) => {
+                Level::Info.log(format!("starting {}", program.command.words[0]));
+                match program.command.start(program.kill_timeout) {
+                    Ok(started) => group = Some(started),
+                    Err(error) => {
+                        Level::Error.log(error);
+                        return RUN_ERROR;
+                    }
+                }
+            }
+            (Some(Action::Pass(signal)), Some(group)) => group.pass(signal),
+            (Some(Action::Reload(signal)), Some(group)) => group.reload(signal),
+            (Some(Action::Stop(signal, grace)), Some(group)) => group.begin_stop(signal, grace),
+            (None, _) | (_, None) => {}
+        }
+        if let Some(done) = unanswered.take_if(|_| supervisor.is_steady()) {
+            _ = done.send(());
+        }
+    }
+}
+
+/// Waits for the end of the program, removes it, and returns its exit code. Cancel safe.
+async fn end(running: &mut Option<ProcessGroup>) -> u8 {
+    let Some(group) = running else { return pending().await };
+    let status = group.wait().await.expect("only the group waits for its leader");
+    if group.was_killed() {
+        Level::Warn.log("the program has not stopped in time, and is killed");
+    }
+    let is_interrupted = group.has_terminal() && status.signal() == Some(Signal::INT.as_raw());
+    *running = None;
+    if is_interrupted { INTERRUPTED } else { exit_code(status) }
+}

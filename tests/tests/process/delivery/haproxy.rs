@@ -1,0 +1,125 @@
+//! HAProxy as one line under `tribune template`, which is process 1.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::mpsc::{self, TryRecvError};
+use std::time::Duration;
+use std::{fs, thread};
+
+use tribune_tests::agent::{Agent, binary, eventually};
+use tribune_tests::delivery::{Running, Workplace};
+use tribune_tests::docker::{Docker, docker, output};
+use tribune_tests::ports::Ports;
+
+const TEMPLATE: &str = r#"
+global
+  maxconn 100
+  nbthread 1
+listen web
+  bind FRONT
+  mode http
+  timeout connect 3m
+  timeout client 3m
+  timeout server 3m
+  http-request return status 200 content-type text/plain string v{{ keyOrDefault "n" "0" }} unless { path /slow }
+  server slow BACK
+"#;
+
+/// HAProxy drains after SIGUSR1, and not after SIGTERM.
+const ARGUMENTS: [&str; 7] = [
+    "template",
+    "-template=in:out",
+    "-exec=haproxy -W -f out",
+    "-exec-reload-signal=SIGUSR2",
+    "-kill-signal=SIGTERM",
+    "-exec-kill-signal=SIGUSR1",
+    "-exec-kill-timeout=3m",
+];
+
+fn request(front: SocketAddr, path: &str) -> io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(front)?;
+    stream.set_read_timeout(Some(Duration::from_secs(180)))?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+    Ok(stream)
+}
+
+/// Changes the file under load. Then one request is under way during SIGTERM.
+fn check(
+    changes: u32,
+    start: impl FnOnce(&Workplace) -> Command,
+    terminate: impl FnOnce(&Running),
+) {
+    let (agent, ports, back) =
+        (Agent::dev(), Ports::reserve(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (place, front) =
+        (Workplace::new(agent.http), SocketAddr::from(([127, 0, 0, 1], ports.list()[0])));
+    let template = TEMPLATE.replace("BACK", &back.local_addr().unwrap().to_string());
+    place.write("in", template.replace("FRONT", &front.to_string()));
+    let mut running =
+        place.start(start(&place).args(ARGUMENTS).arg(format!("-consul-addr={}", agent.http)));
+    let get =
+        || request(front, "/").and_then(io::read_to_string).unwrap_or_else(|it| it.to_string());
+    let served = || {
+        let answer = get();
+        assert!(answer.contains(" 200 OK"), "a request is lost: {answer:?}");
+        answer
+    };
+    eventually("HAProxy serves", || get().ends_with("v0"));
+    thread::scope(|scope| {
+        let (_changing, end) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while end.try_recv() == Err(TryRecvError::Empty) {
+                served();
+                thread::sleep(Duration::from_millis(1));
+            }
+        });
+        for n in 1..=changes {
+            agent.put("/v1/kv/n", n.to_string());
+            eventually(&format!("change {n} is served"), || served().ends_with(&format!("v{n}")));
+        }
+    });
+    let slow = request(front, "/slow").unwrap();
+    let mut instance = back.accept().unwrap().0;
+    assert_ne!(instance.read(&mut [0; 1024]).unwrap(), 0);
+    terminate(&running);
+    running.expect("Exiting Master process");
+    instance.write_all(b"HTTP/1.0 200 OK\r\nContent-Length: 4\r\n\r\nlate").unwrap();
+    assert!(io::read_to_string(slow).unwrap().ends_with("late"));
+    assert_eq!(running.wait(), Some(12));
+}
+
+#[test]
+#[cfg_attr(any(lacks = "haproxy", lacks = "root"), ignore = "needs haproxy and namespaces")]
+fn haproxy_in_a_namespace_loses_no_request() {
+    let start = |place: &Workplace| {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command.arg(binary()).current_dir(&place.dir);
+        command
+    };
+    check(10, start, |it| {
+        _ = output(Command::new("pkill").args(["-P", &it.child.id().to_string()]))
+    });
+}
+
+#[test]
+#[cfg_attr(
+    any(lacks = "haproxy", lacks = "docker"),
+    ignore = "needs haproxy, a Docker engine and busybox-static"
+)]
+fn haproxy_in_a_container_loses_no_request() {
+    let engine = Docker::start();
+    let (name, root) = (engine.named("proxy"), engine.dir().join("proxy"));
+    let start = |place: &Workplace| {
+        let script = r#"mkdir -p "$0/bin"; cp -L "$1" "$0/bin/tribune"; cp -L /bin/sh "$(command -v haproxy)" "$0/bin"
+            for it in "$0"/bin/*; do ldd "$it"; done | grep -o '/[^ ]*' | sort -u | xargs cp --parents -L -t "$0""#;
+        output(Command::new("sh").args(["-ec", script]).arg(&root).arg(binary()));
+        fs::copy(place.dir.join("in"), root.join("in")).unwrap();
+        engine.import(&root, &name, r#"ENTRYPOINT ["/bin/tribune"]"#);
+        let mut command = Command::new("docker");
+        command.args(["run", "--network=host", "--name", &name, &name]);
+        command
+    };
+    check(100, start, |_| _ = docker(&["kill", "--signal=TERM", &name]));
+}

@@ -9,7 +9,7 @@ use tribune_client::command::client::{Client, Reply};
 
 use super::http;
 use super::object::{self, Kind, Objects, Part, handle, text};
-use super::scope::{Listing, Scope};
+use super::scope::Scope;
 
 type Rows = Vec<(Kind, Value)>;
 type Query = &'static [(&'static str, &'static str)];
@@ -53,14 +53,19 @@ pub(super) fn version(client: &Client, part: Part, prefix: &str) -> Result<Optio
     if paths.is_empty() { Ok(None) } else { paths.iter().map(index).collect() }
 }
 
-/// Whether keys with `prefix` have changed after the index `since`.
-pub(super) fn listing(client: &Client, prefix: &str, since: u64) -> Result<Listing, String> {
-    let reply = get(client, &format!("kv/{prefix}"), NAMES)?;
-    Ok(match (reply.status, reply.index) {
-        (404, Some(_)) => Listing::Empty,
-        (200, Some(index)) if index <= since => Listing::Unchanged,
-        _ => Listing::Changed(reply.json().map_err(|it| it.to_string())?),
-    })
+/// The names of all keys with `prefix`.
+pub(super) fn names(client: &Client, prefix: &str) -> Result<BTreeSet<String>, String> {
+    let reply = get(client, &format!("kv/{prefix}"), &[("keys", "")])?;
+    if reply.status == 404 {
+        Ok(BTreeSet::new())
+    } else {
+        reply.json().map_err(|it| it.to_string())
+    }
+}
+
+/// The index of the last change of the keys with `prefix`.
+pub(super) fn index(client: &Client, prefix: &str) -> Result<Option<u64>, String> {
+    Ok(get(client, &format!("kv/{prefix}"), NAMES)?.index)
 }
 
 /// Whether the source has access control, and the token lacks the management policy.
@@ -71,7 +76,7 @@ pub(super) fn has_weak_token(client: &Client) -> Result<bool, String> {
     }
     let token: Value = reply.json().unwrap_or_default();
     let mut policies = token["Policies"].as_array().into_iter().flatten();
-    Ok(!policies.any(|it| it["ID"] == "00000000-0000-0000-0000-000000000001"))
+    Ok(!policies.any(|it| it["ID"] == MANAGEMENT_POLICY))
 }
 
 fn keys(client: &Client, scope: &Scope) -> Result<Rows, String> {
@@ -146,7 +151,7 @@ fn config_entries(client: &Client) -> Result<Rows, String> {
     Ok(all)
 }
 
-fn get(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<Reply, String> {
+pub(super) fn get(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<Reply, String> {
     let query = [query, &[("consistent", "")]].concat();
     http::send(client, &Method::GET, &format!("/v1/{path}"), &query, Bytes::new())
 }
@@ -163,6 +168,8 @@ fn rows(kind: Kind, reply: Reply) -> Result<Rows, String> {
 pub(super) fn fails_with(reply: &Reply, words: &str) -> bool {
     reply.status != 200 && String::from_utf8_lossy(&reply.body).contains(words)
 }
+
+pub(super) const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
 /// Lists the names of keys up to the next slash.
 const NAMES: Query = &[("keys", ""), ("separator", "/")];

@@ -9,6 +9,8 @@ use hyper::Method;
 use tribune_client::ApiClient;
 use tribune_client::command::client::{Client, Reply};
 
+use super::consul::fails_with;
+
 /// Sends a request, and repeats it for a minute while it exceeds a rate limit.
 pub(super) fn send(
     client: &Client,
@@ -23,12 +25,17 @@ pub(super) fn send(
         let reply =
             reply.map_err(|_| format!("{path}: timed out"))?.map_err(|it| it.to_string())?;
         client.has_hidden.fetch_or(reply.is_filtered, Ordering::Relaxed);
-        if reply.status != 429 {
+        if !is_limited(&reply) {
             return Ok(reply);
         }
         thread::sleep(Duration::from_secs(1));
     }
     Err(format!("{path}: too many requests"))
+}
+
+/// Whether the request has exceeded a rate limit. A leader refuses a write with 503.
+pub(super) fn is_limited(reply: &Reply) -> bool {
+    reply.status == 429 || reply.status == 503 && fails_with(reply, "rate limit")
 }
 
 /// Sends a request once.

@@ -56,6 +56,11 @@ impl Journal {
         self.expected.get(id).map_or(&[], Vec::as_slice)
     }
 
+    /// The objects that the import has certainly written.
+    pub(super) fn copies(&self) -> impl Iterator<Item = &Id> {
+        self.expected.iter().filter(|it| matches!(it.1[..], [Some(_), ..])).map(|it| it.0)
+    }
+
     pub(super) fn record(&mut self, lines: Vec<(&Id, Vec<Fingerprint>)>) -> Result<(), String> {
         let mut text = Vec::new();
         for line in &lines {

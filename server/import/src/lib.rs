@@ -122,11 +122,7 @@ impl Import {
             terminal.note("The bridge has stopped. Its copies stay, until -remove-copies.");
             return Ok(());
         }
-        let (endpoint, datacenter) =
-            (target.api.endpoint.host(), self.target.datacenter.as_deref());
-        let route =
-            format!("{}\n{endpoint}\n{}", self.source.identity(), datacenter.unwrap_or_default());
-        let journal = Journal::open(&self.state_dir, &route, self.dry_run)?;
+        let journal = self.journal(&target, self.dry_run)?;
         let mut parts = Part::value_variants().to_vec();
         parts.retain(|it| *it != Part::Services);
         parts.retain(|it| source.has(*it) && (self.only.is_empty() || self.only.contains(it)));
@@ -144,6 +140,14 @@ impl Import {
         importer.report.conclude(self.dry_run, terminal)
     }
 
+    fn journal(&self, target: &Client, is_read_only: bool) -> Result<Journal, String> {
+        let (endpoint, datacenter) =
+            (target.api.endpoint.host(), self.target.datacenter.as_deref());
+        let route =
+            format!("{}\n{endpoint}\n{}", self.source.identity(), datacenter.unwrap_or_default());
+        Journal::open(&self.state_dir, &route, is_read_only)
+    }
+
     fn start_bridge(
         &self,
         source: &Source<'_>,
@@ -158,9 +162,18 @@ impl Import {
             _ if !is_wanted => Ok(None),
             None => Err("Mirroring services needs -follow and -consul".into()),
             Some(Client { api, .. }) => {
-                bridge::Running::start(api, &target.api, self.write_to_consul, events.clone())
-                    .map(Some)
-                    .map_err(|it| format!("Error starting the bridge: {it}"))
+                // The bridge may run as a user who cannot read the journal.
+                let journal = self.journal(target, true).unwrap_or_default();
+                let imported = bridge::Shared::imported(&journal);
+                bridge::Running::start(
+                    api,
+                    &target.api,
+                    self.write_to_consul,
+                    imported,
+                    events.clone(),
+                )
+                .map(Some)
+                .map_err(|it| format!("Error starting the bridge: {it}"))
             }
         }
     }
@@ -242,7 +255,9 @@ impl Importer<'_> {
             let (old, new) = (self.versions.remove(&part), self.source.version(part));
             let new = new.map_err(source_error)?;
             let versions = old.as_deref().zip(new.as_deref());
-            if versions.is_some_and(|it| it.0 == it.1) || self.pass(part, versions, terminal)? {
+            if versions.is_some_and(|it| it.0 == it.1)
+                || self.pass(part, versions.is_some(), terminal)?
+            {
                 self.versions.extend(new.map(|it| (part, it)));
             }
             due.remove(&part);
@@ -250,19 +265,19 @@ impl Importer<'_> {
         Ok(())
     }
 
-    /// Reads a part from the source and from the target. Of keys, only those are read that may have changed between
-    /// the `versions`, and their scopes are returned too.
+    /// Reads a part from the source and from the target. If the last pass `was_complete`, only the keys that may
+    /// have changed are read, and their scopes are returned too.
     fn read(
         &mut self,
         part: Part,
-        versions: Option<(&str, &str)>,
+        was_complete: bool,
     ) -> Result<([Objects; 2], Option<Vec<Scope>>), String> {
         let target_error = |it| format!("Error reading the target: {it}");
         // Keys that were hidden can appear without a new index.
         let is_narrow = part == Part::Kv && self.report.partial.get(&part) == Some(&false);
-        if let Some((old, new)) = versions.filter(|_| is_narrow)
-            && let Some((source, scopes)) =
-                self.source.read_changes(old, new).map_err(source_error)?
+        if was_complete
+            && is_narrow
+            && let Some((source, scopes)) = self.source.read_changes().map_err(source_error)?
         {
             let target = consul::read_keys(&self.target, &scopes).map_err(target_error)?;
             return Ok(([source, target], Some(scopes)));
@@ -276,7 +291,7 @@ impl Importer<'_> {
     fn pass(
         &mut self,
         part: Part,
-        versions: Option<(&str, &str)>,
+        was_complete: bool,
         terminal: &mut Terminal<'_>,
     ) -> Result<bool, String> {
         let Import { dry_run, follow, overwrite, prune, verbose, .. } = *self.flags;
@@ -284,7 +299,7 @@ impl Importer<'_> {
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let bar = bar.with_finish(ProgressFinish::AndClear);
         bar.set_message(format!("Comparing {part}"));
-        let ([source, target], scopes) = self.read(part, versions)?;
+        let ([source, target], scopes) = self.read(part, was_complete)?;
         let covers = |id: &Id| {
             let is_in = |all: &Vec<Scope>| all.iter().any(|it| it.contains(&id.name));
             id.kind.part() == part && scopes.as_ref().is_none_or(is_in)

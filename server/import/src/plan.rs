@@ -127,7 +127,8 @@ impl<'a> Plan<'a> {
                     continue;
                 }
             }
-            if id.kind != Kind::Key && !rewritten.contains(id) {
+            // The rows of the bridge have no fingerprint, and end with their node or service.
+            if id.kind != Kind::Key && old.fingerprint.is_some() && !rewritten.contains(id) {
                 needed.extend(old.parents());
             }
         }

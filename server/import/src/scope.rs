@@ -1,9 +1,10 @@
 //! Finds the keys of Consul that may have changed, without reading their values.
 //!
 //! Consul has no list of changes, but the index of a prefix is that of its last change. The search divides a prefix
-//! that has changed by the next character, until few keys are left.
+//! that has changed by the next character, until few keys are left. A restored snapshot brings back older indexes and
+//! deleted keys, so a prefix is unchanged only if it has exactly the known names and the known index.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Keys that are read with one request.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -11,14 +12,6 @@ pub(super) struct Scope {
     pub(super) prefix: String,
     /// Only the key that equals the prefix.
     pub(super) is_exact: bool,
-}
-
-/// What Consul says about a prefix.
-pub(super) enum Listing {
-    Empty,
-    Unchanged,
-    /// The names of its keys, each up to the next slash.
-    Changed(Vec<String>),
 }
 
 impl Scope {
@@ -31,24 +24,26 @@ impl Scope {
     }
 }
 
-/// The scopes with all changes below `prefix`. `known` has the keys from before the changes.
+/// The scopes with all changes below `prefix`. `known` has the keys and indexes from before the changes, and `names`
+/// the keys after them.
 pub(super) fn changed(
     prefix: &str,
-    known: &BTreeSet<String>,
-    list: &mut impl FnMut(&str) -> Result<Listing, String>,
+    known: &BTreeMap<String, u64>,
+    names: &BTreeSet<String>,
+    index: &mut impl FnMut(&str) -> Result<Option<u64>, String>,
 ) -> Result<Vec<Scope>, String> {
-    let old = || known.range(prefix.to_owned()..).take_while(|it| it.starts_with(prefix));
-    let names = match list(prefix)? {
-        Listing::Changed(names) if old().nth(KEYS_MAX).is_some() => names,
-        Listing::Empty if old().next().is_none() => return Ok(Vec::new()),
-        Listing::Unchanged => return Ok(Vec::new()),
-        Listing::Changed(_) | Listing::Empty => return Ok(vec![Scope::below(prefix)]),
-    };
-    let rests = old().chain(&names).filter_map(|it| it.strip_prefix(prefix));
+    let old = || known.range(prefix.to_owned()..).take_while(|it| it.0.starts_with(prefix));
+    let new = || names.range(prefix.to_owned()..).take_while(|it| it.starts_with(prefix));
+    if old().map(|it| it.0).eq(new()) && index(prefix)? == old().map(|it| *it.1).max() {
+        return Ok(Vec::new());
+    } else if old().nth(KEYS_MAX).is_none() || new().next().is_none() {
+        return Ok(vec![Scope::below(prefix)]);
+    }
+    let rests = old().map(|it| it.0).chain(new()).filter_map(|it| it.strip_prefix(prefix));
     let mut scopes = Vec::new();
     for next in rests.map(|it| it.chars().next()).collect::<BTreeSet<_>>() {
         match next {
-            Some(next) => scopes.extend(changed(&format!("{prefix}{next}"), known, list)?),
+            Some(next) => scopes.extend(changed(&format!("{prefix}{next}"), known, names, index)?),
             None => scopes.push(Scope { prefix: prefix.to_owned(), is_exact: true }),
         }
     }
@@ -60,21 +55,23 @@ const KEYS_MAX: usize = 256;
 
 #[test]
 fn the_scopes_contain_each_change_and_few_other_keys() {
-    let mut known: BTreeSet<_> = (0..5_000).map(|n| format!("app/{}/ä{n}", n % 3)).collect();
-    known.extend(["app", "app/x"].map(str::to_owned));
-    for key in ["app", "app/x", "app/1/ä1000", "app/1/ä10000", "app/1/new", "apple", "z"] {
-        // The key is deleted if it exists, and created otherwise.
-        let now = &known ^ &BTreeSet::from([key.to_owned()]);
-        let mut list = |prefix: &str| {
-            let mut rests = now.iter().filter_map(|it| it.strip_prefix(prefix)).peekable();
-            let name = |it: &str| prefix.to_owned() + it.split_inclusive('/').next().unwrap_or("");
-            Ok(match (rests.peek(), key.starts_with(prefix)) {
-                (None, _) => Listing::Empty,
-                (_, false) => Listing::Unchanged,
-                (_, true) => Listing::Changed(rests.map(name).collect()),
-            })
+    let mut first: BTreeMap<_, _> =
+        (0..5_000).map(|n| (format!("app/{}/ä{n}", n % 3), n)).collect();
+    first.extend(["app", "app/x"].map(|it| (it.to_owned(), 1)));
+    let keys = ["app", "app/x", "app/1/ä1000", "app/1/ä10000", "app/1/new", "apple", "z"];
+    // A key is written or deleted, or a restored snapshot undoes that.
+    let changes = [(false, false), (true, false), (false, true), (true, true)];
+    for (key, (deletes, restores)) in keys.into_iter().flat_map(|key| changes.map(|it| (key, it))) {
+        let mut second = first.clone();
+        if !deletes || second.remove(key).is_none() {
+            second.insert(key.to_owned(), 6_000);
+        }
+        let (known, stored) = if restores { (&second, &first) } else { (&first, &second) };
+        let mut index = |prefix: &str| {
+            Ok(stored.iter().filter(|it| it.0.starts_with(prefix)).map(|it| *it.1).max())
         };
-        let scopes = changed("", &known, &mut list).unwrap();
+        let now = stored.keys().cloned().collect();
+        let scopes = changed("", known, &now, &mut index).unwrap();
         let is_read = |key: &str| scopes.iter().any(|it| it.contains(key));
         assert!(is_read(key), "{key}: {scopes:?}");
         assert!(now.iter().filter(|it| is_read(it)).count() <= KEYS_MAX, "{key}: {scopes:?}");

@@ -1,6 +1,6 @@
 //! The systems that data comes from, and the names that their keys get.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::{fs, io};
 
 use clap::Args;
@@ -62,8 +62,8 @@ pub(super) struct Source<'a> {
     system: System,
     /// `user:password` for etcd or ZooKeeper.
     credentials: Option<String>,
-    /// The names of Consul's keys at the last pass.
-    known: BTreeSet<String>,
+    /// The names of Consul's keys at the last pass, with their indexes.
+    known: BTreeMap<String, u64>,
 }
 
 enum System {
@@ -150,7 +150,7 @@ impl<'a> Source<'a> {
             }
             System::Consul(_) | System::Snapshot(_) => None,
         };
-        Ok(Self { flags, system, credentials, known: BTreeSet::new() })
+        Ok(Self { flags, system, credentials, known: BTreeMap::new() })
     }
 
     /// The client of the source, if that is a running Consul.
@@ -208,35 +208,27 @@ impl<'a> Source<'a> {
             })?),
         };
         if part == Part::Kv && self.consul().is_some() {
-            self.known = objects.keys().map(|it| it.name.clone()).collect();
+            self.known = objects.iter().map(|(id, it)| (id.name.clone(), it.index)).collect();
         }
         Ok(if part == Part::Kv { flags.rename(objects) } else { objects })
     }
 
-    /// Reads the keys that may have changed between two versions. They and their scopes have the names that they
+    /// Reads the keys that may have changed since the last pass. They and their scopes have the names that they
     /// get in the target. `None`: all keys have to be read.
-    pub(super) fn read_changes(
-        &mut self,
-        old: &str,
-        new: &str,
-    ) -> Result<Option<(Objects, Vec<Scope>)>, String> {
-        let index = |it: &str| it.trim().parse::<u64>().ok();
-        let (System::Consul(client), Some(since)) = (&self.system, index(old)) else {
-            return Ok(None);
-        };
-        // A smaller index is from a restored cluster.
-        if index(new) <= Some(since) {
-            return Ok(None);
-        }
-        let mut list = |prefix: &str| consul::listing(client, prefix, since);
-        let mut scopes = scope::changed(&self.flags.source_prefix, &self.known, &mut list)?;
+    pub(super) fn read_changes(&mut self) -> Result<Option<(Objects, Vec<Scope>)>, String> {
+        let System::Consul(client) = &self.system else { return Ok(None) };
+        let prefix = &self.flags.source_prefix;
+        let names = consul::names(client, prefix)?;
+        let mut index = |prefix: &str| consul::index(client, prefix);
+        let mut scopes = scope::changed(prefix, &self.known, &names, &mut index)?;
         let objects = consul::read_keys(client, &scopes)?;
         for scope in &mut scopes {
-            let old = self.known.range(scope.prefix.clone()..).take_while(|it| scope.contains(it));
+            let old = self.known.range(scope.prefix.clone()..).map(|it| it.0);
+            let old = old.take_while(|it| scope.contains(it));
             old.cloned().collect::<Vec<_>>().iter().for_each(|it| _ = self.known.remove(it));
             scope.prefix = self.flags.target_name(&scope.prefix);
         }
-        self.known.extend(objects.keys().map(|it| it.name.clone()));
+        self.known.extend(objects.iter().map(|(id, it)| (id.name.clone(), it.index)));
         Ok((!self.known.is_empty()).then(|| (self.flags.rename(objects), scopes)))
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tribune_base::json::base64_decode;
 use tribune_client::command::client::{Client, Reply};
 
-use super::consul::fails_with;
+use super::consul::{self, fails_with};
 use super::journal::Journal;
 use super::object::{Kind, Omission, Part, text};
 use super::plan::{Change, Plan};
@@ -27,9 +27,11 @@ pub(super) fn apply(
     let mut pending = batches(&changes);
     pending.reverse();
     while let Some(batch) = pending.pop() {
-        let refusal = send(client, batch)
-            .and_then(refusal)
-            .map_err(|it| format!("Error writing to the target: {it}"))?;
+        let refusal = match hides_rows(client, batch[0]) {
+            Ok(true) => Ok(Some("it has services there that the token cannot see".to_owned())),
+            other => other.and_then(|_| send(client, batch)).and_then(refusal),
+        };
+        let refusal = refusal.map_err(|it| format!("Error writing to the target: {it}"))?;
         match (refusal, batch) {
             (None, _) => {
                 record_done(journal, batch)?;
@@ -49,6 +51,12 @@ pub(super) fn apply(
         bar.inc(batch.len() as u64);
     }
     journal.flush()
+}
+
+/// Whether the change deletes a node together with hidden services.
+fn hides_rows(client: &Client, Change { id, new, .. }: Change<'_>) -> Result<bool, String> {
+    let node = || consul::get(client, &format!("catalog/node/{}", id.name), &[]);
+    Ok(id.kind == Kind::Node && new.is_none() && node()?.is_filtered)
 }
 
 /// The fingerprints that a copy may have while it is written. An object of the target's own does not become a

@@ -3,6 +3,7 @@
 mod bridge;
 mod fleet;
 mod newer;
+mod ownership;
 mod servers;
 
 use std::fs;

@@ -6,6 +6,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde::{Deserialize, Deserializer, Serialize};
 use tribune_api::v1::diagnosis::COPY_MARK;
+use tribune_local::definition::META_COUNT_MAX;
 use tribune_state::catalog::{SERF_HEALTH, SERVERS_SERVICE};
 
 use crate::object::{AGENT_HEALTH, COPY_NOTE};
@@ -22,6 +23,19 @@ pub(super) struct Catalog {
     pub(super) nodes: BTreeMap<String, Node>,
     /// The members of Consul's gossip pool, including those that have left.
     pub(super) pool: BTreeSet<String>,
+    pub(super) servers: Servers,
+}
+
+/// The addresses of a cluster's servers, and the beginnings of their ids. Consul has no id of a cluster, so a cluster
+/// counts as the same while one of these remains.
+pub(super) type Servers = BTreeSet<String>;
+
+/// A row of a node, by its id.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(super) enum Row {
+    Node,
+    Service(String),
+    Check(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -65,6 +79,7 @@ pub(super) struct Service {
     #[serde(deserialize_with = "or_empty")]
     pub(super) meta: BTreeMap<String, String>,
     pub(super) weights: Option<BTreeMap<String, i64>>,
+    pub(super) enable_tag_override: bool,
     pub(super) modify_index: u64,
 }
 
@@ -107,7 +122,31 @@ impl fmt::Display for Side {
     }
 }
 
+impl Catalog {
+    /// Whether both are of one cluster. A token may hide the ids of servers.
+    pub(super) fn is_same_cluster(&self, other: &Self) -> bool {
+        self.servers.is_subset(&other.servers) || other.servers.is_subset(&self.servers)
+    }
+
+    /// The copies from other clusters than `source`.
+    pub(super) fn foreign(&self, source: &Self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter(|it| it.is_foreign(&source.servers))
+    }
+}
+
 impl Node {
+    /// Whether it is a copy from another cluster. A copy that names no source is adopted.
+    pub(super) fn is_foreign(&self, source: &Servers) -> bool {
+        self.is_copy() && self.head.source().is_some_and(|it| it.is_disjoint(source))
+    }
+
+    /// The rows without a mark, with their ids in lower case.
+    pub(super) fn real_rows(&self) -> BTreeSet<Row> {
+        let services = self.mirrored().map(Service::row);
+        let checks = self.checks.values().filter(|it| !it.is_copy()).map(Check::row);
+        services.chain(checks).chain((!self.is_copy()).then_some(Row::Node)).collect()
+    }
+
     /// The name of its original, if it is a copy. An agent that takes the name of a copy gives the node its id
     /// first, and removes the mark later.
     pub(super) fn origin(&self) -> Option<&str> {
@@ -140,21 +179,44 @@ impl Node {
 }
 
 impl Head {
-    pub(super) fn copy(&self, name: &str, modify_index: u64) -> Self {
-        let mut meta = self.meta.clone();
+    fn source(&self) -> Option<Servers> {
+        self.meta.get(SOURCE_MARK).map(|it| it.split(' ').map(str::to_owned).collect())
+    }
+
+    pub(super) fn copy(&self, name: &str, source: &Servers, old: &Self) -> Self {
+        let (mut meta, modify_index) = (self.meta.clone(), old.modify_index);
         // Agents describe themselves with these keys.
         meta.retain(|key, _| !key.starts_with("consul-"));
         meta.insert(COPY_MARK.to_owned(), self.name.clone());
+        if meta.len() < META_COUNT_MAX {
+            // The token of a second bridge may see more servers.
+            let known = old.source().filter(|it| it.is_superset(source));
+            let servers = Vec::from_iter(known.unwrap_or_else(|| source.clone()));
+            meta.insert(SOURCE_MARK.to_owned(), servers.join(" "));
+        }
         Self { id: String::new(), name: name.to_owned(), meta, modify_index, ..self.clone() }
     }
 }
 
 impl Service {
+    pub(super) fn row(&self) -> Row {
+        Row::Service(self.id.to_lowercase())
+    }
+
+    /// Whether clients find both in the same way.
+    pub(super) fn resolves_like(&self, other: &Self) -> bool {
+        let pairs = [self, other].map(|it| it.meta.iter().filter(|it| it.0 != COPY_MARK));
+        let [own, others] = pairs;
+        (&self.name, &self.tags, &self.address, self.port)
+            == (&other.name, &other.tags, &other.address, other.port)
+            && own.eq(others)
+    }
+
     pub(super) fn is_copy(&self) -> bool {
         self.meta.contains_key(COPY_MARK)
     }
 
-    /// The mark of its copy. Copies are compared by this checksum, because a side may drop a field: the
+    /// The mark of its copy. Copies are also compared by this checksum, because a side may drop a field: the
     /// transactions of Consul 1.8 drop the tagged addresses.
     fn mark(&self) -> String {
         let Self { name, tags, address, port, tagged_addresses, meta, weights, .. } = self;
@@ -165,7 +227,12 @@ impl Service {
     /// The row that has to replace `old`, unless that is up to date or no copy.
     pub(super) fn copy(&self, old: Option<&Self>) -> Option<Self> {
         let mark = self.mark();
-        old.is_none_or(|it| it.meta.get(COPY_MARK).is_some_and(|it| *it != mark)).then(|| {
+        let is_current = |it: &Self| {
+            it.meta.get(COPY_MARK) == Some(&mark)
+                && it.resolves_like(self)
+                && it.enable_tag_override == self.enable_tag_override
+        };
+        old.is_none_or(|it| it.is_copy() && !is_current(it)).then(|| {
             let mut new =
                 Self { modify_index: old.map_or(0, |it| it.modify_index), ..self.clone() };
             new.meta.insert(COPY_MARK.to_owned(), mark);
@@ -175,6 +242,10 @@ impl Service {
 }
 
 impl Check {
+    pub(super) fn row(&self) -> Row {
+        Row::Check(self.id.to_lowercase())
+    }
+
     pub(super) fn is_copy(&self) -> bool {
         self.notes.starts_with(COPY_NOTE)
     }
@@ -186,24 +257,23 @@ impl Check {
 
     /// The id of its original.
     pub(super) fn original_id(&self) -> &str {
-        if self.id == AGENT_HEALTH { SERF_HEALTH } else { &self.id }
+        if self.id == AGENT_HEALTH { SERF_HEALTH } else { self.id.trim_end_matches(FAILURE_SUFFIX) }
     }
 
-    /// The row that has to replace `old`, unless that is up to date or no copy.
+    /// Its copy in the place of `old`, unless that is no copy.
     pub(super) fn copy(&self, old: Option<&Self>) -> Option<Self> {
-        let differs = |it: &Self| {
-            it.notes.strip_prefix(COPY_NOTE).is_some_and(|notes| {
-                [&it.name, &it.status, &it.output, &it.service, notes]
-                    != [&self.name, &self.status, &self.output, &self.service, &*self.notes]
-            })
-        };
-        old.is_none_or(differs).then(|| Self {
+        old.is_none_or(Self::is_copy).then(|| Self {
             id: self.copy_id().to_owned(),
-            notes: format!("{COPY_NOTE}{}", self.notes),
+            notes: format!("{COPY_NOTE}{}", shorten(&self.notes)),
+            output: shorten(&self.output).to_owned(),
             modify_index: old.map_or(0, |it| it.modify_index),
             ..self.clone()
         })
     }
+}
+
+fn shorten(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_LEN_MAX)]
 }
 
 /// Reads `null` as an empty collection.
@@ -212,3 +282,10 @@ pub(super) fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>
 ) -> Result<T, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
+
+/// The key in the metadata of a copied node that has the [`Servers`] of its original.
+pub(super) const SOURCE_MARK: &str = "tribune-source";
+/// Ends the id of a check that shows a failure beside the rows of a shared node.
+pub(super) const FAILURE_SUFFIX: &str = ":tribune-copy";
+/// For the output and the notes of a copied check. A transaction has at most 512 KiB.
+const TEXT_LEN_MAX: usize = 64 << 10;

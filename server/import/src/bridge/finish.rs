@@ -1,11 +1,16 @@
 //! `tribune import -remove-copies`.
 
+use std::collections::BTreeSet;
+
+use tokio::time::{sleep, timeout};
 use tribune_client::ApiClient;
 use tribune_client::command::terminal::{Failure, Terminal};
 
 use super::catalog::Side;
+use super::machine::{LIMIT_PAUSE, Outcome};
 use super::work::Work;
-use super::{read, running, write};
+use super::{Shared, kept_note, read, record, running, write};
+use crate::http;
 
 /// Removes the bridge's rows from Tribune, and from Consul if it is given.
 pub(crate) async fn remove_copies(
@@ -20,27 +25,51 @@ pub(crate) async fn remove_copies(
     }
     for (side, api) in [(Side::Tribune, Some(tribune)), (Side::Consul, consul)] {
         let Some(api) = api else { continue };
-        let count = clear(api, side).await;
+        let count = clear(api, side, terminal).await;
         let count = count.map_err(|it| format!("Error removing copies from {side}: {it}"))?;
         terminal.line(format!("Nodes whose copies were removed from {side}: {count}"));
+    }
+    if record::load(tribune).await != Ok(Shared::default())
+        && let Err(error) = record::save(tribune, &Shared::default()).await
+    {
+        terminal.note(format!("The list of shared nodes stays: {error}"));
     }
     Ok(())
 }
 
-async fn clear(api: &ApiClient, side: Side) -> Result<usize, String> {
-    let (mut count, mut before) = (0, Vec::new());
+async fn clear(api: &ApiClient, side: Side, terminal: &mut Terminal<'_>) -> Result<usize, String> {
+    let (mut count, mut before, mut kept) = (0, Vec::new(), BTreeSet::new());
     loop {
         let catalog = read::catalog(api, side, &mut 0).await?;
-        let left: Vec<_> = catalog.nodes.values().filter_map(Work::clear).collect();
+        let nodes = catalog.nodes.values().filter(|it| !kept.contains(&it.head.name));
+        let left: Vec<_> = nodes.filter_map(Work::clear).collect();
         if left.is_empty() {
             return Ok(count);
         } else if left == before {
             return Err("its catalog does not change".to_owned());
         }
         for work in &left {
-            write::apply(api, &work.beginning()).await?;
+            match timeout(http::WAIT * 2, apply(api, work)).await.unwrap_or(Outcome::Limited) {
+                Outcome::Sent => {}
+                Outcome::Kept => {
+                    terminal.note(kept_note(side, &work.node));
+                    kept.insert(work.node.clone());
+                }
+                Outcome::Limited => return Err("it has accepted no write for a minute".to_owned()),
+                Outcome::Failed(error) => return Err(error),
+            }
         }
         count = count.max(left.len());
         before = left;
+    }
+}
+
+/// Sends the beginning of `work`, as soon as the rate limit permits.
+async fn apply(api: &ApiClient, work: &Work) -> Outcome {
+    loop {
+        match write::apply(api, &work.beginning()).await {
+            Err(Outcome::Limited) => sleep(LIMIT_PAUSE).await,
+            result => return result.err().unwrap_or(Outcome::Sent),
+        }
     }
 }

@@ -13,9 +13,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_client::ApiClient;
 use tribune_client::command::client::Reply;
+use tribune_state::catalog::SERVERS_SERVICE;
 
-use super::catalog::{Catalog, Check, Head, Node, Service, Side, or_empty};
+use super::catalog::{Catalog, Check, Head, Node, Servers, Service, Side, or_empty};
 use super::machine::Observation;
+use super::probe;
 use crate::http;
 use crate::object::{items, text};
 
@@ -46,8 +48,15 @@ struct Member {
 }
 
 impl Summary {
-    fn with(self, head: Head) -> Node {
-        let services = self.services.into_iter().map(|it| (it.id.clone(), it)).collect();
+    fn with(mut self, head: Head) -> Node {
+        let services: BTreeMap<_, _> =
+            self.services.into_iter().map(|it| (it.id.clone(), it)).collect();
+        // In Consul, a check may spell the id of its service in another case.
+        for check in self.checks.iter_mut().filter(|it| !services.contains_key(&it.service)) {
+            if let Some(id) = services.keys().find(|it| it.eq_ignore_ascii_case(&check.service)) {
+                check.service.clone_from(id);
+            }
+        }
         let checks = self.checks.into_iter().map(|it| (it.id.clone(), it)).collect();
         Node { head, services, checks }
     }
@@ -76,7 +85,27 @@ pub(super) async fn catalog(
     let members: Vec<Member> =
         if side == Side::Consul { read(api, "agent/members").await? } else { Vec::new() };
     let pool = members.iter().map(|it| it.name.to_lowercase()).collect();
-    Ok(Catalog { nodes: nodes.collect(), pool })
+    let nodes = nodes.collect();
+    Ok(Catalog { servers: servers(api, &nodes).await?, nodes, pool })
+}
+
+/// Reads the catalogs of both sides.
+pub(super) async fn catalogs(apis: [&ApiClient; 2]) -> Result<[Catalog; 2], String> {
+    let read = async |side: Side| {
+        let catalog = catalog(apis[side as usize], side, &mut 0).await;
+        catalog.map_err(|it| format!("Error reading {side}: {it}"))
+    };
+    tokio::try_join!(read(Side::Consul), read(Side::Tribune)).map(Into::into)
+}
+
+async fn servers(api: &ApiClient, nodes: &BTreeMap<String, Node>) -> Result<Servers, String> {
+    let addresses: Servers = read(api, "status/peers").await?;
+    if addresses.is_empty() {
+        return Err("it shows no server".to_owned());
+    }
+    let servers = nodes.values().filter(|it| it.services.contains_key(SERVERS_SERVICE));
+    let ids = servers.filter_map(|it| it.head.id.get(..8)).map(str::to_owned);
+    Ok(addresses.into_iter().take(SERVERS_MAX).chain(ids.take(SERVERS_MAX)).collect())
 }
 
 /// Reports each change of a side. `written` has the names of nodes that the bridge has written there.
@@ -91,6 +120,9 @@ pub(super) async fn follow(
     loop {
         let round = async {
             while written.try_recv().is_ok() {}
+            if side == Side::Tribune && !probe::is_tribune(&api).await? {
+                return Err(probe::NOT_TRIBUNE.to_owned());
+            }
             let old = index;
             report(Observation::All(catalog(&api, side, &mut index).await?));
             if side == Side::Tribune {
@@ -176,11 +208,26 @@ pub(super) async fn read<T: DeserializeOwned + Default>(
 }
 
 async fn get(api: &ApiClient, path: &str, index: u64) -> Result<Reply, String> {
-    let path = format!("/v1/{path}");
     if index == 0 {
-        http::ask(api, &Method::GET, &path, &[], Bytes::new()).await
-    } else {
-        http::wait(api, &path, &[], index).await
+        return ask(api, path, &[]).await;
+    }
+    let (index, wait) = (index.to_string(), format!("{}s", http::WAIT.as_secs()));
+    ask(api, path, &[("index", &index), ("wait", &wait)]).await
+}
+
+/// Sends a GET request, and repeats it for some time while it exceeds a rate limit.
+pub(super) async fn ask(
+    api: &ApiClient,
+    path: &str,
+    query: &[(&str, &str)],
+) -> Result<Reply, String> {
+    let (path, end) = (format!("/v1/{path}"), Instant::now() + http::WAIT);
+    loop {
+        let reply = http::ask(api, &Method::GET, &path, query, Bytes::new()).await?;
+        if !http::is_limited(&reply) || end < Instant::now() {
+            return Ok(reply);
+        }
+        sleep(RETRY).await;
     }
 }
 
@@ -191,3 +238,5 @@ fn decode<T: DeserializeOwned + Default>(reply: Reply) -> Result<T, String> {
 const RETRY: Duration = Duration::from_millis(500);
 /// If more nodes have changed, the whole catalog is read.
 const NODES_MAX: usize = 32;
+/// So many addresses and ids fit into a value of metadata.
+const SERVERS_MAX: usize = 8;

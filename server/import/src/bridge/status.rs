@@ -12,7 +12,8 @@ use tribune_client::command::terminal::{Failure, Terminal};
 
 use super::catalog::{Catalog, Side};
 use super::machine::{Bridge, Observation};
-use super::{read, running};
+use super::read::{self, catalogs};
+use super::{probe, record, running};
 use crate::object::text;
 
 /// Prints the status. The exit code is 2 unless a bridge runs and keeps up.
@@ -23,6 +24,9 @@ pub(crate) async fn print(
 ) -> Result<(), Failure> {
     let apis = [consul, tribune];
     let catalogs = catalogs(apis).await?;
+    if probe::is_tribune(tribune).await == Ok(false) {
+        return Err(Failure::new(probe::NOT_TRIBUNE));
+    }
     let mode = running(tribune).await.map_err(|it| format!("Error reading Tribune: {it}"))?;
     terminal.line(nodes(&catalogs));
     let (lag, keeps_up) = lag(apis, catalogs, mode).await?;
@@ -35,14 +39,6 @@ pub(crate) async fn print(
         .line(format!("\n{}\n", table::pairs(&[("Bridge", bridge.to_owned()), ("Lag", lag)], 2)));
     terminal.line(locks(consul).await.map_err(|it| format!("Error reading Consul: {it}"))?);
     if keeps_up && mode.is_some() { Ok(()) } else { Err(Failure::silent(2)) }
-}
-
-async fn catalogs(apis: [&ApiClient; 2]) -> Result<[Catalog; 2], String> {
-    let read = async |side: Side| {
-        let catalog = read::catalog(apis[side as usize], side, &mut 0).await;
-        catalog.map_err(|it| format!("Error reading {side}: {it}"))
-    };
-    tokio::try_join!(read(Side::Consul), read(Side::Tribune)).map(Into::into)
 }
 
 fn nodes(catalogs: &[Catalog; 2]) -> String {
@@ -74,13 +70,17 @@ async fn lag(
     first: [Catalog; 2],
     mode: Option<bool>,
 ) -> Result<(String, bool), String> {
-    let mut bridge = Bridge::new(mode == Some(true));
+    let mut bridge =
+        Bridge::new(mode == Some(true), record::load(apis[Side::Tribune as usize]).await?);
     let mut outdated = |catalogs: [Catalog; 2]| -> BTreeSet<_> {
         for (side, catalog) in Side::BOTH.into_iter().zip(catalogs) {
             bridge.observe(side, Observation::All(catalog));
         }
-        let all = bridge.differences(Instant::START).into_iter();
-        all.map(|(side, work)| format!("{} in {side}", work.node)).collect()
+        // An empty node may have to stay, and misleads no client.
+        let all = bridge.differences(Instant::START).into_iter().filter(|it| !it.1.deletes_node());
+        all.map(|(side, work)| format!("{} in {side}", work.node))
+            .chain(bridge.conflicts())
+            .collect()
     };
     let (mut left, start) = (outdated(first), tokio::time::Instant::now());
     if left.is_empty() {

@@ -2,15 +2,16 @@
 
 mod cluster;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_golden::depth::seeds;
 
 use self::cluster::{Cluster, Services};
-use super::catalog::{Node, Side};
+use super::catalog::{Node, Row, SOURCE_MARK, Side};
 use super::machine::{Bridge, Observation};
+use super::shared::Shared;
 use super::work::Work;
 
 struct World {
@@ -24,6 +25,11 @@ struct World {
     observations: [VecDeque<Observation>; 2],
     /// On their way to their sides.
     transactions: Vec<(Side, Work)>,
+    /// The imported nodes, and the record that outlasts a bridge.
+    imported: BTreeSet<String>,
+    record: Shared,
+    /// The imported nodes that an operator has deleted, or only their service `db`.
+    deleted: Vec<(Side, String, Row)>,
 }
 
 const MACHINES: [&str; 3] = ["a", "b", "c"];
@@ -34,7 +40,10 @@ impl World {
         Self {
             rng: Rng::new(seed),
             now: Instant::START,
-            bridge: Bridge::new(true),
+            bridge: Bridge::new(true, Shared::default()),
+            imported: BTreeSet::new(),
+            record: Shared::default(),
+            deleted: Vec::new(),
             clusters: Side::BOTH.map(Cluster::new),
             machines: Default::default(),
             observations: Default::default(),
@@ -88,6 +97,57 @@ impl World {
         }
     }
 
+    /// A change of an external node by an operator, an import or the bridge of another cluster.
+    fn intervene(&mut self) {
+        let (n, side, coin) =
+            (self.pick(&[0, 1, 2]), self.pick(&Side::BOTH), self.rng.chance(1, 2));
+        let (external, imported) = (format!("rds{n}"), format!("imported{n}"));
+        let cluster = &mut self.clusters[side as usize];
+        match self.rng.below(9) {
+            0 | 1 => self.import(&imported),
+            2 if coin && self.imported.contains(&imported) => {
+                cluster.leave(&imported);
+                self.deleted.push((side, imported, Row::Node));
+            }
+            2 if cluster.catalog.nodes.get(&imported).is_some_and(Node::is_external) => {
+                cluster.register(&imported, &Services::new(), true);
+                self.deleted.push((side, imported, Row::Service("db".to_owned())));
+            }
+            2 | 3 => cluster.edit(&imported, coin, |_| {}),
+            4 if cluster.catalog.nodes.get(&external).is_some_and(Node::is_copy) => {
+                cluster.add_service(&external, "vault");
+                cluster.hidden.insert("vault".to_owned());
+            }
+            4 | 5 => cluster.restore(|it| it.starts_with("rds")),
+            6 => {
+                let id = if coin { "Cache" } else { "cache" }.to_owned();
+                cluster.register(&format!("case{side}").to_lowercase(), &[(id, true)].into(), true);
+            }
+            7 => {
+                let name = format!("full{side}").to_lowercase();
+                cluster.register(&name, &[("db".to_owned(), true)].into(), true);
+                let pairs =
+                    (0..if coin { 0 } else { 64 }).map(|it| (it.to_string(), String::new()));
+                cluster.edit(&name, coin, |it| it.meta.extend(pairs.clone()));
+            }
+            _ => {
+                cluster.register("foreign", &Services::new(), true);
+                let marks = [("tribune-copy", "foreign"), (SOURCE_MARK, "third")];
+                let head = &mut cluster.catalog.nodes.get_mut("foreign").unwrap().head;
+                head.meta.extend(marks.map(|it| (it.0.to_owned(), it.1.to_owned())));
+            }
+        }
+    }
+
+    fn import(&mut self, name: &str) {
+        if self.imported.insert(name.to_owned()) {
+            let services = [("db".to_owned(), true)].into();
+            self.clusters.iter_mut().for_each(|it| it.register(name, &services, true));
+            self.record.add(name, self.clusters[0].catalog.nodes[name].real_rows());
+            self.bridge.shared.merge(self.record.clone());
+        }
+    }
+
     fn notice_failure(&mut self, side: Side, n: usize, forces_leave: bool) {
         let (cluster, name) = (&mut self.clusters[side as usize], MACHINES[n]);
         if self.machines[n].0 != Some(side)
@@ -101,11 +161,23 @@ impl World {
         let side = self.pick(&Side::BOTH);
         let name = self.pick(&["a", "b", "a-tribune", "rds0", "db", "web", "mail"]);
         let cluster = &mut self.clusters[side as usize];
-        match self.rng.below(6) {
+        match self.rng.below(8) {
             0 => cluster.is_down = true,
             1 | 2 => _ = cluster.hidden.insert(name.to_owned()),
-            3 => (self.bridge, self.observations) = (Bridge::new(true), Default::default()),
-            _ => (cluster.is_down, cluster.hidden) = Default::default(),
+            3 => {
+                (self.bridge, self.observations) =
+                    (Bridge::new(true, self.record.clone()), Default::default())
+            }
+            4 => cluster.allowance = Some(1),
+            // Both addresses lead to this side.
+            5 => {
+                let mut bridge = Bridge::new(true, Shared::default());
+                for it in Side::BOTH {
+                    bridge.observe(it, Observation::All(cluster.visible()));
+                }
+                assert!(bridge.poll(self.now).is_empty());
+            }
+            _ => (cluster.is_down, cluster.hidden, cluster.allowance) = Default::default(),
         }
     }
 
@@ -127,25 +199,45 @@ impl World {
             }
         }
         let mut due = self.bridge.poll(self.now);
-        let count = due.len();
-        due.retain(|(side, work)| self.clusters[side.other() as usize].confirms(work));
+        // A service with too much metadata is refused for good.
+        let count = due.iter().filter(|it| !it.1.node.starts_with("full")).count();
+        due.retain(|(side, work)| {
+            work.missing().all(|it| self.clusters[side.other() as usize].confirms(&work.origin, it))
+        });
+        for (node, row) in self.bridge.unseen() {
+            if self.clusters.iter().all(|it| it.confirms(&node, &row)) {
+                self.bridge.shared.forget(&node, &row);
+            }
+        }
+        self.record.clone_from(&self.bridge.shared);
         self.bridge.on_ended(self.now);
         self.transactions.extend(due);
         self.rng.shuffle(&mut self.transactions);
         for (side, work) in std::mem::take(&mut self.transactions) {
             if is_reliable || self.rng.chance(1, 2) {
-                self.clusters[side as usize].apply(&work);
+                let outcome = self.clusters[side as usize].apply(&work);
+                self.bridge.on_outcome(side, &work.node, &outcome, self.now);
             }
             if !is_reliable && self.rng.chance(1, 2) {
                 self.transactions.push((side, work));
             }
+        }
+        for (side, name, row) in &self.deleted {
+            let [here, there] =
+                [*side, side.other()].map(|it| self.clusters[it as usize].catalog.nodes.get(name));
+            let has = |it: &Node| *row == Row::Node || it.services.contains_key("db");
+            // After a deletion on both sides, an outdated answer may cause a copy, which the next answer removes.
+            let remains = there.is_some_and(|it| it.real_rows().contains(row));
+            assert!(!(remains && here.is_some_and(has)), "{row:?} of {name} is back in {side}");
         }
         count
     }
 
     /// Ends all faults, and waits until the bridge has been idle for a minute. Calls `check` after each step.
     fn settle(&mut self, check: impl Fn(&Self)) {
-        self.clusters.iter_mut().for_each(|it| (it.is_down, it.hidden) = Default::default());
+        self.clusters
+            .iter_mut()
+            .for_each(|it| (it.is_down, it.hidden, it.allowance) = Default::default());
         let (end, mut last) = (self.now + Duration::from_secs(600), self.now);
         while self.now < last + Duration::from_secs(60) {
             assert!(self.now < end, "the bridge does not stop writing");
@@ -161,7 +253,11 @@ impl World {
         let (cluster, mut found) = (&self.clusters[side as usize], Vec::new());
         for (name, node) in &cluster.catalog.nodes {
             let name = name.split('-').next().unwrap();
-            for service in node.services.values().filter(|it| it.id != "consul" && of(name)) {
+            for service in node
+                .services
+                .values()
+                .filter(|it| !["consul", "vault"].contains(&&*it.id) && of(name))
+            {
                 let mut checks =
                     node.checks.values().filter(|it| ["", &service.id].contains(&&*it.service));
                 if cluster.is_made(service.modify_index) == are_copies
@@ -181,32 +277,49 @@ impl World {
             cluster.catalog.nodes.get(name).filter(|it| !cluster.is_made(it.head.modify_index))
         };
         for side in Side::BOTH {
-            let is_mirrored =
-                |name: &str| !name.starts_with("rds") || original(side, name).is_none();
+            // A service that both sides have had needs no copy, and its node has a conflict unless both still have it.
+            let is_plain = |name: &str| {
+                let has_third = self.clusters[side as usize].catalog.nodes.contains_key("foreign");
+                !(self.record.has(name, &Row::Node) || has_third && name.starts_with("rds"))
+            };
             assert_eq!(
-                self.healthy(side, true, |_| true),
-                self.healthy(side.other(), false, is_mirrored)
+                self.healthy(side, true, is_plain),
+                self.healthy(side.other(), false, is_plain)
             );
             let catalog = &self.clusters[side as usize].catalog;
             for name in catalog.nodes.keys().filter(|it| original(side, it).is_none()) {
+                if catalog.nodes[name].services.contains_key("vault") {
+                    continue;
+                }
                 let own = name.split('-').next().unwrap();
                 assert!(original(side.other(), own).is_some(), "{name} has no original");
                 let is_taken = catalog.pool.contains(own) || original(side, own).is_some();
                 assert_eq!(own != name, is_taken, "the name {name} in {side}");
             }
         }
+        for name in &self.imported {
+            let [in_consul, in_tribune] =
+                Side::BOTH.map(|side| self.healthy(side, false, |it| it == name));
+            let is_deleted = self.deleted.iter().any(|it| it.1 == *name);
+            assert!(is_deleted || in_tribune.len() <= in_consul.len(), "{name} stays healthy");
+            let is_named = self.bridge.conflicts().iter().any(|it| it.starts_with(name));
+            assert!(in_consul == in_tribune || is_named, "{name} differs silently");
+        }
     }
 }
 
 #[test]
 #[allow(clippy::print_stdout)]
-fn copies_converge_and_no_fault_touches_a_foreign_row_or_removes_a_copy() {
+fn copies_converge_no_real_row_changes_and_what_is_deleted_stays_deleted() {
     for seed in 0..seeds(5_000) {
         // The output of a failed test ends with its seed.
         println!("seed {seed}");
         let mut world = World::new(seed);
         for _ in 0..80 {
             (0..world.rng.below(3)).for_each(|_| world.change());
+            if world.rng.chance(1, 3) {
+                world.intervene();
+            }
             if world.rng.chance(1, 5) {
                 world.fault();
             }
@@ -257,9 +370,7 @@ fn a_foreign_service_on_a_copy_stays_and_a_refused_one_holds_up_no_other() {
     (0..8).for_each(|_| _ = world.step(true));
     assert_eq!(world.healthy(Side::Tribune, true, |_| true), ["rds/mail", "rds/web"]);
 
-    let tribune = &mut world.clusters[Side::Tribune as usize];
-    let own = tribune.service("db");
-    tribune.catalog.nodes.get_mut("rds").unwrap().services.insert("db".to_owned(), own);
+    world.clusters[Side::Tribune as usize].add_service("rds", "db");
     world.settle(|_| {});
     world.clusters[Side::Consul as usize].leave("rds");
     world.settle(|_| {});
@@ -268,11 +379,33 @@ fn a_foreign_service_on_a_copy_stays_and_a_refused_one_holds_up_no_other() {
 }
 
 #[test]
-fn an_imported_node_does_not_return_to_consul_after_its_deletion_there() {
+fn a_node_that_both_sides_register_has_all_services_until_a_side_deletes_it() {
+    for side in Side::BOTH {
+        let mut world = World::new(0);
+        for (n, id) in ["db", "web"].into_iter().enumerate() {
+            world.clusters[n].register("rds", &[(id.to_owned(), true)].into(), false);
+            world.settle(|_| {});
+        }
+        let copies =
+            |world: &World| Side::BOTH.map(|it| world.healthy(it, true, |_| true).join(" "));
+        assert_eq!(copies(&world), ["rds/web", "rds/db"]);
+        world.clusters[side as usize].leave("rds");
+        world.deleted.push((side, "rds".to_owned(), Row::Node));
+        world.settle(|_| {});
+        assert_eq!(copies(&world), ["", ""]);
+    }
+}
+
+#[test]
+fn each_write_that_a_rate_limit_permits_copies_a_node() {
     let mut world = World::new(0);
-    let services = [("db".to_owned(), true)].into();
-    world.clusters.iter_mut().for_each(|it| it.register("rds", &services, true));
-    world.settle(|_| {});
-    world.clusters[Side::Consul as usize].leave("rds");
-    assert_eq!(world.step(true), 0);
+    for n in 0..99 {
+        world.clusters[Side::Consul as usize].register(&format!("rds{n}"), &Services::new(), true);
+    }
+    for _ in 0..10 {
+        world.now = world.now + Duration::from_secs(1);
+        world.clusters[Side::Tribune as usize].allowance = Some(10);
+        world.step(true);
+    }
+    assert_eq!(world.clusters[Side::Tribune as usize].catalog.nodes.len(), 101);
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalog::{Check, Head, Node, Service};
+use super::catalog::{Check, Head, Node, Row, Servers, Service};
+use crate::object::COPY_NOTE;
 
 /// An operation of a transaction. It fails unless the stored row has the index of this one, or that index is zero
 /// and there is no stored row.
@@ -14,14 +15,6 @@ pub(super) enum Operation {
     DeleteNode(Head),
     DeleteService(Service),
     DeleteCheck(Check),
-}
-
-/// A row of a node, by its id.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Row {
-    Node,
-    Service(String),
-    Check(String),
 }
 
 /// Operations that must take effect together, such as a service and its checks.
@@ -37,58 +30,79 @@ pub(super) struct Work {
     pub(super) node: String,
     /// The name of the original.
     pub(super) origin: String,
-    /// Begins each transaction. It has the row of the node, so that nothing happens after an agent has taken the
-    /// name, and the checks of the node, so that no service appears without them.
+    /// Begins each transaction. It has the row of a copied node, so that nothing happens after an agent has taken
+    /// the name, and the checks of the node, so that no service appears without them.
     pub(super) base: Vec<Operation>,
     pub(super) steps: Vec<Step>,
+    /// Replaces `base` in the transactions that must succeed even if `base` is refused: the node as it is.
+    guard: Option<Head>,
+    /// The checks that get another status, without their texts.
+    statuses: Vec<Check>,
 }
 
 impl Work {
     /// Creates the copy of `original` with this name, or updates the `old` one.
-    pub(super) fn update(name: &str, original: &Node, old: Option<&Node>) -> Option<Self> {
-        let blank = Node::default();
+    pub(super) fn update(
+        name: &str,
+        source: &Servers,
+        original: &Node,
+        old: Option<&Node>,
+    ) -> Option<Self> {
+        let (guard, blank) = (old.map(|it| it.head.clone()), Node::default());
         let old = old.unwrap_or(&blank);
+        let head = original.head.copy(name, source, &old.head);
+        let mut work = Self { node: name.to_owned(), guard, ..Self::rows(original, original, old) };
+        let is_needed = head != old.head || work.operations().next().is_some();
+        work.base.insert(0, Operation::PutNode(head));
+        is_needed.then_some(work)
+    }
+
+    /// Keeps copies of the `wanted` rows of `original` on a real node.
+    pub(super) fn supplement(wanted: &Node, original: &Node, node: &Node) -> Option<Self> {
+        Some(Self::rows(wanted, original, node)).filter(|it| it.operations().next().is_some())
+    }
+
+    fn rows(wanted: &Node, original: &Node, old: &Node) -> Self {
         let mut checks = BTreeMap::<&str, Vec<_>>::new();
-        for check in original.checks.values().filter(|it| !it.is_copy()) {
+        for check in wanted.checks.values().filter(|it| !it.is_copy()) {
             checks.entry(&check.service).or_default().push(check);
         }
-        let mut kept = BTreeSet::new();
-        let mut put_checks = |service: &str| {
+        let (mut kept, mut statuses) = (BTreeSet::new(), Vec::new());
+        let mut put_checks = |service: &str, rewrites: bool| {
             let all = checks.remove(service).unwrap_or_default();
             kept.extend(all.iter().map(|it| it.copy_id()));
             let mut new: Vec<_> =
                 all.iter().filter_map(|it| it.copy(old.checks.get(it.copy_id()))).collect();
+            new.retain(|it| rewrites || old.checks.get(&it.id) != Some(it));
+            statuses.extend(new.iter().filter_map(|it| new_status(it, old)));
             // The others follow in a later transaction.
             new.sort_by_key(|it| it.status == "passing");
             new.into_iter().take(CHECKS_MAX).map(Operation::PutCheck)
         };
-        let head = original.head.copy(name, old.head.modify_index);
-        let is_same_head = head == old.head;
-        let base: Vec<_> = [Operation::PutNode(head)].into_iter().chain(put_checks("")).collect();
-        let (mut steps, mut services) = (Vec::new(), BTreeSet::from([""]));
-        for service in original.mirrored() {
+        let base = put_checks("", false).collect();
+        let (mut steps, mut services) = (Vec::new(), BTreeSet::new());
+        for service in wanted.mirrored() {
             let present = old.services.get(&service.id);
-            if present.is_none_or(Service::is_copy) {
-                services.insert(&service.id);
+            if present.is_none_or(Service::is_copy) || !old.is_copy() {
+                services.insert(&*service.id);
                 let put = service.copy(present).map(Operation::PutService);
-                let operations: Vec<_> = put.into_iter().chain(put_checks(&service.id)).collect();
+                // Consul gives a check the name and the tags of its service only when the check is written.
+                let checks = put_checks(&service.id, put.is_some());
+                let operations: Vec<_> = put.into_iter().chain(checks).collect();
                 steps
                     .extend((!operations.is_empty()).then_some(Step { operations, missing: None }));
             }
         }
         steps.extend(delete_services(old, Some(original), |it| !services.contains(it)));
-        let is_stale = |it: &Check| services.contains(&*it.service) && !kept.contains(&*it.id);
+        let stays =
+            |id: &str| services.contains(id) || !old.services.get(id).is_some_and(Service::is_copy);
+        let is_stale = |it: &Check| stays(&it.service) && !kept.contains(&*it.id);
         steps.extend(delete_checks(old, Some(original), is_stale));
-        let (node, origin) = (name.to_owned(), original.head.name.clone());
-        (!is_same_head || 1 < base.len() || !steps.is_empty()).then_some(Self {
-            node,
-            origin,
-            base,
-            steps,
-        })
+        let (node, origin) = (old.head.name.clone(), original.head.name.clone());
+        Self { node, origin, base, steps, guard: None, statuses }
     }
 
-    /// Removes a copy: first its services, then the node. `original` is the node with the name of its origin.
+    /// Removes a copy: its services, its checks, and then the node. `original` has the name of its origin.
     /// If the copy only changes its name, `successor` has the new one as far as it exists, and no service has a gap.
     pub(super) fn remove(
         copy: &Node,
@@ -104,7 +118,7 @@ impl Work {
             Vec::new()
         } else if copy.services.values().any(Service::is_copy) {
             delete_services(copy, original, |it| !is_awaited(it))
-        } else if copy.services.is_empty() && copy.checks.values().all(Check::is_copy) {
+        } else if copy.services.is_empty() && copy.checks.is_empty() {
             base.clear();
             let operations = vec![Operation::DeleteNode(copy.head.clone())];
             vec![Step { operations, missing: original.is_none().then_some(Row::Node) }]
@@ -112,18 +126,24 @@ impl Work {
             delete_checks(copy, original, |_| true)
         };
         let (node, origin) = (copy.head.name.clone(), copy.origin()?.to_owned());
-        (!steps.is_empty()).then_some(Self { node, origin, base, steps })
+        let guard = (!base.is_empty()).then(|| copy.head.clone());
+        (!steps.is_empty()).then(|| Self { node, origin, base, steps, guard, ..Self::default() })
     }
 
     /// Removes the marked rows of a node that is no longer a copy.
     pub(super) fn remove_leftovers(node: &Node) -> Option<Self> {
+        Self::remove_supplements(node).map(|it| Self { origin: String::new(), ..it.unconfirmed() })
+    }
+
+    /// Removes the marked rows of a real node that the other side does not show.
+    pub(super) fn remove_supplements(node: &Node) -> Option<Self> {
         // Without its checks, a service would look healthy.
         let mut steps = delete_services(node, None, |_| true);
         if steps.is_empty() {
             steps = delete_checks(node, None, |_| true);
         }
         let node = node.head.name.clone();
-        (!steps.is_empty()).then(|| Self { node, steps, ..Self::default() }.unconfirmed())
+        (!steps.is_empty()).then(|| Self { origin: node.clone(), node, steps, ..Self::default() })
     }
 
     /// Removes all marked rows of a node, even if their originals exist.
@@ -150,20 +170,35 @@ impl Work {
         self.with(fitting.cloned().collect())
     }
 
-    /// One transaction for each step, so that a step that is refused does not hold up the others.
+    /// One transaction for each status and each step, so that a row that is refused does not hold up the others.
     pub(super) fn split(&self) -> Vec<Self> {
-        let steps = self.steps.iter().map(|it| self.with(vec![it.clone()]));
-        let is_base_enough = self.steps.is_empty() || 1 < self.base.len();
-        is_base_enough.then(|| self.with(Vec::new())).into_iter().chain(steps).collect()
+        let alone = |step| Self {
+            base: self.guard.iter().cloned().map(Operation::PutNode).collect(),
+            ..self.with(vec![step])
+        };
+        let statuses = self.statuses.iter().cloned().map(Operation::PutCheck);
+        let statuses = statuses.map(|it| alone(Step { operations: vec![it], missing: None }));
+        let steps = self.steps.iter().cloned().map(|it| match it.operations[..] {
+            [Operation::DeleteService(_) | Operation::DeleteCheck(_)] => alone(it),
+            _ => self.with(vec![it]),
+        });
+        let is_new = |it: &Operation| !matches!(it, Operation::PutNode(it) if self.guard.as_ref() == Some(it));
+        let base = self.base.iter().any(is_new).then(|| self.with(Vec::new()));
+        statuses.chain(base).chain(steps).collect()
     }
 
     fn with(&self, steps: Vec<Step>) -> Self {
-        Self {
-            node: self.node.clone(),
-            origin: self.origin.clone(),
-            base: self.base.clone(),
-            steps,
-        }
+        let (node, origin, base) = (self.node.clone(), self.origin.clone(), self.base.clone());
+        Self { node, origin, base, steps, ..Self::default() }
+    }
+
+    /// Whether it deletes a node that looks empty. That would also delete the rows that the token cannot see.
+    pub(super) fn deletes_node(&self) -> bool {
+        self.operations().any(|it| matches!(it, Operation::DeleteNode(_)))
+    }
+
+    pub(super) fn creates_node(&self) -> bool {
+        matches!(self.base.first(), Some(Operation::PutNode(it)) if it.modify_index == 0)
     }
 
     pub(super) fn operations(&self) -> impl Iterator<Item = &Operation> {
@@ -176,6 +211,24 @@ impl Work {
     }
 }
 
+/// The smallest row that gives `node` the status of the copied `check`, if it lacks that status.
+fn new_status(check: &Check, node: &Node) -> Option<Check> {
+    let has_place = node.head.modify_index != 0
+        && (check.service.is_empty() || node.services.contains_key(&check.service));
+    let is_new = node.checks.get(&check.id).is_none_or(|it| it.status != check.status);
+    (has_place && is_new).then(|| Check {
+        notes: COPY_NOTE.to_owned(),
+        output: String::new(),
+        ..check.clone()
+    })
+}
+
+/// Consul ignores the case of ids, so it never confirms the absence of a row whose id has changed its case.
+fn lacks<T>(rows: &BTreeMap<String, T>, id: &str) -> bool {
+    let id = id.to_lowercase();
+    rows.keys().all(|it| it.to_lowercase() != id)
+}
+
 /// A service takes its checks with it, so it stays if one of them is no copy.
 fn delete_services(
     node: &Node,
@@ -186,7 +239,7 @@ fn delete_services(
     let step = |it: &Service| Step {
         operations: vec![Operation::DeleteService(it.clone())],
         missing: original
-            .is_none_or(|node| !node.services.contains_key(&it.id))
+            .is_none_or(|node| lacks(&node.services, &it.id))
             .then(|| Row::Service(it.id.clone())),
     };
     let all = node.services.values();
@@ -201,7 +254,7 @@ fn delete_checks(
     let step = |it: &Check| Step {
         operations: vec![Operation::DeleteCheck(it.clone())],
         missing: original
-            .is_none_or(|node| !node.checks.contains_key(it.original_id()))
+            .is_none_or(|node| lacks(&node.checks, it.original_id()))
             .then(|| Row::Check(it.original_id().to_owned())),
     };
     node.checks.values().filter(|it| it.is_copy() && which(it)).map(step).collect()

@@ -30,8 +30,12 @@ impl Follower {
         eventually(text, || self.log().contains(text));
     }
 
-    pub(super) fn stop(&mut self, name: &str) -> Option<i32> {
+    pub(super) fn signal(&self, name: &str) {
         signal(&self.child, name);
+    }
+
+    pub(super) fn stop(&mut self, name: &str) -> Option<i32> {
+        self.signal(name);
         self.child.wait().unwrap().code()
     }
 }
@@ -40,6 +44,7 @@ impl Drop for Follower {
     #[allow(clippy::print_stdout)] // The output of a failed test is shown.
     fn drop(&mut self) {
         if self.child.try_wait().unwrap().is_none() {
+            self.signal("CONT");
             self.stop("TERM");
         }
         if std::thread::panicking() {
@@ -48,7 +53,7 @@ impl Drop for Follower {
     }
 }
 
-fn follow(target: &Agent, flags: &str) -> Follower {
+pub(super) fn follow(target: &Agent, flags: &str) -> Follower {
     Follower::start(command(target, &format!("{flags} -follow")), target.dir().join("import.log"))
 }
 
@@ -58,7 +63,7 @@ pub(super) fn put(agent: &Agent, path: &str, body: &Value) -> Value {
     response.text().parse().unwrap_or_default()
 }
 
-fn register(agent: &Agent, node: &str, service: &str, status: &str) {
+pub(super) fn register(agent: &Agent, node: &str, service: &str, status: &str) {
     let check = json!({ "Name": service, "ServiceID": service, "Status": status });
     let service = json!({ "Service": service, "Port": 80 });
     let body = json!({ "Node": node, "Address": "192.0.2.1", "Service": service, "Check": check });
@@ -78,7 +83,7 @@ pub(super) fn healthy(agent: &Agent, service: &str) -> String {
 }
 
 #[track_caller]
-fn shows(agent: &Agent, service: &str, want: &str) {
+pub(super) fn shows(agent: &Agent, service: &str, want: &str) {
     eventually(&format!("{service} on {want:?}"), || healthy(agent, service) == want);
 }
 

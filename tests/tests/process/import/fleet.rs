@@ -22,12 +22,12 @@ const SHARED: &str = r#"-hcl=primary_datacenter = "dc1"
     acl { enabled = true, default_policy = "deny", tokens { master = "root", agent = "root", default = "root" } }"#;
 
 /// The rules in `docs/moving.md`.
-const RULES: &str = r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }
+pub(super) const RULES: &str = r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }
     session_prefix "" { policy = "write" } key_prefix "" { policy = "read" }
     key_prefix "service/bridge/" { policy = "write" } agent_prefix "" { policy = "read" }"#;
 
-const CONSUL: usize = 0;
-const TRIBUNE: usize = 1;
+pub(super) const CONSUL: usize = 0;
+pub(super) const TRIBUNE: usize = 1;
 
 fn start(side: usize, name: &str, arguments: &[&str]) -> Agent {
     let mut agent = Agent::prepare_as(name, &[&["-bind=127.0.0.1", SHARED], arguments].concat());
@@ -39,17 +39,20 @@ fn start(side: usize, name: &str, arguments: &[&str]) -> Agent {
     agent
 }
 
-fn servers() -> [Agent; 2] {
-    [(CONSUL, "old"), (TRIBUNE, "new")].map(|(side, name)| {
-        let server = start(side, name, &["-server", "-bootstrap-expect=1"]);
-        put(&server, "acl/policy", &json!({ "Name": "bridge", "Rules": RULES }));
-        put(
-            &server,
-            "acl/token",
-            &json!({ "SecretID": SHOP[1], "Policies": [{ "Name": "bridge" }] }),
-        );
-        server
-    })
+/// Starts a server, and creates the bridge's token with some more `rules`.
+pub(super) fn server(side: usize, rules: &str, arguments: &[&str]) -> Agent {
+    let server = start(
+        side,
+        ["old", "new"][side],
+        &[&["-server", "-bootstrap-expect=1"], arguments].concat(),
+    );
+    put(&server, "acl/policy", &json!({ "Name": "bridge", "Rules": format!("{RULES} {rules}") }));
+    put(&server, "acl/token", &json!({ "SecretID": SHOP[1], "Policies": [{ "Name": "bridge" }] }));
+    server
+}
+
+pub(super) fn servers() -> [Agent; 2] {
+    [CONSUL, TRIBUNE].map(|it| server(it, "", &[]))
 }
 
 fn bridge([old, new]: &[Agent; 2], name: &str) -> Follower {
@@ -159,6 +162,7 @@ fn ten_machines_move_and_two_move_back_without_an_empty_answer() {
     let flags = format!("-consul={} -source-token={}", servers[CONSUL].http, SHOP[1]);
     println!("{}", import(&servers[TRIBUNE], &format!("{flags} -status"), 0));
     second.stop("INT");
+    let flags = flags.replace(SHOP[1], "root");
     import(&servers[TRIBUNE], &format!("{flags} -remove-copies -write-to-consul"), 0);
     assert!(servers.iter().all(|it| !get(it, "internal/ui/nodes").to_string().contains("copy")));
 }

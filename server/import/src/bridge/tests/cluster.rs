@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_state::catalog::SERF_HEALTH;
 
-use super::super::catalog::{Catalog, Check, Head, Node, Service, Side};
-use super::super::work::{Operation, Row, Work};
+use super::super::catalog::{Catalog, Check, Head, Node, Row, Service, Side};
+use super::super::machine::Outcome;
+use super::super::work::{Operation, Work};
 
 pub(super) struct Cluster {
     side: Side,
@@ -18,6 +19,9 @@ pub(super) struct Cluster {
     /// The nodes and services that the bridge's token can neither see nor write.
     pub(super) hidden: BTreeSet<String>,
     pub(super) is_down: bool,
+    /// The number of transactions that a rate limit still permits.
+    pub(super) allowance: Option<usize>,
+    snapshot: Catalog,
 }
 
 /// The ids of services, and whether each is healthy.
@@ -25,8 +29,19 @@ pub(super) type Services = BTreeMap<String, bool>;
 
 impl Cluster {
     pub(super) fn new(side: Side) -> Self {
-        let (catalog, made, left, hidden) = Default::default();
-        let mut it = Self { side, catalog, index: 0, made, left, hidden, is_down: false };
+        let (catalog, made, left, hidden, snapshot) = Default::default();
+        let mut it = Self {
+            side,
+            catalog,
+            index: 0,
+            made,
+            left,
+            hidden,
+            is_down: false,
+            allowance: None,
+            snapshot,
+        };
+        it.catalog.servers.insert(side.to_string());
         it.join("server");
         it.register("server", &[("consul".to_owned(), true)].into(), true);
         it
@@ -79,6 +94,45 @@ impl Cluster {
         self.catalog.nodes.insert(name, node);
     }
 
+    /// Registers a service, and leaves the row of its node as it is.
+    pub(super) fn add_service(&mut self, name: &str, id: &str) {
+        let service = self.service(id);
+        if let Some(node) = self.catalog.nodes.get_mut(name) {
+            node.services.insert(id.to_owned(), service);
+        }
+    }
+
+    /// Changes the real services of a node, and gives their checks a status.
+    pub(super) fn edit(&mut self, name: &str, passes: bool, change: impl Fn(&mut Service)) {
+        let Some(mut node) = self.catalog.nodes.remove(name) else { return };
+        for (id, mut service) in std::mem::take(&mut node.services) {
+            if !self.is_made(service.modify_index) {
+                change(&mut service);
+                node.checks.retain(|_, it| it.service != id);
+                let check =
+                    self.check(&format!("{}-check", id.to_lowercase()), &service.id, passes);
+                service.modify_index = self.index;
+                node.checks.insert(check.id.clone(), check);
+            }
+            node.services.insert(service.id.clone(), service);
+        }
+        self.catalog.nodes.insert(name.to_owned(), node);
+    }
+
+    /// Restores some nodes, with their indexes, as they were before the previous call.
+    pub(super) fn restore(&mut self, which: impl Fn(&str) -> bool) {
+        let old = std::mem::replace(&mut self.snapshot, self.catalog.clone());
+        self.catalog.nodes.retain(|name, _| !which(name));
+        self.catalog.nodes.extend(old.nodes.into_iter().filter(|it| which(&it.0)));
+    }
+
+    /// Consul ignores the case of ids.
+    fn service_id(&self, node: &Node, id: &str) -> Option<String> {
+        let matches =
+            |it: &&String| *it == id || self.side == Side::Consul && it.eq_ignore_ascii_case(id);
+        node.services.keys().find(matches).cloned()
+    }
+
     /// The addresses of originals name their side.
     pub(super) fn service(&mut self, id: &str) -> Service {
         self.index += 1;
@@ -89,8 +143,8 @@ impl Cluster {
     fn check(&mut self, id: &str, service: &str, passes: bool) -> Check {
         self.index += 1;
         let status = if passes { "passing" } else { "critical" }.into();
-        let (id, service, output) = (id.into(), service.into(), self.side.to_string());
-        Check { id, service, status, output, modify_index: self.index, ..Check::default() }
+        let (id, service, name) = (id.into(), service.into(), self.side.to_string());
+        Check { id, service, status, name, modify_index: self.index, ..Check::default() }
     }
 
     pub(super) fn is_made(&self, index: u64) -> bool {
@@ -108,27 +162,35 @@ impl Cluster {
         catalog
     }
 
-    pub(super) fn confirms(&self, work: &Work) -> bool {
-        let node = self.catalog.nodes.get(&work.origin);
+    pub(super) fn confirms(&self, node: &str, row: &Row) -> bool {
+        let node = self.catalog.nodes.get(node);
         let exists = |node: &Node, row: &Row| match row {
             Row::Node => true,
-            Row::Service(id) => node.services.contains_key(id),
+            Row::Service(id) => self.service_id(node, id).is_some(),
             Row::Check(id) => node.checks.contains_key(id),
         };
-        work.missing().all(|row| !self.is_down && node.is_none_or(|it| !exists(it, row)))
+        !self.is_down && node.is_none_or(|it| !exists(it, row))
     }
 
     /// Applies all operations or none. Panics if they change a row of others, or copy a copy.
-    pub(super) fn apply(&mut self, work: &Work) {
+    pub(super) fn apply(&mut self, work: &Work) -> Outcome {
         assert!(work.operations().count() <= 64);
         let old = self.catalog.nodes.get(&work.node);
         let mut new = old.cloned();
+        // The bridge asks for this immediately before the transaction.
+        if work.deletes_node() && old.is_some_and(|it| !it.services.is_empty()) {
+            return Outcome::Kept;
+        } else if self.allowance == Some(0) {
+            return Outcome::Limited;
+        }
+        self.allowance = self.allowance.map(|it| it - 1);
         if self.is_down
             || self.hidden.contains(&work.node)
             || work.operations().try_for_each(|it| self.operate(&mut new, it)).is_none()
-            || new.as_ref() == old
         {
-            return;
+            return Outcome::Failed(String::new());
+        } else if new.as_ref() == old {
+            return Outcome::Sent;
         }
         let foreign = |node: Option<&Node>| -> Vec<_> {
             let rows = node.into_iter().flat_map(|it| {
@@ -140,25 +202,26 @@ impl Cluster {
             rows.filter(|it| *it <= self.index && !self.is_made(*it)).collect()
         };
         assert_eq!(foreign(old), foreign(new.as_ref()), "a foreign row has changed: {work:?}");
-        let is_taken = old.is_some_and(|it| !self.is_made(it.head.modify_index));
+        let is_taken = old.is_some_and(Node::has_agent);
         for operation in work.operations() {
             let from = match operation {
                 Operation::PutNode(it) => &it.address,
                 Operation::PutService(it) if it.name == "consul" => panic!("a copy of a server"),
                 Operation::PutService(it) => &it.address,
                 Operation::PutCheck(it) if it.id == SERF_HEALTH => panic!("a copy of serfHealth"),
-                Operation::PutCheck(it) => &it.output,
+                Operation::PutCheck(it) => &it.name,
                 Operation::DeleteNode(_)
                 | Operation::DeleteService(_)
                 | Operation::DeleteCheck(_) => continue,
             };
-            assert!(!is_taken, "a write to a foreign node: {work:?}");
+            assert!(!is_taken, "a write to the node of an agent: {work:?}");
             assert_eq!(*from, self.side.other().to_string(), "a copy of a copy: {work:?}");
         }
         self.index += 1;
         self.made.insert(self.index);
         self.catalog.nodes.remove(&work.node);
         self.catalog.nodes.extend(new.map(|it| (work.node.clone(), it)));
+        Outcome::Sent
     }
 
     fn operate(&self, node: &mut Option<Node>, operation: &Operation) -> Option<()> {
@@ -176,8 +239,9 @@ impl Cluster {
             }
             Operation::PutService(it) | Operation::DeleteService(it) => {
                 let node = node.as_mut().filter(|_| !self.hidden.contains(&it.id))?;
-                let old = node.services.remove(&it.id).map_or(0, |it| it.modify_index);
-                (old == it.modify_index).then_some(())?;
+                let old = self.service_id(node, &it.id).and_then(|it| node.services.remove(&it));
+                (old.map_or(0, |it| it.modify_index) == it.modify_index && it.meta.len() <= 64)
+                    .then_some(())?;
                 if matches!(operation, Operation::PutService(_)) {
                     node.services.insert(it.id.clone(), Service { modify_index, ..it.clone() });
                 } else {

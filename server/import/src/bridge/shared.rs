@@ -1,0 +1,117 @@
+//! External nodes that are real on both sides, as after an import. The bridge changes none of their real rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Catalog, Check, FAILURE_SUFFIX, Node, Row, Side};
+use crate::journal::Journal;
+use crate::object::{Id, Kind};
+
+/// The rows that both sides have had, by node and in lower case. A side that lacks such a row has deleted it, and
+/// gets no copy.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+pub(crate) struct Shared(BTreeMap<String, BTreeSet<Row>>);
+
+impl Shared {
+    /// The rows among the objects that an import has written.
+    pub(crate) fn imported(journal: &Journal) -> Self {
+        let mut shared = Self::default();
+        for Id { kind, name } in journal.copies() {
+            match (kind, name.split_once('/')) {
+                (Kind::Node, _) => shared.add(name, [Row::Node]),
+                (Kind::Service, Some((node, id))) => shared.add(node, [Row::Service(id.into())]),
+                (Kind::Check, Some((node, id))) => shared.add(node, [Row::Check(id.into())]),
+                _ => {}
+            }
+        }
+        shared
+    }
+
+    pub(super) fn add(&mut self, node: &str, rows: impl IntoIterator<Item = Row>) {
+        self.0.entry(node.to_owned()).or_default().extend(rows);
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        other.0.into_iter().for_each(|(node, rows)| self.add(&node, rows));
+    }
+
+    pub(super) fn has(&self, node: &str, row: &Row) -> bool {
+        self.0.get(node).is_some_and(|it| it.contains(row))
+    }
+
+    pub(super) fn learn(&mut self, [consul, tribune]: [&Catalog; 2]) {
+        for (key, node) in consul.nodes.iter().filter(|it| it.1.is_external()) {
+            if let Some(other) = tribune.nodes.get(key).filter(|it| it.is_external()) {
+                self.add(key, &node.real_rows() & &other.real_rows());
+            }
+        }
+    }
+
+    /// The rows that neither side shows.
+    pub(super) fn unseen(&self, catalogs: [&Catalog; 2]) -> Vec<(String, Row)> {
+        let mut all = Vec::new();
+        for (key, rows) in &self.0 {
+            let nodes = catalogs.iter().filter_map(|it| it.nodes.get(key));
+            let seen = nodes.flat_map(Node::real_rows).collect();
+            all.extend(rows.difference(&seen).map(|it| (key.clone(), it.clone())));
+        }
+        all
+    }
+
+    pub(super) fn forget(&mut self, node: &str, row: &Row) {
+        self.0.entry(node.to_owned()).or_default().remove(row);
+        self.0.retain(|_, it| !it.is_empty());
+    }
+
+    /// The rows of `original` that the real `node` on `side` should show: the services that it has not deleted, and
+    /// the checks of those that are copies. Other checks appear only while they fail, under ids of their own.
+    pub(super) fn wanted(&self, original: &Node, node: &Node, side: Side) -> Node {
+        let (key, real) = (node.head.name.to_lowercase(), node.real_rows());
+        let mut wanted = Node::default();
+        for mut service in original.mirrored().cloned() {
+            if service.address.is_empty() && original.head.address != node.head.address {
+                service.address.clone_from(&original.head.address);
+            }
+            if node.services.contains_key(&service.id) || !self.has(&key, &service.row()) {
+                wanted.services.insert(service.id.clone(), service);
+            }
+        }
+        let copied = wanted.services.values().filter(|it| !real.contains(&it.row()));
+        let copied: BTreeSet<_> = copied.map(|it| &it.id).collect();
+        for check in original.checks.values().filter(|it| !it.is_copy()) {
+            let own = node.checks.get(&check.id).filter(|it| !it.is_copy());
+            let is_of_copy = copied.contains(&check.service);
+            // The import leads from Consul to Tribune, so an old failure must not return to Consul.
+            let is_shared = self.has(&key, &check.row());
+            let crosses = match side {
+                Side::Tribune => own.map_or(!is_shared, |it| it.status != check.status),
+                Side::Consul => check.service.is_empty() && !copied.is_empty() && !is_shared,
+            };
+            if is_of_copy && own.is_none() {
+                wanted.checks.insert(check.id.clone(), check.clone());
+            } else if (is_of_copy || crosses) && check.status != "passing" {
+                let id = format!("{}{FAILURE_SUFFIX}", check.id);
+                wanted.checks.insert(id.clone(), Check { id, ..check.clone() });
+            }
+        }
+        wanted
+    }
+
+    /// Whether `node` has a real row that differs from the `other` node of its name, and that no copy will repair.
+    pub(super) fn differs(&self, node: &Node, other: Option<&Node>) -> bool {
+        let key = node.head.name.to_lowercase();
+        let Some(other) = other else { return self.has(&key, &Row::Node) };
+        let mut checks = node.checks.values().filter(|it| !it.is_copy());
+        other.is_external()
+            && (node.head.address != other.head.address
+                || node.mirrored().any(|own| match other.services.get(&own.id) {
+                    Some(it) => !it.is_copy() && !it.resolves_like(own),
+                    None => self.has(&key, &own.row()),
+                })
+                || checks.any(|own| match other.checks.get(&own.id) {
+                    Some(it) => !it.is_copy() && it.status != own.status,
+                    None => self.has(&key, &own.row()),
+                }))
+    }
+}

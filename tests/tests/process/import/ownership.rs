@@ -1,0 +1,239 @@
+//! The bridge changes only what it wrote. The source is a real Consul, and both sides have access control.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tribune_tests::agent::{Agent, eventually};
+use tribune_tests::datacenter::{Datacenter, Mode};
+
+use super::bridge::{Follower, follow, healthy, put, register, shows};
+use super::fleet::{CONSUL, RULES, TRIBUNE, server, servers};
+use super::{SHOP, get, import, value};
+
+/// The flags with the bridge's tokens, and `more`.
+fn flags(old: &Agent, more: &str) -> String {
+    format!("-consul={} -source-token={1} -token={1} {more}", old.http, SHOP[1])
+}
+
+fn as_root(old: &Agent, more: &str) -> String {
+    format!("-consul={} -source-token=root {more}", old.http)
+}
+
+fn bridge(old: &Agent, new: &Agent, more: &str) -> Follower {
+    let bridge = follow(new, flags(old, &format!("-only=services -write-to-consul {more}")).trim());
+    eventually("the session", || get(new, "session/list") != json!([]));
+    bridge
+}
+
+/// Registers a service, and perhaps a check, without a change of their node.
+fn add(agent: &Agent, node: &str, service: &Value, check: &Value) {
+    let body = json!({ "Node": node, "SkipNodeUpdate": true, "Service": service, "Check": check });
+    put(agent, "catalog/register", &body);
+}
+
+fn deregister(agent: &Agent, node: &str) {
+    put(agent, "catalog/deregister", &json!({ "Node": node }));
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn an_imported_node_gets_its_failures_and_stays_deleted() {
+    let [old, new] = &servers();
+    for name in ["a", "b", "c", "d"] {
+        register(old, name, name, "passing");
+    }
+    import(new, &as_root(old, "-only=catalog"), 0);
+    deregister(old, "a");
+    let mut first = bridge(old, new, "");
+    for (status, want) in [("critical", ""), ("passing", "d"), ("critical", "")] {
+        register(old, "d", "d", status);
+        shows(new, "d", want);
+    }
+    first.stop("INT");
+    deregister(old, "b");
+    deregister(new, "c");
+
+    // A standby lacks the import's file.
+    let _second = bridge(old, new, "-state-dir=data");
+    let status = import(new, &flags(old, "-status"), 2);
+    for want in ["a in Tribune is", "b in Tribune is", "c in Consul is", "d in Tribune is"] {
+        assert!(status.contains(want), "{status}");
+    }
+    assert_eq!([healthy(old, "a"), healthy(old, "b"), healthy(new, "c")], [""; 3]);
+
+    // After a deletion on both sides, the name is free.
+    deregister(old, "c");
+    deregister(old, "d");
+    import(new, &as_root(old, "-only=catalog -prune"), 0);
+    eventually("an empty record", || value(new, "service/bridge/shared").is_empty());
+    register(new, "a", "a", "passing");
+    shows(old, "a", "a*");
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn real_services_on_a_copy_stay_and_hide_no_other() {
+    let [old, new] =
+        &[CONSUL, TRIBUNE].map(|it| server(it, r#"service "vault" { policy = "deny" }"#, &[]));
+    let mut bridge = bridge(old, new, "");
+    for (from, to, node) in [(old, new, "x"), (new, old, "y")] {
+        register(from, node, "db", "passing");
+        shows(to, "db", &format!("{node}*"));
+        add(to, node, &json!({ "Service": "vault" }), &Value::Null);
+        deregister(from, node);
+        bridge.says(&format!("{node:?} stays"));
+        assert_eq!([healthy(to, "db"), healthy(to, "vault")], ["", node]);
+    }
+    register(old, "ext", "a", "passing");
+    shows(new, "a", "ext*");
+    register(new, "ext", "b", "passing");
+    shows(old, "b", "ext*");
+    import(new, &flags(old, "-status"), 0);
+    assert_eq!(healthy(new, "a"), "ext*");
+
+    bridge.stop("INT");
+    assert_eq!(bridge.log().matches(" stays in ").count(), 2);
+    import(new, &flags(old, "-remove-copies -write-to-consul"), 0);
+    assert_eq!(["vault", "a", "b"].map(|it| healthy(old, it)), ["y", "ext", ""]);
+    assert_eq!(["vault", "a", "b"].map(|it| healthy(new, it)), ["x", "", "ext"]);
+    assert_eq!(get(new, "catalog/node/old"), Value::Null);
+    import(new, &as_root(old, "-remove-copies -write-to-consul"), 0);
+    assert_eq!(get(old, "catalog/node/new"), Value::Null);
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn keys_follow_a_restored_snapshot() {
+    let [old, new] = &servers();
+    for n in 0..5 {
+        let set =
+            |it| json!({ "KV": { "Verb": "set", "Key": format!("{n}/{it}"), "Value": "MQ==" } });
+        put(old, "txn", &(0..60).map(set).collect());
+    }
+    let file = old.dir().join("old.snap");
+    let snapshot = |verb| {
+        let mut command = Command::new(&old.binary);
+        command.args(["snapshot", verb, &format!("-http-addr={}", old.http)]).arg(&file);
+        assert!(command.output().unwrap().status.success());
+    };
+    snapshot("save");
+    old.call("DELETE", "/v1/kv/1/1", b"");
+    old.put("/v1/kv/2/1", "bad");
+    old.put("/v1/kv/3/new", "bad");
+    let follower = follow(new, &as_root(old, "-only=kv -interval=100ms"));
+    follower.says("Following");
+    // The import must not see the smaller index between the restore and the next write.
+    follower.signal("STOP");
+    old.put("/v1/kv/b", "1");
+    snapshot("restore");
+    old.put("/v1/kv/b", "2");
+    follower.signal("CONT");
+    eventually("the old keys", || {
+        ["1/1", "2/1", "3/new", "b"].map(|it| value(new, it)) == ["1", "1", "", "2"]
+    });
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn copies_without_a_source_are_adopted_and_wrong_clusters_are_refused() {
+    let [old, new, third] = &[CONSUL, TRIBUNE, CONSUL].map(|it| server(it, "", &[]));
+    register(old, "kept", "db", "passing");
+    for node in ["gone", "kept"] {
+        let service = json!({ "Service": "db", "Meta": { "tribune-copy": "0" } });
+        let body = json!({ "Node": node, "Address": "192.0.2.1", "NodeMeta": { "tribune-copy": node }, "Service": service });
+        put(new, "catalog/register", &body);
+    }
+    let bridge = bridge(old, new, "");
+    shows(new, "db", "kept*");
+    eventually("the source", || {
+        get(new, "catalog/node/kept").to_string().contains(&old.server.to_string())
+    });
+    drop(bridge);
+    for (from, to, want) in [
+        (old, old, "not the address of an agent of Tribune"),
+        (old, third, "not the address of an agent of Tribune"),
+        (new, new, "the same cluster"),
+        (third, new, "copies from another cluster"),
+    ] {
+        follow(to, &flags(from, "-only=services")).says(want);
+    }
+    assert_eq!([old, new, third].map(|it| healthy(it, "db")), ["kept", "kept*", ""]);
+    import(third, &as_root(old, "-only=catalog"), 0);
+    assert_eq!(healthy(third, "db"), "kept");
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_write_limit_delays_copies_and_fails_none() {
+    let limit = r#"-hcl=limits { request_limits { mode = "enforcing", write_rate = 10 } }"#;
+    let (old, new) = (&server(CONSUL, "", &[]), &server(TRIBUNE, "", &[limit]));
+    (0..40).for_each(|n| register(old, &format!("m{n}"), "db", "passing"));
+    let bridge = bridge(old, new, "");
+    eventually("all copies", || healthy(new, "db").split(' ').count() == 40);
+    assert!(!bridge.log().contains("cannot update"));
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_new_spelling_a_new_name_and_the_status_of_an_oversized_row_cross() {
+    let [old, new] = &servers();
+    let _bridge = bridge(old, new, "");
+    for (from, to, name) in [(old, new, "x"), (new, old, "y")] {
+        let (id, copy) = (name.to_uppercase(), format!("{name}*"));
+        let check = |status, len| json!({ "Name": name, "ServiceID": id, "Status": status, "Output": "x".repeat(len) });
+        register(from, name, name, "passing");
+        shows(to, name, &copy);
+        let mut service =
+            json!({ "ID": id, "Service": name, "Port": 81, "EnableTagOverride": true });
+        let delete = json!({ "Service": { "Verb": "delete", "Node": name, "Service": { "ID": name, "Service": name } } });
+        put(
+            from,
+            "txn",
+            &json!([delete, { "Service": { "Verb": "set", "Node": name, "Service": service } }]),
+        );
+        eventually("one instance", || {
+            let all = get(to, &format!("catalog/service/{name}"));
+            all[0]["ServiceEnableTagOverride"] == true && all[1].is_null()
+        });
+        add(from, name, &service, &check("critical", 600_000));
+        shows(to, name, "");
+        add(from, name, &service, &check("passing", 0));
+        shows(to, name, &copy);
+
+        let renamed = format!("{name}2");
+        service["Service"] = json!(renamed);
+        add(from, name, &service, &check("passing", 0));
+        eventually("the check", || get(to, &format!("health/checks/{renamed}")) != json!([]));
+        service["Meta"] = json!(BTreeMap::from_iter((0..64).map(|it| (format!("k{it}"), ""))));
+        add(from, name, &service, &check("critical", 0));
+        shows(to, &renamed, "");
+    }
+    assert!(import(new, &flags(old, "-status"), 2).contains("y in Consul"));
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_client_agent_of_a_secure_datacenter_tells_an_empty_copy_from_one_with_hidden_rows() {
+    let (old, datacenter) = (&server(CONSUL, "", &[]), Datacenter::start(Mode::Secure));
+    let new = &datacenter.client;
+    let put = |path, body: Value| assert_eq!(new.put(path, body.to_string()).status, 200);
+    let node = |name| new.get(&format!("/v1/catalog/node/{name}")).json();
+    let rules = format!(r#"{RULES} service "vault" {{ policy = "deny" }}"#);
+    put("/v1/acl/policy", json!({ "Name": "bridge", "Rules": rules }));
+    put("/v1/acl/token", json!({ "SecretID": SHOP[1], "Policies": [{ "Name": "bridge" }] }));
+    let bridge = follow(new, &flags(old, "-only=services -write-to-consul"));
+    for name in ["x", "y"] {
+        register(old, name, "db", "passing");
+        eventually("the copy", || !node(name).is_null());
+    }
+    put(
+        "/v1/catalog/register",
+        json!({ "Node": "x", "SkipNodeUpdate": true, "Service": { "Service": "vault" } }),
+    );
+    ["x", "y"].iter().for_each(|it| deregister(old, it));
+    bridge.says(r#""x" stays"#);
+    eventually("the deletion", || node("y").is_null());
+    assert!(node("x")["Services"]["vault"].is_object());
+    import(new, &flags(old, "-status"), 0);
+}

@@ -307,7 +307,7 @@ async fn the_children_of_a_stopped_program_get_sigterm_and_time_to_clean_up() {
         command.args(["-c", &line]).stdout(writer).stderr(Stdio::null());
         let group = ProcessGroup::spawn(command).unwrap();
         output.read_exact(&mut [0]).unwrap();
-        group.stop(tokio::time::sleep(Duration::from_secs(10))).await.unwrap();
+        group.stop(sleep(Duration::from_secs(10))).await.unwrap();
         assert!(io::read_to_string(output).unwrap().starts_with("done"), "{line}");
     }
 }

@@ -102,6 +102,9 @@ pub(super) struct Check {
     /// Empty: it is a check of the node.
     #[serde(rename = "ServiceID")]
     pub(super) service: String,
+    /// Consul updates it only when the check is written.
+    #[serde(skip_serializing)]
+    pub(super) service_name: String,
     pub(super) modify_index: u64,
 }
 
@@ -265,6 +268,7 @@ impl Check {
         old.is_none_or(Self::is_copy).then(|| Self {
             id: self.copy_id().to_owned(),
             notes: format!("{COPY_NOTE}{}", shorten(&self.notes)),
+            service_name: old.map(|it| it.service_name.clone()).unwrap_or_default(),
             output: shorten(&self.output).to_owned(),
             modify_index: old.map_or(0, |it| it.modify_index),
             ..self.clone()

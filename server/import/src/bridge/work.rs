@@ -68,27 +68,31 @@ impl Work {
             checks.entry(&check.service).or_default().push(check);
         }
         let (mut kept, mut statuses) = (BTreeSet::new(), Vec::new());
-        let mut put_checks = |service: &str, rewrites: bool| {
+        let mut put_checks = |service: &str| {
             let all = checks.remove(service).unwrap_or_default();
             kept.extend(all.iter().map(|it| it.copy_id()));
             let mut new: Vec<_> =
                 all.iter().filter_map(|it| it.copy(old.checks.get(it.copy_id()))).collect();
-            new.retain(|it| rewrites || old.checks.get(&it.id) != Some(it));
+            let is_renamed = |it: &Check| {
+                old.services.get(service).is_some_and(|own| own.name != it.service_name)
+            };
+            new.retain(|it| is_renamed(it) || old.checks.get(&it.id) != Some(it));
             statuses.extend(new.iter().filter_map(|it| new_status(it, old)));
             // The others follow in a later transaction.
             new.sort_by_key(|it| it.status == "passing");
             new.into_iter().take(CHECKS_MAX).map(Operation::PutCheck)
         };
-        let base = put_checks("", false).collect();
+        let base = put_checks("").collect();
         let (mut steps, mut services) = (Vec::new(), BTreeSet::new());
         for service in wanted.mirrored() {
             let present = old.services.get(&service.id);
             if present.is_none_or(Service::is_copy) || !old.is_copy() {
                 services.insert(&*service.id);
                 let put = service.copy(present).map(Operation::PutService);
-                // Consul gives a check the name and the tags of its service only when the check is written.
-                let checks = put_checks(&service.id, put.is_some());
-                let operations: Vec<_> = put.into_iter().chain(checks).collect();
+                let mut operations: Vec<_> = put_checks(&service.id).collect();
+                // In Tribune, a new name or tag of a service changes the indexes of its checks.
+                let place = if present.is_some() { operations.len() } else { 0 };
+                operations.splice(place..place, put);
                 steps
                     .extend((!operations.is_empty()).then_some(Step { operations, missing: None }));
             }

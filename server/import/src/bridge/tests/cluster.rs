@@ -244,6 +244,11 @@ impl Cluster {
                     .then_some(())?;
                 if matches!(operation, Operation::PutService(_)) {
                     node.services.insert(it.id.clone(), Service { modify_index, ..it.clone() });
+                    for check in node.checks.values_mut().filter(|check| check.service == it.id) {
+                        if self.side == Side::Tribune {
+                            check.modify_index = modify_index;
+                        }
+                    }
                 } else {
                     node.checks.retain(|_, check| check.service != it.id);
                 }
@@ -254,7 +259,9 @@ impl Cluster {
                 let has_service = it.service.is_empty() || node.services.contains_key(&it.service);
                 (old == it.modify_index && has_service).then_some(())?;
                 if matches!(operation, Operation::PutCheck(_)) {
-                    node.checks.insert(it.id.clone(), Check { modify_index, ..it.clone() });
+                    let service_name = it.service.clone();
+                    node.checks
+                        .insert(it.id.clone(), Check { modify_index, service_name, ..it.clone() });
                 }
             }
         }

@@ -53,7 +53,7 @@ pub(super) fn key(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     };
     let mut pair = None;
     if !key.is_empty() {
-        let source = Source::key(&cleaned(key))?;
+        let source = Source::key(key)?;
         let answer = run.read(&source);
         pair = answer.as_ref().and_then(|it| items(it).first().cloned());
         if name == "key" && answer.is_some() {
@@ -67,27 +67,12 @@ pub(super) fn key(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     Ok(value.filter(Value::is_truthy).unwrap_or_else(|| string(default)))
 }
 
-/// Resolves empty parts, `.` and `..`, as the HTTP API does for the original.
-fn cleaned(query: &str) -> String {
-    let (path, options) = query.split_at(query.find(['@', '?']).unwrap_or(query.len()));
-    let mut parts = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => _ = parts.pop(),
-            _ => parts.push(part),
-        }
-    }
-    parts.extend(path.ends_with('/').then_some(""));
-    parts.join("/") + options
-}
-
 pub(super) fn keys(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let [prefix] = texts(args)?[..] else { return Err(unfit(args)) };
     if prefix.is_empty() {
         return Ok(list([]));
     }
-    let source = Source::prefix(&cleaned(prefix))?;
+    let source = Source::prefix(prefix)?;
     let is_listed = |pair: &&Value| {
         let key = text(pair, "Key");
         let is_deep = matches!(name, "ls" | "safeLs") && key.contains('/');

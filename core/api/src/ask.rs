@@ -7,6 +7,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use tribune_acl::Caller;
 use tribune_base::id::Index;
+pub(crate) use tribune_base::text::parse_bool;
 use tribune_base::time::Duration;
 use tribune_state::Entry;
 
@@ -283,15 +284,6 @@ fn parse_u64(text: &str) -> Result<u64, Error> {
         return Err(invalid("invalid syntax"));
     }
     text.parse().map_err(|_| invalid("value out of range"))
-}
-
-/// Parses a boolean in the spellings that the original accepts.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Text files as editors and shells save them: UTF-8 with or without a byte order mark, and UTF-16.
+//! Text as people write it: booleans, and files in UTF-8, with or without a byte order mark, or in UTF-16.
 
 use std::borrow::Cow;
 
@@ -43,6 +43,15 @@ fn after(valid: &[u8], encoding: &'static str) -> NotText {
 }
 
 const MARK: &str = "\u{feff}";
+
+/// Parses a boolean in one of Go's forms.
+pub fn parse_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+        _ => None,
+    }
+}
 
 #[test]
 fn each_encoding_gives_the_same_text() {

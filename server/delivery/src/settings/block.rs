@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Map, Value};
+pub use tribune_base::text::parse_bool as boolean;
 use tribune_base::{duration, hcl};
 use tribune_client::supervisor::signals;
 
@@ -176,14 +177,5 @@ fn plain(value: Value) -> Option<String> {
         Value::String(text) => Some(text),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
-    }
-}
-
-/// Parses a boolean in one of Go's forms.
-pub fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
     }
 }

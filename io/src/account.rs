@@ -327,7 +327,7 @@ impl Account {
         self.lock().crowded.is_some_and(|it| it.elapsed() <= WAIT_MAX)
     }
 
-    fn has_lacked(&self) -> bool {
+    pub(crate) fn has_lacked(&self) -> bool {
         self.lock().lacked.is_some_and(|it| it.elapsed() <= WAIT_MAX)
     }
 

@@ -11,7 +11,7 @@ use tribune_api::memory::{self, Purpose};
 use tribune_base::time::Duration;
 
 use super::Api;
-use crate::account::Share;
+use crate::account::{Share, WAIT_MAX};
 use crate::edge::turns::Name;
 use crate::limit::{Admitted, Refusal, SPARE_MAX};
 
@@ -21,12 +21,13 @@ pub(super) async fn admit_later(
     from: SocketAddr,
     has_tls: bool,
 ) -> Result<(Admitted, Option<Share>), Refusal> {
-    api.agent.protection().account().on_crowded();
-    let deadline = Instant::now() + WAIT_MAX;
+    let (account, start) = (api.agent.protection().account(), Instant::now());
+    account.on_crowded();
+    let wait_max = || if account.has_lacked() { WAIT_MAX } else { SHORT_WAIT_MAX };
     loop {
         sleep(Duration::from_millis(2)).await;
         match api.admit(from, has_tls) {
-            Err(Refusal::Agent) if Instant::now() < deadline => {}
+            Err(Refusal::Agent) if start.elapsed() < wait_max() => {}
             result => return result,
         }
     }
@@ -59,8 +60,8 @@ impl SpareLists {
     }
 }
 
-/// That is enough for stalled readers to lose their connections.
-const WAIT_MAX: Duration = Duration::from_millis(600);
+/// That is enough for stalled readers to lose their connections. Requests that lack room can take longer to end.
+const SHORT_WAIT_MAX: Duration = Duration::from_millis(600);
 
 #[test]
 fn many_lists_leave_spare_connections_for_other_lists_and_for_keys() {

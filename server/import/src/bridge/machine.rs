@@ -118,7 +118,7 @@ impl Bridge {
                 self.views[side as usize].resumes = Some(now + LIMIT_PAUSE);
             }
             Outcome::Failed(_) => {
-                _ = self.attempts.entry(key).and_modify(|it| it.has_failed = true)
+                _ = self.attempts.entry(key).and_modify(|it| it.has_failed = true);
             }
         }
     }

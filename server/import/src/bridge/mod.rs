@@ -102,7 +102,7 @@ async fn mirror(
         match record::load(&apis[Side::Tribune as usize]).await {
             Ok(it) => break it,
             Err(error) => {
-                log.remind(format!("The bridge waits, because it cannot read Tribune: {error}"))
+                log.remind(format!("The bridge waits, because it cannot read Tribune: {error}"));
             }
         }
         sleep(TICK).await;
@@ -146,11 +146,11 @@ async fn mirror(
             }
             match outcome {
                 Outcome::Kept if kept.insert((side, node.clone())) => {
-                    log.note(&kept_note(side, &node))
+                    log.note(&kept_note(side, &node));
                 }
                 Outcome::Sent | Outcome::Kept => {}
                 Outcome::Limited => {
-                    log.remind(format!("A rate limit delays the copies in {side}."))
+                    log.remind(format!("A rate limit delays the copies in {side}."));
                 }
                 Outcome::Failed(error) => log.remind(format!(
                     "The bridge cannot update the node {node:?} in {side}: {error}"

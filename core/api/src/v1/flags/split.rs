@@ -29,7 +29,7 @@ pub(super) fn choose<'a>(
     let first = &**arguments.first()?;
     match (hash, first) {
         (Hash::Text, Value::Null | Value::Array(_)) => {
-            subject = [input.name, user?].concat().into()
+            subject = [input.name, user?].concat().into();
         }
         (Hash::Text, _) => subject = first.as_str()?.into(),
         (Hash::Cbor, Value::Null) => return None,

@@ -165,8 +165,8 @@ impl World {
             0 => cluster.is_down = true,
             1 | 2 => _ = cluster.hidden.insert(name.to_owned()),
             3 => {
-                (self.bridge, self.observations) =;
-                    (Bridge::new(true, self.record.clone()), Default::default())
+                (self.bridge, self.observations) =
+                    (Bridge::new(true, self.record.clone()), Default::default());
             }
             4 => cluster.allowance = Some(1),
             // Both addresses lead to this side.

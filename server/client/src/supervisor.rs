@@ -10,6 +10,7 @@ mod recipients;
 pub mod signals;
 pub mod terminal;
 
+use std::fs::File;
 use std::io::{self, IsTerminal as _, PipeWriter, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Stdio};
@@ -24,7 +25,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use life::{Census, Life, Step};
-use recipients::Process;
+use recipients::{Process, Readiness, Request};
 use signals::{STOPPING, Signals};
 use terminal::Terminal;
 
@@ -38,8 +39,12 @@ pub struct ProcessGroup {
     /// Whether the leader was started as a shell. It decides if `/proc` cannot be read.
     is_shell: bool,
     life: Life,
-    /// The processes below the shells that were asked to end.
+    /// The processes that were asked to end.
     draining: Vec<Pid>,
+    /// The last signal that has asked them.
+    ending: Option<Signal>,
+    /// The shells that are suspended, each with its [`Request::Hold`].
+    held: Vec<(Pid, Signal, Vec<Pid>)>,
     /// The status of such a process that has outlived its shell.
     orphan_status: Option<ExitStatus>,
     adopts_orphans: bool,
@@ -64,6 +69,14 @@ pub enum Outcome {
     Interrupted(Signal),
 }
 
+/// The standard input of this process, or an empty one. It never looks like that of a command in the background.
+pub fn input(is_inherited: bool) -> io::Result<Stdio> {
+    if is_inherited && !proc::has_background_input("self") {
+        return Ok(Stdio::inherit());
+    }
+    File::options().read(true).write(true).open("/dev/null").map(Stdio::from)
+}
+
 impl ProcessGroup {
     /// Starts a program that never gets the terminal, and may leave daemons behind.
     pub fn spawn(mut command: Command) -> io::Result<Self> {
@@ -77,6 +90,8 @@ impl ProcessGroup {
             is_shell: proc::is_shell(&command.as_std().get_program().to_string_lossy()),
             life: Life::new(None),
             draining: Vec::new(),
+            ending: None,
+            held: Vec::new(),
             orphan_status: None,
             adopts_orphans: false,
             guard,
@@ -92,8 +107,13 @@ impl ProcessGroup {
     pub fn start(command: Command, terms: Terms) -> io::Result<Self> {
         let mut group = Self::spawn(command)?;
         group.life = Life::new(terms.leftover_grace);
-        group.terminal =
-            Terminal::open(group.groups[0], terms.has_input && io::stdin().is_terminal());
+        // A script or a pipeline around this process needs the terminal too.
+        let is_whole_job =
+            nix::unistd::getpgrp() == nix::unistd::getpid() && io::stdout().is_terminal();
+        group.terminal = Terminal::open(
+            group.groups[0],
+            terms.has_input && is_whole_job && io::stdin().is_terminal(),
+        );
         Ok(group)
     }
 
@@ -117,11 +137,11 @@ impl ProcessGroup {
         if signal == Signal::CONT {
             return self.broadcast(signal);
         }
-        let is_ending = STOPPING.contains(&signal);
-        if is_ending {
-            self.prepare_end(signal);
+        if STOPPING.contains(&signal) {
+            self.ask_to_end(signal);
+        } else {
+            self.tell(signal);
         }
-        self.tell(signal, is_ending);
     }
 
     /// Lets [`wait`](Self::wait) send a signal as soon as the program can handle it.
@@ -129,16 +149,15 @@ impl ProcessGroup {
         self.life.on_reload(signal, Instant::now());
     }
 
-    /// Sends a signal to all processes. After `grace`, [`wait`](Self::wait) kills those that still run.
+    /// Asks the program to end. [`wait`](Self::wait) then asks the other processes, and kills all after `grace`.
     pub fn begin_stop(&mut self, signal: Option<Signal>, grace: Duration) {
-        self.prepare_end(signal.unwrap_or(Signal::TERM));
         self.life.on_stop(grace, Instant::now());
         if let Some(signal) = signal {
-            self.broadcast(signal);
+            self.ask_to_end(signal);
         }
     }
 
-    /// Sends SIGTERM to all processes, and SIGKILL to those that still run when `grace` completes.
+    /// Stops the program with SIGTERM, and kills the processes that still run when `grace` completes.
     pub async fn stop(mut self, grace: impl Future) -> io::Result<ExitStatus> {
         self.begin_stop(Some(Signal::TERM), Duration::MAX);
         tokio::select! {
@@ -153,15 +172,18 @@ impl ProcessGroup {
     /// Waits for the end of the program. Cancel safe.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         loop {
+            self.release_shells();
             let has_leader = self.leader.try_wait()?.is_none();
             let census = self.census(has_leader);
             match self.life.next(census, Instant::now()) {
-                Step::Tell(signal) => self.tell(signal, false),
+                Step::Tell(signal) => self.tell(signal),
+                Step::Sweep => self.sweep(),
                 Step::Broadcast(signal) => self.broadcast(signal),
                 Step::End => return self.finish().await,
-                step @ (Step::Wait | Step::Poll) => tokio::select! {
+                step @ (Step::Wait | Step::Poll | Step::Doze) => tokio::select! {
                     _ = self.leader.wait(), if has_leader => {}
-                    () = sleep(POLL_INTERVAL), if step == Step::Poll => {}
+                    () = sleep(POLL_INTERVAL), if step == Step::Poll || !self.held.is_empty() => {}
+                    () = sleep(DOZE_INTERVAL), if step == Step::Doze => {}
                     never = Terminal::serve(self.terminal.as_mut()) => match never {},
                 },
             }
@@ -198,10 +220,9 @@ impl ProcessGroup {
     fn census(&mut self, has_leader: bool) -> Census {
         if has_leader {
             let (leader, reload) = (self.groups[0], self.life.reload());
-            let is_ready = reload.is_none_or(|signal| {
-                self.members().is_none_or(|it| recipients::is_handled(&it, leader, signal))
-            });
-            return Census::Leader { is_ready };
+            let readiness =
+                reload.and_then(|it| Some(recipients::readiness(&self.members()?, leader, it)));
+            return Census::Leader(readiness.unwrap_or(Readiness::Ready));
         }
         let census = match self.members() {
             Some(all) if all.is_empty() => Census::Empty,
@@ -209,40 +230,86 @@ impl ProcessGroup {
             None if !self.adopts_orphans || !self.is_shell => Census::Leftovers,
             Some(_) | None => Census::Draining,
         };
-        for group in &self.groups {
-            while let Ok(Some((id, status))) = waitpgid(*group, WaitOptions::NOHANG) {
-                if self.draining.contains(&id) && self.orphan_status.is_none_or(|it| it.success()) {
-                    self.orphan_status = Some(ExitStatus::from_raw(status.as_raw()));
+        for group in self.groups.clone() {
+            while let Ok(Some((id, status))) = waitpgid(group, WaitOptions::NOHANG) {
+                if self.draining.contains(&id) {
+                    self.note_status(status.as_raw());
                 }
             }
         }
         census
     }
 
+    /// Keeps the first failure. A death by the request to end is none.
+    fn note_status(&mut self, raw: i32) {
+        let is_requested =
+            self.ending.into_iter().chain([Signal::TERM]).any(|it| it.as_raw() == raw);
+        if !is_requested && self.orphan_status.is_none_or(|it| it.success()) {
+            self.orphan_status = Some(ExitStatus::from_raw(raw));
+        }
+    }
+
     /// The processes that run. `None`: there are some, but `/proc` does not show them.
     fn members(&mut self) -> Option<Vec<Process>> {
+        // The id of a group that has ended may be used again.
+        let leader = self.groups[0];
+        self.groups.retain(|it| *it == leader || test_kill_process_group(*it).is_ok());
         if self.groups.iter().all(|it| test_kill_process_group(*it).is_err()) {
             return Some(Vec::new());
         }
         proc::members(&mut self.groups)
     }
 
-    /// Notes which processes will drain. When their shell ends, they become children of this process, which so learns
-    /// their exit codes.
-    fn prepare_end(&mut self, signal: Signal) {
-        let members = self.members().unwrap_or_default();
-        let told = recipients::of_ending(&members, self.groups[0], signal);
-        self.draining.extend(told.iter().filter(|it| !it.is_wrapper(signal)).map(|it| it.id));
-        self.adopts_orphans = set_child_subreaper(Some(getpid())).is_ok();
-    }
-
     // Signals fail if their processes have already ended.
 
-    fn tell(&mut self, signal: Signal, is_ending: bool) {
-        let choose = if is_ending { recipients::of_ending } else { recipients::of_notice };
+    /// When their shell ends, the processes that drain become children of this process, which so learns their exit codes.
+    fn ask_to_end(&mut self, signal: Signal) {
+        self.ending = Some(signal);
+        self.adopts_orphans = set_child_subreaper(Some(getpid())).is_ok();
+        let Some(members) = self.members().filter(|it| !it.is_empty()) else {
+            return self.tell(signal);
+        };
+        if let Some(guard) = &mut self.guard {
+            // It cannot find a group whose parent has ended.
+            self.groups[1..].iter().for_each(|it| _ = writeln!(guard.input, "{}", it.as_raw_pid()));
+        }
+        for (id, request) in recipients::of_ending(&members, self.groups[0], signal) {
+            self.draining.push(id);
+            match request {
+                Request::Send(signal) => _ = kill_process(id, signal),
+                Request::Hold(signal, awaited) => {
+                    _ = kill_process(id, Signal::STOP);
+                    self.held.retain(|it| it.0 != id);
+                    self.held.push((id, signal, awaited));
+                }
+                Request::Await => {}
+            }
+        }
+    }
+
+    fn release_shells(&mut self) {
+        for (id, signal, awaited) in std::mem::take(&mut self.held) {
+            if self.members().iter().flatten().any(|it| awaited.contains(&it.id)) {
+                self.held.push((id, signal, awaited));
+            } else {
+                awaited.into_iter().filter_map(proc::status).for_each(|it| self.note_status(it));
+                _ = kill_process(id, signal).and_then(|()| kill_process(id, Signal::CONT));
+            }
+        }
+    }
+
+    fn sweep(&mut self) {
+        let Some(signal) = self.ending else { return };
+        let Some(members) = self.members() else { return self.broadcast(Signal::TERM) };
+        for process in members.iter().filter(|it| !self.draining.contains(&it.id)) {
+            _ = process.last_call(signal).map(|it| kill_process(process.id, it));
+        }
+    }
+
+    fn tell(&mut self, signal: Signal) {
         match self.members().filter(|it| !it.is_empty()) {
             Some(members) => {
-                for process in choose(&members, self.groups[0], signal) {
+                for process in recipients::of_notice(&members, self.groups[0], signal) {
                     _ = kill_process(process.id, signal);
                 }
             }
@@ -252,6 +319,8 @@ impl ProcessGroup {
     }
 
     fn broadcast(&mut self, signal: Signal) {
+        // This finds the newest groups.
+        self.members();
         self.groups.iter().for_each(|it| _ = kill_process_group(*it, signal));
         if signal == Signal::KILL {
             // The leader may have left its group.
@@ -263,7 +332,6 @@ impl ProcessGroup {
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if !self.life.has_ended() {
-            self.members();
             self.broadcast(Signal::KILL);
         }
         if self.adopts_orphans {
@@ -272,7 +340,7 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// A shell that reads the id of a group, and kills the group at the end of its standard input.
+/// A shell that reads the ids of groups, and kills them at the end of its standard input.
 #[derive(Debug)]
 struct Guard {
     shell: Child,
@@ -283,9 +351,11 @@ impl Guard {
     /// `None` in an image without a shell.
     fn spawn() -> io::Result<Option<Self>> {
         let (reader, input) = io::pipe()?;
-        let script = "trap '' HUP INT TERM; read id || exit; read end; kill -KILL -$id";
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", script]).process_group(0);
+        shell
+            .args(["-c", "eval \"$GUARD\""])
+            .env("GUARD", include_str!("supervisor/guard.sh"))
+            .process_group(0);
         match shell.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             shell => Ok(Some(Self { shell: shell?, input })),
@@ -295,6 +365,9 @@ impl Guard {
 
 /// How often a group is examined. No event reports a new handler, or the end of its last process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The same while a start script runs, which may take long.
+const DOZE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[tokio::test]
 async fn the_children_of_a_stopped_program_get_sigterm_and_time_to_clean_up() {

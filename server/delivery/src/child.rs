@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tribune_client::program::{Program, ending};
-use tribune_client::supervisor::{ProcessGroup, Terms};
+use tribune_client::supervisor::{ProcessGroup, Terms, input};
 use tribune_io::tail::{self, Tail};
 
 use crate::template::Environment;
@@ -101,7 +101,9 @@ impl Command {
     /// Starts the program. What it leaves behind has `grace` to end.
     pub(crate) fn start(&self, grace: Duration) -> Result<ProcessGroup, String> {
         let terms = Terms { has_input: true, leftover_grace: Some(grace) };
-        ProcessGroup::start(self.prepare(None).into(), terms).map_err(|it| self.explain(&it))
+        let mut command = self.prepare(None);
+        command.stdin(input(true).map_err(|it| self.explain(&it))?);
+        ProcessGroup::start(command.into(), terms).map_err(|it| self.explain(&it))
     }
 }
 

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
 
 use tokio::sync::{Notify, mpsc, oneshot};
-use tribune_client::program::exit_code;
+use tribune_client::program::{ending, exit_code};
 use tribune_client::supervisor::signals::Signals;
 use tribune_client::supervisor::{ProcessGroup, Signal};
 
@@ -32,7 +32,7 @@ pub(crate) async fn run(
         let action = tokio::select! {
             biased;
             signal = signals.next() => supervisor.on_signal(signal),
-            code = end(&mut group) => supervisor.on_end(code),
+            code = end(&mut group, supervisor.is_steady()) => supervisor.on_end(code),
             Some(order) = orders.recv(), if supervisor.is_steady() => match order {
                 Order::Run { program, has_changes, done } => {
                     unanswered = Some(done);
@@ -66,13 +66,16 @@ pub(crate) async fn run(
 }
 
 /// Waits for the end of the program, removes it, and returns its exit code. Cancel safe.
-async fn end(running: &mut Option<ProcessGroup>) -> u8 {
+async fn end(running: &mut Option<ProcessGroup>, is_unasked: bool) -> u8 {
     let Some(group) = running else { return pending().await };
     let status = group.wait().await.expect("only the group waits for its leader");
     if group.was_killed() {
         Level::Warn.log("the program has not stopped in time, and is killed");
     }
     let is_interrupted = group.has_terminal() && status.signal() == Some(Signal::INT.as_raw());
+    if is_unasked && !is_interrupted && status.signal().is_some() {
+        Level::Warn.log(format!("the program has ended: {}", ending(status)));
+    }
     *running = None;
     if is_interrupted { INTERRUPTED } else { exit_code(status) }
 }

@@ -44,7 +44,7 @@ pub(crate) enum Action {
     Start(Program),
     Pass(Signal),
     Reload(Signal),
-    /// Send the signal to all its processes, and kill them after this time.
+    /// Ask it to end with the signal, and kill its processes after this time.
     Stop(Option<Signal>, Duration),
     ReadSettings,
     Exit(u8),

@@ -2,6 +2,7 @@
 //! the value.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::process;
 
 use clap::Args;
@@ -52,7 +53,10 @@ impl Elect {
             return Err(Failure::new("Election name must be specified").with_usage(Usage::Err));
         }
         let (Client { api, runtime, .. }, node) = Client::connect(&self.target, terminal)?;
-        let Some(program) = Program::from_args(after_dashes(&self.args), false) else {
+        let args = after_dashes(&self.args);
+        let is_line =
+            matches!(args, [it] if it.contains(char::is_whitespace) && !Path::new(it).is_file());
+        let Some(program) = Program::from_args(args, is_line) else {
             return runtime.block_on(self.show(&api, terminal));
         };
         let candidate =
@@ -60,6 +64,7 @@ impl Elect {
         runtime.block_on(async {
             let lock = Resource::Lock(self.key());
             let mut contender = Contender::new(&api, lock, candidate.clone(), self.timing).await?;
+            tribune_client::systemd::ready().unwrap_or_else(|it| terminal.note(it));
             let result = self.campaign(&mut contender, &candidate, &program, terminal).await;
             result.and(contender.leave().await)
         })

@@ -84,6 +84,7 @@ impl Lock {
         let name = self.name.clone().unwrap_or_else(default_name);
         client.runtime.block_on(async {
             let mut contender = Contender::new(&client.api, resource, name, self.timing).await?;
+            tribune_client::systemd::ready().unwrap_or_else(|it| terminal.note(it));
             let result = self.run_locked(&mut contender, &program, terminal).await;
             let left = contender.leave().await;
             result.and(left).inspect(|()| self.trace(terminal, "Cleanup succeeded"))

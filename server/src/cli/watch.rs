@@ -70,6 +70,7 @@ impl Watch {
         let mut watcher = Watcher::new(client.api.clone(), plan);
         client.runtime.block_on(async {
             let mut signals = Signals::new([]).map_err(|it| format!("Error watching: {it}"))?;
+            let mut is_ready = false;
             loop {
                 let step = tokio::select! {
                     signal = signals.next_of(&ENDING) => {
@@ -86,6 +87,9 @@ impl Watch {
                         continue;
                     }
                 };
+                if !std::mem::replace(&mut is_ready, true) {
+                    tribune_client::systemd::ready().unwrap_or_else(|it| terminal.note(it));
+                }
                 let Some(program) = &program else {
                     terminal.line(watch::write(&change.value, Some("    ")));
                     return Ok(());

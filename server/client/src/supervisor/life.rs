@@ -10,6 +10,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::Instant;
 
+use super::recipients::Readiness;
+
 #[derive(Debug)]
 pub(super) struct Life {
     phase: Phase,
@@ -18,6 +20,9 @@ pub(super) struct Life {
     leftover_grace: Option<Duration>,
     /// A signal that waits for its handler, until this time.
     reload: Option<(Signal, Instant)>,
+    /// When a stop reaches the processes that it has spared.
+    sweep_at: Option<Instant>,
+    has_swept: bool,
     pub(super) was_killed: bool,
 }
 
@@ -34,10 +39,8 @@ enum Phase {
 /// The most important process that still runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Census {
-    /// `is_ready`: the program handles the signal that waits.
-    Leader {
-        is_ready: bool,
-    },
+    /// With what the signal that waits would do.
+    Leader(Readiness),
     /// One that was asked to end.
     Draining,
     Leftovers,
@@ -51,6 +54,10 @@ pub(super) enum Step {
     Wait,
     /// Wait for a moment.
     Poll,
+    /// Wait for a longer moment.
+    Doze,
+    /// Ask the processes to end that were not yet asked.
+    Sweep,
     /// Send the signal to its recipients.
     Tell(Signal),
     /// Send the signal to all processes.
@@ -65,6 +72,8 @@ impl Life {
             deadline: None,
             leftover_grace,
             reload: None,
+            sweep_at: None,
+            has_swept: false,
             was_killed: false,
         }
     }
@@ -83,6 +92,7 @@ impl Life {
 
     /// A second stop can only shorten the grace.
     pub(super) fn on_stop(&mut self, grace: Duration, now: Instant) {
+        self.sweep_within(grace / 4 * 3, now);
         match self.phase {
             Phase::Running | Phase::Settling => self.enter(Phase::Stopping, grace, now),
             Phase::Stopping => {
@@ -92,23 +102,36 @@ impl Life {
         }
     }
 
+    fn sweep_within(&mut self, time: Duration, now: Instant) {
+        self.sweep_at = self.sweep_at.into_iter().chain(now.checked_add(time)).min();
+    }
+
     pub(super) fn next(&mut self, census: Census, now: Instant) -> Step {
         let is_due = self.deadline.is_some_and(|it| it <= now);
         let (phase, time, step) = match (self.phase, census, self.leftover_grace) {
             (Phase::Ended, ..)
             | (_, Census::Empty, _)
             | (Phase::Running, Census::Leftovers, None) => (Phase::Ended, Duration::MAX, Step::End),
-            (Phase::Running, Census::Leader { is_ready }, _) => {
+            (Phase::Running, Census::Leader(Readiness::Starting), _) => return Step::Doze,
+            (Phase::Running, Census::Leader(readiness), _) => {
                 let idle = if self.reload.is_some() { Step::Poll } else { Step::Wait };
-                let due = self.reload.take_if(|it| is_ready || it.1 <= now);
+                let due = self.reload.take_if(|it| readiness == Readiness::Ready || it.1 <= now);
                 return due.map_or(idle, |it| Step::Tell(it.0));
             }
             (Phase::Running, Census::Leftovers, _) => (Phase::Settling, SETTLING, Step::Poll),
             (Phase::Settling, _, Some(grace)) if is_due => {
+                self.has_swept = true;
                 (Phase::Stopping, grace, Step::Broadcast(Signal::TERM))
             }
             (Phase::Stopping, ..) if is_due => {
                 (Phase::Killed, DEATH_WAIT, Step::Broadcast(Signal::KILL))
+            }
+            (Phase::Stopping, ..) if !self.has_swept => {
+                if census == Census::Leftovers {
+                    self.sweep_within(SETTLING, now);
+                }
+                self.has_swept = self.sweep_at.is_some_and(|it| it <= now);
+                return if self.has_swept { Step::Sweep } else { Step::Poll };
             }
             (Phase::Killed, ..) if is_due => (Phase::Ended, Duration::MAX, Step::End),
             _ => return Step::Poll,
@@ -123,7 +146,7 @@ impl Life {
     }
 }
 
-/// A program that starts would die of a signal, and HAProxy ignores it while it reloads.
+/// A program that starts would die of a signal, and `haproxy` ignores it while it reloads.
 const HANDLER_WAIT: Duration = Duration::from_secs(5);
 
 const SETTLING: Duration = Duration::from_millis(100);
@@ -134,7 +157,7 @@ const DEATH_WAIT: Duration = Duration::from_secs(5);
 #[cfg(test)]
 mod tests {
     use super::Census::{Draining, Empty, Leader, Leftovers};
-    use super::Step::{Broadcast, End, Poll, Tell, Wait};
+    use super::Step::{Broadcast, End, Poll, Sweep, Tell, Wait};
     use super::*;
 
     const GRACE: Duration = Duration::from_secs(30);
@@ -165,15 +188,20 @@ mod tests {
         let (mut life, now) = (Life::new(None), Instant::now());
         check(&mut Life::new(None), now, &[(0, Leftovers, End)]);
         [Duration::MAX, GRACE, 2 * GRACE].into_iter().for_each(|it| life.on_stop(it, now));
-        let steps =
-            [(29, Leftovers, Poll), (30, Leftovers, Broadcast(Signal::KILL)), (35, Leftovers, End)];
+        let steps = [
+            (22, Draining, Poll),
+            (23, Draining, Sweep),
+            (29, Leftovers, Poll),
+            (30, Leftovers, Broadcast(Signal::KILL)),
+            (35, Leftovers, End),
+        ];
         check(&mut life, now, &steps);
     }
 
     #[test]
     fn a_reload_waits_a_while_for_its_handler_and_is_sent_once() {
         let (mut life, now) = (Life::new(None), Instant::now());
-        let [starting, ready] = [false, true].map(|is_ready| Leader { is_ready });
+        let [starting, ready] = [Readiness::Unknown, Readiness::Ready].map(Leader);
         for (second, census) in [(1, ready), (5, starting)] {
             life.on_reload(Signal::HUP, now);
             let steps =

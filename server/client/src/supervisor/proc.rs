@@ -1,10 +1,11 @@
 //! Reads the processes of a program from `/proc`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use rustix::process::{Pid, Signal};
 
-use super::recipients::{Process, bit};
+use super::recipients::{Kind, Process, bit};
 
 /// Some fields of `/proc/<id>/stat`.
 struct Stat {
@@ -44,6 +45,19 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
     Stat::read("self").is_some_and(|it| it.ignored & bit(signal) != 0)
 }
 
+/// Whether the standard input is `/dev/null`, opened only for reading. A shell gives that to a command with `&`.
+pub(super) fn has_background_input(name: &str) -> bool {
+    let path = format!("/proc/{name}/fd/0");
+    fs::read_link(&path).is_ok_and(|it| it.as_os_str() == "/dev/null")
+        && fs::symlink_metadata(&path).is_ok_and(|it| it.mode() & 0o200 == 0)
+}
+
+/// The raw status of a process that has ended, until its parent collects it.
+pub(super) fn status(id: Pid) -> Option<i32> {
+    let text = read(&format!("/proc/{}/stat", id.as_raw_pid()));
+    text.rsplit_once(") Z ")?.1.split_whitespace().nth(52 - 4)?.parse().ok()
+}
+
 pub(super) fn is_shell(program: &str) -> bool {
     matches!(
         program.rsplit('/').next(),
@@ -74,12 +88,33 @@ impl Stat {
     }
 
     fn process(&self) -> Process {
-        let words = read(&format!("/proc/{}/cmdline", self.id.as_raw_pid()));
-        let is_shell = words.split('\0').next().is_some_and(is_shell);
-        // A server may block a signal to read it from a descriptor. A shell blocks all while it starts a command.
-        let awaited = if is_shell { 0 } else { self.blocked & !self.ignored };
         let Self { id, parent, ignored, .. } = *self;
-        Process { id, parent, is_shell, handled: self.caught | awaited, ignored }
+        let name = id.as_raw_pid().to_string();
+        let words = read(&format!("/proc/{name}/cmdline"));
+        let program = words.split('\0').next().unwrap_or_default();
+        let is_bash =
+            || fs::read_link(format!("/proc/{name}/exe")).is_ok_and(|it| it.ends_with("bash"));
+        // A server may block a signal to read it from a descriptor. A shell blocks all while it starts a command.
+        let (kind, awaited) = match program.rsplit('/').next() {
+            _ if is_shell(program) => (if is_bash() { Kind::Bash } else { Kind::Shell }, 0),
+            Some("timeout") => (Kind::Timeout, 0),
+            // This call unblocks the signals for which it waits.
+            _ if read(&format!("/proc/{name}/wchan")).contains("sigtimedwait") => {
+                (Kind::Other, u64::MAX)
+            }
+            _ => (Kind::Other, self.blocked),
+        };
+        // bash always ignores SIGQUIT.
+        let marks = bit(Signal::INT) | if kind == Kind::Other { bit(Signal::QUIT) } else { 0 };
+        let is_in_background = ignored & marks != 0 || has_background_input(&name);
+        Process {
+            id,
+            parent,
+            kind,
+            is_in_background,
+            handled: self.caught | (awaited & !ignored),
+            ignored,
+        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! The steps that `lock` and `elect` share: wait for a resource, run a program while it is held, release it.
 
 use std::future::pending;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tribune_base::duration;
 use tribune_client::supervisor::signals::{ENDING, Signals};
-use tribune_client::supervisor::{Outcome, ProcessGroup, Terms};
+use tribune_client::supervisor::{Outcome, ProcessGroup, Terms, input};
 
 use super::resource::{LockError, RETRY, Resource};
 use crate::cli::terminal::Failure;
@@ -122,8 +122,7 @@ impl Contender {
         let Self { resource, settings, session, signals } = self;
         let failed = |error| format!("Error starting handler: {}", program.explain(&error));
         let mut command = program.command();
-        let input = if has_input { Stdio::inherit() } else { Stdio::null() };
-        command.stdin(input).env("CONSUL_LOCK_HELD", "true");
+        command.stdin(input(has_input).map_err(failed)?).env("CONSUL_LOCK_HELD", "true");
         command.envs(token.map(|it| ("TRIBUNE_FENCING_TOKEN", it.to_string())));
         let terms = Terms { has_input, leftover_grace: None };
         let mut group = ProcessGroup::start(command, terms).map_err(failed)?;
@@ -143,7 +142,12 @@ impl Contender {
             }
             sleep(settings.lock_delay / 2).await;
         };
-        let status = group.stop(timeout(GRACE_MAX, delay_ends)).await;
+        let is_lost = matches!(cause, Cause::Lost(_));
+        group.begin_stop(
+            None,
+            if is_lost { GRACE_MAX.min(settings.lock_delay / 2) } else { GRACE_MAX },
+        );
+        let status = group.stop(delay_ends).await;
         Ok((cause, status.map_err(|error| format!("Error stopping handler: {error}"))?))
     }
 

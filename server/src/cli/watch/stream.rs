@@ -17,6 +17,7 @@ impl Watch {
     ) -> Result<(), Failure> {
         let (path, query) = self.changes_request()?;
         let mut events = Events::default();
+        let mut readiness = None;
         loop {
             let index = events.id.clone();
             let mut query = query.clone();
@@ -24,6 +25,7 @@ impl Watch {
             query.extend(index.as_deref().map(|it| ("index", it)));
             let (out, mut closed) = (&mut *terminal.out, false);
             let read = client.api.follow(&path, &query, |bytes| {
+                readiness.get_or_insert_with(tribune_client::systemd::ready);
                 events.read(bytes, out).inspect_err(|_| closed = true)
             });
             match client.runtime.block_on(read) {

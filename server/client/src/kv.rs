@@ -76,6 +76,7 @@ impl ApiClient {
 }
 
 /// The key that Consul reads for this name: its redirect removes the segments that are empty, `.` or `..`.
+/// An empty last folder stays, or `shop/$TENANT/` without a tenant would mean all tenants.
 pub fn cleaned(key: &str) -> String {
     let mut segments = Vec::new();
     for segment in key.split('/') {
@@ -86,6 +87,7 @@ pub fn cleaned(key: &str) -> String {
         }
     }
     segments.extend(key.ends_with('/').then_some(""));
+    segments.extend(key.ends_with("//").then_some(""));
     segments.join("/")
 }
 

@@ -127,6 +127,14 @@ impl Delivery {
         let mut next = Self::new(settings, api);
         (next.applied, next.has_program) = (self.applied, self.has_program);
         next.progress.inherit(&self.progress);
+        for output in &next.settings.outputs {
+            let earlier = self.settings.outputs.iter().find(|it| it.name == output.name);
+            if let (Form::File(new, _), Some(Form::File(old, _))) =
+                (&output.form, earlier.map(|it| &it.form))
+            {
+                new.inherit(old);
+            }
+        }
         next
     }
 

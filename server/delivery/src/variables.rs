@@ -10,6 +10,7 @@ use crate::data::Data;
 use crate::naming;
 use crate::source::Source;
 use crate::template::rows::{items, text};
+use crate::template::text::each_letter;
 use crate::template::value::to_bytes;
 use crate::template::{Environment, Hindrance, Rendering};
 
@@ -135,7 +136,7 @@ impl Variables {
 
     fn name(&self, key: &str) -> String {
         let name = if self.sanitizes { sanitized(key) } else { key.to_owned() };
-        if self.upcases { name.to_uppercase() } else { name }
+        if self.upcases { each_letter(&name, char::to_uppercase) } else { name }
     }
 
     /// A variable that the system would refuse is found here, while the running program is not yet stopped.

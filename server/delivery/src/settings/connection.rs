@@ -33,9 +33,22 @@ impl Consul {
             Kind::Files => it.0 != "CONSUL_CACERT" || self.authority.is_none(),
             Kind::Variables => it.0 == "CONSUL_HTTP_ADDR",
         });
-        passed.map(|(name, it)| (name.into(), it.into())).collect()
+        // A command may change its folder.
+        let value = |name: &str, text: &String| {
+            let path = std::path::absolute(text).ok().filter(|_| PATHS.contains(&name));
+            path.map_or_else(|| text.into(), Into::into)
+        };
+        passed.map(|(name, it)| (name.into(), value(name, it))).collect()
     }
 }
+
+const PATHS: [&str; 5] = [
+    "CONSUL_HTTP_TOKEN_FILE",
+    "CONSUL_CACERT",
+    "CONSUL_CAPATH",
+    "CONSUL_CLIENT_CERT",
+    "CONSUL_CLIENT_KEY",
+];
 
 pub(super) fn read(mut block: Block, notes: &mut Vec<String>) -> Result<Consul, String> {
     let mut connection = Connection::new();

@@ -106,6 +106,10 @@ impl Templates<'_> {
         let timeout = timeout.unwrap_or(Duration::from_secs(30));
         let words = exec::words(&mut block, "command")?.or(exec::words(template, "command")?);
         let is_on = block.flag("enabled")? != Some(false);
+        if let Some(words) = words.as_ref().filter(|_| !is_on) {
+            self.notes
+                .push(format!("`{}` does not run, since its exec has enabled = false", words[0]));
+        }
         block.finish("splay reload_signal kill_signal kill_timeout", self.notes)?;
         let check = exec::words(template, "check")?;
         if check.as_ref().is_some_and(|it| !it.iter().any(|it| it.contains("{}"))) {

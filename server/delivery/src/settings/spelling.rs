@@ -91,7 +91,7 @@ fn merge(all: &mut Map<String, Value>, name: String, value: Value) {
     match (all.entry(name).or_insert(Value::Null), value) {
         (Value::Array(old), Value::Array(new)) if is_list => old.extend(new),
         (Value::Object(old), Value::Object(new)) => {
-            new.into_iter().for_each(|it| merge(old, it.0, it.1))
+            new.into_iter().for_each(|it| merge(old, it.0, it.1));
         }
         (old, new) => *old = new,
     }

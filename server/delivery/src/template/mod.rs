@@ -12,7 +12,7 @@ pub(crate) mod rows;
 mod spelling;
 #[cfg(test)]
 mod tests;
-mod text;
+pub(crate) mod text;
 mod time;
 mod toml;
 pub(crate) mod value;
@@ -202,6 +202,11 @@ impl Template {
         keys.retain(|source, _| result.is_err() || used.contains_key(source));
         lock(&self.run).keys = keys;
         Rendering { result, used }
+    }
+
+    /// Takes over the last values of the keys that `earlier` has read.
+    pub(crate) fn inherit(&self, earlier: &Self) {
+        lock(&self.run).keys = std::mem::take(&mut lock(&earlier.run).keys);
     }
 
     /// The deleted keys whose last values are in use.

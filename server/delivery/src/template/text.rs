@@ -27,7 +27,10 @@ pub(super) fn edit(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
 }
 
 /// Go leaves a letter alone that would become several, like `ß`. It replaces bytes that are not UTF-8.
-fn each_letter<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
+pub(crate) fn each_letter<I: ExactSizeIterator<Item = char>>(
+    text: &str,
+    change: fn(char) -> I,
+) -> String {
     let one = |it| Some(change(it)).filter(|it| it.len() == 1)?.next();
     text.chars()
         .map(|it| if carried(it).is_some() { '\u{fffd}' } else { one(it).unwrap_or(it) })

@@ -62,7 +62,8 @@ impl Env {
         match (self.args.first(), flags.pointer("/exec/command").filter(|it| *it != "")) {
             (None, _) => {}
             (Some(word), Some(_)) => {
-                terminal.note(format!("Warning: -exec names the program, so {word:?} does not run"))
+                terminal
+                    .note(format!("Warning: -exec names the program, so {word:?} does not run"));
             }
             (Some(_), None) => {
                 if needs_shell(&self.args) {

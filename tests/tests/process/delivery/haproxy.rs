@@ -1,4 +1,4 @@
-//! HAProxy as one line under `tribune template`, which is process 1.
+//! `haproxy` as one line under `tribune template`, which is process 1.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -26,7 +26,7 @@ listen web
   server slow BACK
 "#;
 
-/// HAProxy drains after SIGUSR1, and not after SIGTERM.
+/// `haproxy` drains after SIGUSR1, and not after SIGTERM.
 const ARGUMENTS: [&str; 7] = [
     "template",
     "-template=in:out",
@@ -99,7 +99,7 @@ fn haproxy_in_a_namespace_loses_no_request() {
         command
     };
     check(10, start, |it| {
-        _ = output(Command::new("pkill").args(["-P", &it.child.id().to_string()]))
+        _ = output(Command::new("pkill").args(["-P", &it.child.id().to_string()]));
     });
 }
 

@@ -215,3 +215,46 @@ fn without_signals_a_program_is_left_alone() {
     place.write("go", "");
     assert_eq!((running.wait(), &*running.log()), (Some(12), "start\nend\n"));
 }
+
+#[test]
+#[cfg_attr(lacks = "python3", ignore = "needs python3")]
+fn wrappers_and_traps_neither_double_a_signal_nor_cut_a_drain_short() {
+    let agent = Agent::dev();
+    let cases = [
+        ("flock lock timeout 170 APP; echo next >> events", "INT", "stop drained ", Some(12)),
+        ("trap 'printf exit >> events' EXIT; APP", "TERM", "stop drained exit", Some(3)),
+        ("trap 'kill $!' INT TERM; APP & wait; wait", "INT", "stop drained ", Some(12)),
+        ("sleep 170 & exec APP", "INT", "stop drained ", Some(12)),
+        ("timeout 170 APP; true", "KILL", "", None),
+    ];
+    for (script, signal, events, code) in cases {
+        let place = Workplace::new(agent.http);
+        place.write("server", SERVER);
+        place.write("script", script.replace("APP", "python3 -S server"));
+        let mut running = place.spawn("env -prefix=app/ bash script", &[]);
+        place.expect("events", "start ");
+        running.signal("USR1");
+        place.expect("events", "start USR1 ");
+        running.signal(signal);
+        assert_eq!(running.wait(), code, "{script}");
+        eventually(script, || File::open(place.dir.join("port")).unwrap().try_lock().is_ok());
+        assert_eq!(place.read("events"), format!("start USR1 {events}"), "{script}");
+        assert!(!running.log().contains("is killed"), "{script}");
+    }
+}
+
+#[test]
+fn a_deleted_key_outlasts_a_reload_and_an_empty_folder_name_lists_nothing() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    agent.put("/v1/kv/shop/name", "shop/a");
+    agent.put("/v1/kv/shop/a", "1");
+    place.write("in", "{{ key (key `shop/name`) }}");
+    let running = place.spawn("template -template=in:out", &[]);
+    place.expect("out", "1");
+    place.run("kv delete shop/a", &[]);
+    running.expect("keeps its last value");
+    place.write("in", "{{ key (key `shop/name`) }} {{ len (tree `shop//`) }}");
+    running.signal("HUP");
+    place.expect("out", "1 0");
+}

@@ -145,7 +145,7 @@ fn a_file_of_flagd_is_imported_whole_or_not_at_all() {
         (FILE.to_owned(), &limited, "Permission denied"),
         (FILE.replace("key: secret", "key: dark"), &founder.token, "Two flags"),
         (FILE.replace("key: secret", "key: a/b"), &founder.token, "without a slash"),
-        (FILE.replace("$ref: staff", "$ref: half"), &founder.token, "with each $ref"),
+        (FILE.replace("$ref: staff", "$ref: half"), &founder.token, "refers to itself"),
         (FILE.replace("$ref: staff", "$ref: none"), &founder.token, "no rule \"none\""),
         (FILE.replace("off: 0", "off: no"), &founder.token, "different types"),
         (FILE.replace("off: 0", "on: 0"), &founder.token, "line 10: the key \"on\" is repeated"),

@@ -66,7 +66,7 @@ impl HttpAdmission {
                 ("Access-Control-Allow-Methods", "POST"),
                 (
                     "Access-Control-Allow-Headers",
-                    "Authorization, Content-Type, If-None-Match, X-API-Key, X-Consul-Token",
+                    "Authorization, Content-Type, If-None-Match, X-API-Key, X-Consul-Token, baggage, traceparent, tracestate",
                 ),
                 ("Access-Control-Max-Age", "600"),
             ]

@@ -25,6 +25,9 @@ pub(super) fn rule(rule: &Value) -> Result<(), String> {
         return Err(format!("Rules have no loops, such as {name:?}"));
     }
     Operator::parse(name).ok_or_else(|| format!("The operator {name:?} does not exist"))?;
+    if rule[name].is_null() && !matches!(name, "var" | "!" | "!!") {
+        return Err(format!("The operator {name:?} has no arguments"));
+    }
     match shape(name, arguments) {
         (true, _) => arguments.iter().try_for_each(self::rule),
         (false, wanted) => Err(format!("The operator {name:?} takes {wanted}")),

@@ -5,7 +5,6 @@ use std::mem;
 
 use serde_json::{Value, json};
 
-use super::edit::find_splits;
 use super::flag::{Flag, Variants};
 use super::rule::operation;
 use super::text::{self, DEPTH, FLAG_LEN};
@@ -53,7 +52,7 @@ pub fn export(value: &[u8]) -> Result<Value, String> {
         );
     }
     let hash = flag.as_object_mut().and_then(|it| it.shift_remove("hash"));
-    if flag.get_mut("targeting").is_some_and(has_split) && hash.is_none_or(|it| it != "text") {
+    if flag.get("targeting").is_some_and(depends_on_hash) && hash.is_none_or(|it| it != "text") {
         flag["hash"] = "cbor".into();
     }
     Ok(flag)
@@ -64,8 +63,8 @@ fn stored(mut flag: Value, file: &Value, hash: &str) -> Result<String, String> {
     let fields = flag.as_object_mut().ok_or("A flag must be an object")?;
     fields.shift_remove("key");
     if let Some(rule) = fields.get_mut("targeting") {
-        expand(rule, &file["$evaluators"], 0, &mut 0)?;
-        if has_split(rule) && fields.get("hash").is_none_or(Value::is_null) {
+        expand(rule, &file["$evaluators"], 0, &[], &mut 0)?;
+        if depends_on_hash(rule) && fields.get("hash").is_none_or(Value::is_null) {
             fields.insert("hash".into(), hash.into());
         }
     }
@@ -85,22 +84,28 @@ fn stored(mut flag: Value, file: &Value, hash: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// Replaces each `$ref` by the shared rule that it names. `copied` counts the bytes of these.
+/// Replaces each `$ref` by the shared rule that it names. `copied` counts the bytes of these, and `around` names
+/// those that contain `rule`.
 fn expand(
     rule: &mut Value,
     shared: &Value,
     depth: usize,
+    around: &[&str],
     copied: &mut usize,
 ) -> Result<(), String> {
-    DEPTH.check("The nesting of the rule, with each $ref,", depth).map_err(|it| it.to_string())?;
+    DEPTH.check("The nesting of the expanded rule", depth).map_err(|it| it.to_string())?;
     if let Some(("$ref", [Value::String(name)])) = operation(rule) {
+        let name = name.clone();
+        if around.contains(&name.as_str()) {
+            return Err(format!("The rule {name:?} of $evaluators refers to itself"));
+        }
         *rule =
-            shared.get(name).ok_or_else(|| format!("$evaluators has no rule {name:?}"))?.clone();
+            shared.get(&name).ok_or_else(|| format!("$evaluators has no rule {name:?}"))?.clone();
         *copied += rule.to_string().len();
-        FLAG_LEN.check("The rule, with each $ref,", *copied).map_err(|it| it.to_string())?;
-        return expand(rule, shared, depth + 1, copied);
+        FLAG_LEN.check("The expanded rule", *copied).map_err(|it| it.to_string())?;
+        return expand(rule, shared, depth + 1, &[around, &[name.as_str()]].concat(), copied);
     }
-    let inner = |it| expand(it, shared, depth + 1, copied);
+    let inner = |it| expand(it, shared, depth + 1, around, copied);
     match rule {
         Value::Array(items) => items.iter_mut().try_for_each(inner),
         Value::Object(fields) => fields.values_mut().try_for_each(inner),
@@ -108,10 +113,12 @@ fn expand(
     }
 }
 
-fn has_split(rule: &mut Value) -> bool {
-    let mut found = Vec::new();
-    find_splits(rule, &mut found);
-    !found.is_empty()
+fn depends_on_hash(rule: &Value) -> bool {
+    match operation(rule) {
+        Some(("fractional" | "cat" | "substr", _)) => true,
+        Some((_, arguments)) => arguments.iter().any(depends_on_hash),
+        None => rule.as_array().is_some_and(|it| it.iter().any(depends_on_hash)),
+    }
 }
 
 /// Longer flags are stored without white space, which would count against the size of a transaction.

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
+use super::split::Hash;
 use super::value::{compare, from_number, is_equal, is_same, is_true, number, text};
 use super::version;
 
@@ -24,6 +25,15 @@ pub(super) enum Operator {
 pub(super) type Arguments<'a> = [Cow<'a, Value>];
 
 impl Operator {
+    /// With the hash of flagd, the texts that it hashes must also be those of flagd.
+    pub(super) fn of(name: &str, hash: Hash) -> Option<Self> {
+        match (hash, name) {
+            (Hash::Text, "cat") => Some(Self::Function(flagd_join)),
+            (Hash::Text, "substr") => Some(Self::Function(flagd_substring)),
+            _ => Self::parse(name),
+        }
+    }
+
     pub(super) fn parse(name: &str) -> Option<Self> {
         Some(Self::Function(match name {
             "if" | "?:" => return Some(Self::If),
@@ -116,6 +126,31 @@ fn substring(arguments: &Arguments<'_>) -> Value {
     let count =
         arguments.get(2).filter(|it| !it.is_null()).map_or(len, |it| within(len - start, it));
     whole.chars().skip(start).take(count).collect::<String>().into()
+}
+
+/// Null is empty, and a number is a float without an exponent.
+fn flagd_text(value: &Value) -> Cow<'_, str> {
+    match value.as_f64() {
+        Some(number) => number.to_string().into(),
+        None if value.is_null() => "".into(),
+        None => text(value),
+    }
+}
+
+fn flagd_join(arguments: &Arguments<'_>) -> Value {
+    let joined: String = arguments.iter().map(|it| flagd_text(it)).collect();
+    if arguments.len() == 1 { joined.into() } else { joined.trim().into() }
+}
+
+/// A start outside of the text selects all of it.
+fn flagd_substring(arguments: &Arguments<'_>) -> Value {
+    let whole = flagd_text(argument(arguments, 0));
+    if whole.chars().count() < number(argument(arguments, 1)).abs() as usize {
+        return whole.into();
+    }
+    let mut converted = vec![Cow::Owned(Value::from(whole))];
+    converted.extend(arguments.iter().skip(1).cloned());
+    substring(&converted)
 }
 
 /// Null, unless the arguments are two strings.

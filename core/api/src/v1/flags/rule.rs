@@ -56,7 +56,7 @@ type Outcome<'a> = Result<Cow<'a, Value>, Exceeded>;
 
 impl<'a> Run<'a> {
     fn evaluate(&mut self, rule: &'a Value) -> Outcome<'a> {
-        let operation = operation(rule).and_then(|it| Some((Operator::parse(it.0)?, it.1)));
+        let operation = operation(rule).and_then(|it| Some((Operator::of(it.0, self.hash)?, it.1)));
         let result = match (operation, rule) {
             (Some((operator, arguments)), _) => self.apply(operator, arguments)?,
             // A list of plain values, such as the names of users, needs no copy.

@@ -269,3 +269,25 @@ fn only_the_answer_for_a_whole_set_has_a_tag() {
     }
     assert_eq!(answer("/ofrep/v1/evaluate/flags/a", &tag, "{}"), (200, 2, None));
 }
+
+#[test]
+fn only_an_imported_flag_makes_texts_like_flagd() {
+    for (rule, want) in [
+        (json!({ "cat": [" a", { "var": "absent" }] }), "a"),
+        (json!({ "cat": ["a", 1e-7] }), "a0.0000001"),
+        (json!({ "substr": [{ "var": "absent" }, 0] }), ""),
+        (json!({ "substr": ["abc", 4] }), "abc"),
+    ] {
+        let flag = with_rule(&json!({ "if": [{ "===": [rule, want] }, "on"] }));
+        let imported = file::import(&format!(r#"{{"flags":{{"a":{flag}}}}}"#), "text").unwrap();
+        let results = [&flag, &imported["a"]].map(|it| resolve(it, &user(0)).unwrap());
+        assert_eq!(results, ["false DEFAULT", "true TARGETING_MATCH"], "{rule}");
+    }
+}
+
+#[test]
+fn an_operator_without_a_body_is_an_error() {
+    for name in ["and", "or", "if", "+", "-", "min", "max", "merge", "cat"] {
+        assert!(check::rule(&json!({ name: null })).is_err(), "{name}");
+    }
+}

@@ -108,12 +108,16 @@ impl Import {
             return Err(Failure::new("-follow cannot be combined with -dry-run or -snapshot"));
         }
         let target = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+        let is_consul = target.runtime.block_on(bridge::is_consul(&target.api));
+        if is_consul && (self.remove_copies || !self.write_to_consul) {
+            return Err(format!("{}, but of Consul", bridge::NOT_TRIBUNE).into());
+        }
         if self.status || self.remove_copies {
             return self.show_or_finish(&target, terminal);
         }
         let source = Source::open(&self.source)?;
         let (sender, events) = mpsc::channel();
-        let _bridge = self.start_bridge(&source, &target, &sender)?;
+        let _bridge = self.start_bridge(&source, &target, is_consul, &sender)?;
         if self.only == [Part::Services] {
             follow::report_stop(sender).map_err(signal_error)?;
             while let Ok(Event::Note(text)) = events.recv() {
@@ -152,11 +156,12 @@ impl Import {
         &self,
         source: &Source<'_>,
         target: &Client,
+        targets_consul: bool,
         events: &Sender<Event>,
     ) -> Result<Option<bridge::Running>, String> {
         let is_wanted = self.services || self.only.contains(&Part::Services);
         match source.consul().filter(|_| self.follow) {
-            _ if !is_wanted && self.write_to_consul => {
+            _ if !is_wanted && self.write_to_consul && !targets_consul => {
                 Err("-write-to-consul needs -services".into())
             }
             _ if !is_wanted => Ok(None),
@@ -190,14 +195,19 @@ impl Import {
                 Err(Failure::new("Must specify -consul"))
             }
             Some(consul) if self.status => {
-                runtime.block_on(bridge::status::print(consul, api, terminal))
+                runtime.block_on(bridge::status::print(consul, api, self.verbose, terminal))
             }
             consul => {
                 if consul.is_some() && !self.write_to_consul {
                     terminal.note("The copies in Consul stay without -write-to-consul.");
                 }
                 let consul = consul.filter(|_| self.write_to_consul);
-                runtime.block_on(bridge::finish::remove_copies(consul, api, terminal))
+                runtime.block_on(bridge::finish::remove_copies(
+                    consul,
+                    api,
+                    self.overwrite,
+                    terminal,
+                ))
             }
         }
     }

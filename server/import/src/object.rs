@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tribune_api::v1::diagnosis::COPY_MARK;
 use tribune_base::hash::{fnv1a, fnv1a_from};
 
-use super::canonical;
+use super::{bridge, canonical};
 
 /// Objects that are read together. Access control is first, so that a weak token fails before any write.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, ValueEnum)]
@@ -209,7 +209,7 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
                 "it belongs to a namespace, a partition, a peer or a sameness group, which Tribune lacks",
             ));
         }
-        if is_mirrored {
+        if is_mirrored || kind == Kind::Key && bridge::is_record(&id.name) {
             // In the target, it counts as missing, so that a permanent copy replaces it.
             object.fingerprint = None;
             object.omission = Some(Omission::Skipped("the bridge has made it"));

@@ -138,6 +138,12 @@ impl Catalog {
 }
 
 impl Node {
+    /// Adds a failing check under an id that no real check has.
+    pub(super) fn add_failure(&mut self, check: &Check) {
+        let id = format!("{}{FAILURE_SUFFIX}", check.id);
+        self.checks.insert(id.clone(), Check { id, ..check.clone() });
+    }
+
     /// Whether it is a copy from another cluster. A copy that names no source is adopted.
     pub(super) fn is_foreign(&self, source: &Servers) -> bool {
         self.is_copy() && self.head.source().is_some_and(|it| it.is_disjoint(source))
@@ -182,6 +188,12 @@ impl Node {
 }
 
 impl Head {
+    /// Whether the real rows of both sides agree.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|it| (&it.address, &it.tagged_addresses, &it.meta));
+        own == others
+    }
+
     fn source(&self) -> Option<Servers> {
         self.meta.get(SOURCE_MARK).map(|it| it.split(' ').map(str::to_owned).collect())
     }
@@ -204,6 +216,12 @@ impl Head {
 impl Service {
     pub(super) fn row(&self) -> Row {
         Row::Service(self.id.to_lowercase())
+    }
+
+    /// Whether the real rows of both sides agree.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|it| (&it.weights, &it.tagged_addresses));
+        own == others && self.resolves_like(other)
     }
 
     /// Whether clients find both in the same way.
@@ -289,7 +307,7 @@ pub(super) fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>
 
 /// The key in the metadata of a copied node that has the [`Servers`] of its original.
 pub(super) const SOURCE_MARK: &str = "tribune-source";
-/// Ends the id of a check that shows a failure beside the rows of a shared node.
+/// Ends the id of a check that shows a failure beside real rows.
 pub(super) const FAILURE_SUFFIX: &str = ":tribune-copy";
 /// For the output and the notes of a copied check. A transaction has at most 512 KiB.
 const TEXT_LEN_MAX: usize = 64 << 10;

@@ -16,12 +16,22 @@ use crate::http;
 pub(crate) async fn remove_copies(
     consul: Option<&ApiClient>,
     tribune: &ApiClient,
+    removes_foreign: bool,
     terminal: &mut Terminal<'_>,
 ) -> Result<(), Failure> {
     if running(tribune).await.map_err(|it| format!("Error reading Tribune: {it}"))?.is_some() {
         return Err(Failure::new(
             "A bridge is running, and would make new copies. Stop it first. One that was killed counts for 15 s",
         ));
+    }
+    if let Some(consul) = consul.filter(|_| !removes_foreign) {
+        let [consul, tribune] = &read::catalogs([consul, tribune]).await?;
+        if let Some(node) = consul.foreign(tribune).next() {
+            return Err(Failure::new(format!(
+                "Consul has copies from another cluster than -http-addr, such as the node {:?}. -overwrite removes them too",
+                node.head.name
+            )));
+        }
     }
     for (side, api) in [(Side::Tribune, Some(tribune)), (Side::Consul, consul)] {
         let Some(api) = api else { continue };
@@ -44,6 +54,10 @@ async fn clear(api: &ApiClient, side: Side, terminal: &mut Terminal<'_>) -> Resu
         let nodes = catalog.nodes.values().filter(|it| !kept.contains(&it.head.name));
         let left: Vec<_> = nodes.filter_map(Work::clear).collect();
         if left.is_empty() {
+            let marked = catalog.nodes.values().filter(|it| it.is_copy()).map(|it| &it.head.name);
+            for node in marked.filter(|it| !kept.contains(*it)) {
+                terminal.note(format!("The node {node:?} keeps its mark in {side}, because it has a service or a check that is no copy."));
+            }
             return Ok(count);
         } else if left == before {
             return Err("its catalog does not change".to_owned());

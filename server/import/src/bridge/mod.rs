@@ -39,6 +39,8 @@ use tribune_client::text::one_line;
 
 use self::catalog::Side;
 use self::machine::{Bridge, LIMIT_PAUSE, Observation, Outcome};
+pub(super) use self::probe::{NOT_TRIBUNE, is_consul};
+pub(super) use self::record::is_record;
 pub(super) use self::shared::Shared;
 use self::work::Work;
 use super::follow::Event;

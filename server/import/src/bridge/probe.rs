@@ -37,6 +37,13 @@ pub(super) async fn is_tribune(api: &ApiClient) -> Result<bool, String> {
     reply.ok().map(|it| it.index.is_some()).map_err(|it| it.to_string())
 }
 
+/// Whether it is certain that the agent is one of Consul, which names its release of Go.
+pub(crate) async fn is_consul(api: &ApiClient) -> bool {
+    let runs_go = |it: Value| text(&it["Stats"]["runtime"], "version").starts_with("go");
+    is_tribune(api).await == Ok(false)
+        && read::ask(api, "agent/self", &[]).await.is_ok_and(|it| it.json().is_ok_and(runs_go))
+}
+
 /// Whether it is certain that a node has no service and no check, not even a hidden one.
 pub(super) async fn is_empty(api: &ApiClient, node: &str) -> Result<bool, String> {
     if may_hide_silently(api).await? {
@@ -72,4 +79,4 @@ async fn may_hide_silently(api: &ApiClient) -> Result<bool, String> {
     Ok(members.iter().map(release).min() < Some(vec![1, 11]))
 }
 
-pub(super) const NOT_TRIBUNE: &str = "-http-addr is not the address of an agent of Tribune";
+pub(crate) const NOT_TRIBUNE: &str = "-http-addr is not the address of an agent of Tribune";

@@ -26,4 +26,8 @@ pub(super) async fn save(tribune: &ApiClient, shared: &Shared) -> Result<(), Str
     reply.ok().map(drop).map_err(|it| format!("{PATH}: {it}"))
 }
 
+pub(crate) fn is_record(key: &str) -> bool {
+    PATH.strip_prefix("/v1/kv/") == Some(key)
+}
+
 const PATH: &str = "/v1/kv/service/bridge/shared";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Catalog, Check, FAILURE_SUFFIX, Node, Row, Side};
+use super::catalog::{Catalog, Node, Row, Side};
 use crate::journal::Journal;
 use crate::object::{Id, Kind};
 
@@ -78,7 +78,7 @@ impl Shared {
             }
         }
         let copied = wanted.services.values().filter(|it| !real.contains(&it.row()));
-        let copied: BTreeSet<_> = copied.map(|it| &it.id).collect();
+        let copied: BTreeSet<_> = copied.map(|it| it.id.clone()).collect();
         for check in original.checks.values().filter(|it| !it.is_copy()) {
             let own = node.checks.get(&check.id).filter(|it| !it.is_copy());
             let is_of_copy = copied.contains(&check.service);
@@ -88,11 +88,12 @@ impl Shared {
                 Side::Tribune => own.map_or(!is_shared, |it| it.status != check.status),
                 Side::Consul => check.service.is_empty() && !copied.is_empty() && !is_shared,
             };
-            if is_of_copy && own.is_none() {
+            // An import replaces the node, the service and the check one after the other.
+            let awaits_import = side == Side::Tribune && node.checks.contains_key(&check.id);
+            if (is_of_copy || awaits_import) && own.is_none() {
                 wanted.checks.insert(check.id.clone(), check.clone());
             } else if (is_of_copy || crosses) && check.status != "passing" {
-                let id = format!("{}{FAILURE_SUFFIX}", check.id);
-                wanted.checks.insert(id.clone(), Check { id, ..check.clone() });
+                wanted.add_failure(check);
             }
         }
         wanted
@@ -104,9 +105,9 @@ impl Shared {
         let Some(other) = other else { return self.has(&key, &Row::Node) };
         let mut checks = node.checks.values().filter(|it| !it.is_copy());
         other.is_external()
-            && (node.head.address != other.head.address
+            && (!node.head.is_like(&other.head)
                 || node.mirrored().any(|own| match other.services.get(&own.id) {
-                    Some(it) => !it.is_copy() && !it.resolves_like(own),
+                    Some(it) => !it.is_copy() && !it.is_like(own),
                     None => self.has(&key, &own.row()),
                 })
                 || checks.any(|own| match other.checks.get(&own.id) {

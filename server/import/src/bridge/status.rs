@@ -20,6 +20,7 @@ use crate::object::text;
 pub(crate) async fn print(
     consul: &ApiClient,
     tribune: &ApiClient,
+    is_verbose: bool,
     terminal: &mut Terminal<'_>,
 ) -> Result<(), Failure> {
     let apis = [consul, tribune];
@@ -29,7 +30,8 @@ pub(crate) async fn print(
     }
     let mode = running(tribune).await.map_err(|it| format!("Error reading Tribune: {it}"))?;
     terminal.line(nodes(&catalogs));
-    let (lag, keeps_up) = lag(apis, catalogs, mode).await?;
+    let (lag, keeps_up) =
+        lag(apis, catalogs, mode, if is_verbose { usize::MAX } else { EXAMPLES_MAX }).await?;
     let bridge = match mode {
         Some(true) => "running, both ways",
         Some(false) => "running, from Consul to Tribune",
@@ -69,6 +71,7 @@ async fn lag(
     apis: [&ApiClient; 2],
     first: [Catalog; 2],
     mode: Option<bool>,
+    names_max: usize,
 ) -> Result<(String, bool), String> {
     let mut bridge =
         Bridge::new(mode == Some(true), record::load(apis[Side::Tribune as usize]).await?);
@@ -93,7 +96,7 @@ async fn lag(
             return Ok((format!("{} ms", start.elapsed().as_millis()), true));
         }
     }
-    let names: Vec<_> = left.iter().take(EXAMPLES_MAX).map(String::as_str).collect();
+    let names: Vec<_> = left.iter().take(names_max).map(String::as_str).collect();
     let more = if names.len() < left.len() { ", ..." } else { "" };
     Ok((format!("these copies stay outdated ({}): {}{more}", left.len(), names.join(", ")), false))
 }

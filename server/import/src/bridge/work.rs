@@ -1,8 +1,9 @@
 //! The operations that bring one node of a side up to date. They change only rows with a mark.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalog::{Check, Head, Node, Row, Servers, Service};
+use super::catalog::{Check, FAILURE_SUFFIX, Head, Node, Row, Servers, Service};
 use crate::object::COPY_NOTE;
 
 /// An operation of a transaction. It fails unless the stored row has the index of this one, or that index is zero
@@ -51,7 +52,13 @@ impl Work {
         let (guard, blank) = (old.map(|it| it.head.clone()), Node::default());
         let old = old.unwrap_or(&blank);
         let head = original.head.copy(name, source, &old.head);
-        let mut work = Self { node: name.to_owned(), guard, ..Self::rows(original, original, old) };
+        let mut wanted = Cow::Borrowed(original);
+        for check in original.checks.values().filter(|it| it.status != "passing") {
+            if old.checks.get(check.copy_id()).is_some_and(|it| !it.is_copy()) {
+                wanted.to_mut().add_failure(check);
+            }
+        }
+        let mut work = Self { node: name.to_owned(), guard, ..Self::rows(&wanted, original, old) };
         let is_needed = head != old.head || work.operations().next().is_some();
         work.base.insert(0, Operation::PutNode(head));
         is_needed.then_some(work)
@@ -136,7 +143,10 @@ impl Work {
 
     /// Removes the marked rows of a node that is no longer a copy.
     pub(super) fn remove_leftovers(node: &Node) -> Option<Self> {
-        Self::remove_supplements(node).map(|it| Self { origin: String::new(), ..it.unconfirmed() })
+        let of =
+            |steps| Self { node: node.head.name.clone(), steps, ..Self::default() }.unconfirmed();
+        of(delete_services(node, None, |_| true))
+            .or_else(|| of(delete_checks(node, None, |_| true)))
     }
 
     /// Removes the marked rows of a real node that the other side does not show.
@@ -144,7 +154,9 @@ impl Work {
         // Without its checks, a service would look healthy.
         let mut steps = delete_services(node, None, |_| true);
         if steps.is_empty() {
-            steps = delete_checks(node, None, |_| true);
+            steps = delete_checks(node, None, |it| {
+                !node.services.get(&it.service).is_some_and(Service::is_copy)
+            });
         }
         let node = node.head.name.clone();
         (!steps.is_empty()).then(|| Self { origin: node.clone(), node, steps, ..Self::default() })
@@ -153,15 +165,17 @@ impl Work {
     /// Removes all marked rows of a node, even if their originals exist.
     pub(super) fn clear(node: &Node) -> Option<Self> {
         if node.is_copy() {
-            Self::remove(node, None, None).map(Self::unconfirmed)
+            Self::remove(node, None, None).and_then(Self::unconfirmed)
         } else {
             Self::remove_leftovers(node)
         }
     }
 
-    fn unconfirmed(mut self) -> Self {
+    /// Only its deletions, whether or not their originals exist.
+    fn unconfirmed(mut self) -> Option<Self> {
+        self.steps.retain(|it| !matches!(it.operations[..], [Operation::PutCheck(_)]));
         self.steps.iter_mut().for_each(|it| it.missing = None);
-        self
+        (!self.steps.is_empty()).then_some(self)
     }
 
     /// As much of it as fits into one transaction.
@@ -233,21 +247,40 @@ fn lacks<T>(rows: &BTreeMap<String, T>, id: &str) -> bool {
     rows.keys().all(|it| it.to_lowercase() != id)
 }
 
-/// A service takes its checks with it, so it stays if one of them is no copy.
+/// A service takes its checks with it, so it fails instead if one of them is no copy.
 fn delete_services(
     node: &Node,
     original: Option<&Node>,
     which: impl Fn(&str) -> bool,
 ) -> Vec<Step> {
     let is_free = |id: &str| node.checks.values().all(|it| it.service != id || it.is_copy());
-    let step = |it: &Service| Step {
-        operations: vec![Operation::DeleteService(it.clone())],
-        missing: original
-            .is_none_or(|node| lacks(&node.services, &it.id))
-            .then(|| Row::Service(it.id.clone())),
+    let step = |it: &Service| {
+        Some(Step {
+            operations: vec![if is_free(&it.id) {
+                Operation::DeleteService(it.clone())
+            } else {
+                Operation::PutCheck(absence(node, it)?)
+            }],
+            missing: original
+                .is_none_or(|node| lacks(&node.services, &it.id))
+                .then(|| Row::Service(it.id.clone())),
+        })
     };
     let all = node.services.values();
-    all.filter(|it| it.is_copy() && which(&it.id) && is_free(&it.id)).map(step).collect()
+    all.filter(|it| it.is_copy() && which(&it.id)).filter_map(step).collect()
+}
+
+/// The check that fails a copied service without an original, unless `node` has it.
+fn absence(node: &Node, service: &Service) -> Option<Check> {
+    let id = format!("{}:gone{FAILURE_SUFFIX}", service.id);
+    (!node.checks.contains_key(&id)).then(|| Check {
+        id,
+        name: "The original is gone".to_owned(),
+        status: "critical".to_owned(),
+        notes: COPY_NOTE.to_owned(),
+        service: service.id.clone(),
+        ..Check::default()
+    })
 }
 
 fn delete_checks(

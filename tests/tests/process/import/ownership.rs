@@ -159,7 +159,10 @@ fn copies_without_a_source_are_adopted_and_wrong_clusters_are_refused() {
         follow(to, &flags(from, "-only=services")).says(want);
     }
     assert_eq!([old, new, third].map(|it| healthy(it, "db")), ["kept", "kept*", ""]);
-    import(third, &as_root(old, "-only=catalog"), 0);
+    for more in ["-only=catalog", "-remove-copies", "-remove-copies -write-to-consul"] {
+        assert!(import(third, &as_root(new, more), 1).contains("but of Consul"), "{more}");
+    }
+    import(third, &as_root(old, "-only=catalog -write-to-consul"), 0);
     assert_eq!(healthy(third, "db"), "kept");
 }
 
@@ -236,4 +239,54 @@ fn a_client_agent_of_a_secure_datacenter_tells_an_empty_copy_from_one_with_hidde
     eventually("the deletion", || node("y").is_null());
     assert!(node("x")["Services"]["vault"].is_object());
     import(new, &flags(old, "-status"), 0);
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn an_import_adopts_copies_with_their_checks_and_the_status_names_each_difference() {
+    let [old, new] = &servers();
+    let (bridge, nodes) = (bridge(old, new, ""), ["a", "b", "c", "d", "e", "f"]);
+    nodes.iter().for_each(|it| register(old, it, "db", "passing"));
+    shows(new, "db", "a* b* c* d* e* f*");
+    old.put("/v1/kv/service/bridge/shared", "{}");
+    import(new, &as_root(old, "-only=catalog,kv"), 0);
+    import(new, &flags(old, "-status"), 0);
+    drop(bridge);
+    let service = json!({ "Service": "db", "Port": 80, "Weights": { "Passing": 5, "Warning": 1 } });
+    nodes.iter().for_each(|it| add(old, it, &service, &Value::Null));
+    assert!(import(new, &flags(old, "-status -verbose"), 2).contains("f in Tribune is shared"));
+
+    let third = &server(TRIBUNE, "", &[]);
+    let remove = as_root(old, "-remove-copies -write-to-consul");
+    assert!(import(third, &remove, 1).contains("another cluster"));
+    import(third, &format!("{remove} -overwrite"), 0);
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_real_check_does_not_keep_a_copy_healthy() {
+    let [old, new] = &servers();
+    let bridge = bridge(old, new, "");
+    for (from, to, name) in [(old, new, "x"), (new, old, "y")] {
+        let passes = || {
+            register(from, name, name, "passing");
+            shows(to, name, &format!("{name}*"));
+        };
+        passes();
+        add(
+            to,
+            name,
+            &Value::Null,
+            &json!({ "Name": name, "ServiceID": name, "Status": "passing" }),
+        );
+        register(from, name, name, "critical");
+        shows(to, name, "");
+        for gone in [json!({ "Node": name, "ServiceID": name }), json!({ "Node": name })] {
+            passes();
+            put(from, "catalog/deregister", &gone);
+            shows(to, name, "");
+        }
+    }
+    drop(bridge);
+    assert!(import(new, "-remove-copies", 0).contains(r#""x" keeps its mark"#));
 }

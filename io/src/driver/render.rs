@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::plan::Query;
-use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId};
+use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId, View};
 
 use super::{Checks, Driver};
 use crate::disk::storage::Storage;
@@ -28,7 +28,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let jobs = Arc::clone(&self.render_jobs);
         self.edge.spawn(async move {
             let (mut room, mut at) = (Room::new(&handle), (view, now));
-            let (turns, name) = (&handle.shared().edge.http_turns, name_of(&job.query));
+            let (turns, name) = (&handle.shared().edge.http_turns, name_of(&job.query, &at.0));
             let (rendered, _permit) = loop {
                 let mut turn = None;
                 if let Some(name) = name.filter(|it| turns.is_costly(*it)) {
@@ -72,13 +72,14 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
 }
 
 /// The name under which a query takes its turns. `None`: it reads a single row.
-fn name_of(query: &Query) -> Option<Name> {
+fn name_of(query: &Query, view: &View) -> Option<Name> {
     let text = match query.execution() {
-        Some(it) => it.rules.as_ref().map_or(&it.name, |it| &it.service),
+        Some(it) if let Some(rules) = &it.rules => &rules.service,
+        Some(it) => return Some(Name::of_query(&it.name, view)),
         None if query.is_cacheable() || query.is_page() => &format!("{:?}", query.topic()),
         None => return None,
     };
-    Some(Name::of(text.as_bytes()))
+    Some(Name::of(text.as_bytes(), text))
 }
 
 /// Sends the same answer to all `clients`. There may be thousands, so this yields to other tasks in

@@ -83,6 +83,8 @@ impl ForwardedRequests {
         let changes = forward.request.changes();
         let may_refuse = !changes
             && matches!(&forward.request, Request::Http(it) if !memory::is_essential(&it.path));
+        let takes_turns = may_refuse
+            && matches!(&forward.request, Request::Http(it) if memory::may_be_costly(&it.as_request()));
         let runtime = if is_cheap && changes { Handle::current() } else { self.edge.clone() };
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
@@ -90,10 +92,11 @@ impl ForwardedRequests {
                 let mut result = answer(&agent, &dns, (from, &peer), forward, wait).await;
                 (room_to_send(&agent, &mut result).await, result)
             });
+            let lacks_turn = || agent.shared().edge.http_turns.refusal().filter(|_| takes_turns);
             let (_share, result) = tokio::select! {
                 biased;
                 answered = answering => answered,
-                error = agent.protection().account().refuse_within(wait, || agent.shared().edge.http_turns.refusal()), if may_refuse => {
+                error = agent.protection().account().refuse_within(wait, lacks_turn), if may_refuse => {
                     (None, Reply::to_forward(Err(error)))
                 }
             };
@@ -231,9 +234,9 @@ async fn answer_query(
     wait: Duration,
 ) -> Result<Answer, Error> {
     let (mut attempt, turns) = (Attempt::default(), &agent.shared().edge.http_turns);
-    let name = Name::of(&cbor::encode(query));
+    let name = Name::of(&cbor::encode(query), "of other datacenters");
     loop {
-        let (turn, start) = (turns.turn(name, turns.place(name).await).await, agent.now());
+        let (turn, start) = (turns.turn(name, true).await, agent.now());
         let step = agent.arrival(&agent.view(), None).remote_query(query, &attempt);
         turns.record(name, agent.now().since(start));
         drop(turn);

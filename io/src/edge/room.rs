@@ -88,8 +88,7 @@ impl<'a> Room<'a> {
 
     /// Waits until a costly read may be evaluated. One that has waited for room does not go to the end of its line again.
     pub(crate) fn turn(&self, name: Name) -> impl Future<Output = Option<Turn<'a>>> + use<'a> {
-        let (turns, is_new) = (&self.agent.shared().edge.http_turns, self.waited.is_none());
-        async move { turns.turn(name, if is_new { turns.place(name).await } else { None }).await }
+        self.agent.shared().edge.http_turns.turn(name, self.waited.is_none())
     }
 
     /// Returns the share for a long evaluation, because the request may wait for a change now.

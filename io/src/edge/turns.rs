@@ -3,6 +3,9 @@
 //! The cost of a read is unknown until it is over. So the time of each one is recorded under its name: the path of a
 //! request, or the name in a DNS question. Reads with a costly name first wait for each other, and then for a thread.
 //! Many reads with one name thus hardly delay those with another one.
+//!
+//! A template of prepared queries has any number of names. So names also belong to families, which are measured in the
+//! same way. The names of a costly family share one line, until they are known to be costly themselves.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,22 +16,30 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tribune_api::error::Error;
 use tribune_base::hash::fnv1a;
 use tribune_base::time::Duration;
+use tribune_core::View;
 
 use super::workers::wake_idle_worker;
 
 /// The costly reads of one protocol.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Turns {
-    /// Each has a [`Name`], with its score in the lowest byte. A lost update does no harm.
-    scores: [AtomicU64; 512],
-    lines: Mutex<BTreeMap<Name, Weak<Semaphore>>>,
+    names: Scores,
+    families: Scores,
+    lines: Mutex<BTreeMap<u64, Weak<Semaphore>>>,
     /// A permit for each thread that costly reads may use, and their number.
     threads: OnceLock<(Semaphore, usize)>,
 }
 
-/// The hash of a name. Invariant: its lowest byte is zero.
+/// Each slot has a hash, with its score in the lowest byte. A lost update does no harm.
+#[derive(Debug)]
+struct Scores([AtomicU64; 512]);
+
+/// The hashes of a name and of its family.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Name(u64);
+pub(crate) struct Name {
+    own: u64,
+    family: u64,
+}
 
 /// The permission for one costly computation.
 #[derive(Debug)]
@@ -38,20 +49,60 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Name {
-    pub(crate) const fn of(text: &[u8]) -> Self {
-        Self(fnv1a(text) << 8)
+    pub(crate) const fn of(text: &[u8], family: &str) -> Self {
+        Self { own: fnv1a(text), family: !fnv1a(family.as_bytes()) }
+    }
+
+    /// The family of a prepared query is its template.
+    pub(crate) fn of_query(name: &str, view: &View) -> Self {
+        Self::of(name.as_bytes(), view.snapshot.all().resolve_query(name).map_or("", |it| &it.name))
+    }
+
+    /// The family of any other path is its route.
+    pub(crate) fn of_path(path: &str, view: &View) -> Self {
+        match path.strip_prefix("/v1/query/").and_then(|it| it.strip_suffix("/execute")) {
+            Some(name) => Self::of_query(name, view),
+            None => {
+                let end = path.match_indices('/').nth(3).map_or(path.len(), |it| it.0);
+                Self::of(path.as_bytes(), &path[..end])
+            }
+        }
     }
 
     /// Another name, which follows from this one.
     pub(crate) const fn next(self) -> Self {
-        Self::of(&self.0.to_be_bytes())
+        Self { own: self.own.wrapping_add(1), family: self.family.wrapping_add(1) }
     }
 }
 
-impl Default for Turns {
+impl Default for Scores {
     fn default() -> Self {
-        let scores = [const { AtomicU64::new(0) }; _];
-        Self { scores, lines: Mutex::default(), threads: OnceLock::new() }
+        Self([const { AtomicU64::new(0) }; _])
+    }
+}
+
+impl Scores {
+    /// One slow read is not enough, because the system may have interrupted its thread.
+    fn is_costly(&self, hash: u64) -> bool {
+        SLOW_SCORE < self.score(hash)
+    }
+
+    fn record(&self, hash: u64, time: Duration) {
+        let score = match self.score(hash) {
+            it if SLOW <= time => SCORE_MAX.min(it + SLOW_SCORE),
+            0 => return,
+            it => it - 1,
+        };
+        self.slot(hash).store(hash << 8 | score, Ordering::Relaxed);
+    }
+
+    fn score(&self, hash: u64) -> u64 {
+        let score = self.slot(hash).load(Ordering::Relaxed) ^ hash << 8;
+        if score <= SCORE_MAX { score } else { 0 }
+    }
+
+    const fn slot(&self, hash: u64) -> &AtomicU64 {
+        &self.0[hash as usize % self.0.len()]
     }
 }
 
@@ -62,42 +113,38 @@ impl Turns {
         _ = self.threads.set((Semaphore::new(count), count));
     }
 
-    /// One slow read is not enough, because the system may have interrupted its thread.
     pub(crate) fn is_costly(&self, name: Name) -> bool {
-        SLOW_SCORE < self.score(name)
+        self.names.is_costly(name.own) || self.families.is_costly(name.family)
     }
 
     /// A read has computed for this long.
     pub(crate) fn record(&self, name: Name, time: Duration) {
-        let score = match self.score(name) {
-            it if SLOW <= time => SCORE_MAX.min(it + SLOW_SCORE),
-            0 => return,
-            it => it - 1,
-        };
-        self.slot(name).store(name.0 | score, Ordering::Relaxed);
+        if !self.names.is_costly(name.own) {
+            self.families.record(name.family, time);
+        }
+        self.names.record(name.own, time);
     }
 
-    /// Waits for the earlier reads with this name.
-    pub(crate) async fn place(&self, name: Name) -> Option<OwnedSemaphorePermit> {
+    /// Waits for the earlier reads in the line of this name.
+    async fn place(&self, name: Name) -> Option<OwnedSemaphorePermit> {
+        let hash = if self.names.is_costly(name.own) { name.own } else { name.family };
         let line = {
             let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-            lines.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            lines.get(&hash).and_then(Weak::upgrade).unwrap_or_else(|| {
                 let line = Arc::new(Semaphore::new(self.threads().1));
                 lines.retain(|_, it| 0 < it.strong_count());
-                lines.insert(name, Arc::downgrade(&line));
+                lines.insert(hash, Arc::downgrade(&line));
                 line
             })
         };
         line.acquire_owned().await.ok()
     }
 
-    /// Waits for a thread, unless the reads before this one have turned out to be fast. A read that is evaluated a second
-    /// time needs no `place`.
-    pub(crate) async fn turn(
-        &self,
-        name: Name,
-        place: Option<OwnedSemaphorePermit>,
-    ) -> Option<Turn<'_>> {
+    /// Waits for the turn of a read, if it is costly. A read that is evaluated a second time is not `is_new`, and passes
+    /// its line.
+    pub(crate) async fn turn(&self, name: Name, is_new: bool) -> Option<Turn<'_>> {
+        let place = if is_new && self.is_costly(name) { self.place(name).await } else { None };
+        // The reads before this one may have turned out to be fast.
         if !self.is_costly(name) {
             return None;
         }
@@ -118,15 +165,6 @@ impl Turns {
     fn threads(&self) -> &(Semaphore, usize) {
         self.threads.get_or_init(|| (Semaphore::new(1), 1))
     }
-
-    fn score(&self, name: Name) -> u64 {
-        let score = self.slot(name).load(Ordering::Relaxed) ^ name.0;
-        if score <= SCORE_MAX { score } else { 0 }
-    }
-
-    const fn slot(&self, name: Name) -> &AtomicU64 {
-        &self.scores[(name.0 >> 8) as usize % self.scores.len()]
-    }
 }
 
 /// A read that computes for this long is slow.
@@ -142,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    const NAMES: [Name; 2] = [Name::of(b"a"), Name::of(b"b")];
+    const NAMES: [Name; 2] = [Name::of(b"a", "x"), Name::of(b"b", "y")];
 
     #[test]
     fn a_name_is_costly_while_many_of_its_reads_are_slow() {
@@ -155,15 +193,25 @@ mod tests {
         assert_eq!([after(SLOW / 2, 9), after(SLOW / 2, 30)], [[true, false], [false, false]]);
     }
 
+    #[test]
+    fn many_slow_names_make_their_family_costly_but_a_single_one_does_not() {
+        let (turns, name) = (Turns::default(), |n: u32| Name::of(&n.to_be_bytes(), "x"));
+        for _ in 0..9 {
+            turns.record(name(0), SLOW);
+            turns.record(name(1), SLOW / 2);
+        }
+        assert_eq!([0, 1].map(|it| turns.is_costly(name(it))), [true, false]);
+        (2..9).for_each(|it| turns.record(name(it), SLOW));
+        assert_eq!([name(99), NAMES[1]].map(|it| turns.is_costly(it)), [true, false]);
+    }
+
     #[tokio::test]
     async fn other_tasks_and_other_names_pass_a_long_line() {
         let (turns, mut reads) = (Arc::new(Turns::default()), JoinSet::new());
         for name in [NAMES[0]; 50].into_iter().chain([NAMES[1]]) {
             let turns = Arc::clone(&turns);
             (0..2).for_each(|_| turns.record(name, SLOW));
-            reads.spawn(
-                async move { turns.turn(name, turns.place(name).await).await.and(Some(name)) },
-            );
+            reads.spawn(async move { turns.turn(name, true).await.and(Some(name)) });
         }
         reads.spawn(async { None });
         assert_eq!(reads.join_all().await[..3], [None, Some(NAMES[0]), Some(NAMES[1])]);

@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep};
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_api::memory::{self, Purpose};
+use tribune_base::hash::fnv1a;
 use tribune_base::time::Duration;
 
 use super::Api;
 use crate::account::{Share, WAIT_MAX};
-use crate::edge::turns::Name;
 use crate::limit::{Admitted, Refusal, SPARE_MAX};
 
 /// Waits for a connection to end, and admits this one instead. Later clients wait in the queue of the listener.
@@ -35,7 +35,7 @@ pub(super) async fn admit_later(
 
 /// The lists and transactions in progress on spare connections, by their paths. They can wait at a server for seconds.
 #[derive(Debug, Default)]
-pub(crate) struct SpareLists(Mutex<BTreeMap<Name, Weak<()>>>);
+pub(crate) struct SpareLists(Mutex<BTreeMap<u64, Weak<()>>>);
 
 impl SpareLists {
     /// Admits a request on a spare connection, until the result is dropped.
@@ -49,7 +49,7 @@ impl SpareLists {
         let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         paths.retain(|_, it| 0 < it.strong_count());
         let all: usize = paths.values().map(Weak::strong_count).sum();
-        let equal = paths.entry(Name::of(request.path.as_bytes())).or_default();
+        let equal = paths.entry(fnv1a(request.path.as_bytes())).or_default();
         // Each path leaves more for the others than it takes.
         if SPARE_MAX / 4 * 3 <= all + 2 * equal.strong_count() {
             return Err(Purpose::Connections.refusal());

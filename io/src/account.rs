@@ -222,7 +222,11 @@ impl Account {
             released.as_mut().enable();
             match self.try_take(purpose, rank, len) {
                 Some(share) => return Some(share),
-                None if rank == Rank::Large && self.is_crowded() => return None,
+                None if (rank == Rank::Large || purpose == Purpose::Bodies)
+                    && self.is_crowded() =>
+                {
+                    return None;
+                }
                 None => released.await,
             }
         }
@@ -308,7 +312,7 @@ impl Account {
     /// Whether a reader that has taken nothing for so long, and has begun at `mark`, loses its answer.
     pub(crate) fn gives_up_on(&self, stalled: Duration, mark: Mark) -> bool {
         STALL_MAX <= stalled
-            || STALL / 20 <= stalled && self.is_crowded()
+            || CROWDED_STALL <= stalled && self.is_crowded()
             || self.is_outdated(mark)
             || self.is_needed_after(stalled)
     }
@@ -318,12 +322,12 @@ impl Account {
         STALL <= held && self.has_lacked() || self.hinders_restore(held)
     }
 
-    /// A client has found all connections taken. For a moment, large requests wait neither for room nor for their readers.
+    /// A client has found all connections taken. For a moment, large requests wait neither for room nor for their clients.
     pub(crate) fn on_crowded(&self) {
         self.release(|it| it.crowded = Some(Instant::now()));
     }
 
-    fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.lock().crowded.is_some_and(|it| it.elapsed() <= WAIT_MAX)
     }
 
@@ -451,6 +455,9 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// After this time without progress, a client loses its share if others lack room.
 pub(crate) const STALL: Duration = Duration::from_secs(5);
+
+/// After this time without progress, it loses its connection if all connections are taken.
+pub(crate) const CROWDED_STALL: Duration = Duration::from_millis(250);
 
 /// After this time, it loses the share in any case.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(300);

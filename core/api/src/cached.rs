@@ -1,14 +1,16 @@
 //! `?cached` and `?stale`: when an agent may answer its client from a view, or with an earlier answer of the servers.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
 
 use crate::plan::{self, Caller, Consistency, Context, Plan, Read};
+use crate::repeated::lacks_datacenters;
 use crate::v1::acl::{AgentToken, DownPolicy};
 use crate::wire::error::Error;
-use crate::wire::http::{Method, Request};
+use crate::wire::http::{Method, Request, Response};
 use crate::wire::parameter::{decode, pairs, signed_duration};
 
 /// How a request may use the views of a client agent.
@@ -61,8 +63,8 @@ impl ViewTerms {
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Key {
     token: Option<Digest>,
-    /// The path and the parameters.
-    target: Digest,
+    /// The path and the datacenter, the parameters that select rows there, and the other parameters.
+    target: [Digest; 3],
     /// The address of the client, by which a prepared query may sort.
     client: Option<IpAddr>,
 }
@@ -78,11 +80,109 @@ pub struct Policy {
     pub fallback: Duration,
 }
 
+/// The earlier answers that a response proves wrong, whether or not its request has `?cached`.
+#[derive(Clone, Debug)]
+pub struct Retraction {
+    /// The least of their keys.
+    first: Key,
+    /// How many parts of the target they have in common.
+    depth: usize,
+}
+
 impl Key {
-    /// Whether both requests have the same token.
-    pub fn has_token_of(&self, other: &Self) -> bool {
-        self.token == other.token
+    /// The key of a request, and whether any parameter selects rows.
+    fn of(request: &Request<'_>, context: &Context) -> (Self, bool) {
+        let (mut parts, mut params) =
+            ([vec![request.path], Vec::new(), Vec::new()], Vec::from_iter(pairs(request.query)));
+        // The first one of a repeated parameter counts, so those keep their order.
+        params.sort_by_key(|it| it.0);
+        for (name, value) in params {
+            match name {
+                "dc" if ["", &*context.datacenter].contains(&value) => {}
+                "dc" | "keys" | "recurse" => parts[0].extend([name, value]),
+                _ => parts[1 + usize::from(UNSELECTIVE.contains(&name))].extend([name, value]),
+            }
+        }
+        let default = || Some(context.acl.token(&[AgentToken::Default])?.digest);
+        let key = Self {
+            token: request.token.map(|it| it.digest()).or_else(default),
+            target: parts.each_ref().map(|it| Digest::of(&[format!("{it:?}").as_bytes()])),
+            client: request.forwarded_for.or(request.remote).filter(|_| is_execution(request.path)),
+        };
+        (key, !parts[1].is_empty())
     }
+}
+
+impl Retraction {
+    /// A quick test that most responses fail.
+    #[inline]
+    pub fn may_follow(request: &Request<'_>, response: &Response) -> bool {
+        matches!(response.status, 403 | 404)
+            || request.method == Method::Get
+                && !request.path.starts_with("/v1/kv/")
+                && (response.body.len() <= "null\n".len() || is_execution(request.path))
+                && lists_nothing(response)
+    }
+
+    /// Finds out what a response proves wrong.
+    pub fn of(request: &Request<'_>, response: &Response, context: &Context) -> Option<Self> {
+        let is_doubtful = lacks_datacenters(response)
+            || response.meta.is_some_and(|it| !it.known_leader)
+            || response.headers.iter().any(|it| it.0 == "Age");
+        if is_doubtful || !Self::may_follow(request, response) {
+            return None;
+        }
+        let (mut first, selects) = Key::of(request, context);
+        if is_token_unknown(request, response, context) {
+            return Some(Self::of_token(first.token));
+        }
+        let depth = if selects && response.status != 403 { 2 } else { 1 };
+        first.target[depth..].fill(Digest(Default::default()));
+        (request.method == Method::Get)
+            .then_some(Self { first: Key { client: None, ..first }, depth })
+    }
+
+    /// All answers of a token that the servers do not know.
+    pub fn of_token(token: Option<Digest>) -> Self {
+        let target = [Digest(Default::default()); 3];
+        Self { first: Key { token, target, client: None }, depth: 0 }
+    }
+
+    /// The token, if all its answers are wrong.
+    pub fn token(&self) -> Option<Digest> {
+        self.first.token.filter(|_| self.depth == 0)
+    }
+
+    /// The wrong ones among these answers.
+    pub fn among<'a, T>(
+        &self,
+        all: &'a BTreeMap<Key, T>,
+    ) -> impl Iterator<Item = (&'a Key, &'a T)> {
+        let Self { first, depth } = self;
+        all.range(first..).take_while(|(it, _)| {
+            it.token == first.token && it.target.starts_with(&first.target[..*depth])
+        })
+    }
+}
+
+/// Other datacenters know no local token, and requests for an unknown token or policy have the same error.
+fn is_token_unknown(request: &Request<'_>, response: &Response, context: &Context) -> bool {
+    response.status == 403
+        && response.body == Response::from(Error::UnknownToken).body
+        && (!request.path.starts_with("/v1/acl/") || request.path == "/v1/acl/token/self")
+        && pairs(request.query).all(|it| it.0 != "dc" || ["", &*context.datacenter].contains(&it.1))
+}
+
+/// Whether the response is like that for an unknown name, also from a template of prepared queries.
+pub fn lists_nothing(response: &Response) -> bool {
+    let text = if response.body.len() <= 1_024 { str::from_utf8(&response.body) } else { Ok("") };
+    let text = text.unwrap_or_default().trim_end();
+    matches!(text, "[]" | "{}" | "null")
+        || [r#""Nodes":[]"#, r#""Nodes": []"#].iter().any(|it| text.contains(it))
+}
+
+fn is_execution(path: &str) -> bool {
+    path.starts_with("/v1/query/") && path.ends_with("/execute")
 }
 
 impl Policy {
@@ -99,10 +199,10 @@ impl Policy {
     ) -> Result<Option<Self>, Error> {
         let (path, params) = (request.path, crate::wire::parameter::parse(request.query));
         let has = |name: &str| params.iter().any(|it| it.0 == name);
-        let is_execution = path.starts_with("/v1/query/") && path.ends_with("/execute");
         let is_key =
             path.starts_with("/v1/kv/") && !is_server && !has("consistent") && !has("leader");
-        let is_cacheable = is_execution || is_key || PREFIXES.iter().any(|it| path.starts_with(it));
+        let is_cacheable =
+            is_execution(path) || is_key || PREFIXES.iter().any(|it| path.starts_with(it));
         if !(context.use_cache && request.method == Method::Get && is_cacheable && has("cached")) {
             return Ok(None);
         }
@@ -121,15 +221,7 @@ impl Policy {
         if params.iter().any(|it| it.0 == "index" && it.1 != "0") {
             (fresh, fallback) = (Duration::ZERO, Duration::ZERO);
         }
-        let key = Key {
-            token: request
-                .token
-                .map(|it| it.digest())
-                .or_else(|| Some(context.acl.token(&[AgentToken::Default])?.digest)),
-            target: Digest::of(&[path.as_bytes(), b"?", request.query.as_bytes()]),
-            client: request.forwarded_for.or(request.remote).filter(|_| is_execution),
-        };
-        Ok(Some(Self { key, fresh, fallback }))
+        Ok(Some(Self { key: Key::of(request, context).0, fresh, fallback }))
     }
 }
 
@@ -154,6 +246,20 @@ fn limits(cache_control: &str) -> Result<(Duration, Duration), Error> {
     let max_age = if revalidates { Some(Duration::ZERO) } else { max_age };
     Ok((max_age.unwrap_or(FRESH), if_error.or(max_age).unwrap_or(FALLBACK)))
 }
+
+/// The parameters that cannot make a list empty.
+const UNSELECTIVE: [&str; 10] = [
+    "cached",
+    "consistent",
+    "index",
+    "leader",
+    "max_stale",
+    "near",
+    "pretty",
+    "raw",
+    "stale",
+    "wait",
+];
 
 const PREFIXES: [&str; 3] = ["/v1/catalog/", "/v1/health/", "/v1/connect/intentions/match"];
 const FRESH: Duration = Duration::from_secs(1);
@@ -186,4 +292,34 @@ fn with_access_control_and_the_policy_deny_no_answer_outlasts_the_servers() {
     let request = Request::new(Method::Get, "/v1/catalog/nodes", "cached", Default::default());
     let policy = Policy::of(&request, "max-age=60", &context, false).unwrap().unwrap();
     assert_eq!((policy.fresh, policy.fallback), (FRESH, Duration::ZERO));
+}
+
+#[test]
+fn a_refusal_or_an_empty_list_retracts_the_answers_that_it_contradicts() {
+    fn get(target: &str) -> Request<'_> {
+        let (path, query) = target.split_once('?').unwrap();
+        Request::new(Method::Get, path, query, Default::default())
+    }
+    let context = Context::new("dc1", "n1");
+    let web = |it| format!("/v1/health/service/web?{it}");
+    let stored =
+        [web("cached"), web("cached&tag=a&passing"), web("dc=dc2"), "/v1/kv/a?keys".into()];
+    let all = stored.iter().map(|it| Key::of(&get(it), &context).0).zip(0..).collect();
+    let unknown = "ACL not found";
+    for (target, status, body, want) in [
+        (&*web("dc=dc1"), 200, "[]", &[0, 1][..]),
+        (&web("passing&stale&tag=a"), 200, "[]", &[1]),
+        (&web("tag=b"), 200, "[]", &[]),
+        (&web(""), 200, "[1]", &[]),
+        (&web("dc=dc2"), 403, unknown, &[2]),
+        ("/v1/kv/a?", 404, "", &[]),
+        ("/v1/kv/a?keys", 403, "Permission denied", &[3]),
+        ("/v1/acl/policy/x?", 403, unknown, &[]),
+        ("/v1/agent/self?", 403, unknown, &[0, 1, 2, 3]),
+    ] {
+        let found = Retraction::of(&get(target), &Response::text(status, body), &context);
+        let mut got: Vec<u8> = found.iter().flat_map(|it| it.among(&all)).map(|it| *it.1).collect();
+        got.sort_unstable();
+        assert_eq!(got, want, "{target}");
+    }
 }

@@ -14,7 +14,7 @@ use crate::plan::Context;
 use crate::v1::agent::AgentCall;
 use crate::wire::error::Error;
 use crate::wire::http::{FOUND_IN, Request, Response, UNREACHABLE};
-use crate::wire::parameter::pairs;
+use crate::wire::parameter::{decode, pairs};
 
 /// Whether a prepared query has found nothing, but could not search all its datacenters.
 pub fn lacks_datacenters(response: &Response) -> bool {
@@ -31,10 +31,13 @@ fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
     response.headers.iter().find(|it| it.0 == name).map(|it| &*it.1)
 }
 
-/// The current checks of some instances of this agent, by id. The empty id stands for the node. `None`: the agent no
-/// longer has the instance.
+/// The current state of some instances of this agent, by id.
 #[derive(Debug, Default)]
-pub struct OwnHealth(BTreeMap<String, Option<Vec<Value>>>);
+pub struct OwnHealth {
+    /// The empty id stands for the node. `None`: the agent no longer has the instance.
+    checks: BTreeMap<String, Option<Vec<Value>>>,
+    services: BTreeMap<String, Value>,
+}
 
 impl OwnHealth {
     /// The call that reads the health of an instance.
@@ -53,14 +56,28 @@ impl OwnHealth {
                 Some(by_id) => by_id.values().cloned().collect(),
                 None => checks(&health).into(),
             };
-            self.0.insert(id.to_owned(), (response.status != 404).then_some(checks));
+            self.checks.insert(id.to_owned(), (response.status != 404).then_some(checks));
+            self.services.insert(id.to_owned(), health["Service"].clone());
         }
+    }
+
+    /// The definition of an instance.
+    pub(crate) fn service(&self, id: &str) -> Option<&Value> {
+        self.services.get(id).filter(|it| it.is_object())
+    }
+
+    /// Whether an instance still has these tags, and lacks those with `!`.
+    pub(crate) fn has_tags(&self, id: &str, wanted: &[impl AsRef<str>]) -> bool {
+        let Some(service) = self.service(id) else { return true };
+        let has = |tag: &str| texts(&service["Tags"]).any(|it| it.eq_ignore_ascii_case(tag));
+        let mut wanted = wanted.iter().map(AsRef::as_ref);
+        wanted.all(|it| has(it) || it.strip_prefix('!').is_some_and(|it| !has(it)))
     }
 
     /// Whether the instance is gone, or has a check whose id and status a list does not accept.
     pub(crate) fn is_withdrawn(&self, id: &str, accepts: impl Fn(&str, &str) -> bool) -> bool {
         let fails = |it: &Vec<Value>| statuses(it).any(|(id, status)| !accepts(id, status));
-        self.0.get(id).is_some_and(|it| it.as_ref().is_none_or(fails))
+        self.checks.get(id).is_some_and(|it| it.as_ref().is_none_or(fails))
     }
 }
 
@@ -69,6 +86,8 @@ impl OwnHealth {
 pub struct OwnRows {
     body: Bytes,
     kind: ListKind,
+    /// The tags that the list asks for. `None`: a filter or a prepared query may ask for any.
+    tags: Option<Vec<String>>,
     /// Where each row is in the body, and the id of its instance if it is this agent's. Invariant: one is.
     rows: Vec<(Range<usize>, Option<String>)>,
 }
@@ -131,7 +150,11 @@ impl OwnRows {
             id.as_str().filter(|_| is_own).map(str::to_owned)
         };
         let rows = elements(text, start)?.into_iter().map(|it| (it.clone(), own_id(&text[it])));
-        let list = Self { body: body.clone(), kind, rows: rows.collect() };
+        let values = |name| pairs(request.query).filter(move |it| it.0 == name && !it.1.is_empty());
+        let tags = (kind != ListKind::PreparedQuery
+            && values("filter").all(|it| !it.1.contains("Tags")))
+        .then(|| values("tag").map(|it| decode(it.1).to_string()).collect());
+        let list = Self { body: body.clone(), kind, tags, rows: rows.collect() };
         (1..=OWN_MAX).contains(&list.ids().count()).then_some(list)
     }
 
@@ -169,7 +192,7 @@ impl OwnRows {
 
     /// `None`: the list no longer has the check.
     fn amended_check(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
-        let Some(own) = health.0.get(id) else { return Some(text) };
+        let Some(own) = health.checks.get(id) else { return Some(text) };
         let mut row: Value = serde_json::from_slice(&text).ok()?;
         let now = own.iter().flatten().find(|it| it["CheckID"] == row["CheckID"])?;
         if now["Status"] == row["Status"] {
@@ -181,7 +204,7 @@ impl OwnRows {
 
     /// `None`: the list no longer has the instance.
     fn amended_row(&self, text: Bytes, id: &str, health: &OwnHealth) -> Option<Bytes> {
-        let mut row: Value = serde_json::from_slice(&text).ok()?;
+        let row: Value = serde_json::from_slice(&text).ok()?;
         let before: BTreeMap<_, _> = statuses(checks(&row)).collect();
         let accepts = |check: &str, status: &str| match self.kind {
             // The servers have listed the instance with this status.
@@ -190,17 +213,29 @@ impl OwnRows {
             ListKind::Passing => status == "passing",
             ListKind::PreparedQuery => status != "critical",
         };
-        if health.is_withdrawn(id, accepts) {
+        let prefix = if row.get("ServiceID").is_some() { "/Service" } else { "/Service/" };
+        let listed = row.pointer(&format!("{prefix}Tags")).into_iter().flat_map(texts);
+        let tags = self.tags.clone().unwrap_or_else(|| listed.map(str::to_owned).collect());
+        if health.is_withdrawn(id, accepts) || !health.has_tags(id, &tags) {
             return None;
         }
-        let Some(Some(own)) = health.0.get(id) else { return Some(text) };
+        let (Some(Some(own)), mut changed) = (health.checks.get(id), row.clone()) else {
+            return Some(text);
+        };
         let of_agent = checks(&row).iter().filter(|it| it["CheckID"] == SERF_HEALTH);
         let now: Vec<_> = of_agent.chain(own).cloned().collect();
-        if row.get("Checks").is_none() || before == statuses(&now).collect() {
-            return Some(text);
+        if row.get("Checks").is_some() && before != statuses(&now).collect() {
+            changed["Checks"] = now.into();
         }
-        row["Checks"] = now.into();
-        Some(row.to_string().into())
+        for field in ["Address", "Port", "Tags", "Meta", "Weights", "TaggedAddresses"] {
+            if let Some(now) = health.service(id).and_then(|it| it.get(field))
+                && let Some(listed) = changed.pointer_mut(&format!("{prefix}{field}"))
+                && !(is_empty(now) && is_empty(listed))
+            {
+                listed.clone_from(now);
+            }
+        }
+        Some(if changed == row { text } else { changed.to_string().into() })
     }
 }
 
@@ -228,6 +263,15 @@ fn after_key(text: &str) -> Option<usize> {
 fn value_len(text: &str) -> Option<usize> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     values.next()?.ok().map(|_| values.byte_offset())
+}
+
+/// The catalog and the agent write empty lists differently.
+fn is_empty(value: &Value) -> bool {
+    matches!(&*value.to_string(), "null" | "[]" | "{}")
+}
+
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 fn checks(instance: &Value) -> &[Value] {

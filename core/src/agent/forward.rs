@@ -5,7 +5,7 @@ use tribune_base::time::{Duration, Instant};
 
 use super::Agent;
 use crate::pending::{Pending, RequestId, ServerRequest};
-use crate::rpc::calls::{Origin, Target};
+use crate::rpc::calls::{CUT_OFF_MAX, Origin, Target};
 use crate::rpc::{Call, Forward, Reply, Request, RpcError};
 
 impl Agent {
@@ -85,6 +85,3 @@ impl Agent {
         }
     }
 }
-
-/// How long an agent that is cut off tries to forward a DNS question.
-const CUT_OFF_MAX: Duration = Duration::from_millis(400);

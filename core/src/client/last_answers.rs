@@ -2,11 +2,12 @@
 //! names, and questions with a token that may not read all rows. A client agent repeats them while the servers fail.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeBounds, RangeInclusive};
 
 use bytes::Bytes;
 use tribune_api::acl::DownPolicy;
-use tribune_api::dns::{self, Config, Question, Rcode, Source};
+use tribune_api::dns::name::{self, Lookup};
+use tribune_api::dns::{self, Config, Question, Rcode, RecordKind, Source};
 use tribune_api::http::Response;
 use tribune_api::repeated::outlasts;
 use tribune_base::secret::Digest;
@@ -25,13 +26,14 @@ pub struct LastAnswers {
 }
 
 /// Questions share a response only if their keys are equal, or differ in nothing but the format.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct AnswerKey {
     token: Option<Digest>,
+    /// What the name stands for, however it is spelled.
+    meaning: String,
+    tag: Option<String>,
     /// The subject whose view could answer the question.
     subject: Option<Subject>,
-    /// In lower case.
-    name: String,
     form: Vec<u8>,
     format: u32,
 }
@@ -57,8 +59,15 @@ impl AnswerKey {
             Source::Excerpt(subject) => Some(subject),
             Source::Name | Source::State => None,
         };
-        let name = question.name.to_ascii_lowercase();
-        Self { token: attempt.token(view).map(|it| it.digest), subject, name, form, format: 0 }
+        let (meaning, tag) = meaning(question, config);
+        Self {
+            token: attempt.token(view).map(|it| it.digest),
+            meaning,
+            tag,
+            subject,
+            form,
+            format: 0,
+        }
     }
 
     /// The key for a client whose responses have another length or layout.
@@ -71,15 +80,10 @@ impl AnswerKey {
         self.clone().with_format(0)..=self.clone().with_format(u32::MAX)
     }
 
-    /// The keys of the questions that fail with this one. Names of RFC 2782 exist only for the type SRV.
-    fn all_types(&self) -> RangeInclusive<Self> {
-        let with = |form| Self { form, format: 0, ..self.clone() };
-        // A form begins with the length of a label, which is at most 63.
-        if self.name.starts_with('_') {
-            self.all_formats()
-        } else {
-            with(Vec::new())..=with(vec![u8::MAX])
-        }
+    /// The keys with the same meaning.
+    fn all_spellings(&self) -> Range<Self> {
+        let first = |meaning| Self { token: self.token, meaning, ..Self::default() };
+        first(self.meaning.clone())..first(format!("{}\0", self.meaning))
     }
 
     /// The token of the question. `None`: the anonymous one.
@@ -89,8 +93,24 @@ impl AnswerKey {
 
     fn len(&self, response: &Response) -> usize {
         let headers: usize = response.headers.iter().map(|it| it.1.len()).sum();
-        response.body.len() + headers + 3 * self.form.len() + 384
+        response.body.len() + headers + 3 * self.form.len() + 448
     }
+}
+
+/// Returns what the name of a question stands for, and its tag.
+fn meaning(question: &Question<'_>, config: &Config) -> (String, Option<String>) {
+    let text = question.name.to_ascii_lowercase();
+    let Ok(parsed) = name::parse(&text, config) else { return (text, None) };
+    let (lookup, tag) = match parsed.lookup {
+        // Names of RFC 2782 exist only for the type SRV.
+        it @ Lookup::Location { .. } if question.kind != RecordKind::Srv => (it, None),
+        Lookup::Service { name, tag } | Lookup::Location { name, tag } => {
+            (Lookup::Service { name, tag: None }, tag)
+        }
+        it => (it, None),
+    };
+    let datacenter = parsed.datacenter.unwrap_or(&config.datacenter);
+    (format!("{datacenter} {lookup:?}"), tag.map(str::to_owned))
 }
 
 impl LastAnswers {
@@ -149,19 +169,20 @@ impl LastAnswers {
 
     /// A server has answered a question that was sent at `asked`. Only names that exist are remembered.
     pub fn record(&mut self, key: AnswerKey, asked: Instant, rcode: Rcode, response: &Response) {
-        if rcode == Rcode::ServFail || self.by_key.get(&key).is_some_and(|it| asked < it.asked) {
+        if !matches!(rcode, Rcode::NoError | Rcode::NxDomain)
+            || self.by_key.get(&key).is_some_and(|it| asked < it.asked)
+        {
             return;
         }
-        // A name that is gone is gone in all formats and for all types.
-        let is_replaced = |it: &AnswerKey, last: &mut Last| {
-            (*it == key || rcode != Rcode::NoError && last.asked <= asked)
-                && !outlasts(&last.response, response)
-        };
-        let keys = if rcode == Rcode::NoError { key.all_formats() } else { key.all_types() };
-        for (it, last) in self.by_key.extract_if(keys, is_replaced) {
-            self.len -= it.len(&last.response);
-        }
-        if rcode == Rcode::NoError {
+        if rcode == Rcode::NxDomain {
+            // A service that is gone is gone for all spellings, types and tags.
+            self.remove(key.all_spellings(), |it, last| {
+                (key.tag.is_none() || it.tag == key.tag)
+                    && last.asked <= asked
+                    && !outlasts(&last.response, response)
+            });
+        } else {
+            self.remove(&key..=&key, |_, _| true);
             let response =
                 Response { body: Bytes::copy_from_slice(&response.body), ..response.clone() };
             self.len += key.len(&response);
@@ -170,18 +191,30 @@ impl LastAnswers {
         if LEN_MAX < self.len {
             let mut times: Vec<_> = self.by_key.values().map(|it| it.asked).collect();
             times.sort_unstable();
-            self.retain(|_, it| times[times.len() / 4] < it.asked);
+            self.remove(.., |_, it| it.asked <= times[times.len() / 4]);
         }
+    }
+
+    /// The response to the question that was sent at `asked` omits no record, so it serves all formats.
+    pub fn replace_formats(&mut self, key: &AnswerKey, asked: Instant) {
+        self.remove(key.all_formats(), |_, it| it.asked < asked);
     }
 
     /// The servers no longer know this token.
     pub fn forget(&mut self, token: Option<Digest>) {
-        self.retain(|key, _| key.token != token);
+        let first = AnswerKey { token, ..AnswerKey::default() };
+        let end = AnswerKey { meaning: char::MAX.into(), ..first.clone() };
+        self.remove(first..end, |_, _| true);
     }
 
-    fn retain(&mut self, keeps: impl Fn(&AnswerKey, &Last) -> bool) {
-        self.by_key.retain(|key, it| keeps(key, it));
-        self.len = self.by_key.iter().map(|(key, it)| key.len(&it.response)).sum();
+    fn remove(
+        &mut self,
+        keys: impl RangeBounds<AnswerKey>,
+        goes: impl Fn(&AnswerKey, &Last) -> bool,
+    ) {
+        for (key, last) in self.by_key.extract_if(keys, |key, it| goes(key, it)) {
+            self.len -= key.len(&last.response);
+        }
     }
 }
 
@@ -205,7 +238,7 @@ mod tests {
     use super::*;
 
     fn key(number: u32) -> AnswerKey {
-        AnswerKey { token: None, subject: None, name: number.to_string(), form: vec![1], format: 0 }
+        AnswerKey { meaning: number.to_string(), form: vec![1], ..AnswerKey::default() }
     }
 
     fn at(millis: u64) -> Instant {

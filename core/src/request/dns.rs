@@ -28,7 +28,7 @@ use crate::call::Call;
 pub use crate::client::last_answers::{AnswerKey, LastAnswers};
 use crate::client::shown::{Found, Terms};
 use crate::rpc::{Forward, Recipient, Request};
-use crate::subscription::{LocalView, Lookup};
+use crate::subscription::{LEASE, LocalView, Lookup};
 use crate::view::View;
 
 /// What an agent knows about a question besides its packet.
@@ -197,7 +197,10 @@ impl Attempt {
         }
         let caller = view.caller(self.token(view).map(|it| it.digest), now)?;
         let visibility = caller.visibility_of(&[Resource::Node, Resource::Service]);
-        OwnRecords::find(question, (view.snapshot.reader(&visibility), &view.coordinates), config)
+        let rows = (view.snapshot.reader(&visibility), &*view.coordinates);
+        let is_current =
+            view.leader_addr.is_some() && view.satisfies(now, Consistency::Stale, Some(LEASE));
+        OwnRecords::find(question, rows, config).map(|it| it.outdated_if(!is_current))
     }
 
     /// The call after which the question starts again, [confirmed](Self::confirmed). `None`: `elsewhere` is not

@@ -344,6 +344,12 @@ impl Calls {
     /// Sends a call to the best server that has not failed yet.
     fn send(&mut self, now: Instant, servers: &ServerDirectory, mut pending: PendingCall) {
         pending.outlives_leader = false;
+        if matches!(pending.call, Call::Forward(Forward { request: Request::Dns(_), .. }))
+            && pending.target == Target::AnyServer
+            && servers.are_all_silent()
+        {
+            pending.deadline = pending.deadline.min(now + CUT_OFF_MAX);
+        }
         pending.sent_to = pick(servers, now, &pending.target, &pending.tried);
         if pending.sent_to.is_none() {
             if pending.target != Target::AnyServer {
@@ -394,6 +400,9 @@ impl Calls {
         Some(pending)
     }
 }
+
+/// How long an agent that reaches no server tries to forward a DNS question.
+pub(crate) const CUT_OFF_MAX: Duration = Duration::from_millis(400);
 
 /// Whether a server says in its answer that it may be cut off from the others.
 fn lags(reply: &Reply) -> bool {

@@ -294,6 +294,11 @@ impl ServerDirectory {
         answering.count() * 2 < self.own_servers().count().max(1)
     }
 
+    /// Whether no server of this datacenter has answered its last call.
+    pub(crate) fn are_all_silent(&self) -> bool {
+        self.own_servers().all(|(_, it)| it.is_silent)
+    }
+
     /// Updates how far away the servers are, by their names.
     pub(crate) fn set_distances(&mut self, distance: impl Fn(&str) -> Option<Duration>) {
         for server in self.servers.values_mut() {

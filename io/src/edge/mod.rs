@@ -12,16 +12,35 @@ pub(crate) mod room;
 pub(crate) mod turns;
 pub(crate) mod workers;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tribune_api::cached::Retraction;
+use tribune_core::request::dns::LastAnswers;
+
 /// What the edge keeps between requests.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     pub(crate) answers: cache::AnswerCache,
     pub(crate) responses: http::cached::ResponseCache,
     pub(crate) downloads: crate::backup::download::Downloads,
-    last_answers: std::sync::Mutex<tribune_core::request::dns::LastAnswers>,
+    last_answers: Mutex<LastAnswers>,
     pub(crate) http_turns: turns::Turns,
     dns_turns: turns::Turns,
     spare_lists: http::spare::SpareLists,
     lists: held::HeldLists,
     pub(crate) logins: login::Verifier,
+}
+
+impl Memory {
+    /// Drops answers that are wrong. Those of an unknown token are wrong in DNS too.
+    fn retract(&self, retraction: &Retraction) {
+        self.responses.retract(retraction);
+        if let Some(token) = retraction.token() {
+            self.last_answers().forget(Some(token));
+        }
+    }
+
+    fn last_answers(&self) -> MutexGuard<'_, LastAnswers> {
+        self.last_answers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

@@ -355,6 +355,21 @@ fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
     eventually("the memory is free again", || put(0).status == 200);
 }
 
+#[test]
+fn paused_uploads_give_their_connections_to_other_clients() {
+    let limits = "-hcl=limits { http_max_conns_per_client = 0, requests_max_size = 1000000 }";
+    let server = Agent::start_server("n1", "dc1", &[limits]);
+    let pause = |len| {
+        let mut stream = TcpStream::connect(server.http).unwrap();
+        _ = write!(stream, "PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: {len}\r\n\r\nx");
+        stream
+    };
+    for len in [100, 120_000] {
+        let _uploads = [len; 300].map(pause);
+        assert_eq!(server.put("/v1/kv/small", "x").status, 200, "beside bodies of {len} bytes");
+    }
+}
+
 /// JSON needs six bytes for each of these characters.
 #[test]
 fn a_list_of_the_agent_that_cannot_fit_is_refused() {

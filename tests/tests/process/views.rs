@@ -228,8 +228,7 @@ fn a_repeated_answer_follows_the_own_services_and_checks_of_the_agent() {
             json!({ "Name": name, "Service": { "Service": name, "IgnoreCheckIDs": ["c"] } });
         assert_eq!(client.call("POST", "/v1/query", query.to_string().as_bytes()).status, 200);
     }
-    let mut hosts = question("web.query.consul");
-    *hosts.iter_mut().nth_back(2).unwrap() = 33;
+    let hosts = hosts_of("web.query.consul");
     // The addresses, the SRV records and the rows of `web`, and the answer for `db`.
     let counts = || {
         let rows = client.get("/v1/query/web/execute?cached").json()["Nodes"].take();
@@ -286,6 +285,96 @@ fn repeated_aliases_checks_and_nodes_follow_the_agent_too() {
         assert_eq!(client.put(&format!("/v1/agent/{change}"), "").status, 200);
         assert_eq!(counts(), ((SERVFAIL, 0), want), "{change}");
     }
+}
+
+/// A question for SRV records.
+fn hosts_of(name: &str) -> Vec<u8> {
+    let mut packet = question(name);
+    *packet.iter_mut().nth_back(2).unwrap() = 33;
+    packet
+}
+
+#[test]
+fn what_the_servers_have_refused_or_reported_gone_does_not_return_in_an_outage() {
+    let mut all = Datacenter::start(Mode::Secure);
+    let (client, servers) = (&all.client, &mut all.cluster.servers);
+    let put = |path: &str, body: Value| client.put(path, body.to_string()).json();
+    for (node, name) in [(1, "web"), (2, "web"), (3, "db")] {
+        let (address, service) = (format!("10.0.0.{node}"), json!({ "Service": name }));
+        put(
+            "/v1/catalog/register",
+            json!({ "Node": address, "Address": address, "Service": service }),
+        );
+        let query = json!({ "Name": name, "Service": service });
+        client.call("POST", "/v1/query", query.to_string().as_bytes());
+    }
+    let token = put("/v1/acl/token", json!({ "Policies": [{ "Name": "global-management" }] }));
+    let with_token = |target: &str| {
+        let target = format!("/v1/{target}&token={}", token["SecretID"].as_str().unwrap());
+        Agent::call_at(client.http, "GET", &target, b"").unwrap().status
+    };
+    let answers = || {
+        let packets = [question("web.query.consul"), hosts_of("db.query.dc1.consul")];
+        let listed = client.get("/v1/query/db/execute?cached").text().contains("10.0.0.3");
+        (
+            packets.map(|it| answer_count(&client.dns_tcp(&it))),
+            listed,
+            with_token("catalog/nodes?cached"),
+        )
+    };
+    eventually("all is known", || answers() == ([2, 1], true, 200));
+
+    client.call("DELETE", &format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap()), b"");
+    for node in ["10.0.0.2", "10.0.0.3"] {
+        put("/v1/catalog/deregister", json!({ "Node": node }));
+    }
+    eventually("other requests show the changes", || {
+        [resolve(client, "web.query"), resolve(client, "db.query")] == [(0, 1), (NXDOMAIN, 0)]
+            && client.get("/v1/query/db/execute").json()["Nodes"] == json!([])
+            && with_token("kv/a?") == 403
+    });
+    servers.iter_mut().for_each(Agent::kill);
+    assert_eq!(answers(), ([1, 0], false, 500));
+}
+
+#[test]
+fn a_prepared_query_follows_the_agent_while_its_server_has_no_leader() {
+    let mut all = Datacenter::start(Mode::Secure);
+    let survivor = all.server_of_client();
+    let (client, servers) = (&all.client, &mut all.cluster.servers);
+    let register = |id: u8, port: u16, tag: &str| {
+        let check = json!({ "CheckID": id.to_string(), "TTL": "1h", "Status": "passing" });
+        let mut service = json!({ "Name": "web", "Port": port, "Tags": [tag], "Check": check });
+        (service["ID"], service["Address"]) =
+            (id.to_string().into(), format!("10.0.0.{id}").into());
+        assert_eq!(client.put("/v1/agent/service/register", service.to_string()).status, 200);
+    };
+    (1..=4).for_each(|it| register(it, 80, "live"));
+    client.put("/v1/agent/service/register", r#"{"Name":"www","Address":"web.query.consul"}"#);
+    client.call(
+        "POST",
+        "/v1/query",
+        br#"{"Name":"web","Service":{"Service":"web","Tags":["live"]}}"#,
+    );
+    let answers = || {
+        let packets = [
+            question("web.query.consul"),
+            hosts_of("web.query.consul"),
+            question("www.service.consul"),
+        ];
+        let rows = client.get("/v1/query/web/execute?cached").json()["Nodes"].take();
+        let ports =
+            rows.as_array().into_iter().flatten().filter_map(|it| it["Service"]["Port"].as_u64());
+        (packets.map(|it| answer_count(&client.dns_tcp(&it))), ports.sum::<u64>())
+    };
+    eventually("all instances are known", || answers() == ([4, 4, 5], 4 * 80));
+    (0..3).filter(|it| *it != survivor).for_each(|it| servers[it].kill());
+    assert_eq!(client.put("/v1/agent/check/fail/1", "").status, 200);
+    register(2, 80, "drained");
+    register(3, 81, "live");
+    eventually("the answers follow", || answers() == ([2, 1, 3], 81 + 80));
+    servers[survivor].kill();
+    assert_eq!(answers(), ([2, 1, 3], 81 + 80));
 }
 
 #[test]

@@ -5,10 +5,13 @@ use tribune_state::Snapshot;
 use tribune_state::excerpt::Subject;
 use tribune_state::mesh::Route;
 
+use super::answer::query_ttl;
 use super::host::{self, Target};
+use super::lookup::Candidate;
 use super::name::{self, Lookup, NameError};
 use super::zone::Zone;
 use super::{Elsewhere, Owner, Record, RecordData, RecordKind, lookup};
+use crate::v1::query::{Execution, QuerySource, Resolved};
 
 /// Adds the record that makes `host` the canonical name of `owner`, and the records of `host`.
 /// Returns where to find the rest of them.
@@ -42,8 +45,11 @@ pub(super) fn resolve(
         host = next;
     }
     host.make_ascii_lowercase();
-    let outside = name::parse(&host, zone.config) == Err(NameError::OutsideDomain);
-    outside.then_some(Elsewhere::Recursor)
+    match name::parse(&host, zone.config).map(|it| it.lookup) {
+        Err(NameError::OutsideDomain) => Some(Elsewhere::Recursor),
+        Ok(Lookup::PreparedQuery(_)) => zone.excerpts.map(|_| Elsewhere::Server),
+        Ok(_) | Err(NameError::Unknown { .. }) => None,
+    }
 }
 
 /// Adds the records of `host`. Returns the next alias, if `host` has no address.
@@ -65,11 +71,17 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     let (targets, ttl) = match parsed.lookup {
         Lookup::Service { name, tag } => {
             let candidates = lookup::candidates(snapshot, zone.config, name, Route::Direct, tag);
-            let addresses = candidates.iter().map(|it| {
-                host::of_service(it.service, kind, wan_addresses)
-                    .unwrap_or_else(|| host::of_node(it.node, kind, wan_addresses))
-            });
-            (addresses.map(host::target).collect(), zone.config.service_ttl.of(name))
+            let targets = candidates.into_iter().map(|it| target(it, kind, wan_addresses));
+            (targets.collect(), zone.config.service_ttl.of(name))
+        }
+        Lookup::PreparedQuery(name) => {
+            let resolved = Resolved::find(snapshot, name).ok()?;
+            let query_source = QuerySource { agent: zone.config.node.clone(), ip: None };
+            let execution = Execution { query_source, seed: zone.now_unix, ..Execution::default() };
+            let query = resolved.query();
+            let instances = execution.instances(query, snapshot, zone.coordinates);
+            let targets = instances.iter().map(|it| target(Candidate::of(it), kind, wan_addresses));
+            (targets.collect(), query_ttl(zone, &query.service.service, &query.dns_ttl))
         }
         Lookup::Node(name) => {
             let (_, node) = snapshot.node(name);
@@ -81,7 +93,6 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
         | Lookup::Inner
         | Lookup::Mesh(..)
         | Lookup::Location { .. }
-        | Lookup::PreparedQuery(_)
         | Lookup::Reverse(_) => (Vec::new(), 0),
     };
     let mut elsewhere = None;
@@ -102,6 +113,11 @@ fn step(zone: &Zone<'_>, kind: RecordKind, host: &str, rows: &mut Vec<Record>) -
     let next = elsewhere.filter(|_| rows.len() == before)?.to_owned();
     rows.push(Record::of(host, ttl, RecordData::Cname(next.clone())));
     Some(next)
+}
+
+fn target(instance: Candidate<'_>, kind: RecordKind, wan_addresses: bool) -> Target<'_> {
+    let of_node = || host::of_node(instance.node, kind, wan_addresses);
+    host::target(host::of_service(instance.service, kind, wan_addresses).unwrap_or_else(of_node))
 }
 
 /// More records than fit into a message.

@@ -278,7 +278,7 @@ fn of_query(
 
 /// How long clients may cache the instances of a prepared query. If the query does not say, the
 /// agent's settings decide.
-fn query_ttl(zone: &Zone<'_>, service: &str, ttl: &str) -> u32 {
+pub(super) fn query_ttl(zone: &Zone<'_>, service: &str, ttl: &str) -> u32 {
     query::ttl(ttl).ok().flatten().map_or_else(
         || zone.config.service_ttl.of(&service.to_ascii_lowercase()),
         |it| u32::try_from(it.as_secs()).unwrap_or(u32::MAX),

@@ -1,7 +1,7 @@
 //! The records that stand for the instances of the client agent that has forwarded a question. A server sends them beside
 //! its response, because a record does not name its service. The agent needs them to [repeat](crate::repeated) the response.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tribune_state::Reader;
@@ -27,6 +27,12 @@ pub struct OwnRecords {
     instances: Vec<(String, Destination)>,
     only_passing: bool,
     ignored_checks: Vec<String>,
+    /// The address and the port with which each instance is registered, by id.
+    registered: BTreeMap<String, (String, i64)>,
+    /// The tags that the name asks for. One with `!` excludes instances.
+    tags: Vec<String>,
+    /// Whether the server lacks a leader, so that it may lack changes of the instances.
+    is_outdated: bool,
 }
 
 impl OwnRecords {
@@ -47,6 +53,7 @@ impl OwnRecords {
             }
             _ if parsed.datacenter.is_some_and(|it| it != datacenter) => return None,
             Lookup::Service { name, tag } | Lookup::Location { name, tag } => {
+                own.tags.extend(tag.map(str::to_owned));
                 lookup::candidates(snapshot, config, name, Route::Direct, tag)
             }
             Lookup::Mesh(name, route) => lookup::candidates(snapshot, config, name, route, None),
@@ -58,6 +65,7 @@ impl OwnRecords {
                 }
                 own.only_passing = query.service.only_passing;
                 own.ignored_checks = query.service.ignore_check_ids.clone().unwrap_or_default();
+                own.tags = query.service.tags.clone().unwrap_or_default();
                 let instances = Execution::default().selected(query, snapshot);
                 instances.iter().map(Candidate::of).collect()
             }
@@ -80,7 +88,21 @@ impl OwnRecords {
         let all =
             candidates.iter().filter(is_own).map(|it| (it.service.id.clone(), destination(it)));
         own.instances = all.filter(|it| !shared.contains(&it.1)).collect();
+        let services = candidates.iter().filter(is_own).map(|it| it.service);
+        own.registered =
+            services.map(|it| (it.id.clone(), (it.address.clone(), it.port))).collect();
         Some(own)
+    }
+
+    /// The same from a server that may lack changes.
+    #[must_use]
+    pub fn outdated_if(self, is_outdated: bool) -> Self {
+        Self { is_outdated, ..self }
+    }
+
+    /// Whether the agent may know its instances better than the server that has just sent a response.
+    pub fn may_be_outdated(response: &Response) -> bool {
+        Self::of(response).iter().any(|it| it.is_outdated)
     }
 
     /// The header with which a server sends these. Earlier releases ignore it.
@@ -107,8 +129,14 @@ impl OwnRecords {
                 || self.ignored_checks.iter().any(|it| it == check)
         };
         let mut withdrawn: BTreeSet<_> = self.instances.iter().map(|it| &it.1).collect();
-        for (_, it) in self.instances.iter().filter(|it| !health.is_withdrawn(&it.0, accepts)) {
-            withdrawn.remove(it);
+        for (id, destination) in &self.instances {
+            let has_moved =
+                health.service(id).zip(self.registered.get(id)).is_some_and(|(now, it)| {
+                    now["Address"] != it.0 || destination.1.is_some() && now["Port"] != it.1
+                });
+            if !has_moved && health.has_tags(id, &self.tags) && !health.is_withdrawn(id, accepts) {
+                withdrawn.remove(destination);
+            }
         }
         withdrawn
     }

@@ -8,7 +8,9 @@ use tribune_base::rng::Rng;
 use super::host::{self, Target};
 use super::lookup::Candidate;
 use super::zone::Zone;
-use super::{Answer, Destination, Owner, Question, Record, RecordData, RecordKind, alias, txt};
+use super::{
+    Answer, Destination, Elsewhere, Owner, Question, Record, RecordData, RecordKind, alias, txt,
+};
 
 /// Adds the addresses of `candidates`, in their order.
 ///
@@ -89,7 +91,10 @@ pub(super) fn hosts(
                 }
                 Target::Host(host) => {
                     let elsewhere = alias::resolve(zone, RecordKind::Any, host, rows);
-                    answer.elsewhere = elsewhere.or_else(|| answer.elsewhere.take());
+                    // A recursor also completes the response of a server.
+                    if answer.elsewhere != Some(Elsewhere::Server) {
+                        answer.elsewhere = elsewhere.or_else(|| answer.elsewhere.take());
+                    }
                 }
             }
         }

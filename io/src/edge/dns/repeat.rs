@@ -1,17 +1,20 @@
 //! Forwards the questions of a client agent to its servers, and repeats their last responses while they fail.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use tribune_api::dns::{OwnRecords, Rcode};
+use tribune_api::cached::Retraction;
+use tribune_api::dns::{Config, OwnRecords, Rcode};
 use tribune_api::error::Error;
+use tribune_api::http::Response;
 use tribune_api::repeated;
 use tribune_core::Call;
-use tribune_core::request::dns::{AnswerKey, LastAnswers};
+use tribune_core::request::dns::AnswerKey;
 use tribune_core::rpc::Recipient;
 
-use super::wire::{adapted, answer_key, rcode};
+use super::wire::{adapted, answer_key, is_complete, rcode};
 use super::{ReceivedQuestion, Source, ask};
 use crate::handle::AgentHandle;
 
@@ -26,21 +29,29 @@ pub(super) async fn ask_server(
     let Some(key) = answer_key(question, (source.attempt(), &agent.view()), &config) else {
         return Some(asking.await.ok()?.body);
     };
-    let (own_agent, own_key) = (agent.clone(), key.clone());
+    let own = (agent.clone(), key.clone(), question.clone(), Arc::clone(&config));
     let recording = async move {
-        let response = asking.await.ok()?;
-        let rcode = [Rcode::NoError, Rcode::ServFail]
-            .into_iter()
-            .find(|it| rcode(&response.body) == Some(*it as u8));
-        if rcode == Some(Rcode::ServFail) {
-            forget_if_revoked(&own_agent, &own_key).await;
+        let ((agent, key, question, config), response) = (own, asking.await.ok()?);
+        let has = |it: Rcode| rcode(&response.body) == Some(it as u8);
+        if has(Rcode::ServFail) {
+            forget_if_revoked(&agent, &key).await;
+        } else if let Some(rcode) =
+            [Rcode::NoError, Rcode::NxDomain].into_iter().find(|it| has(*it))
+        {
+            let replaces =
+                rcode == Rcode::NoError && is_complete(&response.body, &question, &config);
+            let mut last = agent.shared().edge.last_answers();
+            if replaces {
+                last.replace_formats(&key, asked);
+            }
+            last.record(key, asked, rcode, &response);
         }
-        lock(&own_agent).record(own_key, asked, rcode.unwrap_or(Rcode::NxDomain), &response);
         Some(response)
     };
-    let patience = lock(agent).patience(&key, (&agent.view(), asked), &config);
+    let edge = &agent.shared().edge;
+    let patience = edge.last_answers().patience(&key, (&agent.view(), asked), &config);
     let response = match patience {
-        None => return Some(recording.await?.body),
+        None => recording.await,
         Some(it) if it.is_zero() => None,
         // A slow response is still recorded after its client has got the earlier one.
         Some(it) => timeout(it, tokio::spawn(recording)).await.ok().and_then(Result::ok).flatten(),
@@ -48,17 +59,31 @@ pub(super) async fn ask_server(
     let is_answered = response.as_ref().is_some_and(|it| {
         rcode(&it.body) != Some(Rcode::ServFail as u8) && !repeated::lacks_datacenters(it)
     });
-    let response = response.map(|it| it.body);
     if is_answered {
-        return response;
+        let response = response?;
+        if OwnRecords::may_be_outdated(&response) {
+            return amended(agent, &response, question, &config).await;
+        }
+        return Some(response.body);
     }
-    let last = lock(agent).repeat(&key, (&agent.view(), agent.now()), &config);
+    let response = response.map(|it| it.body);
+    let last = edge.last_answers().repeat(&key, (&agent.view(), agent.now()), &config);
     let Some(last) = last else { return response };
-    let own = OwnRecords::of(&last);
+    amended(agent, &last, question, &config).await.or(response)
+}
+
+/// Returns a response without the agent's own instances that clients should no longer use. `None`: no other is left.
+async fn amended(
+    agent: &AgentHandle,
+    response: &Response,
+    question: &ReceivedQuestion,
+    config: &Config,
+) -> Option<Bytes> {
+    let own = OwnRecords::of(response);
     let ids = own.iter().flat_map(OwnRecords::ids).collect();
     let health = agent.own_health(ids).await;
-    let withdrawn = own.iter().flat_map(|it| it.withdrawn(&health)).collect();
-    adapted((&last.body, &withdrawn), question, &config).map(Bytes::from).or(response)
+    let withdrawn: BTreeSet<_> = own.iter().flat_map(|it| it.withdrawn(&health)).collect();
+    adapted((&response.body, &withdrawn), question, config).map(Bytes::from)
 }
 
 /// A server also fails a question whose token it does not know.
@@ -67,11 +92,6 @@ async fn forget_if_revoked(agent: &AgentHandle, key: &AnswerKey) {
     if is_guarded
         && matches!(agent.submit(Call::Confirm(key.token())).await, Err(Error::UnknownToken))
     {
-        lock(agent).forget(key.token());
+        agent.shared().edge.retract(&Retraction::of_token(key.token()));
     }
-}
-
-fn lock(agent: &AgentHandle) -> MutexGuard<'_, LastAnswers> {
-    let last: &Mutex<_> = &agent.shared().edge.last_answers;
-    last.lock().unwrap_or_else(PoisonError::into_inner)
 }

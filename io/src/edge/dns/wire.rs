@@ -225,8 +225,25 @@ pub(super) fn adapted(
     }
 }
 
+/// Returns whether a response had room for another instance, so that it omits none.
+pub(super) fn is_complete(response: &[u8], asked: &ReceivedQuestion, config: &Config) -> bool {
+    let has_room = with_question(&asked.packet, |message, question| {
+        let client = Client::new(asked.transport, message.edns.as_ref());
+        let count = u16::from_be_bytes(*response.get(6..)?.first_chunk()?);
+        Some(
+            usize::from(count) < client.answers_max(question.kind, config)
+                && response.len() + INSTANCE_LEN <= client.len_max,
+        )
+    });
+    has_room == Some(true)
+}
+
 /// Returns the names that the aliases in a response lead to.
 pub(super) fn aliases(response: &[u8]) -> Vec<String> {
+    // Most responses have none, and need no decoding. These bytes are the type and the class of an alias.
+    if !response.windows(4).any(|it| it == [0, 5, 0, 1]) {
+        return Vec::new();
+    }
     let answers = Message::from_vec(response).map(|it| it.answers).unwrap_or_default();
     let aliases = answers.iter().filter(|it| matches!(it.data, RData::CNAME(_)));
     aliases.filter_map(|it| Some(destination(&it.data)?.0)).collect()
@@ -532,6 +549,9 @@ const TCP_SRV_ANSWERS_MAX: usize = 1_024;
 
 /// The length of the shortest record, which has an IPv4 address.
 const RECORD_LEN_MIN: usize = 16;
+
+/// The length of the records of an instance with a long name.
+const INSTANCE_LEN: usize = 160;
 
 /// The length of an OPT record without options.
 const OPT_LEN: usize = 11;

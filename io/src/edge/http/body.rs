@@ -13,7 +13,7 @@ use tribune_core::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
 use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
-use crate::account::{Account, BODY_COPIES, Mark, STALL, Share, WAIT_MAX};
+use crate::account::{Account, BODY_COPIES, CROWDED_STALL, Mark, STALL, Share, WAIT_MAX};
 
 /// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
 /// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long. A long body gets a
@@ -43,15 +43,20 @@ pub(super) async fn collect(
     }
     let mut first = Bytes::new();
     let began = Instant::now();
+    let mut now = began;
     let (mut deadline, mut len_next) = (began + BODY_PAUSE_MAX, BODY_STEP as u64);
     while !body.is_end_stream() {
-        let check =
-            if share.is_some() { deadline.min(Instant::now() + STALL / 5) } else { deadline };
+        let check = deadline.min(now + CROWDED_STALL);
         let frame = timeout_at(check, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
-        if frame.is_err() && check == deadline
-            || share.is_some() && account.is_needed_after(began.elapsed())
-        {
-            return Err(Error::BodyTooSlow);
+        if !body.is_end_stream() {
+            now = Instant::now();
+            let is_slow = frame.is_err() || STALL / 5 <= now - began;
+            if frame.is_err() && check == deadline
+                || is_slow && account.is_crowded()
+                || share.is_some() && account.is_needed_after(now - began)
+            {
+                return Err(Error::BodyTooSlow);
+            }
         }
         let Ok(frame) = frame else { continue };
         let Some(frame) = frame else { break };
@@ -66,7 +71,7 @@ pub(super) async fn collect(
             share.grow_to(Rank::of("", len as usize), BODY_COPIES * len as usize)?;
         }
         if len_next <= len {
-            (deadline, len_next) = (Instant::now() + BODY_PAUSE_MAX, len + BODY_STEP as u64);
+            (deadline, len_next) = (now + BODY_PAUSE_MAX, len + BODY_STEP as u64);
         }
         // Most bodies arrive in one frame, which needs no copy.
         if first.is_empty() && bytes.is_empty() {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hyper::header::{CACHE_CONTROL, HeaderMap};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use tribune_api::cached::{Key, Policy, ViewTerms};
+use tribune_api::cached::{Key, Policy, Retraction, ViewTerms, lists_nothing};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::memory::{self, Purpose, Rank};
@@ -18,6 +18,7 @@ use tribune_core::Answer;
 
 use super::Api;
 use crate::account::{Account, Share};
+use crate::handle::AgentHandle;
 
 /// The last answers of the servers. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +83,13 @@ pub(super) async fn answer(
     if is_used(&policy) {
         let (owned, own_api) = (sent.to_owned(&context.node), Arc::clone(api));
         let ask = async move {
-            whole(&owned.as_request(), &own_api).await.unwrap_or_else(Response::from)
+            let request = owned.as_request();
+            let response = whole(&request, &own_api).await.unwrap_or_else(Response::from);
+            // The client may have got an earlier answer by now.
+            if response.status == 403 {
+                retract(&request, &response, &own_api.agent);
+            }
+            response
         };
         let is_guarded = request.token.is_some() || context.acl.is_on();
         // Servers that are only busy still decide about a token.
@@ -100,6 +107,16 @@ pub(super) async fn answer(
     }
     let answer = super::answer_in_pieces(&sent, api).await?;
     Ok(Answer { response: miss(answer.response), ..answer })
+}
+
+/// Drops the earlier answers that a response proves wrong.
+pub(super) fn retract(request: &Request<'_>, response: &Response, agent: &AgentHandle) {
+    let edge = &agent.shared().edge;
+    if (response.status == 403 || !edge.responses.is_empty())
+        && let Some(retraction) = Retraction::of(request, response, &agent.view().context)
+    {
+        edge.retract(&retraction);
+    }
 }
 
 /// Applies the agent's own services and checks to an answer that no leader has confirmed.
@@ -220,7 +237,7 @@ impl ResponseCache {
         Some(response)
     }
 
-    /// Stores an answer. A refusal removes the earlier one, and that of a token all its answers.
+    /// Stores an answer. A refusal removes the earlier one.
     fn store(&self, key: Key, response: &Response, asked: Instant, account: &Account) {
         let mut slots = self.lock();
         let is_better = |it: &Slot| asked < it.asked || outlasts(&it.response, response);
@@ -229,9 +246,6 @@ impl ResponseCache {
         }
         let refresh =
             slots.remove(&key).map_or_else(|| Arc::new(Semaphore::new(1)), |it| it.refresh);
-        if response.status == 403 && !response.body.starts_with(b"Permission denied") {
-            slots.retain(|it, _| !it.has_token_of(&key));
-        }
         if response.status != 200 || is_local(response) {
             return;
         }
@@ -261,6 +275,16 @@ impl ResponseCache {
                 key,
                 Slot { response, asked, is_empty, has_failed: false, refresh, _share },
             );
+        }
+    }
+
+    /// An empty answer stays right, unless its token is gone.
+    pub(crate) fn retract(&self, retraction: &Retraction) {
+        let mut slots = self.lock();
+        let wrong =
+            retraction.among(&slots).filter(|it| !it.1.is_empty || retraction.token().is_some());
+        for key in Vec::from_iter(wrong.map(|it| it.0.clone())) {
+            slots.remove(&key);
         }
     }
 
@@ -294,14 +318,6 @@ impl ResponseCache {
 
 const fn cost(response: &Response) -> usize {
     response.body.len() + 1_024
-}
-
-/// Whether the response is like that for an unknown name, also from a template of prepared queries.
-fn lists_nothing(response: &Response) -> bool {
-    let text = if response.body.len() <= 1_024 { str::from_utf8(&response.body) } else { Ok("") };
-    let text = text.unwrap_or_default().trim_end();
-    matches!(text, "[]" | "{}" | "null")
-        || [r#""Nodes":[]"#, r#""Nodes": []"#].iter().any(|it| text.contains(it))
 }
 
 /// Whether a view has given the response.

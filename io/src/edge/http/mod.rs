@@ -39,6 +39,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, warn};
 use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
+use tribune_api::cached::Retraction;
 use tribune_api::error::Error;
 use tribune_api::http::{Method, Request, Response};
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
@@ -180,10 +181,11 @@ async fn serve<S: Stream>(
     stop: watch::Receiver<bool>,
 ) {
     let is_refused = AtomicBool::new(false);
-    answer_requests(&mut stream, remote, api, &stop, &is_refused).await;
+    answer_requests(&mut stream, remote, Arc::clone(&api), &stop, &is_refused).await;
     // Closing now would reset a client that still sends its body, before it has read why the body was refused.
     if is_refused.into_inner() && !*stop.borrow() {
-        let linger = if remote.is_spare { LINGER_MAX / 8 } else { LINGER_MAX };
+        let is_needed = remote.is_spare || api.agent.protection().account().is_crowded();
+        let linger = if is_needed { LINGER_MAX / 8 } else { LINGER_MAX };
         _ = tokio::time::timeout(linger, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
             .await;
     }
@@ -353,6 +355,9 @@ async fn respond(
             .await
             .unwrap_or_else(Answer::from)
     };
+    if Retraction::may_follow(&request, &answer.response) {
+        cached::retract(&request, &answer.response, &api.agent);
+    }
     let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     answer.response.redirect_with(sent);
     flags::revalidate(&request, headers.if_none_match.unwrap_or_default(), &mut answer.response);

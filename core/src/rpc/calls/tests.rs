@@ -1,6 +1,7 @@
 //! Which server gets a call, and when it is sent again.
 
 use bytes::Bytes;
+use tribune_api::dns::{Config, ForwardedQuestion};
 use tribune_api::http::{Method, OwnedRequest, Response};
 
 use super::*;
@@ -116,6 +117,28 @@ fn a_call_that_all_servers_refused_is_tried_again_after_a_pause() {
     assert_eq!(setup.receivers(), ["1"]);
     setup.wait(SECOND * 10);
     assert_eq!(setup.result(), Some(Err(RpcError::DeadlineExceeded)));
+}
+
+#[test]
+fn a_dns_question_fails_soon_if_all_servers_are_silent() {
+    let question = ForwardedQuestion {
+        packet: Bytes::new(),
+        tcp: false,
+        client: [10, 0, 0, 9].into(),
+        node: "c1".into(),
+        zone: Config::new("dc1"),
+        translate_wan_addrs: false,
+        token: None,
+    };
+    let forward =
+        Forward { request: Request::Dns(question.into()), recipient: Recipient::AnyServer };
+    for (error, fails) in [(RpcError::Unsent, true), (RpcError::Overloaded, false)] {
+        let mut setup = Setup::start(Call::Forward(forward.clone()), Target::AnyServer);
+        setup.respond(1, Err(RpcError::Unsent));
+        setup.respond(2, Err(error));
+        setup.wait(CUT_OFF_MAX);
+        assert_eq!(setup.result().is_some(), fails, "{error:?}");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use hyper::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tribune_client::command::client::{Client, Reply};
 
 use super::http;
@@ -130,6 +130,16 @@ fn catalog(client: &Client) -> Result<Rows, String> {
         }
         all.push((Kind::Node, node));
     }
+    // A service that is newer than the first list of checks would look healthy.
+    let known: BTreeSet<_> = all.iter().map(|(kind, it)| kind.id(it)).collect();
+    let has_service = |it: &Value| {
+        text(it, "ServiceID").is_empty()
+            || known
+                .contains(&Kind::Service.id(&json!({ "Node": it["Node"], "ID": it["ServiceID"] })))
+    };
+    all.extend(
+        list(client, Kind::Check, "health/state/any")?.into_iter().filter(|it| has_service(&it.1)),
+    );
     Ok(all)
 }
 

@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod batch;
 mod bridge;
 mod canonical;
 mod consul;
@@ -60,7 +61,8 @@ pub struct Import {
     /// Copy only these parts, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "parts")]
     only: Vec<Part>,
-    /// Also replace objects that were created or changed in the target.
+    /// Also replace objects that were created or changed in the target. With -remove-copies: also remove
+    /// another cluster's copies from Consul.
     #[arg(long)]
     overwrite: bool,
     /// Delete the copies of objects that the source no longer has.
@@ -109,15 +111,21 @@ impl Import {
         }
         let target = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
         let is_consul = target.runtime.block_on(bridge::is_consul(&target.api));
-        if is_consul && (self.remove_copies || !self.write_to_consul) {
-            return Err(format!("{}, but of Consul", bridge::NOT_TRIBUNE).into());
+        if is_consul {
+            if self.mirrors() && self.follow
+                || self.status
+                || self.remove_copies && !self.write_to_consul
+            {
+                return Err(format!("{}, but of Consul", bridge::NOT_TRIBUNE).into());
+            }
+            terminal.note(format!("Warning: {}, but of Consul.", bridge::NOT_TRIBUNE));
         }
         if self.status || self.remove_copies {
-            return self.show_or_finish(&target, terminal);
+            return self.show_or_finish(&target, is_consul, terminal);
         }
         let source = Source::open(&self.source)?;
         let (sender, events) = mpsc::channel();
-        let _bridge = self.start_bridge(&source, &target, is_consul, &sender)?;
+        let _bridge = self.start_bridge(&source, &target, &sender)?;
         if self.only == [Part::Services] {
             follow::report_stop(sender).map_err(signal_error)?;
             while let Ok(Event::Note(text)) = events.recv() {
@@ -144,6 +152,10 @@ impl Import {
         importer.report.conclude(self.dry_run, terminal)
     }
 
+    fn mirrors(&self) -> bool {
+        self.services || self.only.contains(&Part::Services)
+    }
+
     fn journal(&self, target: &Client, is_read_only: bool) -> Result<Journal, String> {
         let (endpoint, datacenter) =
             (target.api.endpoint.host(), self.target.datacenter.as_deref());
@@ -156,12 +168,11 @@ impl Import {
         &self,
         source: &Source<'_>,
         target: &Client,
-        targets_consul: bool,
         events: &Sender<Event>,
     ) -> Result<Option<bridge::Running>, String> {
-        let is_wanted = self.services || self.only.contains(&Part::Services);
+        let is_wanted = self.mirrors();
         match source.consul().filter(|_| self.follow) {
-            _ if !is_wanted && self.write_to_consul && !targets_consul => {
+            _ if !is_wanted && self.write_to_consul => {
                 Err("-write-to-consul needs -services".into())
             }
             _ if !is_wanted => Ok(None),
@@ -183,7 +194,12 @@ impl Import {
         }
     }
 
-    fn show_or_finish(&self, target: &Client, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+    fn show_or_finish(
+        &self,
+        target: &Client,
+        targets_consul: bool,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<(), Failure> {
         if self.follow || self.dry_run || self.status && self.remove_copies {
             return Err(Failure::new(
                 "-status and -remove-copies cannot be combined with each other, -follow or -dry-run",
@@ -201,7 +217,11 @@ impl Import {
                 if consul.is_some() && !self.write_to_consul {
                     terminal.note("The copies in Consul stay without -write-to-consul.");
                 }
-                let consul = consul.filter(|_| self.write_to_consul);
+                // Even with swapped addresses, a running bridge and the copies of other clusters are noticed.
+                let (consul, api) = match consul.filter(|_| self.write_to_consul) {
+                    Some(other) if targets_consul => (Some(api), other),
+                    consul => (consul, api),
+                };
                 runtime.block_on(bridge::finish::remove_copies(
                     consul,
                     api,

@@ -196,9 +196,7 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
         let is_held = !text(&body, "Session").is_empty();
         // A wildcard includes the default namespace.
         let is_foreign = kind.scopes(&body).any(|it| it.1 != "*");
-        let is_mirrored = kind.part() == Part::Catalog
-            && (body["Meta"].get(COPY_MARK).is_some()
-                || text(&body, "Notes").starts_with(COPY_NOTE));
+        let is_mirrored = kind.part() == Part::Catalog && is_mirrored(&body);
         let mut object = if kind == Kind::Key {
             Object::key(text(&body, "Value"), body["Flags"].as_u64().unwrap_or(0))
         } else {
@@ -232,6 +230,11 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
         objects.remove(&id);
     }
     objects
+}
+
+/// Whether a row of the catalog has the mark of the bridge.
+pub(super) fn is_mirrored(row: &Value) -> bool {
+    row["Meta"].get(COPY_MARK).is_some() || text(row, "Notes").starts_with(COPY_NOTE)
 }
 
 /// Replaces the ids in links by names, because copies get new ids. The links of a snapshot can have earlier

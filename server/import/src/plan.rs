@@ -24,7 +24,7 @@ pub(super) struct Change<'a> {
 
 #[derive(Default)]
 pub(super) struct Plan<'a> {
-    /// In the order of their execution. Deletions are first, because they free names.
+    /// Deletions are first, because they free names. `batch` refines the order for a catalog.
     pub(super) changes: Vec<Change<'a>>,
     /// Copies that need only a line in the journal.
     pub(super) settled: Vec<Change<'a>>,

@@ -9,9 +9,9 @@ use tribune_client::command::client::{Client, Reply};
 
 use super::consul::{self, fails_with};
 use super::journal::Journal;
-use super::object::{Kind, Omission, Part, text};
+use super::object::{Kind, Omission, Part, is_mirrored, items, text};
 use super::plan::{Change, Plan};
-use super::{canonical, http};
+use super::{batch, canonical, http};
 
 /// Executes `plan`. Changes that the target refuses move to its omissions.
 pub(super) fn apply(
@@ -23,40 +23,53 @@ pub(super) fn apply(
     record_done(journal, &plan.settled)?;
     journal.record(plan.changes.iter().map(|it| (it.id, announced(*it, journal))).collect())?;
     journal.flush()?;
-    let changes = std::mem::take(&mut plan.changes);
-    let mut pending = batches(&changes);
+    let mut changes = std::mem::take(&mut plan.changes);
+    batch::sort(&mut changes);
+    let (mut pending, mut failures) = (batch::all(&changes), Vec::new());
     pending.reverse();
     while let Some(batch) = pending.pop() {
-        let refusal = match hides_rows(client, batch[0]) {
-            Ok(true) => Ok(Some("it has services there that the token cannot see".to_owned())),
-            other => other.and_then(|_| send(client, batch)).and_then(refusal),
-        };
-        let refusal = refusal.map_err(|it| format!("Error writing to the target: {it}"))?;
-        match (refusal, batch) {
-            (None, _) => {
-                record_done(journal, batch)?;
-                plan.changes.extend(batch);
-            }
-            (Some(reason), [change]) => {
-                plan.omitted.insert(
-                    change.id,
-                    Omission::Failed(format!("the target refuses it: {reason}")),
-                );
-            }
-            (Some(_), _) => {
-                pending.extend(batch.chunks(1).rev());
+        let refusal =
+            if batch.iter().any(|it| failures.iter().any(|check| batch::needs(*it, *check))) {
+                Ok(Some("a failing check of the same instance was not copied".to_owned()))
+            } else {
+                match loses_rows(client, batch[0]) {
+                    Ok(None) => send(client, batch).and_then(refusal),
+                    other => other,
+                }
+            };
+        if let Some(reason) = refusal.map_err(|it| format!("Error writing to the target: {it}"))? {
+            let parts = batch::smallest(batch);
+            if 1 < parts.len() {
+                pending.extend(parts.into_iter().rev());
                 continue;
             }
+            let omission = Omission::Failed(format!("the target refuses it: {reason}"));
+            plan.omitted.extend(batch.iter().map(|it| (it.id, omission.clone())));
+            failures.extend(batch.iter().filter(|it| batch::writes_failure(**it)));
+        } else {
+            record_done(journal, batch)?;
+            plan.changes.extend(batch);
         }
         bar.inc(batch.len() as u64);
     }
     journal.flush()
 }
 
-/// Whether the change deletes a node together with hidden services.
-fn hides_rows(client: &Client, Change { id, new, .. }: Change<'_>) -> Result<bool, String> {
-    let node = || consul::get(client, &format!("catalog/node/{}", id.name), &[]);
-    Ok(id.kind == Kind::Node && new.is_none() && node()?.is_filtered)
+/// Says so if the change would delete a node together with rows that are hidden, or newer than the plan.
+fn loses_rows(
+    client: &Client,
+    Change { id, new, .. }: Change<'_>,
+) -> Result<Option<String>, String> {
+    if id.kind != Kind::Node || new.is_some() {
+        return Ok(None);
+    }
+    let reply = consul::get(client, &format!("internal/ui/node/{}", id.name), &[])?;
+    if reply.is_filtered {
+        return Ok(Some("it has services there that the token cannot see".to_owned()));
+    }
+    let node: Value = reply.json().unwrap_or_default();
+    let mut rows = items(&node["Services"]).iter().chain(items(&node["Checks"]));
+    Ok((!rows.all(is_mirrored)).then(|| "it still has a service or a check there".to_owned()))
 }
 
 /// The fingerprints that a copy may have while it is written. An object of the target's own does not become a
@@ -74,24 +87,6 @@ fn record_done(journal: &mut Journal, changes: &[Change<'_>]) -> Result<(), Stri
     journal.record(
         changes.iter().map(|it| (it.id, Vec::from_iter(it.new.map(|it| it.fingerprint)))).collect(),
     )
-}
-
-/// Splits the changes into those of one request each.
-fn batches<'a, 'b>(changes: &'a [Change<'b>]) -> Vec<&'a [Change<'b>]> {
-    let (mut rest, mut batches) = (changes, Vec::new());
-    while !rest.is_empty() {
-        let mut total = 0;
-        let fitting = rest.iter().take(OPERATIONS_MAX).take_while(|it| {
-            total += len(**it);
-            it.id.kind == Kind::Key && total <= BATCH_LEN_MAX
-        });
-        batches.extend(rest.split_off(..fitting.count().max(1)));
-    }
-    batches
-}
-
-fn len(change: Change<'_>) -> usize {
-    change.id.name.len() + change.new.map_or(0, |it| text(&it.body, "Value").len())
 }
 
 fn send(client: &Client, batch: &[Change<'_>]) -> Result<Reply, String> {
@@ -112,7 +107,7 @@ fn send(client: &Client, batch: &[Change<'_>]) -> Result<Reply, String> {
     };
     match id.kind.part() {
         // In base64, the largest values exceed the limit of a transaction.
-        Part::Kv if new.is_some() && BATCH_LEN_MAX < len(change) => {
+        Part::Kv if new.is_some() && batch::LEN_MAX < batch::len(change) => {
             let value = base64_decode(text(body, "Value")).map_err(|it| it.to_string())?;
             let flags = body["Flags"].to_string();
             call(Method::PUT, &format!("kv/{}", id.name), &[cas, ("flags", &flags)], value)
@@ -170,7 +165,3 @@ fn refusal(reply: Reply) -> Result<Option<String>, String> {
         _ => Ok(Some(body)),
     }
 }
-
-const OPERATIONS_MAX: usize = 128;
-/// Half of the default limit of a transaction.
-const BATCH_LEN_MAX: usize = 256 << 10;

@@ -1,6 +1,6 @@
-//! Lists of servers of etcd and ZooKeeper, and their refusals.
+//! Stand-ins for the sources: lists of servers, refusals, and a change during a read.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
@@ -8,7 +8,7 @@ use tribune_tests::agent::Agent;
 use tribune_tests::ports::Ports;
 use tribune_tests::web::Web;
 
-use super::{import, value};
+use super::{get, import, value};
 
 const TREE: [&str; 6] = ["/app", "/app/a", "/app/secret", "/app/secret/b", "/app/z", "/other"];
 
@@ -74,4 +74,30 @@ fn a_refusal_of_etcds_gateway_names_its_remedy() {
     etcd.answer("200 OK", r#"{"header":{"revision":"4"},"kvs":[{"key":"L2E=","value":"MQ=="}]}"#);
     import(&target, &flags, 0);
     assert_eq!(value(&target, "a"), "1");
+}
+
+#[test]
+fn a_service_that_is_registered_during_the_read_arrives_with_its_check() {
+    let (target, listener) = (Agent::dev(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let flags = format!("-consul={} -only=catalog", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        let mut checks = "[]";
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: String = lines.take_while(|it| !it.is_empty()).collect();
+            let body = match head.split([' ', '?']).nth(1).unwrap() {
+                "/v1/catalog/nodes" => r#"[{"Node":"x","Address":"192.0.2.1"}]"#,
+                "/v1/catalog/node/x" => {
+                    checks = r#"[{"Node":"x","CheckID":"a","Name":"a","ServiceID":"db","Status":"critical"},
+                        {"Node":"x","CheckID":"b","Name":"b","ServiceID":"later","Status":"critical"}]"#;
+                    r#"{"Services":{"db":{"ID":"db","Service":"db"}}}"#
+                }
+                "/v1/health/state/any" => checks,
+                _ => "{}",
+            };
+            write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}").unwrap();
+        }
+    });
+    import(&target, &flags, 0);
+    assert_eq!(get(&target, "health/service/db")[0]["Checks"][0]["Status"], "critical");
 }

@@ -138,10 +138,10 @@ impl Catalog {
 }
 
 impl Node {
-    /// Adds a failing check under an id that no real check has.
+    /// Adds a failing check beside the real one with its id.
     pub(super) fn add_failure(&mut self, check: &Check) {
-        let id = format!("{}{FAILURE_SUFFIX}", check.id);
-        self.checks.insert(id.clone(), Check { id, ..check.clone() });
+        let failure = check.failure();
+        self.checks.insert(failure.id.clone(), failure);
     }
 
     /// Whether it is a copy from another cluster. A copy that names no source is adopted.
@@ -274,6 +274,11 @@ impl Check {
     /// The id of its copy. Leaders remove a node with `serfHealth` that their pool does not have.
     pub(super) fn copy_id(&self) -> &str {
         if self.id == SERF_HEALTH { AGENT_HEALTH } else { &self.id }
+    }
+
+    /// The same check under an id that no real check has.
+    pub(super) fn failure(&self) -> Self {
+        Self { id: format!("{}{FAILURE_SUFFIX}", self.id), ..self.clone() }
     }
 
     /// The id of its original.

@@ -1,5 +1,6 @@
 //! Decides which copies each side needs, and when to write. It has no clock and no connection.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use tribune_base::time::{Duration, Instant};
@@ -83,7 +84,9 @@ impl Bridge {
                 self.attempts.extend(before.remove_entry(&key));
                 continue;
             }
-            let has_failed = before.get(&key).is_some_and(|it| it.has_failed);
+            let has_failed = before
+                .get(&key)
+                .is_some_and(|it| it.has_failed || it.work != work && work.repeats(&it.work));
             let attempt = match before.remove(&key).filter(|it| it.work == work) {
                 Some(mut it) => {
                     let pause = |at: Instant| at.since(it.since).clamp(RETRY, PATIENCE);
@@ -193,11 +196,17 @@ impl Bridge {
         let is_copy_of =
             |node: &Node, origin: &str| node.origin().is_some_and(|it| it.to_lowercase() == origin);
         let mut all = Vec::new();
-        for (origin, name) in &names {
+        for (origin, (name, wanted)) in &names {
             let old = here.get(&name.to_lowercase());
             if old.is_none_or(|it| is_copy_of(it, origin)) {
                 let name = old.map_or(name, |it| &it.head.name);
-                all.extend(Work::update(name, &source.servers, &there[*origin], old));
+                all.extend(Work::update(
+                    name,
+                    &source.servers,
+                    Cow::Borrowed(wanted),
+                    &there[*origin],
+                    old,
+                ));
             }
         }
         for (key, node) in here.iter().filter(|it| !it.1.is_foreign(&source.servers)) {
@@ -212,7 +221,7 @@ impl Bridge {
                 });
                 continue;
             };
-            let wanted = names.get(&*origin).map(|it| it.to_lowercase());
+            let wanted = names.get(&*origin).map(|it| it.0.to_lowercase());
             if wanted.as_ref() != Some(key) {
                 let successor = wanted.map(|it| here.get(&it).filter(|it| is_copy_of(it, &origin)));
                 all.extend(Work::remove(node, there.get(&origin), successor));
@@ -235,13 +244,13 @@ impl View {
         self.members.retain(|_, at| now < *at + PATIENCE);
     }
 
-    /// The name that the copy of each node of the `other` side needs here.
+    /// The name and the rows that the copy of each node of the `other` side needs here.
     fn names<'a>(
         &self,
         Catalog { nodes, servers, .. }: &'a Catalog,
         other: Side,
         shared: &Shared,
-    ) -> BTreeMap<&'a str, String> {
+    ) -> BTreeMap<&'a str, (String, Cow<'a, Node>)> {
         let is_original = |it: Option<&Node>| it.is_some_and(|it| !it.is_copy());
         let here = |name: &str| self.catalog.as_ref()?.nodes.get(name);
         let is_free = |name: &str| {
@@ -255,15 +264,19 @@ impl View {
             let is_shared = node.is_external()
                 && shared.has(key, &Row::Node)
                 && here(key).is_none_or(Node::is_external);
+            let rest = (is_shared && here(key).is_none()).then(|| shared.rest(node));
+            let rest = rest.filter(|it| it.mirrored().next().is_some());
             // A failed agent whose name is taken has moved.
-            if is_shared || node.has_failed() && !is_free(key) {
+            if is_shared && rest.is_none() || node.has_failed() && !is_free(key) {
                 continue;
             }
-            let is_usable = |it: &str| is_free(it) && (it == key || !is_original(nodes.get(it)));
+            // The name of a deleted node does not come back.
+            let is_usable =
+                |it: &str| is_free(it) && (it == key && !is_shared || !is_original(nodes.get(it)));
             while !is_usable(&name.to_lowercase()) {
                 name += &suffix;
             }
-            names.insert(key.as_str(), name);
+            names.insert(key.as_str(), (name, rest.map_or(Cow::Borrowed(node), Cow::Owned)));
         }
         names
     }

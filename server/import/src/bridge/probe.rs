@@ -37,19 +37,25 @@ pub(super) async fn is_tribune(api: &ApiClient) -> Result<bool, String> {
     reply.ok().map(|it| it.index.is_some()).map_err(|it| it.to_string())
 }
 
-/// Whether it is certain that the agent is one of Consul, which names its release of Go.
+/// Whether the agent is one of Consul. This needs no token: every release of Tribune lists the changes of keys.
 pub(crate) async fn is_consul(api: &ApiClient) -> bool {
-    let runs_go = |it: Value| text(&it["Stats"]["runtime"], "version").starts_with("go");
+    let query = [("index", "0"), ("wait", "1ms")];
     is_tribune(api).await == Ok(false)
-        && read::ask(api, "agent/self", &[]).await.is_ok_and(|it| it.json().is_ok_and(runs_go))
+        && read::ask(api, "changes/kv/service/bridge/", &query)
+            .await
+            .is_ok_and(|it| it.status == 404)
+        && read::read::<Vec<String>>(api, "status/peers").await.is_ok()
 }
 
-/// Whether it is certain that a node has no service and no check, not even a hidden one.
+/// Whether it is certain that a node has no service and no check, not even a hidden one. No transaction has such a
+/// condition, so the last request before the deletion asks the leader.
 pub(super) async fn is_empty(api: &ApiClient, node: &str) -> Result<bool, String> {
     if may_hide_silently(api).await? {
         return Ok(false);
     }
-    let reply = read::ask(api, &format!("internal/ui/node/{node}"), &[]).await?;
+    let mut api = api.clone();
+    api.shared.retain(|it| it.0 != "stale");
+    let reply = read::ask(&api, &format!("internal/ui/node/{node}"), &[("consistent", "")]).await?;
     if reply.is_filtered || reply.status == 404 {
         return Ok(!reply.is_filtered);
     }

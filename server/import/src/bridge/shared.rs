@@ -64,6 +64,13 @@ impl Shared {
         self.0.retain(|_, it| !it.is_empty());
     }
 
+    /// The rest of a shared node that the other side has deleted: the services that only this side has had.
+    pub(super) fn rest(&self, original: &Node) -> Node {
+        let (key, mut rest) = (original.head.name.to_lowercase(), original.clone());
+        rest.services.retain(|_, it| !self.has(&key, &it.row()));
+        rest
+    }
+
     /// The rows of `original` that the real `node` on `side` should show: the services that it has not deleted, and
     /// the checks of those that are copies. Other checks appear only while they fail, under ids of their own.
     pub(super) fn wanted(&self, original: &Node, node: &Node, side: Side) -> Node {
@@ -88,7 +95,7 @@ impl Shared {
                 Side::Tribune => own.map_or(!is_shared, |it| it.status != check.status),
                 Side::Consul => check.service.is_empty() && !copied.is_empty() && !is_shared,
             };
-            // An import replaces the node, the service and the check one after the other.
+            // An import replaces the rows of a node in several transactions.
             let awaits_import = side == Side::Tribune && node.checks.contains_key(&check.id);
             if (is_of_copy || awaits_import) && own.is_none() {
                 wanted.checks.insert(check.id.clone(), check.clone());

@@ -10,7 +10,7 @@ use tribune_golden::depth::seeds;
 
 use self::cluster::{Cluster, Services};
 use super::catalog::{Node, Row, SOURCE_MARK, Side};
-use super::machine::{Bridge, Observation};
+use super::machine::{Bridge, Observation, Outcome};
 use super::shared::Shared;
 use super::work::Work;
 
@@ -30,6 +30,8 @@ struct World {
     record: Shared,
     /// The imported nodes that an operator has deleted, or only their service `db`.
     deleted: Vec<(Side, String, Row)>,
+    /// Whether a node may be registered between the proof that its copy is empty and the deletion.
+    has_races: bool,
 }
 
 const MACHINES: [&str; 3] = ["a", "b", "c"];
@@ -44,6 +46,7 @@ impl World {
             imported: BTreeSet::new(),
             record: Shared::default(),
             deleted: Vec::new(),
+            has_races: false,
             clusters: Side::BOTH.map(Cluster::new),
             machines: Default::default(),
             observations: Default::default(),
@@ -115,8 +118,7 @@ impl World {
             }
             2 | 3 => cluster.edit(&imported, coin, |_| {}),
             4 if cluster.catalog.nodes.get(&external).is_some_and(Node::is_copy) => {
-                cluster.add_service(&external, "vault");
-                cluster.hidden.insert("vault".to_owned());
+                cluster.obstruct(&external);
             }
             4 | 5 => cluster.restore(|it| it.starts_with("rds")),
             6 => {
@@ -215,7 +217,7 @@ impl World {
         self.rng.shuffle(&mut self.transactions);
         for (side, work) in std::mem::take(&mut self.transactions) {
             if is_reliable || self.rng.chance(1, 2) {
-                let outcome = self.clusters[side as usize].apply(&work);
+                let outcome = self.send(side, &work);
                 self.bridge.on_outcome(side, &work.node, &outcome, self.now);
             }
             if !is_reliable && self.rng.chance(1, 2) {
@@ -231,6 +233,19 @@ impl World {
             assert!(!(remains && here.is_some_and(has)), "{row:?} of {name} is back in {side}");
         }
         count
+    }
+
+    fn send(&mut self, side: Side, work: &Work) -> Outcome {
+        let cluster = &mut self.clusters[side as usize];
+        if work.deletes_node() {
+            let is_external = work.node.starts_with("rds") && work.node == work.origin;
+            if !cluster.is_empty(&work.node) {
+                return Outcome::Kept;
+            } else if self.has_races && is_external && self.rng.chance(1, 3) {
+                cluster.register(&work.node, &[("web".to_owned(), true)].into(), false);
+            }
+        }
+        cluster.apply(work)
     }
 
     /// Ends all faults, and waits until the bridge has been idle for a minute. Calls `check` after each step.
@@ -287,13 +302,23 @@ impl World {
                 self.healthy(side.other(), false, is_plain)
             );
             let catalog = &self.clusters[side as usize].catalog;
+            // Of a shared node that this side has deleted, exactly the other side's own services have copies.
+            let is_deleted =
+                |it: &str| self.record.has(it, &Row::Node) && !catalog.nodes.contains_key(it);
+            let mut rest = self.healthy(side.other(), false, is_deleted);
+            rest.retain(|it| {
+                it.split_once('/')
+                    .is_some_and(|(node, id)| !self.record.has(node, &Row::Service(id.to_owned())))
+            });
+            assert_eq!(self.healthy(side, true, is_deleted), rest);
             for name in catalog.nodes.keys().filter(|it| original(side, it).is_none()) {
                 if catalog.nodes[name].services.contains_key("vault") {
                     continue;
                 }
                 let own = name.split('-').next().unwrap();
                 assert!(original(side.other(), own).is_some(), "{name} has no original");
-                let is_taken = catalog.pool.contains(own) || original(side, own).is_some();
+                let is_taken =
+                    catalog.pool.contains(own) || original(side, own).is_some() || is_deleted(own);
                 assert_eq!(own != name, is_taken, "the name {name} in {side}");
             }
         }
@@ -315,6 +340,7 @@ fn copies_converge_no_real_row_changes_and_what_is_deleted_stays_deleted() {
         // The output of a failed test ends with its seed.
         println!("seed {seed}");
         let mut world = World::new(seed);
+        world.has_races = true;
         for _ in 0..80 {
             (0..world.rng.below(3)).for_each(|_| world.change());
             if world.rng.chance(1, 3) {
@@ -325,6 +351,7 @@ fn copies_converge_no_real_row_changes_and_what_is_deleted_stays_deleted() {
             }
             world.step(false);
         }
+        world.has_races = false;
         world.settle(|_| {});
         world.assert_mirrored();
 
@@ -379,7 +406,7 @@ fn a_foreign_service_on_a_copy_stays_and_a_refused_one_holds_up_no_other() {
 }
 
 #[test]
-fn a_node_that_both_sides_register_has_all_services_until_a_side_deletes_it() {
+fn a_node_that_both_sides_register_has_all_services_and_a_side_deletes_only_its_own() {
     for side in Side::BOTH {
         let mut world = World::new(0);
         for (n, id) in ["db", "web"].into_iter().enumerate() {
@@ -392,7 +419,7 @@ fn a_node_that_both_sides_register_has_all_services_until_a_side_deletes_it() {
         world.clusters[side as usize].leave("rds");
         world.deleted.push((side, "rds".to_owned(), Row::Node));
         world.settle(|_| {});
-        assert_eq!(copies(&world), ["", ""]);
+        assert_eq!(copies(&world), [["rds/web", ""], ["", "rds/db"]][side as usize]);
     }
 }
 
@@ -408,4 +435,34 @@ fn each_write_that_a_rate_limit_permits_copies_a_node() {
         world.step(true);
     }
     assert_eq!(world.clusters[Side::Tribune as usize].catalog.nodes.len(), 101);
+}
+
+#[test]
+fn a_copy_follows_its_original_although_a_hidden_check_has_the_id_of_its_own() {
+    for seed in 0..seeds(200) {
+        let mut world = World::new(seed);
+        let (side, is_noisy) = (world.pick(&Side::BOTH), world.rng.chance(1, 2));
+        let [here, there] = [side, side.other()].map(|it| it as usize);
+        world.clusters[there].register("rds", &[("db".to_owned(), true)].into(), true);
+        if world.rng.chance(1, 2) {
+            world.clusters[here].register("rds", &Services::new(), true);
+        }
+        world.settle(|_| {});
+        world.clusters[here].obstruct("rds");
+        for passes in [false, true, false] {
+            world.clusters[there].edit("rds", passes, |_| {});
+            for n in 0..30 {
+                let node = world.clusters[there].catalog.nodes.get_mut("rds").unwrap();
+                if is_noisy {
+                    node.checks.get_mut("db-check").unwrap().output = n.to_string();
+                }
+                world.step(5 < n);
+            }
+            assert_eq!(
+                world.healthy(side, true, |_| true).len(),
+                usize::from(passes),
+                "seed {seed}"
+            );
+        }
+    }
 }

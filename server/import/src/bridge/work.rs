@@ -42,17 +42,17 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Creates the copy of `original` with this name, or updates the `old` one.
+    /// Creates the copy of the `wanted` rows of `original` with this name, or updates the `old` one.
     pub(super) fn update(
         name: &str,
         source: &Servers,
+        mut wanted: Cow<'_, Node>,
         original: &Node,
         old: Option<&Node>,
     ) -> Option<Self> {
         let (guard, blank) = (old.map(|it| it.head.clone()), Node::default());
         let old = old.unwrap_or(&blank);
         let head = original.head.copy(name, source, &old.head);
-        let mut wanted = Cow::Borrowed(original);
         for check in original.checks.values().filter(|it| it.status != "passing") {
             if old.checks.get(check.copy_id()).is_some_and(|it| !it.is_copy()) {
                 wanted.to_mut().add_failure(check);
@@ -77,7 +77,14 @@ impl Work {
         let (mut kept, mut statuses) = (BTreeSet::new(), Vec::new());
         let mut put_checks = |service: &str| {
             let all = checks.remove(service).unwrap_or_default();
-            kept.extend(all.iter().map(|it| it.copy_id()));
+            kept.extend(all.iter().map(|it| it.copy_id().to_owned()));
+            // A real check that the token cannot see may have the id of a missing copy.
+            let missing = all.iter().filter(|it| !old.checks.contains_key(it.copy_id()));
+            for failure in missing.filter(|it| it.status != "passing").map(|it| it.failure()) {
+                let copy = failure.copy(old.checks.get(&failure.id));
+                statuses.extend(copy.and_then(|it| new_status(&it, old)));
+                kept.insert(failure.id);
+            }
             let mut new: Vec<_> =
                 all.iter().filter_map(|it| it.copy(old.checks.get(it.copy_id()))).collect();
             let is_renamed = |it: &Check| {
@@ -213,6 +220,11 @@ impl Work {
     /// Whether it deletes a node that looks empty. That would also delete the rows that the token cannot see.
     pub(super) fn deletes_node(&self) -> bool {
         self.operations().any(|it| matches!(it, Operation::DeleteNode(_)))
+    }
+
+    /// Whether a check is still missing that `earlier` work should have added to an existing row.
+    pub(super) fn repeats(&self, earlier: &Self) -> bool {
+        self.statuses.iter().any(|it| it.modify_index == 0 && earlier.statuses.contains(it))
     }
 
     pub(super) fn creates_node(&self) -> bool {

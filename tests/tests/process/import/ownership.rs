@@ -153,17 +153,13 @@ fn copies_without_a_source_are_adopted_and_wrong_clusters_are_refused() {
     for (from, to, want) in [
         (old, old, "not the address of an agent of Tribune"),
         (old, third, "not the address of an agent of Tribune"),
+        (new, old, "not the address of an agent of Tribune"),
         (new, new, "the same cluster"),
         (third, new, "copies from another cluster"),
     ] {
         follow(to, &flags(from, "-only=services")).says(want);
     }
     assert_eq!([old, new, third].map(|it| healthy(it, "db")), ["kept", "kept*", ""]);
-    for more in ["-only=catalog", "-remove-copies", "-remove-copies -write-to-consul"] {
-        assert!(import(third, &as_root(new, more), 1).contains("but of Consul"), "{more}");
-    }
-    import(third, &as_root(old, "-only=catalog -write-to-consul"), 0);
-    assert_eq!(healthy(third, "db"), "kept");
 }
 
 #[test]
@@ -225,7 +221,7 @@ fn a_client_agent_of_a_secure_datacenter_tells_an_empty_copy_from_one_with_hidde
     let rules = format!(r#"{RULES} service "vault" {{ policy = "deny" }}"#);
     put("/v1/acl/policy", json!({ "Name": "bridge", "Rules": rules }));
     put("/v1/acl/token", json!({ "SecretID": SHOP[1], "Policies": [{ "Name": "bridge" }] }));
-    let bridge = follow(new, &flags(old, "-only=services -write-to-consul"));
+    let bridge = follow(new, &flags(old, "-only=services -write-to-consul -stale"));
     for name in ["x", "y"] {
         register(old, name, "db", "passing");
         eventually("the copy", || !node(name).is_null());
@@ -289,4 +285,96 @@ fn a_real_check_does_not_keep_a_copy_healthy() {
     }
     drop(bridge);
     assert!(import(new, "-remove-copies", 0).contains(r#""x" keeps its mark"#));
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn consul_as_the_target_gets_an_import_with_a_warning_and_no_bridge() {
+    let [old, new] =
+        &[CONSUL, TRIBUNE].map(|it| server(it, r#"agent "old" { policy = "deny" }"#, &[]));
+    register(new, "x", "db", "passing");
+    assert!(import(old, &flags(new, "-only=catalog"), 0).contains("Warning: -http-addr is not"));
+    assert_eq!(healthy(old, "db"), "x");
+    assert!(!import(new, &flags(old, "-only=catalog"), 0).contains("-http-addr"));
+    for more in [
+        "-follow -services",
+        "-follow -only=services -write-to-consul",
+        "-status",
+        "-remove-copies",
+    ] {
+        assert!(import(old, &flags(new, more), 1).contains("but of Consul"), "{more}");
+    }
+    let (bridge, remove) = (bridge(old, new, ""), flags(new, "-remove-copies -write-to-consul"));
+    register(new, "y", "web", "passing");
+    shows(old, "web", "y*");
+    assert!(import(old, &remove, 1).contains("A bridge is running"));
+    drop(bridge);
+    import(old, &remove, 0);
+    assert_eq!(healthy(old, "web"), "");
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_hidden_check_does_not_keep_a_copy_healthy() {
+    let [old, new] =
+        &[CONSUL, TRIBUNE].map(|it| server(it, r#"service "vault" { policy = "deny" }"#, &[]));
+    let _bridge = bridge(old, new, "");
+    for (from, to, name) in [(old, new, "x"), (new, old, "y")] {
+        let copy = format!("{name}*");
+        register(from, name, name, "passing");
+        shows(to, name, &copy);
+        let check = json!({ "Name": name, "ServiceID": "vault", "Status": "passing" });
+        add(to, name, &json!({ "Service": "vault" }), &check);
+        let before = get(to, "health/checks/vault");
+        for (status, want) in [("critical", ""), ("passing", &copy)] {
+            register(from, name, name, status);
+            shows(to, name, want);
+        }
+        assert_eq!(get(to, "health/checks/vault"), before);
+    }
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn an_import_writes_a_failing_service_with_its_check_or_not_at_all() {
+    let [old, new] = &servers();
+    register(old, "x", "db", "critical");
+    import(new, &as_root(old, "-only=catalog"), 0);
+    let instance = &get(new, "health/service/db")[0];
+    assert_eq!(
+        instance["Service"]["CreateIndex"].as_u64().unwrap(),
+        instance["Checks"][0]["CreateIndex"]
+    );
+    let check = |id, len| json!({ "Name": "db", "ServiceID": id, "Status": "critical", "Output": "x".repeat(len) });
+    add(old, "x", &json!({ "Service": "db", "Tags": ["new"] }), &check("db", 1));
+    import(new, &as_root(old, "-only=catalog"), 0);
+    for (node, id) in [("y", "db"), ("z", "")] {
+        register(old, node, "db", "critical");
+        add(old, node, &Value::Null, &check(id, 600_000));
+    }
+    import(new, &as_root(old, "-only=catalog"), 2);
+    assert_eq!(healthy(new, "db"), "");
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_service_of_tribune_stays_mirrored_after_consul_has_deleted_its_shared_node() {
+    let [old, new] = &servers();
+    let prune = as_root(old, "-only=catalog -prune");
+    register(old, "x", "db", "passing");
+    import(new, &prune, 0);
+    let _bridge = bridge(old, new, "");
+    register(new, "x", "web", "passing");
+    shows(old, "web", "x*");
+    deregister(old, "x");
+    shows(old, "web", "x-tribune*");
+    assert_eq!((get(old, "catalog/node/x"), &*healthy(old, "db")), (Value::Null, ""));
+    import(new, &prune, 2);
+    assert_eq!(["db", "web"].map(|it| healthy(new, it)), ["", "x"]);
+
+    register(new, "y", "web", "passing");
+    deregister(new, "x");
+    shows(old, "web", "y*");
+    import(new, &prune, 0);
+    import(new, &flags(old, "-status"), 0);
 }

@@ -102,6 +102,14 @@ impl Cluster {
         }
     }
 
+    /// Registers the hidden service `vault`, whose passing check takes the id of the check of `db`.
+    pub(super) fn obstruct(&mut self, name: &str) {
+        self.add_service(name, "vault");
+        self.hidden.insert("vault".to_owned());
+        let check = self.check("db-check", "vault", true);
+        self.catalog.nodes.get_mut(name).unwrap().checks.insert(check.id.clone(), check);
+    }
+
     /// Changes the real services of a node, and gives their checks a status.
     pub(super) fn edit(&mut self, name: &str, passes: bool, change: impl Fn(&mut Service)) {
         let Some(mut node) = self.catalog.nodes.remove(name) else { return };
@@ -172,19 +180,29 @@ impl Cluster {
         !self.is_down && node.is_none_or(|it| !exists(it, row))
     }
 
+    /// The bridge asks for this immediately before it deletes a node.
+    pub(super) fn is_empty(&self, name: &str) -> bool {
+        self.catalog.nodes.get(name).is_none_or(|it| it.services.is_empty())
+    }
+
     /// Applies all operations or none. Panics if they change a row of others, or copy a copy.
     pub(super) fn apply(&mut self, work: &Work) -> Outcome {
         assert!(work.operations().count() <= 64);
         let old = self.catalog.nodes.get(&work.node);
         let mut new = old.cloned();
-        // The bridge asks for this immediately before the transaction.
-        if work.deletes_node() && old.is_some_and(|it| !it.services.is_empty()) {
-            return Outcome::Kept;
-        } else if self.allowance == Some(0) {
+        if self.allowance == Some(0) {
             return Outcome::Limited;
         }
         self.allowance = self.allowance.map(|it| it - 1);
-        if self.is_down
+        // The bridge cannot tell a hidden check from one that has just been written.
+        let is_hidden = |id| {
+            old.and_then(|it| it.checks.get(id)).is_some_and(|it| self.hidden.contains(&it.service))
+        };
+        if work.operations().any(
+            |it| matches!(it, Operation::PutCheck(it) if it.modify_index == 0 && is_hidden(&it.id)),
+        ) {
+            return Outcome::Sent;
+        } else if self.is_down
             || self.hidden.contains(&work.node)
             || work.operations().try_for_each(|it| self.operate(&mut new, it)).is_none()
         {

@@ -134,7 +134,8 @@ fn send(
     Ok((String::from_utf8_lossy(&head).into_owned(), stream))
 }
 
-/// Sends requests until the flood `is_over`, and does not read every third answer. Returns the statuses.
+/// Sends requests until the flood `is_over`, and does not read every third answer. Returns the statuses, and
+/// the causes of 500.
 fn flood(
     agent: (SocketAddr, &str),
     [large, all]: [&[Request]; 2],
@@ -151,7 +152,12 @@ fn flood(
             continue;
         };
         assert!(&head[9..12] != "503" || head.contains("Retry-After: "), "{}: {head}", request.1);
-        statuses.push(head[9..12].to_owned());
+        let mut status = head[9..12].to_owned();
+        if status == "500" {
+            status.push(' ');
+            _ = (&stream).take(32).read_to_string(&mut status);
+        }
+        statuses.push(status);
         if rng.chance(1, 3) {
             stalled = Some(stream);
         } else if !request.1.contains("monitor") && !request.1.contains("stream") {
@@ -488,7 +494,9 @@ fn a_restore_that_fits_the_quota_ends_no_server() {
         is_over.store(true, Ordering::Relaxed);
         statuses
     });
+    all.servers.iter_mut().for_each(Agent::assert_runs);
     assert_eq!(statuses, [Some(200); 6]);
+    let leader = &all.servers[all.leader()];
     for server in &all.servers {
         eventually("each server has the backup", || {
             server.get("/v1/kv/t/b/0000007?stale").status == 200

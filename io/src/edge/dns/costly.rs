@@ -55,7 +55,7 @@ impl<'a> Cost<'a> {
     }
 }
 
-/// The names of a service are one family, whatever their tags.
+/// The names of a service are one family, with any tag.
 fn name_in(packet: &[u8], view: &View, config: &Config) -> Option<Name> {
     let (mut labels, mut at) = (first_question(packet)?.0.to_ascii_lowercase(), 0);
     while let Some(len) = labels.get_mut(at) {

@@ -25,7 +25,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use life::{Census, Life, Step};
-use recipients::{Process, Readiness, Request};
+use recipients::{Kind, Process, Readiness, Request};
 use signals::{STOPPING, Signals};
 use terminal::Terminal;
 
@@ -57,7 +57,8 @@ pub struct ProcessGroup {
 pub struct Terms {
     /// Whether it has the standard input of this process. Other programs get the terminal only when they use it.
     pub has_input: bool,
-    /// How long the processes that it leaves behind have between SIGTERM and SIGKILL. `None`: they may stay.
+    /// How long the processes that it leaves behind have between SIGTERM and SIGKILL. `None`: they may stay
+    /// if it ends by itself.
     pub leftover_grace: Option<Duration>,
 }
 
@@ -173,7 +174,8 @@ impl ProcessGroup {
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         loop {
             self.release_shells();
-            let has_leader = self.leader.try_wait()?.is_none();
+            let status = self.leader.try_wait()?;
+            let has_leader = status.inspect(|it| self.life.on_leader_end(it.code())).is_none();
             let census = self.census(has_leader);
             match self.life.next(census, Instant::now()) {
                 Step::Tell(signal) => self.tell(signal),
@@ -197,6 +199,11 @@ impl ProcessGroup {
                 biased;
                 status = self.wait() => return status.map(Outcome::Ended),
                 signal = signals.next() => signal,
+                // Once a shell is killed, nothing leads to the groups that it has started.
+                () = sleep(SURVEY_INTERVAL) => {
+                    self.members();
+                    continue;
+                }
             };
             if STOPPING.contains(&signal) {
                 return Ok(Outcome::Interrupted(signal));
@@ -276,7 +283,7 @@ impl ProcessGroup {
         for (id, request) in recipients::of_ending(&members, self.groups[0], signal) {
             self.draining.push(id);
             match request {
-                Request::Send(signal) => _ = kill_process(id, signal),
+                Request::Send(signal) => send(id, signal),
                 Request::Hold(signal, awaited) => {
                     _ = kill_process(id, Signal::STOP);
                     self.held.retain(|it| it.0 != id);
@@ -289,11 +296,17 @@ impl ProcessGroup {
 
     fn release_shells(&mut self) {
         for (id, signal, awaited) in std::mem::take(&mut self.held) {
-            if self.members().iter().flatten().any(|it| awaited.contains(&it.id)) {
+            let members = self.members().unwrap_or_default();
+            if members.iter().any(|it| awaited.contains(&it.id)) {
                 self.held.push((id, signal, awaited));
             } else {
                 awaited.into_iter().filter_map(proc::status).for_each(|it| self.note_status(it));
                 _ = kill_process(id, signal).and_then(|()| kill_process(id, Signal::CONT));
+                // `su` suspends itself with its command.
+                let parent = members.iter().find(|it| it.id == id).and_then(|it| it.parent);
+                let relay =
+                    members.iter().find(|it| Some(it.id) == parent && it.kind == Kind::Relay);
+                _ = relay.map(|it| kill_process(it.id, Signal::CONT));
             }
         }
     }
@@ -310,7 +323,7 @@ impl ProcessGroup {
         match self.members().filter(|it| !it.is_empty()) {
             Some(members) => {
                 for process in recipients::of_notice(&members, self.groups[0], signal) {
-                    _ = kill_process(process.id, signal);
+                    send(process.id, signal);
                 }
             }
             None if self.is_shell || self.leader.id().is_none() => self.broadcast(signal),
@@ -339,6 +352,28 @@ impl Drop for ProcessGroup {
         }
     }
 }
+
+/// Sends a signal, and warns if it does not arrive. A wrapper that blocks it looks like a server that reads it from a
+/// descriptor.
+fn send(id: Pid, signal: Signal) {
+    let is_denied = kill_process(id, signal) == Err(rustix::io::Errno::PERM);
+    tokio::spawn(async move {
+        sleep(ARRIVAL_WAIT).await;
+        if is_denied || proc::is_pending(id, signal) {
+            let why =
+                if is_denied { "belongs to another user" } else { "blocks it or is suspended" };
+            let name = nix::sys::signal::Signal::try_from(signal.as_raw())
+                .map_or("A signal", nix::sys::signal::Signal::as_str);
+            let line =
+                format!("{name} has not reached the program: process {} {why}\n", id.as_raw_pid());
+            terminal::from_background(|| _ = io::stderr().write_all(line.as_bytes()));
+        }
+    });
+}
+
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+
+const ARRIVAL_WAIT: Duration = Duration::from_secs(2);
 
 /// A shell that reads the ids of groups, and kills them at the end of its standard input.
 #[derive(Debug)]

@@ -101,10 +101,14 @@ impl Supervisor {
                 Some(Action::Pass(signal))
             }
             _ if is_listening => Some(Action::Pass(signal)),
-            Signal::TERM => self.on_exit(self.terminated).or_else(|| {
-                let is_new = self.running.as_ref()?.kill_signal != Some(signal);
-                is_new.then_some(Action::Stop(Some(signal), Duration::MAX))
-            }),
+            Signal::TERM => {
+                let Some(program) = &self.running else { return self.on_exit(self.terminated) };
+                if let Phase::Stopping(Action::Start(_)) = self.phase {
+                    self.phase = Phase::Draining;
+                }
+                (program.kill_signal != Some(signal))
+                    .then_some(Action::Stop(Some(signal), Duration::MAX))
+            }
             Signal::INT | Signal::QUIT => self.on_exit(INTERRUPTED),
             _ => None,
         }
@@ -145,7 +149,8 @@ fn each_event_has_its_action() {
     let cases = [
         (Reload::Restart, "SIGUSR1:none SIGHUP:ReadSettings SIGTERM:Exit(0)"),
         (Reload::Restart, "new:Start same:none new:Stop end:Start end:Exit(7)"),
-        (Reload::Restart, "new:Start new:Stop SIGTERM:none SIGINT:none end:Exit(0)"),
+        (Reload::Restart, "new:Start new:Stop SIGTERM:none end:Exit(7)"),
+        (Reload::Restart, "new:Start SIGINT:Stop SIGTERM:none SIGINT:none end:Exit(12)"),
         (Reload::Restart, "new:Start SIGTERM:Pass SIGINT:Stop end:Exit(12)"),
         (Reload::Signal(Signal::USR2), "new:Start new:Reload SIGTERM:Pass end:Exit(7)"),
         (Reload::ByItself, "new:Start new:none SIGTTIN:Pass"),

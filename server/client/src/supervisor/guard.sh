@@ -8,16 +8,17 @@ has() { case $1 in *" $2 "*) ;; *) false ;; esac; }
 
 # /proc may be missing, or belong to another namespace.
 if examine self && [ "$id" = $$ ]; then
-    own=$session
     while [ "$known" != "$groups" ]; do
         known=$groups
         # A child may be listed before its parent.
         for path in /proc/[0-9]* /proc/[0-9]*; do
-            examine "${path#/proc/}" && [ "$session" = "$own" ] || continue
+            examine "${path#/proc/}" || continue
             if has "$groups" "$group"; then
-                members="$members$id "
-            elif has "$members" "$parent" && [ "$id" = "$group" ]; then
-                groups="$groups$id " members="$members$id "
+                members="$members$id:$session "
+                # Only the commands of these belong to the program in a new session too.
+                case $line in *' (su) '* | *' (runuser) '* | *' (timeout) '*) members="$members$id " ;; esac
+            elif [ "$id" = "$group" ] && { has "$members" "$parent:$session" || has "$members" "$parent"; }; then
+                groups="$groups$id "
             fi
         done
     done

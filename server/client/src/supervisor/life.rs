@@ -90,6 +90,13 @@ impl Life {
         self.reload.get_or_insert((signal, now + HANDLER_WAIT));
     }
 
+    /// Only a job that ends by itself may leave processes behind. A shell reports a signal as 128 plus its number.
+    pub(super) fn on_leader_end(&mut self, code: Option<i32>) {
+        if code.is_none_or(|it| (129..160).contains(&it)) {
+            self.leftover_grace.get_or_insert(ORPHAN_GRACE);
+        }
+    }
+
     /// A second stop can only shorten the grace.
     pub(super) fn on_stop(&mut self, grace: Duration, now: Instant) {
         self.sweep_within(grace / 4 * 3, now);
@@ -148,6 +155,8 @@ impl Life {
 
 /// A program that starts would die of a signal, and `haproxy` ignores it while it reloads.
 const HANDLER_WAIT: Duration = Duration::from_secs(5);
+
+const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 
 const SETTLING: Duration = Duration::from_millis(100);
 

@@ -19,30 +19,39 @@ struct Stat {
     caught: u64,
 }
 
-/// The running processes of these groups. Adds the groups that they have started in the same session. `None` if `/proc`
-/// is missing, or belongs to another namespace.
+/// The running processes of these groups. Adds the groups that they have started, but no new session except that of a
+/// relay's command. `None` if `/proc` is missing, or belongs to another namespace.
 pub(super) fn members(groups: &mut Vec<Pid>) -> Option<Vec<Process>> {
     let own = Stat::read("self").filter(|it| it.id == rustix::process::getpid())?;
     let names =
         fs::read_dir("/proc").ok()?.flatten().filter_map(|it| it.file_name().into_string().ok());
     let all = names.filter(|it| it.parse::<u32>().is_ok()).filter_map(|it| Stat::read(&it));
-    let mut others: Vec<_> =
-        all.filter(|it| it.session == own.session && it.group != own.group).collect();
-    let mut members = Vec::<Process>::new();
+    let mut others: Vec<_> = all.filter(|it| it.group != own.group).collect();
+    let mut members = Vec::<(Process, Option<Pid>)>::new();
     while let Some(n) = others.iter().position(|stat| {
         stat.group.is_some_and(|it| groups.contains(&it))
-            || members.iter().any(|it| Some(it.id) == stat.parent)
+            || members.iter().any(|(it, session)| {
+                Some(it.id) == stat.parent && (*session == stat.session || it.kind == Kind::Relay)
+            })
     }) {
         let stat = others.remove(n);
         groups.extend(stat.group.filter(|it| *it == stat.id && !groups.contains(it)));
-        members.push(stat.process());
+        members.push((stat.process(), stat.session));
     }
-    Some(members)
+    Some(members.into_iter().map(|it| it.0).collect())
 }
 
 /// Whether this process ignores a signal.
 pub(super) fn is_ignored(signal: Signal) -> bool {
     Stat::read("self").is_some_and(|it| it.ignored & bit(signal) != 0)
+}
+
+/// Whether a process has not yet taken a signal that was sent to it.
+pub(super) fn is_pending(id: Pid, signal: Signal) -> bool {
+    let text = read(&format!("/proc/{}/status", id.as_raw_pid()));
+    let set =
+        text.lines().find_map(|it| u64::from_str_radix(it.strip_prefix("ShdPnd:\t")?, 16).ok());
+    set.is_some_and(|it| it & bit(signal) != 0) && status(id).is_none()
 }
 
 /// Whether the standard input is `/dev/null`, opened only for reading. A shell gives that to a command with `&`.
@@ -60,7 +69,7 @@ pub(super) fn status(id: Pid) -> Option<i32> {
 
 pub(super) fn is_shell(program: &str) -> bool {
     matches!(
-        program.rsplit('/').next(),
+        program.trim_start_matches('-').rsplit('/').next(),
         Some("sh" | "ash" | "bash" | "dash" | "ksh" | "mksh" | "zsh")
     )
 }
@@ -97,7 +106,9 @@ impl Stat {
         // A server may block a signal to read it from a descriptor. A shell blocks all while it starts a command.
         let (kind, awaited) = match program.rsplit('/').next() {
             _ if is_shell(program) => (if is_bash() { Kind::Bash } else { Kind::Shell }, 0),
-            Some("timeout") => (Kind::Timeout, 0),
+            Some("timeout") => (Kind::Relay, 0),
+            // Only root may signal their commands.
+            Some("su" | "runuser") if rustix::process::geteuid().is_root() => (Kind::Relay, 0),
             // This call unblocks the signals for which it waits.
             _ if read(&format!("/proc/{name}/wchan")).contains("sigtimedwait") => {
                 (Kind::Other, u64::MAX)

@@ -22,8 +22,8 @@ pub(super) enum Kind {
     Shell,
     /// It goes on after SIGINT if its command handles that.
     Bash,
-    /// It passes a signal on twice: to its command, and to its group.
-    Timeout,
+    /// It passes signals on badly. `timeout` doubles them. `su` and `runuser` block most, and kill soon after SIGTERM.
+    Relay,
     Other,
 }
 
@@ -56,7 +56,7 @@ impl Process {
     }
 
     fn catches(&self, signal: Signal) -> bool {
-        self.handled & bit(signal) != 0 && self.kind != Kind::Timeout
+        self.handled & bit(signal) != 0 && self.kind != Kind::Relay
     }
 
     const fn ignores(&self, signal: Signal) -> bool {
@@ -77,7 +77,7 @@ impl Process {
     /// What it gets if a stop with `signal` has not reached it.
     pub(super) fn last_call(&self, signal: Signal) -> Option<Signal> {
         let signal = if self.handles(signal) { signal } else { Signal::TERM };
-        (self.kind != Kind::Timeout).then_some(signal)
+        (self.kind != Kind::Relay).then_some(signal)
     }
 }
 
@@ -98,7 +98,7 @@ fn reachable(
         let children = all.iter().filter(|it| it.parent == Some(parent.id));
         found.extend(children.filter(|child| match parent.kind {
             Kind::Shell | Kind::Bash => !has_trap(parent, signal) || !child.is_in_background,
-            Kind::Timeout => true,
+            Kind::Relay => true,
             Kind::Other => !parent.catches(signal) && !parent.ignores(signal),
         }));
     }
@@ -147,7 +147,11 @@ pub(super) fn of_ending(all: &[Process], leader: Pid, signal: Signal) -> Vec<(Pi
     let has_handler = |list: &[&Process]| list.iter().any(|it| it.handles(signal));
     let mut chosen = found.clone();
     if has_handler(&found) {
-        chosen.retain(|it| it.handles(signal) || has_handler(&below(&found, it)));
+        // A trap for SIGINT is invisible, so the one for SIGTERM stands for it.
+        let is_wanted = |it: &&Process| {
+            it.handles(signal) || it.is_shell() && it.catches(signal) && it.handles(Signal::TERM)
+        };
+        chosen.retain(|it| is_wanted(it) || below(&found, it).iter().any(is_wanted));
     } else {
         chosen.retain(|it| it.id == leader || !it.is_in_background || !it.ignores(signal));
     }
@@ -157,7 +161,7 @@ pub(super) fn of_ending(all: &[Process], leader: Pid, signal: Signal) -> Vec<(Pi
             process.ignores(signal) || process.kind == Kind::Bash && signal == Signal::INT;
         let fatal = if goes_on { Signal::TERM } else { signal };
         match (process.kind, has_handler(&inner)) {
-            (Kind::Timeout, _) if !inner.is_empty() => Request::Await,
+            (Kind::Relay, _) if !inner.is_empty() => Request::Await,
             (_, true) if process.has_exit_trap() => {
                 Request::Hold(fatal, inner.iter().map(|it| it.id).collect())
             }
@@ -174,7 +178,7 @@ mod tests {
 
     /// Each word is a process, after the position of its parent. `!` marks a handler of the signal.
     fn processes(tree: &str, signal: Signal) -> Vec<Process> {
-        let kinds = [("bash", Kind::Bash), ("sh", Kind::Shell), ("timeout", Kind::Timeout)];
+        let kinds = [("bash", Kind::Bash), ("sh", Kind::Shell), ("timeout", Kind::Relay)];
         let process = |(word, id): (&str, i32)| {
             let mask = |mark, signal| if word.contains(mark) { bit(signal) } else { 0 };
             Process {

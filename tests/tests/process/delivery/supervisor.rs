@@ -219,15 +219,35 @@ fn without_signals_a_program_is_left_alone() {
 #[test]
 #[cfg_attr(lacks = "python3", ignore = "needs python3")]
 fn wrappers_and_traps_neither_double_a_signal_nor_cut_a_drain_short() {
-    let agent = Agent::dev();
-    let cases = [
+    check_scripts(&[
         ("flock lock timeout 170 APP; echo next >> events", "INT", "stop drained ", Some(12)),
         ("trap 'printf exit >> events' EXIT; APP", "TERM", "stop drained exit", Some(3)),
         ("trap 'kill $!' INT TERM; APP & wait; wait", "INT", "stop drained ", Some(12)),
         ("sleep 170 & exec APP", "INT", "stop drained ", Some(12)),
         ("timeout 170 APP; true", "KILL", "", None),
-    ];
-    for (script, signal, events, code) in cases {
+    ]);
+}
+
+#[test]
+#[cfg_attr(any(lacks = "python3", lacks = "root"), ignore = "needs python3 and root")]
+fn signals_go_through_su_and_runuser() {
+    check_scripts(&[
+        ("exec runuser -u root -- APP", "TERM", "stop drained ", Some(3)),
+        ("su root -c 'APP; echo next >> events'", "INT", "stop drained ", Some(12)),
+        (
+            "exec su root -s /bin/bash -c 'trap \"printf exit >> events\" EXIT; APP'",
+            "INT",
+            "stop drained exit",
+            Some(12),
+        ),
+        ("su root -c 'APP'", "KILL", "", None),
+    ]);
+}
+
+/// Each script has the signal that ends it, the events after that, and the exit code.
+fn check_scripts(cases: &[(&str, &str, &str, Option<i32>)]) {
+    let agent = Agent::dev();
+    for &(script, signal, events, code) in cases {
         let place = Workplace::new(agent.http);
         place.write("server", SERVER);
         place.write("script", script.replace("APP", "python3 -S server"));
@@ -257,4 +277,71 @@ fn a_deleted_key_outlasts_a_reload_and_an_empty_folder_name_lists_nothing() {
     place.write("in", "{{ key (key `shop/name`) }} {{ len (tree `shop//`) }}");
     running.signal("HUP");
     place.expect("out", "1 0");
+}
+
+#[test]
+#[cfg_attr(lacks = "python3", ignore = "needs python3")]
+fn a_job_whose_shell_is_killed_ends_before_its_lock_is_free() {
+    let agent = Agent::dev();
+    for (line, signal) in [(". ./job", "KILL"), ("sh job; exit $?", "TERM")] {
+        let place = Workplace::new(agent.http);
+        place.write("server", SERVER);
+        place.write("job", "printf $$ > id; python3 -S server; true");
+        let _first = place.spawn("lock job", &[line]);
+        place.expect("events", "start ");
+        assert!(
+            Command::new("kill")
+                .args(["-s", signal, &place.read("id")])
+                .status()
+                .unwrap()
+                .success()
+        );
+        assert_eq!(place.run("lock job", &["flock -n port cat events"]).1, "start stop drained ");
+    }
+    let place = Workplace::new(agent.http);
+    place.run("lock job", &["timeout 170 flock port sh -c \"sleep 3; kill $$; sleep 170\"; true"]);
+    assert!(File::open(place.dir.join("port")).unwrap().try_lock().is_ok());
+}
+
+#[test]
+#[cfg_attr(lacks = "python3", ignore = "needs python3")]
+fn a_trap_beside_a_logger_gets_the_stop_and_a_blocked_signal_is_logged() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    place.write(
+        "script",
+        "trap 'printf INT > got; exit' INT; trap exit TERM; echo up; while sleep 0.1; do :; done",
+    );
+    place.write(
+        "logger",
+        "from signal import *\nsignal(SIGINT, print); pthread_sigmask(SIG_BLOCK, [SIGUSR1])\nfor it in open(0): print(it)",
+    );
+    let mut running = place.spawn("env -prefix=app/", &["sh script | python3 -uS logger"]);
+    running.expect("up");
+    running.signal("USR1");
+    running.expect("SIGUSR1 has not reached the program");
+    running.signal("INT");
+    assert_eq!((running.wait(), &*place.read("got")), (Some(12), "INT"));
+}
+
+#[test]
+fn sighup_ends_a_candidate_and_an_idle_watch() {
+    let agent = Agent::dev();
+    let place = Workplace::new(agent.http);
+    let leader = place.spawn("elect job sh -c", &["echo leads; sleep 170"]);
+    leader.expect("leads");
+    let systemd = UnixDatagram::bind(place.dir.join("notify")).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let mut candidate =
+        place.start(place.command("elect job true", &[]).env("NOTIFY_SOCKET", "notify"));
+    eventually("the candidate waits", || systemd.recv(&mut [0; 7]).is_ok());
+    candidate.signal("HUP");
+    // A handler that still runs gets the signal instead.
+    let mut watch = place.spawn("watch -type=key -key=a", &["trap '' HUP; echo runs"]);
+    watch.expect("runs");
+    eventually("the watch ends", || {
+        watch.signal("HUP");
+        watch.has_ended()
+    });
+    assert_eq!([candidate.wait(), watch.wait()], [Some(0), Some(129)]);
 }

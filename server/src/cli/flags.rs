@@ -80,6 +80,9 @@ impl Set {
             return Err(format!("{folder} has no flags that the token may read").into());
         }
         let file = json!({ "$schema": "https://flagd.dev/schema/v0/flags.json", "flags": flags });
+        if let Err(why) = file::import(&file.to_string(), "text") {
+            terminal.note(format!("An import will refuse this file:\n{why}"));
+        }
         terminal.line(format!("{file:#}"));
         Ok(())
     }

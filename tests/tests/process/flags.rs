@@ -183,4 +183,13 @@ fn users_keep_their_variants_through_import_and_export() {
     }
     place.run("flags import -hash=cbor in", &[]);
     assert!(place.run("flags export", &[]).1.contains("flagd will divide its users anew"));
+    agent.put(
+        "/v1/kv/flags/mixed",
+        r#"{"state":"ENABLED","variants":{"a":1,"b":""},"defaultVariant":"a"}"#,
+    );
+    let (code, log) = place.run("flags export", &[]);
+    assert!(
+        code == Some(0) && log.contains("\"mixed\": The variants have different types"),
+        "{log}"
+    );
 }

@@ -166,7 +166,7 @@ impl Settings {
         let mut names = BTreeSet::new();
         for block in top.blocks("template")? {
             let output = templates.read(block)?;
-            if !names.insert(output.name.clone()) && !templates.is_dry {
+            if !names.insert(output::location(output.name.as_ref())) && !templates.is_dry {
                 return Err(format!("two templates have the destination {}", output.name));
             }
             self.outputs.push(output);
@@ -180,7 +180,7 @@ impl Settings {
 
     fn read_variables(&mut self, top: &mut Block, wait: Wait) -> Result<(), String> {
         self.inheritance.is_pristine |= top.flag("pristine")?.unwrap_or_default();
-        self.outputs.push(variables::read(top, wait, &self.environment)?);
+        self.outputs.push(variables::read(top, wait, &self.environment, &mut self.notes)?);
         self.program.as_ref().map(drop).ok_or_else(|| "no program is given".to_owned())
     }
 

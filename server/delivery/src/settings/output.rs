@@ -1,7 +1,7 @@
 //! The block `template`: a file that is delivered.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,6 +125,20 @@ impl Templates<'_> {
             self.commands.len() - 1
         })
     }
+}
+
+/// One path for all spellings of a destination, whose folders need not exist.
+pub(super) fn location(path: &Path) -> PathBuf {
+    let mut found = PathBuf::from(".");
+    for part in path {
+        found = found.canonicalize().unwrap_or(found);
+        if part == ".." {
+            found.pop();
+        } else {
+            found.push(part);
+        }
+    }
+    found
 }
 
 /// Returns the path of the template, if it has one, and its text.

@@ -14,6 +14,7 @@ pub(super) fn read(
     top: &mut Block,
     wait: Wait,
     environment: &Arc<Environment>,
+    notes: &mut Vec<String>,
 ) -> Result<Output, String> {
     if top.has("secret") {
         return Err(top.error("secret", "Tribune reads no secrets; run Vault's agent beside it"));
@@ -26,8 +27,8 @@ pub(super) fn read(
     };
     let (drops_prefixes, mut names) = (top.flag("no_prefix")?, Vec::new());
     for mut block in top.blocks("prefix")? {
-        let path = block.text("path")?.unwrap_or_default();
-        let path = naming::path(&path, environment).map_err(|it| block.error("path", &it))?;
+        let raw = block.text("path")?.unwrap_or_default();
+        let path = naming::path(&raw, environment).map_err(|it| block.error("path", &it))?;
         if path.is_empty() {
             return Err(block.error("path", "expected a prefix"));
         }
@@ -38,11 +39,26 @@ pub(super) fn read(
         };
         let format = format(&mut block, "format", &[("key", "key")])?;
         block.finish("", &mut Vec::new())?;
-        variables.prefixes.push(Prefix { source: Source::prefix(&path)?, lead, format });
+        if !lead.is_empty() && name.is_none() && raw != path {
+            notes.push(format!(
+                "names begin with {lead}, and in envconsul with {}_",
+                sanitized(&raw)
+            ));
+        }
+        let source = Source::prefix(&path)?;
+        let differs =
+            |it: &Prefix| it.source == source && (&it.lead, &it.format) != (&lead, &format);
+        notes.extend(variables.prefixes.iter().any(differs).then(|| named_twice(&source)));
+        variables.prefixes.push(Prefix { source, lead, format });
         names.push(path);
     }
     for block in top.blocks("service")? {
         let service = service(block)?;
+        let differs = |it: &Service| {
+            (&it.source, &it.tag) == (&service.source, &service.tag)
+                && it.formats != service.formats
+        };
+        notes.extend(variables.services.iter().any(differs).then(|| named_twice(&service.source)));
         names.push(service.source.to_string());
         variables.services.push(service);
     }
@@ -52,6 +68,10 @@ pub(super) fn read(
     let (name, form) =
         (format!("the environment of {}", names.join(", ")), Form::Variables(variables));
     Ok(Output { name, form, wait, command: None, is_error_fatal: false })
+}
+
+fn named_twice(source: &Source) -> String {
+    format!("two blocks give names to {source}: both apply, and in envconsul only the last")
 }
 
 fn service(mut block: Block) -> Result<Service, String> {

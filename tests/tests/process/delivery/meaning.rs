@@ -55,6 +55,12 @@ fn the_settings_of_envconsul_give_its_variables() {
         let (code, log) = run(settings, "");
         assert!(code == Some(15) && log.contains(want), "{settings}: {log}");
     }
+    let log =
+        run(r#"prefix { path = "app/{{env `STAGE`}}", no_prefix = false }"#, "-prefix=app/test").1;
+    for part in ["in envconsul with app___env__STAGE____", "only the last", " A=1", "app_test_A=1"]
+    {
+        assert!(log.contains(part), "{part}: {log}");
+    }
     assert!(run("", "-prefix=app/test echo $A").1.contains("no shell"));
     assert!(
         run("", "-prefix=app/test -exec=printenv false").1.ends_with("does not run A=1 PIN_1=2")
@@ -84,6 +90,12 @@ fn folders_the_log_and_a_dry_run_are_those_of_consul_template() {
         .expect("new/out is installed");
     assert_eq!(place.dir.join("new").metadata().unwrap().mode() & 0o777, 0o755);
     assert_eq!(place.run("template -once -dry -config=settings", &[]), (Some(0), String::new()));
+    std::os::unix::fs::symlink("new", place.dir.join("link")).unwrap();
+    for path in ["./new//out", "link/out", "none/../new/out"] {
+        let (code, log) =
+            place.run(&format!("template -once -config=settings -template=settings:{path}"), &[]);
+        assert!(code == Some(15) && log.contains("two templates have"), "{path}: {log}");
+    }
 }
 
 #[test]

@@ -37,17 +37,20 @@ pub(crate) struct Answer {
     pub(crate) text: Arc<str>,
     /// The same as templates see it.
     pub(crate) value: Value,
+    /// Whether access rules may have emptied a list in it: the services of a node, or the keys directly under a prefix.
+    pub(crate) hides_list: bool,
 }
 
 impl Answer {
     pub(crate) fn new(what: &What, text: &str) -> Result<Self, String> {
-        Ok(Self { value: rows::decode(what, text)?, text: text.into() })
+        Ok(Self { value: rows::decode(what, text)?, text: text.into(), hides_list: false })
     }
 }
 
 impl PartialEq for Answer {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.text, &other.text) || self.text == other.text
+        self.hides_list == other.hides_list
+            && (Arc::ptr_eq(&self.text, &other.text) || self.text == other.text)
     }
 }
 

@@ -191,6 +191,7 @@ impl Follower {
     }
 
     async fn read(&mut self, keys: &[What], others: &[What]) -> Result<(), String> {
+        self.reader.hiding.clear();
         if !keys.is_empty() {
             let (index, answers) = self.reader.keys(keys).await?;
             for (prefix, folder) in &self.reader.neighbours {
@@ -222,13 +223,17 @@ impl Follower {
     /// Returns whether the answer is new.
     fn store(&mut self, what: What, answer: Result<String, String>) -> bool {
         let Part { answers, refusals, .. } = &mut self.part;
-        if answers.get(&what).is_some_and(|it| answer.as_deref() == Ok(&it.text)) {
+        let hides_list = self.reader.hiding.remove(&what);
+        if answers
+            .get(&what)
+            .is_some_and(|it| it.hides_list == hides_list && answer.as_deref() == Ok(&it.text))
+        {
             return false;
         }
         answers.remove(&what);
         refusals.remove(&what);
         match answer.and_then(|it| Answer::new(&what, &it)) {
-            Ok(answer) => _ = answers.insert(what, answer),
+            Ok(answer) => _ = answers.insert(what, Answer { hides_list, ..answer }),
             Err(error) => _ = refusals.insert(what, error),
         }
         true

@@ -1,6 +1,6 @@
 //! Reads sources, over one connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -25,6 +25,8 @@ pub(crate) struct Reader {
     pub(super) max_stale: Option<String>,
     /// The prefixes of the last read that have left out a folder, each with one such folder.
     pub(super) neighbours: Vec<(String, String)>,
+    /// The sources whose answers [hide a list](crate::data::Answer::hides_list).
+    pub(super) hiding: BTreeSet<What>,
     /// Whether the servers lack the verb `get-or-empty`, as those of Consul 1.8 do.
     lacks_verb: bool,
     /// When the agent or its node was last missing.
@@ -52,6 +54,24 @@ struct Rows {
     refusals: BTreeMap<What, String>,
 }
 
+/// What an answer tells about access rules.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Access {
+    Open,
+    Restricted,
+    Filtered,
+}
+
+impl Access {
+    const fn of(reply: &Reply) -> Self {
+        match (reply.is_filtered, reply.denies_by_default) {
+            (true, _) => Self::Filtered,
+            (_, true) => Self::Restricted,
+            _ => Self::Open,
+        }
+    }
+}
+
 impl Reader {
     pub(crate) fn new(api: ApiClient) -> Self {
         Self {
@@ -59,6 +79,7 @@ impl Reader {
             connection: Connection::default(),
             max_stale: None,
             neighbours: Vec::new(),
+            hiding: BTreeSet::new(),
             lacks_verb: false,
             absent_at: None,
         }
@@ -160,14 +181,30 @@ impl Reader {
     async fn prefix(&mut self, prefix: &str, rows: &mut Rows) -> Result<u64, Failure> {
         let reply = self.get(&kv::path(prefix), &[("recurse", "")]).await?;
         let index = reply.index.unwrap_or_default();
-        match reply.status {
-            // Without an index, the answer is from something other than an agent, such as a proxy.
-            404 if reply.index.is_some() => {
-                let key = format!("{}/-", prefix.trim_end_matches('/'));
-                self.confirm_empty(&reply, &kv::path(key.trim_start_matches('/'))).await?;
-            }
-            _ => rows.add(reply.json::<Vec<Row>>()?),
+        let mut access = Access::of(&reply);
+        // Without an index, the answer is from something other than an agent, such as a proxy.
+        let found: Vec<Row> =
+            if reply.status == 404 && reply.index.is_some() { Vec::new() } else { reply.json()? };
+        let what = What::Prefix(prefix.to_owned());
+        let listed = found
+            .iter()
+            .filter(|it| what.covers(&it.key) && it.key != prefix && !it.key.ends_with('/'));
+        let depth = listed
+            .map(|it| it.key[prefix.len()..].trim_start_matches('/').matches('/').count())
+            .min();
+        let folder = kv::path(format!("{}/", prefix.trim_end_matches('/')).trim_start_matches('/'));
+        let sample = format!("{folder}-");
+        // A long answer counts as filtered under any rules, and so does one with a hidden neighbour.
+        if access == Access::Filtered && depth != Some(0) && !found.is_empty() {
+            let names = self.get(&folder, &[("keys", ""), ("separator", "/")]).await?;
+            access = names.ok().map_or(access, |it| Access::of(&it));
         }
+        match depth {
+            None => self.confirm_empty(access, &sample).await?,
+            Some(0) => {}
+            Some(_) => self.confirm_inner(what, access, &sample).await?,
+        }
+        rows.add(found);
         Ok(index)
     }
 
@@ -175,10 +212,10 @@ impl Reader {
     pub(super) async fn other(&mut self, what: &What) -> Result<String, Failure> {
         match what {
             What::Health { service, near } => {
-                self.list(&format!("/v1/health/service/{service}"), near).await
+                Ok(self.list(&format!("/v1/health/service/{service}"), near).await?.0)
             }
-            What::Services => self.list("/v1/catalog/services", "").await,
-            What::Nodes { near } => self.list("/v1/catalog/nodes", near).await,
+            What::Services => Ok(self.list("/v1/catalog/services", "").await?.0),
+            What::Nodes { near } => Ok(self.list("/v1/catalog/nodes", near).await?.0),
             What::Node(name) => self.node(name).await,
             What::Datacenters { only_reachable } => {
                 let all: Vec<String> = self.get("/v1/catalog/datacenters", &[]).await?.json()?;
@@ -200,7 +237,11 @@ impl Reader {
     /// An agent that restarts removes its node, and then registers the node and each service again. That is an outage.
     async fn node(&mut self, name: &str) -> Result<String, Failure> {
         let full = if name.is_empty() { self.own_name().await? } else { name.to_owned() };
-        let text = self.list(&format!("/v1/catalog/node/{full}"), "").await?;
+        let (text, access) = self.list(&format!("/v1/catalog/node/{full}"), "").await?;
+        let node: Value = serde_json::from_str(&text).unwrap_or_default();
+        if node["Services"] == json!({}) {
+            self.confirm_inner(What::Node(name.to_owned()), access, "/v1/catalog/services").await?;
+        }
         let is_absent = text.trim() == "null";
         let is_returning = self.absent_at.is_some_and(|it| it.elapsed() < REGISTRATION_MAX);
         if !(is_absent || is_returning)
@@ -214,7 +255,6 @@ impl Reader {
         } else {
             let own = self.get("/v1/agent/services", &[]).await?.json();
             let own: BTreeMap<String, Value> = unless_refused(own.map_err(Failure::from))?;
-            let node: Value = serde_json::from_str(&text).unwrap_or_default();
             if own.keys().all(|it| node["Services"].get(it).is_some()) {
                 return Ok(text);
             }
@@ -235,7 +275,7 @@ impl Reader {
     }
 
     /// Reads rows of the catalog.
-    async fn list(&mut self, path: &str, near: &str) -> Result<String, Failure> {
+    async fn list(&mut self, path: &str, near: &str) -> Result<(String, Access), Failure> {
         // `leader` overrides an agent's `discovery_max_stale`: an answer must be as new as the event that caused it.
         let mut query = Vec::from_iter(self.max_stale.is_none().then_some(("leader", "")));
         query.extend((!near.is_empty()).then_some(("near", near)));
@@ -243,20 +283,34 @@ impl Reader {
         if is_empty(&reply) {
             // A catalog always has the servers, as nodes and as a service.
             let table = if path.starts_with("/v1/catalog/node") { "nodes" } else { "services" };
-            self.confirm_empty(&reply, &format!("/v1/catalog/{table}")).await?;
+            self.confirm_empty(Access::of(&reply), &format!("/v1/catalog/{table}")).await?;
         }
-        Ok(String::from_utf8_lossy(&reply.body).into_owned())
+        Ok((String::from_utf8_lossy(&reply.body).into_owned(), Access::of(&reply)))
+    }
+
+    /// Examines an empty list inside of an answer, which only some templates use.
+    async fn confirm_inner(
+        &mut self,
+        what: What,
+        access: Access,
+        sample: &str,
+    ) -> Result<(), Failure> {
+        match self.confirm_empty(access, sample).await {
+            Err(Failure::Refusal(_)) => _ = self.hiding.insert(what),
+            other => other?,
+        }
+        Ok(())
     }
 
     /// Refuses an answer that is empty only because of access rules. A request without a token does not learn that
     /// rows are hidden, so it also reads the path `sample`, which must be neither refused nor an empty list.
-    async fn confirm_empty(&mut self, reply: &Reply, sample: &str) -> Result<(), Failure> {
-        if reply.is_filtered {
+    async fn confirm_empty(&mut self, access: Access, sample: &str) -> Result<(), Failure> {
+        if access == Access::Filtered {
             return Err(Failure::Refusal(
                 "the access rules of the token hide all of it".to_owned(),
             ));
         }
-        if reply.denies_by_default && self.api.token().is_none() {
+        if access == Access::Restricted && self.api.token().is_none() {
             let reply = self.get(sample, &[]).await?;
             if reply.status == 403 || is_empty(&reply) {
                 return Err(Failure::Refusal("it needs a token".to_owned()));

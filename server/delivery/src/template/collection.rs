@@ -9,7 +9,9 @@ use tribune_api::yaml::{self, Dialect};
 
 use super::member::DEPTH_MAX;
 use super::rows::{get, items, text};
-use super::value::{LEN_MAX, Map, Style, TOO_LONG, Text, is_record, list, numbered, string};
+use super::value::{
+    LEN_MAX, Map, NIL_MAP, Style, TOO_LONG, Text, is_record, list, nil_list, numbered, string,
+};
 use super::{Outcome, Run, texts, unfit};
 
 pub(super) fn group(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
@@ -37,7 +39,7 @@ pub(super) fn group(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
         _ => return Err(unfit(args)),
     }
     let groups = groups.into_iter().map(|(name, rows)| (name, list(rows)));
-    Ok(run.typed(Arc::new(groups.collect()), list([])))
+    Ok(run.typed(Arc::new(groups.collect()), nil_list()))
 }
 
 /// A part of the name of a group. With `|int`, it is a number of five digits, so that groups sort by it.
@@ -66,10 +68,10 @@ fn by_folder(run: &mut Run, pairs: &[Value]) -> Value {
         }
     }
     let folders = folders.into_iter().map(|(name, pairs)| (name, Value::Map(pairs.into())));
-    run.typed(Arc::new(folders.collect()), Value::Map(Arc::default()))
+    run.typed(Arc::new(folders.collect()), Value::Map(Arc::clone(&NIL_MAP)))
 }
 
-pub(super) fn explode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
+pub(super) fn explode(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let entries: Vec<_> = match (name, args) {
         ("explode", [Value::List(pairs)]) => {
             pairs.iter().map(|it| (text(it, "Key"), get(it, "Value"))).collect()
@@ -91,6 +93,7 @@ pub(super) fn explode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
             let Value::Map(inner) = entry else {
                 return Err(format!("{name:?} in {path:?} is both a key and a folder"));
             };
+            *inner = run.maps.latest(inner);
             folder = Arc::make_mut(inner);
         }
         if !last.is_empty() {
@@ -100,32 +103,46 @@ pub(super) fn explode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
     Ok(Value::Map(top.into()))
 }
 
-pub(super) fn merge(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
-    match args {
-        [Value::Map(old), Value::Map(new)] if !is_record(old) && !is_record(new) => {
-            Ok(merged(old, new, name != "mergeMap"))
+pub(super) fn merge(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
+    let (old, new) = match args {
+        [Value::Map(old), Value::Map(new)] if run.is_open(old) && !is_record(new) => {
+            (Arc::clone(old), new)
         }
-        [map @ Value::Map(_), Value::Nil] | [Value::Nil, map @ Value::Map(_)] => Ok(map.clone()),
-        _ => Err(unfit(args)),
-    }
+        [Value::Map(_), Value::Map(_)] => {
+            return Err("an argument is a row, or a map for one type of values".into());
+        }
+        [Value::Nil, Value::Map(new)] => (Arc::default(), new),
+        [map @ Value::Map(_), Value::Nil] => return Ok(map.clone()),
+        _ => return Err(unfit(args)),
+    };
+    merge_into(run, [&old, new], name != "mergeMap", 0)?;
+    Ok(Value::Map(old))
 }
 
 /// An old value that is empty, zero or false always gives way.
-fn merged(old: &Map, new: &Map, overrides: bool) -> Value {
-    let mut all = old.clone();
-    for (name, new) in new {
-        let value = match (old.get(name), new) {
-            (Some(Value::Map(old)), Value::Map(new)) => {
-                Some(merged(old, new, overrides)).filter(Value::is_truthy)
-            }
-            (old, _) if !overrides && (*new == Value::Nil || old.is_some_and(Value::is_truthy)) => {
-                continue;
-            }
-            _ => None,
-        };
-        all.insert(Arc::clone(name), value.unwrap_or_else(|| new.clone()));
+fn merge_into(
+    run: &mut Run,
+    [map, other]: [&Arc<Map>; 2],
+    overrides: bool,
+    depth: usize,
+) -> Result<(), String> {
+    if DEPTH_MAX < depth {
+        return Err(format!("the maps are nested more than {DEPTH_MAX} deep"));
     }
-    Value::Map(all.into())
+    for (name, new) in run.maps.latest(other).iter() {
+        let old = run.maps.latest(map).get(name).map(|it| run.maps.current(it.clone()));
+        let stays = match (&old, new) {
+            (Some(Value::Map(old)), Value::Map(new)) if !Arc::ptr_eq(old, &NIL_MAP) => {
+                merge_into(run, [old, new], overrides, depth + 1)?;
+                !run.maps.latest(old).is_empty()
+            }
+            _ => !overrides && (*new == Value::Nil || old.is_some_and(|it| it.is_truthy())),
+        };
+        if !stays {
+            run.maps.insert(map, name, new);
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn search(_: &mut Run, name: &str, args: &[Value]) -> Outcome {

@@ -3,14 +3,14 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use gotmpl::Value;
 
 use super::names::is_usual;
 use super::rows::{get, items, text};
-use super::value::{from_bytes, list, string};
-use super::{Outcome, Run, texts, unfit};
+use super::value::{from_bytes, list, record, string};
+use super::{Outcome, Run, failure, texts, unfit};
 use crate::source::{Place, Source, What};
 
 /// What the function `key` has last seen of a key.
@@ -38,6 +38,10 @@ impl Run {
             None => self.missing.push(source),
         }
         pair
+    }
+
+    fn hides_list(&self, source: &Source) -> bool {
+        self.data.answer(source).is_some_and(|it| it.hides_list)
     }
 
     fn read_list(&mut self, source: &Source) -> Value {
@@ -79,6 +83,9 @@ pub(super) fn keys(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
         !key.is_empty() && !key.ends_with('/') && !is_deep
     };
     let pairs = list(items(&run.read_list(&source)).iter().filter(is_listed).cloned());
+    if !pairs.is_truthy() && run.hides_list(&source) {
+        return Err(format!("the access rules of the token hide {source}"));
+    }
     if name.starts_with("safe") && !pairs.is_truthy() {
         run.missing.push(source);
     }
@@ -126,7 +133,14 @@ pub(super) fn catalog(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
             return Err(format!("{:?} is not of the form name@datacenter", unmask(&query)));
         }
         let source = Source::parse(&query, |it| What::Node(unmask(it)))?;
-        return Ok(run.read(&source).unwrap_or(Value::Nil));
+        let node = run.read(&source).unwrap_or(Value::Nil);
+        if !run.hides_list(&source) {
+            return Ok(node);
+        }
+        // Only a template that uses the services fails.
+        let why = format!("the access rules of the token hide the services of {source}");
+        let services = Value::Function(Arc::new(move |_| Err(failure(&why))));
+        return Ok(record([("Node", get(&node, "Node").clone()), ("Services", services)]));
     }
     let (rest, near) = query.split_once('~').unwrap_or((&query, ""));
     if !rest.is_empty() && !rest.starts_with(['@', '?']) {

@@ -4,20 +4,28 @@ use std::sync::Arc;
 
 use gotmpl::Value;
 
-use super::number::integer;
+use super::maps::address;
+use super::number::{ONE_RANGE, integer};
 use super::rows::{self, items};
-use super::value::{Map, from_bytes, is_record, key, list, numbered, record, string, to_bytes};
+use super::value::{
+    Map, NIL_MAP, from_bytes, is_record, key, list, nil_list, numbered, record, string, to_bytes,
+};
 use super::{Outcome, Run, unfit};
 
 impl Run {
     /// Returns `map` as a value, for whose missing entries templates get `zero`.
     pub(super) fn typed(&mut self, map: Arc<Map>, zero: Value) -> Value {
-        self.zeros.insert(Arc::as_ptr(&map).addr(), (Arc::clone(&map), zero));
+        self.zeros.insert(address(&map), (Arc::clone(&map), zero));
         Value::Map(map)
     }
 
     fn zero(&self, map: &Arc<Map>) -> Value {
-        self.zeros.get(&Arc::as_ptr(map).addr()).map_or(Value::Nil, |it| it.1.clone())
+        self.zeros.get(&address(map)).map_or(Value::Nil, |it| it.1.clone())
+    }
+
+    /// Whether a map may be changed. Rows and maps whose values have one type may not.
+    pub(super) fn is_open(&self, map: &Arc<Map>) -> bool {
+        !is_record(map) && !Arc::ptr_eq(map, &NIL_MAP) && !self.zeros.contains_key(&address(map))
     }
 
     fn member(&mut self, owner: &Value, name: &str) -> Outcome {
@@ -27,7 +35,8 @@ impl Run {
             }
             return Err(format!("a value of the type {} has no field {name}", owner.type_name()));
         };
-        match (map.get(name), is_record(map)) {
+        match (self.maps.latest(map).get(name), is_record(map)) {
+            (Some(Value::Function(rows)), true) => rows(&[]).map_err(super::describe),
             (Some(Value::Map(inner)), true) if !is_record(inner) => {
                 let zero = match name {
                     "ServiceTaggedAddresses" => {
@@ -61,7 +70,7 @@ pub(super) fn index(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     let (first, keys) = args.split_first().ok_or_else(|| unfit(args))?;
     keys.iter().try_fold(first.clone(), |owner, key| match (&owner, key) {
         (Value::Map(map), Value::String(key)) => {
-            Ok(map.get(key).cloned().unwrap_or_else(|| run.zero(map)))
+            Ok(run.maps.latest(map).get(key).cloned().unwrap_or_else(|| run.zero(map)))
         }
         (Value::Map(map), Value::Int(number))
             if map.keys().take(1).all(|it| self::key(it).as_str().is_none()) =>
@@ -79,6 +88,7 @@ pub(super) fn index(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
 pub(super) fn len(run: &mut Run, name: &str, args: &[Value]) -> Outcome {
     let len = match args {
         [Value::String(text)] => Some(to_bytes(text).len()),
+        [Value::Function(_)] => return Err(ONE_RANGE.into()),
         [_] => collection(run, name, args)?.len(),
         _ => None,
     };
@@ -109,12 +119,13 @@ fn position(value: &Value) -> Option<usize> {
 
 const OUTSIDE: &str = "an index is out of range";
 
-/// Returns the argument, unless it is a struct, which the library would take for a map.
+/// Returns the argument, unless it is a struct, which the library would take for a map. A function gives its list.
 pub(super) fn collection(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
     match args {
         [Value::Map(map)] if is_record(map) => {
             Err("the value has fields, and is no list or map".into())
         }
+        [Value::Function(rows)] => rows(&[]).map_err(super::describe),
         _ => Ok(args[0].clone()),
     }
 }
@@ -130,36 +141,43 @@ pub(super) fn method(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     let (owner, name, args) = (&args[0], args[1].as_str().unwrap_or_default(), &args[2..]);
     match (owner, name, args) {
         (Value::List(_), "Contains", [tag]) => Ok(Value::Bool(items(owner).contains(tag))),
-        _ if owner.field(SCRATCH).is_some() => use_scratch(&mut run.scratch, name, args)
-            .map_err(|error| format!("scratch.{name}: {error}")),
+        _ if owner.field(SCRATCH).is_some() => {
+            use_scratch(run, name, args).map_err(|error| format!("scratch.{name}: {error}"))
+        }
         _ => Err(format!("a value of the type {} has no method {name}", owner.type_name())),
     }
 }
 
-fn use_scratch(scratch: &mut Map, method: &str, args: &[Value]) -> Outcome {
+fn use_scratch(run: &mut Run, method: &str, args: &[Value]) -> Outcome {
     let Some((Value::String(key), rest)) = args.split_first() else { return Err(unfit(args)) };
-    let (map, key, value) = match (method, rest) {
+    let scratch = &mut run.scratch;
+    match (method, rest) {
         ("Key", []) => return Ok(Value::Bool(scratch.contains_key(key))),
         ("Get", []) => return Ok(scratch.get(key).cloned().unwrap_or(Value::Nil)),
         ("MapValues", []) => {
-            let Some(Value::Map(map)) = scratch.get(key) else { return Ok(list([])) };
-            return Ok(list(map.values().cloned()));
+            let Some(Value::Map(map)) = run.scratch.get(key) else { return Ok(nil_list()) };
+            let values = run.is_open(map).then(|| list(run.maps.latest(map).values().cloned()));
+            return Ok(values.unwrap_or_else(nil_list));
         }
-        ("Set" | "SetX", [value]) => (scratch, key, value),
+        ("Set", [value]) => _ = scratch.insert(Arc::clone(key), value.clone()),
+        ("SetX", [value]) => _ = scratch.entry(Arc::clone(key)).or_insert_with(|| value.clone()),
         ("MapSet" | "MapSetX", [Value::String(inner), value]) => {
             let entry = scratch.entry(Arc::clone(key));
-            let Value::Map(map) = entry.or_insert_with(|| Value::Map(Arc::default())) else {
+            let Value::Map(map) = entry.or_insert_with(|| Value::Map(Arc::default())).clone()
+            else {
                 return Err(format!("{key:?} is not a map"));
             };
+            if !run.is_open(&map) {
+                return Err(format!("{key:?} is a row, or a map for one type of values"));
+            }
             if !is_shallow(value, DEPTH_MAX) {
                 return Err(format!("the value is nested more than {DEPTH_MAX} deep"));
             }
-            (Arc::make_mut(map), inner, value)
+            if method == "MapSet" || !run.maps.latest(&map).contains_key(inner) {
+                run.maps.insert(&map, inner, value);
+            }
         }
         _ => return Err(unfit(args)),
-    };
-    if !(method.ends_with('X') && map.contains_key(key)) {
-        map.insert(Arc::clone(key), value.clone());
     }
     Ok(string(""))
 }

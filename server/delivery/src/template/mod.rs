@@ -3,6 +3,7 @@
 mod collection;
 mod expression;
 mod lookup;
+mod maps;
 mod member;
 mod names;
 mod number;
@@ -84,6 +85,7 @@ struct Run {
     used: BTreeMap<Source, Option<Answer>>,
     missing: Vec<Source>,
     scratch: Map,
+    maps: maps::Maps,
     /// The value of a missing entry, for the maps whose values have one type. It goes by their addresses.
     zeros: BTreeMap<usize, (Arc<Map>, Value)>,
     expressions: BTreeMap<String, expression::Expression>,
@@ -253,8 +255,16 @@ fn engine(own: &Weak<gotmpl::Template>, run: &Arc<Mutex<Run>>) -> gotmpl::Templa
 
 impl Run {
     fn call(&mut self, function: Function, name: &str, args: &[Value]) -> Outcome {
-        let result = function(self, name, args)?;
-        let Value::String(mut text) = result else { return Ok(result) };
+        let prints =
+            [SHOW, "print", "to", "html", "js", "urlquery"].iter().any(|it| name.starts_with(it));
+        let result = if prints {
+            let copies = args.iter().map(|it| self.maps.printable(it, 0, &mut 0));
+            let copies = copies.collect::<Result<Vec<_>, _>>()?;
+            function(self, name, &copies)?
+        } else {
+            function(self, name, args)?
+        };
+        let Value::String(mut text) = result else { return Ok(self.maps.current(result)) };
         if LEN_MAX < text.len() {
             return Err(TOO_LONG.to_owned());
         }

@@ -1,9 +1,12 @@
 //! The functions for numbers.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use gotmpl::Value;
 
 use super::value::list;
-use super::{Outcome, Run, texts, unfit};
+use super::{Outcome, Run, failure, texts, unfit};
 
 /// An empty text is zero or false.
 pub(super) fn parse(_: &mut Run, name: &str, args: &[Value]) -> Outcome {
@@ -62,7 +65,7 @@ pub(super) fn integer(value: &Value) -> Option<i128> {
     if let Value::Int(number) = value { Some(i128::from(*number)) } else { None }
 }
 
-/// The function `loop`.
+/// The function `loop`. The original returns a channel, which is true like a function.
 pub(super) fn count(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     let mut bound = |it: &Value| match integer(it) {
         Some(number) => Ok::<_, String>(number as i64),
@@ -76,7 +79,15 @@ pub(super) fn count(run: &mut Run, _: &str, args: &[Value]) -> Outcome {
     if COUNT_MAX < range.end.saturating_sub(range.start) {
         return Err(format!("more than {COUNT_MAX} numbers"));
     }
-    Ok(list(range.map(Value::Int)))
+    let is_used = AtomicBool::new(false);
+    Ok(Value::Function(Arc::new(move |_| {
+        if is_used.swap(true, Ordering::Relaxed) {
+            return Err(failure(ONE_RANGE));
+        }
+        Ok(list(range.clone().map(Value::Int)))
+    })))
 }
+
+pub(super) const ONE_RANGE: &str = "the result of loop is no list, and serves only one range";
 
 const COUNT_MAX: i64 = 1_000_000;

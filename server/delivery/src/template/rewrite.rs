@@ -18,7 +18,7 @@ pub(super) const FIELD: &str = "(field)";
 pub(super) const METHOD: &str = "(method)";
 /// Gets a value that is printed.
 pub(super) const SHOW: &str = "(show)";
-/// Gets a value that is stored in a variable.
+/// Gets a value that is stored in a variable, or read from one or from the dot.
 pub(super) const KEEP: &str = "(keep)";
 /// Gets the value of a `range`.
 pub(super) const RANGE: &str = "(range)";
@@ -85,15 +85,6 @@ impl Rewriter {
             }
             args.iter_mut().for_each(|it| self.expression(it));
         }
-        // The original merges into its first argument, so a variable there gets the result.
-        for next in mem::take(&mut pipe.commands) {
-            let changed = merged_variable(&next);
-            pipe.commands.push(next);
-            if let Some(name) = changed {
-                let inner = Expr::Pipe(pipe.pos, assignment(name, mem::take(&mut pipe.commands)));
-                pipe.commands.push(command(pipe.pos, KEEP, vec![inner]));
-            }
-        }
     }
 
     fn expression(&mut self, expression: &mut Expr) {
@@ -116,15 +107,10 @@ impl Rewriter {
             let names = names.iter().map(|it| Expr::String(pos, it.as_str().into()));
             let args = [mem::replace(expression, Expr::Nil(pos))].into_iter().chain(names);
             *expression = Expr::Pipe(pos, pipe(command(pos, FIELD, args.collect())));
+        } else if let Expr::Dot(_) | Expr::Variable(..) = expression {
+            *expression = Expr::Pipe(pos, pipe(command(pos, KEEP, vec![expression.clone()])));
         }
     }
-}
-
-fn merged_variable(command: &CommandNode) -> Option<SmolStr> {
-    let [Expr::Identifier(_, function), Expr::Variable(_, name, _), ..] = &command.args[..] else {
-        return None;
-    };
-    function.starts_with("mergeMap").then(|| name.clone())
 }
 
 fn assignment(variable: SmolStr, commands: Vec<CommandNode>) -> PipeNode {

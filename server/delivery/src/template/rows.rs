@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribune_base::json::base64_decode;
 
-use super::value::{NIL_MAP, Shape, from_bytes, list, record, string};
+use super::value::{NIL_MAP, Shape, from_bytes, list, nil_list, record, string};
 use crate::source::What;
 
 /// A key in the answer of a request.
@@ -45,10 +45,11 @@ pub(crate) fn decode(what: &What, answer: &str) -> Result<Value, String> {
             };
             sorted(json.as_object().into_iter().flatten().map(service), ["Name", "Name"])
         }
+        What::Node(_) if json.is_null() => record([("Node", Value::Nil), ("Services", nil_list())]),
         What::Node(_) => {
             let services = json["Services"].as_object().into_iter().flatten();
             record([
-                ("Node", if json.is_null() { Value::Nil } else { node(&json["Node"]) }),
+                ("Node", node(&json["Node"])),
                 ("Services", sorted(services.map(|it| service(it.1)), ["Service", "ID"])),
             ])
         }

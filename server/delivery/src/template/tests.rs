@@ -61,6 +61,28 @@ fn a_timestamp_follows_its_layout() {
 }
 
 #[test]
+fn rare_values_are_written_as_in_go() {
+    let cases = [
+        ("timestamp `__2 Month -07:00:00 Z070000`", " 34 Month +00:00:00 Z"),
+        ("parseJSON `5.960464477539063e-8`", "5.960464477539063e-08"),
+        ("toTitle `ǆa ǅa`", "ǅa ǅa"),
+        ("scratch.MapValues `none` | toJSON", "null"),
+        ("not (loop 0)", "false"),
+    ];
+    for (action, want) in cases {
+        assert_eq!(render(&format!("{{{{ {action} }}}}"), Options::default()).unwrap(), want);
+    }
+}
+
+#[test]
+fn all_holders_of_a_map_see_its_changes() {
+    let text = r#"{{ $all := parseJSON `{"in":{}}` }}{{ $in := $all.in }}{{ scratch.Set "m" $in }}
+        {{- scratch.MapSet "m" "a" 1 }}{{ $_ := mergeMap $all.in (parseJSON `{"b":2}`) }}
+        {{- toJSON $all }} {{ not $in }} {{ index $all "in" "b" }} {{ scratch.MapValues "m" }}"#;
+    assert_eq!(render(text, Options::default()).unwrap(), r#"{"in":{"a":1,"b":2}} false 2 [1 2]"#);
+}
+
+#[test]
 fn an_error_names_its_line_and_its_cause() {
     let cases = [
         ("{{ range service `web` }}\n{{ .Adress }}{{ end }}", "line 2: there is no field Adress"),
@@ -82,6 +104,12 @@ fn an_error_names_its_line_and_its_cause() {
         ("{{ define `a` }}{{ template `a` }}{{ end }}{{ template `a` }}", "more than 50 deep"),
         ("{{ $a := `a` }}{{ range 99 }}{{ $a = print $a $a }}{{ end }}", "longer than 64 MiB"),
         ("{{ indent 999999999999 `a` }}", "longer than 64 MiB"),
+        ("{{ len (loop 3) }}", "only one range"),
+        ("{{ $a := loop 3 }}{{ range $a }}{{ end }}{{ range $a }}{{ end }}", "only one range"),
+        (
+            "{{ $a := parseJSON `{}` }}{{ scratch.Set `a` $a }}{{ scratch.MapSet `a` `b` $a }}{{ $a }}",
+            "contains itself",
+        ),
         ("{{ loop 999999999999 }}", "more than 1000000 numbers"),
         (
             "{{ range 999 }}{{ scratch.MapSet `a` `b` (scratch.Get `a`) }}{{ end }}",

@@ -41,10 +41,10 @@ pub(crate) fn each_letter<I: ExactSizeIterator<Item = char>>(
 fn title(text: &str) -> String {
     let (mut out, mut is_in_word, mut follows_sign) = (String::new(), false, false);
     for it in text.chars() {
-        let (is_cased, is_sign) = (it.is_lowercase() || it.is_uppercase(), "'’.:·".contains(it));
+        let is_cased = it.is_lowercase() || it.is_uppercase() || it.to_lowercase().ne([it]);
+        let is_sign = "'’.:·".contains(it);
         if is_cased && !is_in_word {
-            out.extend(it.to_uppercase().take(1));
-            out.extend(it.to_uppercase().skip(1).flat_map(char::to_lowercase));
+            out += &initial(it);
         } else {
             out.push(it);
         }
@@ -52,6 +52,24 @@ fn title(text: &str) -> String {
         (is_in_word, follows_sign) = (is_cased || is_in_word && continues, is_sign);
     }
     out
+}
+
+/// Unicode's title case. It is not the upper case for digraphs, Georgian, and Greek with an iota below.
+fn initial(letter: char) -> String {
+    let code = match u32::from(letter) {
+        0x149 => return letter.to_uppercase().collect(),
+        code @ 0x1c4..=0x1cc => code - (code - 0x1c4) % 3 + 1,
+        0x1f1..=0x1f3 => 0x1f2,
+        code @ (0x10d0..=0x10ff | 0x1fbc | 0x1fcc | 0x1ffc) => code,
+        code @ 0x1f80..=0x1faf => code | 8,
+        code @ (0x1fb3 | 0x1fc3 | 0x1ff3) => code + 9,
+        _ => {
+            let rest = letter.to_uppercase().skip(1).flat_map(char::to_lowercase);
+            return String::from_iter(letter.to_uppercase().take(1).chain(rest))
+                .replace('ι', "\u{345}");
+        }
+    };
+    char::from_u32(code).unwrap_or(letter).into()
 }
 
 pub(super) fn encode(_: &mut Run, name: &str, args: &[Value]) -> Outcome {

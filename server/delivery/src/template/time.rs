@@ -21,7 +21,11 @@ fn format(now: DateTime<Utc>, mut layout: &str) -> String {
     let parts = parts(now);
     let mut out = String::new();
     while let Some(first) = layout.chars().next() {
-        let part = parts.iter().find(|it| layout.starts_with(it.0));
+        let is_word = |it| {
+            matches!(it, "Jan" | "Mon")
+                && layout[3..].starts_with(|it: char| it.is_ascii_lowercase())
+        };
+        let part = parts.iter().find(|it| layout.starts_with(it.0) && !is_word(it.0));
         let part = part.map(|(sample, text)| (sample.len(), text.clone()));
         let (len, text) =
             fraction(now, layout).or(part).unwrap_or_else(|| (first.len_utf8(), first.to_string()));
@@ -49,6 +53,7 @@ fn parts(now: DateTime<Utc>) -> Vec<(&'static str, String)> {
         ("2006", now.year().to_string()),
         ("_2006", format!("_{}", now.year())),
         ("002", format!("{:03}", now.ordinal())),
+        ("__2", format!("{:3}", now.ordinal())),
         ("_2", format!("{:2}", now.day())),
         ("06", format!("{:02}", now.year() % 100)),
         ("15", format!("{:02}", now.hour())),
@@ -57,8 +62,10 @@ fn parts(now: DateTime<Utc>) -> Vec<(&'static str, String)> {
     for (sample, number) in ["01", "02", "03", "04", "05"].into_iter().zip(numbers) {
         parts.extend([(sample, format!("{number:02}")), (&sample[1..], number.to_string())]);
     }
-    parts.extend(["Z07:00", "Z0700", "Z07"].map(|it| (it, "Z".to_owned())));
-    parts.extend(["-07:00", "-0700", "-07"].map(|it| (it, it.replace("-07", "+00"))));
+    parts.extend(["Z07:00:00", "Z070000", "Z07:00", "Z0700", "Z07"].map(|it| (it, "Z".to_owned())));
+    parts.extend(
+        ["-07:00:00", "-070000", "-07:00", "-0700", "-07"].map(|it| (it, it.replace("-07", "+00"))),
+    );
     parts
 }
 
@@ -68,9 +75,9 @@ fn fraction(now: DateTime<Utc>, layout: &str) -> Option<(usize, String)> {
     let digits = &digits[..digits.find(|it: char| !it.is_ascii_digit()).unwrap_or(digits.len())];
     let kind = ['0', '9'].into_iter().find(|it| digits.trim_matches(*it).is_empty())?;
     let text = format!("{}{:09}", &layout[..1], now.nanosecond());
-    let text = text.get(..=digits.len()).filter(|_| !digits.is_empty())?;
+    let text = text.get(..=digits.len().min(9)).filter(|_| !digits.is_empty())?;
     let short = text.trim_end_matches('0').trim_end_matches(['.', ',']);
-    Some((text.len(), if kind == '9' { short } else { text }.to_owned()))
+    Some((1 + digits.len(), if kind == '9' { short } else { text }.to_owned()))
 }
 
 const MONTHS: &str =

@@ -1,11 +1,9 @@
 //! `toTOML`, with the bytes of the original.
 
-use std::sync::Arc;
-
 use gotmpl::Value;
 
 use super::rows::items;
-use super::value::{Map, NIL_MAP, Text, entries, key, string};
+use super::value::{Map, Text, entries, is_nil, key, string};
 use super::{Outcome, Run, unfit};
 
 pub(super) fn to_toml(_: &mut Run, _: &str, args: &[Value]) -> Outcome {
@@ -45,9 +43,7 @@ fn tables(value: &Value) -> Option<Vec<&Map>> {
 /// The entries with their written names. Tables come last, and TOML has no nil.
 fn members(map: &Map) -> Result<Vec<(String, &Value)>, &'static str> {
     let mut entries = entries(map);
-    entries.retain(|it| {
-        *it.1 != Value::Nil && !matches!(it.1, Value::Map(it) if Arc::ptr_eq(it, &NIL_MAP))
-    });
+    entries.retain(|it| !is_nil(it.1));
     entries.sort_by_cached_key(|it| tables(it.1).is_some());
     let is_bare = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
     let written = |name: &str| match key(name).as_str() {

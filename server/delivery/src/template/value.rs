@@ -71,6 +71,19 @@ pub(super) fn key(name: &str) -> Value {
 /// Go's nil map, which is empty, and `null` in JSON.
 pub(super) static NIL_MAP: LazyLock<Arc<Map>> = LazyLock::new(Arc::default);
 
+static NIL_LIST: LazyLock<Arc<[Value]>> = LazyLock::new(|| Arc::new([]));
+
+/// Go's nil slice, which is empty, and `null` in JSON.
+pub(super) fn nil_list() -> Value {
+    Value::List(Arc::clone(&NIL_LIST))
+}
+
+pub(super) fn is_nil(value: &Value) -> bool {
+    *value == Value::Nil
+        || matches!(value, Value::Map(it) if Arc::ptr_eq(it, &NIL_MAP))
+        || matches!(value, Value::List(it) if Arc::ptr_eq(it, &NIL_LIST))
+}
+
 pub(super) fn string(text: impl Into<Arc<str>>) -> Value {
     Value::String(text.into())
 }
@@ -164,7 +177,7 @@ impl Style {
     pub(super) fn write(self, value: &Value, depth: usize, out: &mut Text) -> fmt::Result {
         let (brackets, members): (_, Vec<_>) = match value {
             Value::Nil | Value::Function(_) => return out.write_str("null"),
-            Value::Map(map) if Arc::ptr_eq(map, &NIL_MAP) => return out.write_str("null"),
+            Value::Map(_) | Value::List(_) if is_nil(value) => return out.write_str("null"),
             Value::String(text) => return self.quote(text, out),
             Value::Float(number) if !number.is_finite() => return Err(fmt::Error),
             Value::Float(number) => {

@@ -190,7 +190,12 @@ impl Verb<'_> {
         let exponent: isize = exponent.parse().ok()?;
         let used = digits.get(2..).unwrap_or_default().trim_end_matches('0').len();
         let decimals = if self.has('#') { used.max(count - 1) } else { used };
-        if (-4..count as isize).contains(&exponent) {
+        let is_plain = (-4..count as isize).contains(&exponent);
+        // Rounding to the length of the shortest form may give another last digit.
+        if self.precision.is_none() && decimals == used {
+            return if is_plain { Some(size.to_string()) } else { with_long_exponent(&text) };
+        }
+        if is_plain {
             return Some(format!("{size:.0$}", decimals.saturating_add_signed(-exponent)));
         }
         with_long_exponent(&format!("{size:.decimals$e}"))

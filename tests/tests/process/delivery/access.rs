@@ -56,3 +56,27 @@ fn a_token_gets_what_it_may_read_and_a_refusal_is_never_empty_data() {
     let (code, log) = place.run(&flags.replace("template -", "template -once -"), &["unknown"]);
     assert!(code == Some(14) && log.contains("403") && !log.contains("copy"), "{log}");
 }
+
+#[test]
+fn a_hidden_list_inside_of_an_answer_fails_only_the_templates_that_use_it() {
+    let founder = Founder::start();
+    let node = r#"{"Node":"x","Address":"10.0.0.1","Service":{"Service":"web"}}"#;
+    for path in ["catalog/register", "kv/a/key", "kv/a/open/in/key", "kv/b/", "kv/b/key"] {
+        let reply = founder.server.put(&format!("/v1/{path}?token={}", founder.token), node);
+        assert_eq!(reply.status, 200);
+    }
+    let token = founder.new_token(
+        r#"node "x" { policy = "read" } key_prefix "a/open/" { policy = "read" } key "b/" { policy = "read" }"#,
+    );
+    let place = Workplace::new(founder.server.http);
+    let run = |text: &str| {
+        place.write("in", format!("{{{{ {text} }}}}"));
+        place.run("template -once -template=in:out -consul-token", &[&token])
+    };
+    run("print (node `x`).Node.Address (len (tree `a/`)) (ls `a/open`)");
+    for text in ["not (node `x`).Services", "toJSON (node `x`)", "ls `a/`", "ls `a`", "tree `b`"] {
+        let (code, log) = run(text);
+        assert!(code == Some(14) && log.contains("rules of the token hide"), "{text}: {log}");
+    }
+    assert_eq!(place.read("out"), "10.0.0.11 []");
+}

@@ -110,7 +110,10 @@ fn a_bad_value_leaves_the_old_file_and_runs_no_command() {
         ["port\n2", "port\n1"]
     );
     assert_eq!(fs::metadata(place.dir.join("it's here/out")).unwrap().mode() & 0o777, 0o640);
-    assert_eq!(fs::read_dir(place.dir.join("it's here")).unwrap().count(), 2, "no draft is left");
+    // The mark of the owed command stays until the command has ended.
+    eventually("no draft is left", || {
+        fs::read_dir(place.dir.join("it's here")).unwrap().count() == 2
+    });
     assert_eq!(place.run("template -once -config=settings.hcl", &[]), (Some(0), String::new()));
     assert_eq!(place.read("runs"), "\n\n", "equal bytes run no command");
 }

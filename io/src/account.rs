@@ -32,7 +32,7 @@ struct Shared {
     shedding: watch::Sender<()>,
     released: Notify,
     shrink_cache: OnceLock<Box<dyn Fn(usize) + Send + Sync>>,
-    /// The length of all entries that the log has got.
+    /// The length of all entries that the log has got, and of the rows that the state has dropped.
     written: AtomicU64,
 }
 
@@ -313,6 +313,7 @@ impl Account {
     pub(crate) fn gives_up_on(&self, stalled: Duration, mark: Mark) -> bool {
         STALL_MAX <= stalled
             || CROWDED_STALL <= stalled && self.is_crowded()
+            || STALL / 5 <= stalled && self.lock().ledger.is_short()
             || self.is_outdated(mark)
             || self.is_needed_after(stalled)
     }
@@ -345,7 +346,7 @@ impl Account {
         _ = timeout_at(deadline, self.wait_in_line((Purpose::Restore, Rank::Urgent), 0)).await;
     }
 
-    /// The log has got `len` more bytes.
+    /// The log has got `len` more bytes, or the state has dropped them.
     pub(crate) fn on_written(&self, len: usize) {
         self.0.written.fetch_add(len as u64, Ordering::Relaxed);
     }
@@ -361,9 +362,17 @@ impl Account {
 
     /// Whether the state at `mark` may keep too many replaced rows from being freed, or a restore needs the memory.
     pub(crate) fn is_outdated(&self, mark: Mark) -> bool {
-        let now = self.mark();
-        (self.max() / 2).max(OUTDATED_MIN) as u64 <= now.written - mark.written
-            || self.hinders_restore(now.at - mark.at)
+        self.is_replaced(mark) || self.hinders_restore(mark.at.elapsed())
+    }
+
+    /// Whether a backup keeps too many replaced rows, and the process or an upload of this size needs their memory.
+    pub(crate) fn gives_up_backup(&self, mark: Mark, upload_size: usize) -> bool {
+        self.is_replaced(mark) && (self.max() / 8 < upload_size || self.lock().ledger.is_short())
+    }
+
+    fn is_replaced(&self, mark: Mark) -> bool {
+        let written = self.0.written.load(Ordering::Relaxed) - mark.written;
+        (self.max() / 2).max(OUTDATED_MIN) as u64 <= written
     }
 
     fn release(&self, change: impl FnOnce(&mut Books)) {

@@ -282,12 +282,18 @@ pub fn cost_of_building(len: usize, pretty: bool) -> usize {
     len.saturating_mul(if pretty { 3 } else { 1 }).saturating_add(doubled)
 }
 
-/// The memory for the structures that the body of a request becomes, if it has so many objects that this matters. Even
-/// an empty one can become a whole definition.
-pub fn cost_of_parsing(request: &Request<'_>) -> Option<usize> {
-    let is_parsed = !request.path.starts_with("/v1/kv/") && request.path != snapshot::PATH;
-    let objects = is_parsed.then(|| request.body.split(|it| *it == b'{').count())?;
-    (1_000 < objects).then_some(objects << 10)
+/// The memory for the structures that the body of a request becomes, if it has so many values that this matters. Even
+/// an empty object can become a whole definition.
+#[inline]
+pub fn cost_of_parsing(request: &Request<'_>) -> Option<(Rank, usize)> {
+    let unparsed = ["/v1/kv/", "/v1/agent/check/update/", snapshot::PATH];
+    if request.body.is_empty() || unparsed.iter().any(|it| request.path.starts_with(it)) {
+        return None;
+    }
+    let cost_of = |it: &u8| usize::from(*it == b'{') * 1_024 + usize::from(*it == b',') * 64;
+    let len: usize = request.body.iter().map(cost_of).sum();
+    let rank = if len <= 4 * SHORT_LEN_MAX { Rank::Urgent } else { Rank::Large };
+    (2 * CONNECTION_LEN < len).then_some((rank, len))
 }
 
 /// Up to which length an answer is built without a share, under an account of `max` bytes. Each thread may do so.
@@ -390,8 +396,9 @@ mod tests {
             let body = "{},".repeat(count).into();
             cost_of_parsing(&Request::new(crate::wire::http::Method::Put, path, "", body))
         };
-        assert!(cost("/v1/agent/service/register", 24_000).is_some_and(|it| 20 * MIB < it));
-        assert_eq!([cost("/v1/txn", 500), cost("/v1/kv/a", 24_000)], [None; 2]);
+        assert!(cost("/v1/agent/service/register", 24_000).is_some_and(|it| 20 * MIB < it.1));
+        assert_eq!(cost("/v1/txn", 400).map(|it| it.0), Some(Rank::Urgent));
+        assert_eq!([cost("/v1/txn", 20), cost("/v1/kv/a", 24_000)], [None; 2]);
     }
 
     #[test]

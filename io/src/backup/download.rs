@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tribune_api::error::Error;
 use tribune_api::http::{Content, ReadMeta, Response};
 use tribune_api::plan::Read;
 use tribune_api::snapshot::{Download, Piece};
-use tribune_base::id::Uuid;
+use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call};
 
@@ -54,7 +54,24 @@ async fn begin(agent: &AgentHandle, read: Read) -> Result<(Option<ReadMeta>, Uui
     // The agent publishes its view before it replies, so this one is at least as fresh as the read.
     let (view, id) = (agent.view(), agent.new_id());
     agent.shared().edge.downloads.start(id, Backup::of(&view, agent.now()))?;
+    tokio::spawn(give_way(agent.clone(), id, view.snapshot.index()));
     Ok((fresh.response.meta.map(|it| ReadMeta { index: view.snapshot.index(), ..it }), id))
+}
+
+/// Ends a download if the server needs the memory of its state.
+async fn give_way(agent: AgentHandle, id: Uuid, index: Index) {
+    let (account, downloads) = (agent.protection().account(), &agent.shared().edge.downloads);
+    let mark = account.mark();
+    while downloads.lock().get(&id).is_some_and(|it| !it.is_closed()) {
+        let state = agent.view().snapshot.clone();
+        // The first restore replaces no row before its end.
+        let upload_size = if state.restored_at() <= index { 0 } else { state.upload_size() };
+        if account.gives_up_backup(mark, upload_size) {
+            downloads.lock().remove(&id);
+        }
+        drop(state);
+        sleep(WAIT_MAX / 4).await;
+    }
 }
 
 impl Downloads {

@@ -1,4 +1,4 @@
-//! Counts the memory of a backup that is being restored.
+//! Counts the memory of a backup that is being restored, and that of the rows that only earlier states have.
 
 use std::sync::Weak;
 
@@ -9,21 +9,31 @@ use tribune_state::Snapshot;
 
 use crate::account::{Account, Share};
 
-/// The share of the upload in the newest state, if that has one.
 #[derive(Debug, Default)]
-pub(super) struct UploadShare(Option<(Share, Weak<()>)>);
+pub(super) struct UploadShare {
+    /// The share of the upload in the newest state, if that has one.
+    share: Option<(Share, Weak<()>)>,
+    /// The memory of that state with its upload.
+    size: usize,
+}
 
 impl UploadShare {
     /// Follows a new state. An upload has its chunks and their rows.
     pub(super) fn update(&mut self, state: &Snapshot, account: &Account) {
+        // A short entry can replace or delete all rows, which the long lists in progress then keep.
+        let size = state.size() + 2 * state.upload_size();
+        if size < self.size {
+            account.on_written(self.size - size);
+        }
+        self.size = size;
         let life = state.upload_life();
         let is_current = |it: &Weak<()>| life.as_ref().is_some_and(|life| life.ptr_eq(it));
-        if let Some(ended) = self.0.take_if(|it| !is_current(&it.1)) {
+        if let Some(ended) = self.share.take_if(|it| !is_current(&it.1)) {
             tokio::spawn(timeout(KEPT_MAX, release_when_freed(ended)));
         }
         if let Some(life) = life {
             let (share, _) =
-                self.0.get_or_insert_with(|| (account.record(Purpose::Restore, 0), life));
+                self.share.get_or_insert_with(|| (account.record(Purpose::Restore, 0), life));
             share.resize(2 * state.upload_size());
         }
     }
@@ -64,4 +74,20 @@ async fn an_upload_counts_until_no_state_has_it() {
     drop(earlier);
     sleep(2 * CHECK).await;
     assert_eq!(used(), 0);
+}
+
+#[tokio::test]
+async fn a_list_is_outdated_when_one_entry_drops_many_of_its_rows() {
+    use tribune_state::{Store, kv};
+
+    let (account, mut share, mut store) =
+        (Account::new(0), UploadShare::default(), Store::default());
+    let set = kv::Command::Set { key: "a".into(), value: vec![0; 17 << 20].into(), flags: 0 };
+    store.apply(store.index().next(), &set.into());
+    let mark = account.mark();
+    let outdated = [store.view(), &Snapshot::default()].map(|it| {
+        share.update(it, &account);
+        account.is_outdated(mark)
+    });
+    assert_eq!(outdated, [false, true]);
 }

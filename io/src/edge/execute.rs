@@ -2,10 +2,11 @@
 
 use std::pin::pin;
 
+use tokio::time::Instant;
 use tribune_api::agent::Counter;
 use tribune_api::error::Error;
 use tribune_api::http::Request;
-use tribune_api::memory::{self, CONNECTION_LEN};
+use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
 use tribune_api::operator::OperatorReply;
 use tribune_api::repeated::OwnHealth;
 use tribune_api::{acl, snapshot};
@@ -19,6 +20,7 @@ use super::http::abandon;
 use super::login;
 use super::room::Room;
 use super::turns::Name;
+use crate::account::WAIT_MAX;
 use crate::backup::download;
 use crate::handle::{AgentHandle, ToAgent};
 use crate::observe::{meter, observer};
@@ -33,8 +35,11 @@ impl AgentHandle {
         execute: impl Fn(Step) -> F,
     ) -> Result<Answer, Error> {
         let (mut attempt, mut room) = (Attempt::default(), Room::new(self));
-        if CONNECTION_LEN < request.body.len() {
-            room.expect_parsing(request);
+        let mut _parsed = None;
+        if let Some((rank, len)) = memory::cost_of_parsing(request) {
+            let (account, deadline) = (self.protection().account(), Instant::now() + WAIT_MAX);
+            _parsed =
+                Some(Box::pin(account.wait_for((Purpose::Bodies, rank), len, deadline)).await?);
         }
         loop {
             if room.is_lacking() {

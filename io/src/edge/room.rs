@@ -102,12 +102,6 @@ impl<'a> Room<'a> {
         self.lack.set(Some(Lack::Share(Rank::of(request.path, len), 3 * len)));
     }
 
-    /// Asks for the room to parse a long body.
-    pub(crate) fn expect_parsing(&self, request: &Request<'_>) {
-        let len = memory::cost_of_parsing(request);
-        self.lack.set(len.map(|it| Lack::Share(Rank::Large, it)));
-    }
-
     /// The request is a step of a restore.
     pub(crate) fn expect_restore(&self) {
         self.lack.set(Some(Lack::Restore));

@@ -362,6 +362,23 @@ fn watchers_and_idle_connections_give_way_when_memory_runs_out() {
 }
 
 #[test]
+fn short_bodies_with_many_values_end_no_client_agent() {
+    let mut all = Datacenter::start_with(Mode::Secure, configure);
+    let body = json!({ "Name": "web", "Checks": vec![json!({ "TTL": "1h" }); 990] }).to_string();
+    let request = ("PUT".to_owned(), "/v1/agent/service/register".to_owned(), body.into());
+    let client = (all.client.http, all.client.token.as_deref().unwrap());
+    let heads = thread::scope(|scope| {
+        let register = || [(); 3].map(|()| send(client, &request).map(|it| it.0));
+        let clients = [(); 300].map(|()| scope.spawn(register));
+        clients.map(|it| it.join().unwrap())
+    });
+    all.client.assert_runs();
+    for head in heads.into_iter().flatten().map(Result::unwrap) {
+        assert!(["200", "400", "413", "503"].contains(&&head[9..12]), "{head}");
+    }
+}
+
+#[test]
 fn paused_uploads_give_their_connections_to_other_clients() {
     let limits = "-hcl=limits { http_max_conns_per_client = 0, requests_max_size = 1000000 }";
     let server = Agent::start_server("n1", "dc1", &[limits]);

@@ -397,6 +397,9 @@ impl From<Error> for Response {
                 Self::text(error.status(), text)
                     .with_header("Retry-After", retry_after_secs.to_string())
             }
+            text if error == Error::Overloaded => {
+                Self::text(error.status(), text).with_header("Retry-After", "1".to_owned())
+            }
             text => Self::text(error.status(), text),
         }
     }

@@ -67,6 +67,44 @@ pub struct Key {
     target: [Digest; 3],
     /// The address of the client, by which a prepared query may sort.
     client: Option<IpAddr>,
+    shape: Shape,
+}
+
+/// Where an answer has its rows.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Shape {
+    Plain,
+    /// They are the objects within an object.
+    Nested,
+    /// They are in the field `Nodes`.
+    Executed,
+}
+
+impl Shape {
+    fn of(path: &str) -> Self {
+        if is_execution(path) {
+            Self::Executed
+        } else if ["/v1/catalog/node-services/", "/v1/connect/"]
+            .iter()
+            .any(|it| path.starts_with(it))
+        {
+            Self::Nested
+        } else {
+            Self::Plain
+        }
+    }
+
+    fn is_empty(self, body: &[u8]) -> bool {
+        let after = |text: &[u8]| {
+            let at = body.windows(text.len()).position(|it| it == text)?;
+            Some(body[at + text.len()..].trim_ascii_start())
+        };
+        match self {
+            Self::Plain => matches!(body.trim_ascii_end(), b"[]" | b"{}" | b"null"),
+            Self::Nested => after(br#""CreateIndex":"#).is_none(),
+            Self::Executed => after(br#""Nodes":"#).is_some_and(|it| it.starts_with(b"[]")),
+        }
+    }
 }
 
 /// How a request that no view can answer may use the cache. The age of an answer counts from the request to the servers.
@@ -90,6 +128,11 @@ pub struct Retraction {
 }
 
 impl Key {
+    /// Whether the response is like that for an unknown name, also from a template of prepared queries.
+    pub fn lists_nothing(&self, response: &Response) -> bool {
+        self.shape.is_empty(&response.body)
+    }
+
     /// The key of a request, and whether any parameter selects rows.
     fn of(request: &Request<'_>, context: &Context) -> (Self, bool) {
         let (mut parts, mut params) =
@@ -108,6 +151,7 @@ impl Key {
             token: request.token.map(|it| it.digest()).or_else(default),
             target: parts.each_ref().map(|it| Digest::of(&[format!("{it:?}").as_bytes()])),
             client: request.forwarded_for.or(request.remote).filter(|_| is_execution(request.path)),
+            shape: Shape::of(request.path),
         };
         (key, !parts[1].is_empty())
     }
@@ -120,8 +164,8 @@ impl Retraction {
         matches!(response.status, 403 | 404)
             || request.method == Method::Get
                 && !request.path.starts_with("/v1/kv/")
-                && (response.body.len() <= "null\n".len() || is_execution(request.path))
-                && lists_nothing(response)
+                && response.status == 200
+                && Shape::of(request.path).is_empty(&response.body)
     }
 
     /// Finds out what a response proves wrong.
@@ -145,7 +189,7 @@ impl Retraction {
     /// All answers of a token that the servers do not know.
     pub fn of_token(token: Option<Digest>) -> Self {
         let target = [Digest(Default::default()); 3];
-        Self { first: Key { token, target, client: None }, depth: 0 }
+        Self { first: Key { token, target, client: None, shape: Shape::Plain }, depth: 0 }
     }
 
     /// The token, if all its answers are wrong.
@@ -171,14 +215,6 @@ fn is_token_unknown(request: &Request<'_>, response: &Response, context: &Contex
         && response.body == Response::from(Error::UnknownToken).body
         && (!request.path.starts_with("/v1/acl/") || request.path == "/v1/acl/token/self")
         && pairs(request.query).all(|it| it.0 != "dc" || ["", &*context.datacenter].contains(&it.1))
-}
-
-/// Whether the response is like that for an unknown name, also from a template of prepared queries.
-pub fn lists_nothing(response: &Response) -> bool {
-    let text = if response.body.len() <= 1_024 { str::from_utf8(&response.body) } else { Ok("") };
-    let text = text.unwrap_or_default().trim_end();
-    matches!(text, "[]" | "{}" | "null")
-        || [r#""Nodes":[]"#, r#""Nodes": []"#].iter().any(|it| text.contains(it))
 }
 
 fn is_execution(path: &str) -> bool {

@@ -13,18 +13,24 @@ use crate::filter::Filter;
 use crate::plan::Context;
 use crate::v1::agent::AgentCall;
 use crate::wire::error::Error;
-use crate::wire::http::{FOUND_IN, Request, Response, UNREACHABLE};
+use crate::wire::http::{FOUND_IN, KNOWN, Request, Response, UNREACHABLE};
 use crate::wire::parameter::{decode, pairs};
 
-/// Whether a prepared query has found nothing, but could not search all its datacenters.
+/// Whether a lookup has found nothing, but could not search all its datacenters.
 pub fn lacks_datacenters(response: &Response) -> bool {
-    header(response, UNREACHABLE).is_some()
+    [UNREACHABLE, KNOWN].iter().any(|it| header(response, it).is_some())
 }
 
-/// Whether the `last` answer of a prepared query is from a datacenter that a `newer` one [lacks](lacks_datacenters).
+/// Whether the `last` answer is from a datacenter that a `newer` one [lacks](lacks_datacenters).
 pub fn outlasts(last: &Response, newer: &Response) -> bool {
-    let names = header(newer, UNREACHABLE).zip(header(last, FOUND_IN));
-    names.is_some_and(|(all, name)| all.split(',').any(|it| it == name))
+    let Some(name) = header(last, FOUND_IN) else { return false };
+    let is_in = |list| header(newer, list).map(|all| all.split(',').any(|it| it == name));
+    is_in(UNREACHABLE) == Some(true) || is_in(KNOWN) == Some(false)
+}
+
+/// The header for the response to a DNS question about another datacenter.
+pub const fn origin(datacenter: String, has_answered: bool) -> (&'static str, String) {
+    (if has_answered { FOUND_IN } else { UNREACHABLE }, datacenter)
 }
 
 fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
@@ -96,6 +102,8 @@ pub struct OwnRows {
 enum ListKind {
     All,
     Passing,
+    /// A filter selects instances by their checks.
+    Filtered,
     PreparedQuery,
     /// The services of this agent's node.
     Services,
@@ -114,11 +122,16 @@ impl OwnRows {
         let is_remote = |(name, value): (&str, &str)| {
             name == "dc" && !["", &*context.datacenter].contains(&value)
         };
+        let filters =
+            |field| pairs(request.query).any(|it| it.0 == "filter" && it.1.contains(field));
         let (kind, start) = match request.path.split('/').collect::<Vec<_>>()[..] {
             _ if !text.contains(&node) => return None,
             [_, _, "query", ..] => (ListKind::PreparedQuery, text.find(r#""Nodes":"#)?),
             [_, _, "health", "service" | "connect", ..] if pairs(request.query).any(is_passing) => {
                 (ListKind::Passing, 0)
+            }
+            [_, _, "health", "service" | "connect", ..] if filters("Checks") => {
+                (ListKind::Filtered, 0)
             }
             [_, _, "catalog" | "health", "service" | "connect", ..] => (ListKind::All, 0),
             // The other rows do not name their datacenter.
@@ -150,10 +163,9 @@ impl OwnRows {
             id.as_str().filter(|_| is_own).map(str::to_owned)
         };
         let rows = elements(text, start)?.into_iter().map(|it| (it.clone(), own_id(&text[it])));
-        let values = |name| pairs(request.query).filter(move |it| it.0 == name && !it.1.is_empty());
-        let tags = (kind != ListKind::PreparedQuery
-            && values("filter").all(|it| !it.1.contains("Tags")))
-        .then(|| values("tag").map(|it| decode(it.1).to_string()).collect());
+        let tags = pairs(request.query).filter(|it| it.0 == "tag" && !it.1.is_empty());
+        let tags = (kind != ListKind::PreparedQuery && !filters("Tags"))
+            .then(|| tags.map(|it| decode(it.1).to_string()).collect());
         let list = Self { body: body.clone(), kind, tags, rows: rows.collect() };
         (1..=OWN_MAX).contains(&list.ids().count()).then_some(list)
     }
@@ -176,9 +188,10 @@ impl OwnRows {
             match self.kind {
                 ListKind::Services => Some(row).filter(|_| !health.is_withdrawn(id, |_, _| true)),
                 ListKind::Checks | ListKind::State => self.amended_check(row, id, health),
-                ListKind::All | ListKind::Passing | ListKind::PreparedQuery => {
-                    self.amended_row(row, id, health)
-                }
+                ListKind::All
+                | ListKind::Passing
+                | ListKind::Filtered
+                | ListKind::PreparedQuery => self.amended_row(row, id, health),
             }
         });
         let mut parts = vec![self.body.slice(..start)];
@@ -211,7 +224,7 @@ impl OwnRows {
             _ if before.get(check) == Some(&status) => true,
             ListKind::All | ListKind::Services | ListKind::Checks | ListKind::State => true,
             ListKind::Passing => status == "passing",
-            ListKind::PreparedQuery => status != "critical",
+            ListKind::Filtered | ListKind::PreparedQuery => status != "critical",
         };
         let prefix = if row.get("ServiceID").is_some() { "/Service" } else { "/Service/" };
         let listed = row.pointer(&format!("{prefix}Tags")).into_iter().flat_map(texts);
@@ -325,6 +338,7 @@ mod tests {
             ("passing", Some("passing"), Some("passing")),
             ("passing", Some("warning"), None),
             ("passing=false", Some("critical"), Some("critical")),
+            ("filter=Checks.Status+!=+critical", Some("critical"), None),
             ("", None, None),
         ] {
             let target = format!("/v1/health/service/web?{query}");

@@ -103,7 +103,7 @@ fn found_where(agent: &Agent, query: &str) -> (String, u64, Vec<String>) {
 
 #[test]
 fn a_query_without_local_instances_fails_over_until_they_are_back() {
-    let one = Agent::start_server("n1", "dc1", &[]);
+    let mut one = Agent::start_server("n1", "dc1", &[]);
     let join = format!("-retry-join={}", one.lan);
     let client = Agent::start_as("c1", &["-bind=127.0.0.1", &join]);
     let mut two = Agent::start_server("m1", "dc2", &[&format!("-retry-join-wan={}", one.wan)]);
@@ -140,6 +140,7 @@ fn a_query_without_local_instances_fails_over_until_they_are_back() {
     eventually("the query fails over", || found_where(&one, "pf") == there());
     let cached = "/v1/query/pf/execute?cached";
     assert_eq!(client.get(cached).header("x-failover-datacenter"), Some("dc2"));
+    assert_eq!(resolved(&client, "web.service.dc2.consul").1, 1);
     two.kill();
     // The client agent repeats its last answer.
     for (agent, rcode) in [(&one, 3), (&client, 0)] {
@@ -148,11 +149,24 @@ fn a_query_without_local_instances_fails_over_until_they_are_back() {
         assert_eq!(resolved(agent, "pf.query.consul").0, rcode);
         assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     }
-    eventually("the servers' empty answers have arrived", || {
-        let (response, records) = (client.get(cached), resolved(&client, "pf.query.consul").1);
-        assert!(response.text().contains(r#""m1""#) && records == 1, "{response:?}");
-        response.header("age").is_some_and(|it| 6 <= it.parse().unwrap())
+    let age = || -> u64 {
+        let records =
+            ["pf.query.consul", "web.service.dc2.consul"].map(|it| resolved(&client, it).1);
+        let response = client.get(cached);
+        assert!(
+            response.text().contains(r#""m1""#) && records == [1; 2],
+            "{records:?} {response:?}"
+        );
+        response.header("age").map_or(0, |it| it.parse().unwrap())
+    };
+    eventually("the servers' empty answers have arrived", || 6 <= age());
+    one.kill();
+    one.spawn();
+    eventually("the server has forgotten the other datacenter", || {
+        client.get("/v1/catalog/datacenters").text() == r#"["dc1"]"#
     });
+    let before = age();
+    eventually("its answers have arrived", || before + 3 <= age());
     two.spawn();
     two.wait_until_ready();
     eventually("the query fails over again", || found_where(&client, "pf") == there());

@@ -382,6 +382,7 @@ const HEADERS: &[&str] = &[
     OWN_RECORDS,
     FOUND_IN,
     UNREACHABLE,
+    KNOWN,
 ];
 
 /// The other datacenter in which a prepared query has found its instances.
@@ -389,6 +390,9 @@ pub(crate) const FOUND_IN: &str = "X-Failover-Datacenter";
 
 /// The datacenters that have not answered a prepared query without instances, with commas between them.
 pub(crate) const UNREACHABLE: &str = "X-Failover-Unreachable";
+
+/// The other datacenters that a server knows, if a prepared query without instances asks for more of the nearest ones.
+pub(crate) const KNOWN: &str = "X-Failover-Known";
 
 /// Goes with the response to a DNS question that a client agent has forwarded. No client gets it.
 pub(crate) const OWN_RECORDS: &str = "X-Own-Records";

@@ -37,6 +37,7 @@ use tribune_api::dns::{self, Config, Elsewhere, ForwardedQuestion, OwnRecords, Q
 use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_api::query::{Execution, QuerySource, Rows};
+use tribune_api::repeated;
 use tribune_base::rng::Rng;
 use tribune_core::request::dns::{Attempt, answer_for};
 use tribune_core::rpc::Recipient;
@@ -274,8 +275,10 @@ async fn ask_outside<S: Source>(
             repeat::ask_server(agent, question, &**source).await.unwrap_or(fallback)
         }
         (Elsewhere::Datacenter(datacenter), Some(agent)) => {
-            let recipient = Recipient::Datacenter(datacenter);
-            match ask(agent, question, &**source, recipient).await {
+            let recipient = Recipient::Datacenter(datacenter.clone());
+            let result = ask(agent, question, &**source, recipient).await;
+            headers.push(repeated::origin(datacenter, result.is_ok()));
+            match result {
                 Ok(response) => response.body,
                 Err(Error::NoPathToDatacenter) => fallback,
                 Err(_) => recursor::failure(&**source, question),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hyper::header::{CACHE_CONTROL, HeaderMap};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use tribune_api::cached::{Key, Policy, Retraction, ViewTerms, lists_nothing};
+use tribune_api::cached::{Key, Policy, Retraction, ViewTerms};
 use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::memory::{self, Purpose, Rank};
@@ -29,7 +29,7 @@ struct Slot {
     response: Response,
     /// When the request for `response` was sent.
     asked: Instant,
-    /// See [`lists_nothing`].
+    /// See [`Key::lists_nothing`].
     is_empty: bool,
     /// Whether a client has since got `response` because the servers did not answer.
     has_failed: bool,
@@ -263,7 +263,7 @@ impl ResponseCache {
             slots.retain(|_, it| !may_go(it) || middle < it.asked);
             take()
         };
-        let is_empty = lists_nothing(response);
+        let is_empty = key.lists_nothing(response);
         let mut share = take().or_else(|| displace(|it| it.is_empty));
         if share.is_none() && !is_empty {
             share = displace(|_| true);
@@ -354,7 +354,11 @@ mod tests {
     use super::*;
 
     fn policy(query: &str) -> Policy {
-        let request = Request::new(Method::Get, "/v1/catalog/nodes", query, Default::default());
+        policy_at("/v1/catalog/nodes", query)
+    }
+
+    fn policy_at(path: &str, query: &str) -> Policy {
+        let request = Request::new(Method::Get, path, query, Default::default());
         Policy::of(&request, "", &Context::new("dc1", "n1"), false).unwrap().unwrap()
     }
 
@@ -419,15 +423,22 @@ mod tests {
 
     #[test]
     fn answers_for_unknown_names_displace_no_other() {
-        for empty in ["[]", "null\n", r#"{"Service":"a","Nodes":[]}"#] {
+        for (path, empty) in [
+            ("/v1/health/service/a", "[]"),
+            ("/v1/catalog/node/a", "null\n"),
+            ("/v1/catalog/node-services/a", r#"{"Node":null,"Services":null}"#),
+            ("/v1/connect/intentions/match", r#"{"a":[]}"#),
+            ("/v1/query/a/execute", r#"{"Service":"a","Nodes":[]}"#),
+        ] {
             let (cache, account, start) =
                 (ResponseCache::default(), Account::new(64 << 10), Instant::now());
-            let key = |n| policy(&format!("cached={n}")).key;
+            let key = |n| policy_at(path, &format!("cached={n}")).key;
             let store = |n, body| {
                 let asked = start + Duration::from_secs(n);
                 cache.store(key(n), &Response::text(200, body), asked, &account);
             };
-            (0..100).for_each(|n| store(n, if n % 50 == 0 { "[12345]" } else { empty }));
+            (0..100)
+                .for_each(|n| store(n, if n % 50 == 0 { r#"[{"CreateIndex":1}]"# } else { empty }));
             assert_eq!([0, 1, 50, 99].map(|n| cache.contains(&key(n))), [true, false, true, true]);
             cache.shrink(2_100);
             assert_eq!([0, 50, 99].map(|n| cache.contains(&key(n))), [true, true, false]);

@@ -169,8 +169,7 @@ impl Execution {
 fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<HealthInstance<'a>> {
     let mut found = snapshot.routed(&rules.service, route);
     // Healthy instances of another datacenter are better than those that a mass failure keeps.
-    let fails_over = rules.failover.nearest_n != 0
-        || rules.failover.datacenters.as_ref().is_some_and(|it| !it.is_empty());
+    let fails_over = fails_over(rules);
     // Sets keep the work for an instance independent of the length of the rules.
     let ignored: BTreeSet<_> = rules.ignore_check_ids.iter().flatten().collect();
     let wants = wants(rules);
@@ -180,6 +179,11 @@ fn select<'a>(rules: &ServiceQuery, route: Route, snapshot: Reader<'a>) -> Vec<H
             && wants(it.node, it.service)
     });
     found
+}
+
+pub(super) fn fails_over(rules: &ServiceQuery) -> bool {
+    rules.failover.nearest_n != 0
+        || rules.failover.datacenters.as_ref().is_some_and(|it| !it.is_empty())
 }
 
 /// Tests the tags and the metadata of an instance.

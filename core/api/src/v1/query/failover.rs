@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Unknown datacenters are skipped. A datacenter that does not answer counts as one without
-//! instances, and a header names it.
+//! instances. Headers name both, because a server that has restarted does not know a datacenter that is down.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use tribune_state::prepared_query::{PreparedQuery, ServiceQuery};
 use tribune_state::{HealthInstance, OwnedInstance, Reader, Snapshot};
 
-use super::execute::{Executed, Execution, Resolved};
+use super::execute::{Executed, Execution, Resolved, fails_over};
 use super::rows::{RemoteQuery, Rows};
 use crate::limits::{Limit, Limits};
 use crate::memory::Purpose;
 use crate::plan::Context;
 use crate::v1::coordinate::Coordinates;
 use crate::wire::error::Error;
-use crate::wire::http::{FOUND_IN, ReadMeta, Response, UNREACHABLE};
+use crate::wire::http::{FOUND_IN, KNOWN, ReadMeta, Response, UNREACHABLE};
 
 /// The execution of a prepared query in other datacenters, one after the other.
 #[derive(Clone, Debug)]
@@ -39,15 +39,17 @@ pub struct Failover {
     /// The datacenter that has answered last.
     datacenter: Arc<str>,
     found: Vec<OwnedInstance>,
-    /// The datacenters that have failed.
+    /// The datacenters that have failed, or are unknown.
     unreachable: Vec<Arc<str>>,
+    /// All other datacenters that are known.
+    others: Vec<Arc<str>>,
     /// The limit on the response.
     limit: Limit,
 }
 
 impl Failover {
-    /// Starts the search if this datacenter has no instances, the query allows failover, and one of
-    /// its datacenters is known. The datacenters of `coordinates` are this one and then the others by
+    /// Starts the search if this datacenter has no instances, and the query allows failover.
+    /// The datacenters of `coordinates` are this one and then the others by
     /// distance.
     pub fn begin(
         execution: &Execution,
@@ -56,27 +58,36 @@ impl Failover {
         pretty: bool,
     ) -> Option<Self> {
         let (own, others) = coordinates.datacenters.split_first()?;
-        let others: Vec<_> = others.iter().map(|it| Arc::clone(&it.name)).collect();
         // If another datacenter asks, it is already searching.
-        if others.is_empty() || execution.rules.is_some() {
+        if execution.rules.is_some()
+            || !fails_over(&snapshot.resolve_query(&execution.name)?.service)
+        {
             return None;
         }
         let resolved = Resolved::of(execution, snapshot).ok()?;
         let query = resolved.query();
-        let remaining = candidates(&query.service, &others);
-        if remaining.is_empty() || execution.selects_any(query, snapshot) {
+        if execution.selects_any(query, snapshot) {
             return None;
         }
+        let others: Vec<_> = others.iter().map(|it| Arc::clone(&it.name)).collect();
+        let is_unknown = |name: &&String| {
+            // Only the name of a datacenter belongs into a header.
+            (1..=64).contains(&name.len())
+                && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+                && coordinates.datacenters.iter().all(|it| *it.name != ***name)
+        };
+        let unknown = query.service.failover.datacenters.iter().flatten().filter(is_unknown);
         Some(Self {
             execution: execution.clone(),
             query: query.clone(),
             pretty,
-            remaining,
+            remaining: candidates(&query.service, &others),
             failovers: 0,
             current: Arc::clone(&own.name),
             datacenter: Arc::clone(&own.name),
             found: Vec::new(),
-            unreachable: Vec::new(),
+            unreachable: unknown.take(64).map(|it| it.as_str().into()).collect(),
+            others,
             limit: Limits::default().answer,
         })
     }
@@ -135,11 +146,16 @@ impl Failover {
             Ok(None) => return Purpose::Answers.refusal().into(),
             Err(exceeded) => return Error::from(exceeded).into(),
         };
-        let headers = match (&*self.found, &*self.unreachable) {
+        let mut headers = match (&*self.found, &*self.unreachable) {
             ([], []) => Vec::new(),
             ([], names) => vec![(UNREACHABLE, names.join(","))],
             _ => vec![(FOUND_IN, self.datacenter.to_string())],
         };
+        if self.found.is_empty()
+            && (self.others.len() as u64) < self.query.service.failover.nearest_n
+        {
+            headers.push((KNOWN, self.others.join(",")));
+        }
         Response { content, body, headers, meta: Some(meta), ..Response::empty(200) }
     }
 
@@ -268,7 +284,8 @@ mod tests {
         let alone =
             Coordinates { datacenters: coordinates().datacenters[..1].to_vec(), ..coordinates() };
         let execution = Execution { name: "q".into(), ..Execution::default() };
-        assert!(Failover::begin(&execution, store.view().all(), &alone, false).is_none());
+        let mut search = Failover::begin(&execution, store.view().all(), &alone, false).unwrap();
+        assert!(search.ask_next().is_none());
         assert!(
             Failover::begin(&execution, store.view().all(), &Coordinates::default(), false)
                 .is_none()
@@ -295,6 +312,16 @@ mod tests {
         let body = body(&failover);
         assert!(body.starts_with(r#"{"Service":"web","Nodes":[{"Node":{"ID":"","Node":"n1""#));
         assert!(body.contains(r#""Datacenter":"far","Failovers":2,"Index":0"#), "{body}");
+    }
+
+    #[test]
+    fn an_earlier_answer_outlasts_a_search_that_does_not_know_its_datacenter() {
+        let outlasts = |store, name: &str| {
+            let last = Response::empty(200).with_header(FOUND_IN, name.to_owned());
+            crate::repeated::outlasts(&last, &begin(&store).unwrap().response(meta()))
+        };
+        assert!(outlasts(store(0, &["lost"]), "lost") && outlasts(store(4, &[]), "lost"));
+        assert!(!outlasts(store(3, &["other"]), "lost") && !outlasts(store(4, &[]), "far"));
     }
 
     #[test]

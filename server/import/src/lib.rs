@@ -40,7 +40,7 @@ use tribune_client::command::terminal::{Failure, Terminal};
 
 use self::follow::Event;
 use self::journal::Journal;
-use self::object::{Id, Objects, Part};
+use self::object::{Id, Objects, Part, lacks};
 use self::plan::{Permissions, Plan};
 use self::report::Report;
 use self::scope::Scope;
@@ -96,6 +96,7 @@ struct Importer<'a> {
     flags: &'a Import,
     source: Source<'a>,
     target: Client,
+    targets_consul: bool,
     parts: Vec<Part>,
     journal: Journal,
     report: Report,
@@ -142,8 +143,16 @@ impl Import {
             terminal.note("Warning: -source-token is no management token. Consul before 1.11 hides data from it silently.");
         }
         let (report, versions) = Default::default();
-        let mut importer =
-            Importer { flags: self, source, target, parts, journal, report, versions };
+        let mut importer = Importer {
+            flags: self,
+            source,
+            target,
+            targets_consul: is_consul,
+            parts,
+            journal,
+            report,
+            versions,
+        };
         importer.copy(&mut importer.parts.iter().copied().collect(), terminal)?;
         if self.follow {
             importer.follow(&sender, &events, terminal)?;
@@ -180,7 +189,7 @@ impl Import {
             Some(Client { api, .. }) => {
                 // The bridge may run as a user who cannot read the journal.
                 let journal = self.journal(target, true).unwrap_or_default();
-                let imported = bridge::Shared::imported(&journal);
+                let imported = bridge::Shared::of(journal.copies());
                 bridge::Running::start(
                     api,
                     &target.api,
@@ -351,9 +360,26 @@ impl Importer<'_> {
         if !dry_run {
             bar.set_message(format!("Copying {part}"));
             bar.set_length(planned as u64);
-            self.journal
-                .forget(|id| covers(id) && !source.contains_key(id) && !target.contains_key(id))?;
-            write::apply(&self.target, &mut plan, &mut self.journal, &bar)?;
+            let is_listed = part == Part::Catalog && !self.targets_consul;
+            let before = is_listed.then(|| bridge::Shared::of(self.journal.copies()));
+            self.journal.forget(|id| {
+                !is_partial && covers(id) && lacks(&source, id) && lacks(&target, id)
+            })?;
+            let result = write::apply(&self.target, &mut plan, &mut self.journal, &bar);
+            if let Some(before) = before {
+                let edit = |it: &mut bridge::Shared| {
+                    it.on_import(&before, &self.journal, &source, &target)
+                };
+                let listed =
+                    self.target.runtime.block_on(bridge::record::edit(&self.target.api, edit));
+                if let Err(error) = listed
+                    && (!was_complete || 0 < planned)
+                {
+                    bar.finish_and_clear();
+                    terminal.note(format!("Warning: a bridge may bring deleted nodes back, because the list of shared nodes was not updated: {error}"));
+                }
+            }
+            result?;
         }
         drop(bar);
         if verbose {

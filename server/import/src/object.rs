@@ -207,7 +207,7 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
                 "it belongs to a namespace, a partition, a peer or a sameness group, which Tribune lacks",
             ));
         }
-        if is_mirrored || kind == Kind::Key && bridge::is_record(&id.name) {
+        if is_mirrored || kind == Kind::Key && bridge::record::is_record(&id.name) {
             // In the target, it counts as missing, so that a permanent copy replaces it.
             object.fingerprint = None;
             object.omission = Some(Omission::Skipped("the bridge has made it"));
@@ -230,6 +230,13 @@ pub(super) fn from_rows(mut rows: Vec<(Kind, Value)>) -> Objects {
         objects.remove(&id);
     }
     objects
+}
+
+/// Whether the object is missing, or is only the bridge's copy of an external row.
+pub(super) fn lacks(objects: &Objects, id: &Id) -> bool {
+    objects
+        .get(id)
+        .is_none_or(|it| id.kind.part() == Part::Catalog && is_mirrored(&it.body) && !it.is_held)
 }
 
 /// Whether a row of the catalog has the mark of the bridge.

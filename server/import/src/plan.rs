@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::journal::Journal;
-use super::object::{Fingerprint, Id, Kind, Object, Objects, Omission, Part};
+use super::object::{Fingerprint, Id, Kind, Object, Objects, Omission, Part, lacks};
 
 /// What the operator has permitted, by the flags with these names.
 #[derive(Clone, Copy)]
@@ -69,6 +69,13 @@ impl<'a> Plan<'a> {
         }
     }
 
+    pub(super) fn lacks_parent(&self, change: Change<'_>) -> bool {
+        change
+            .added_parents()
+            .iter()
+            .any(|it| self.omitted.get(it).is_some_and(Omission::is_failure))
+    }
+
     fn obstacle(
         &self,
         change: Change<'_>,
@@ -76,11 +83,10 @@ impl<'a> Plan<'a> {
         may: Permissions,
     ) -> Option<Omission> {
         let [found, _] = change.fingerprints();
-        let has_failed = |id| self.omitted.get(&id).is_some_and(Omission::is_failure);
         Some(Omission::failed(if change.old.is_some_and(|it| it.is_held) {
             "a session or an agent holds it in the target"
-        } else if change.added_parents().into_iter().any(has_failed) {
-            "it refers to an object that was not copied"
+        } else if self.lacks_parent(change) {
+            LACKS_PARENT
         } else if may.overwrite
             || expected.contains(&found)
             || expected.is_empty() && found.is_none()
@@ -104,7 +110,8 @@ impl<'a> Plan<'a> {
         let mut needed = BTreeSet::new();
         for (id, old) in target.iter().rev() {
             let expected = journal.expected(id);
-            if !source.contains_key(id) && expected.iter().any(Option::is_some) {
+            if lacks(source, id) && expected.iter().any(Option::is_some) {
+                self.omitted.remove(id);
                 let change = Change { id, old: Some(old), new: None };
                 let can_be_hidden = matches!(id.kind.part(), Part::Acl | Part::Kv | Part::Catalog);
                 let obstacle = if !may.prune {
@@ -149,6 +156,7 @@ impl<'a> Plan<'a> {
                         Omission::failed("another node of the target has its id")
                     });
                 }
+                _ if self.lacks_parent(change) => obstacle = Some(Omission::failed(LACKS_PARENT)),
                 Some(_) | None => {}
             }
             self.add(change, obstacle);
@@ -175,12 +183,16 @@ impl<'a> Change<'a> {
         self.new.or(self.old).expect("a change has an object")
     }
 
-    /// The objects that it begins to refer to. If one was not copied, its name may mean other permissions.
+    /// The objects that it begins to refer to. If one was not copied, its name may mean other permissions or
+    /// another address.
     fn added_parents(self) -> Vec<Id> {
-        let [old, mut new] =
-            [self.old, self.new].map(|it| it.map(Object::parents).unwrap_or_default());
-        new.retain(|it| !old.contains(it));
         let body = &self.object().body;
+        // A row of the bridge counts as missing, and a service that loses its address gets that of its node.
+        let loses_address =
+            |it: &Object| it.body["Address"].is_string() && body["Address"].is_null();
+        let old = self.old.filter(|it| it.fingerprint.is_some() && !loses_address(it));
+        let [old, mut new] = [old, self.new].map(|it| it.map(Object::parents).unwrap_or_default());
+        new.retain(|it| !old.contains(it));
         if let (None, Some(name)) = (self.old, body["BindName"].as_str()) {
             let kind =
                 [Kind::Policy, Kind::Role].into_iter().find(|it| body["BindType"] == it.name());
@@ -208,6 +220,8 @@ impl fmt::Display for Change<'_> {
         write!(f, "{} {}", self.verb(), self.id)
     }
 }
+
+pub(super) const LACKS_PARENT: &str = "it refers to an object that was not copied";
 
 #[cfg(test)]
 mod tests {
@@ -248,6 +262,8 @@ mod tests {
         assert!(changes(&[], &[node], &[service]).is_empty());
         assert!(changes(&[renamed], &[], &[node]).is_empty());
         assert!(changes(&[node, service], &[], &[node, agent]).is_empty());
+        let namesake = &(Kind::Node, json!({ "Node": "a" }));
+        assert!(changes(&[node, service], &[], &[namesake, renamed]).is_empty());
     }
 
     #[test]

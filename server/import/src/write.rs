@@ -10,7 +10,7 @@ use tribune_client::command::client::{Client, Reply};
 use super::consul::{self, fails_with};
 use super::journal::Journal;
 use super::object::{Kind, Omission, Part, is_mirrored, items, text};
-use super::plan::{Change, Plan};
+use super::plan::{Change, LACKS_PARENT, Plan};
 use super::{batch, canonical, http};
 
 /// Executes `plan`. Changes that the target refuses move to its omissions.
@@ -28,9 +28,13 @@ pub(super) fn apply(
     let (mut pending, mut failures) = (batch::all(&changes), Vec::new());
     pending.reverse();
     while let Some(batch) = pending.pop() {
+        // A new failure may cross without its node.
+        let adds_failure = |it: Change<'_>| it.old.is_none() && batch::writes_failure(it);
         let refusal =
             if batch.iter().any(|it| failures.iter().any(|check| batch::needs(*it, *check))) {
                 Ok(Some("a failing check of the same instance was not copied".to_owned()))
+            } else if batch.iter().any(|it| plan.lacks_parent(*it) && !adds_failure(*it)) {
+                Ok(Some(LACKS_PARENT.to_owned()))
             } else {
                 match loses_rows(client, batch[0]) {
                     Ok(None) => send(client, batch).and_then(refusal),

@@ -39,8 +39,8 @@ pub(crate) async fn remove_copies(
         let count = count.map_err(|it| format!("Error removing copies from {side}: {it}"))?;
         terminal.line(format!("Nodes whose copies were removed from {side}: {count}"));
     }
-    if record::load(tribune).await != Ok(Shared::default())
-        && let Err(error) = record::save(tribune, &Shared::default()).await
+    if record::load(tribune).await != Ok((Shared::default(), 0))
+        && let Err(error) = record::save(tribune, &Shared::default(), None).await
     {
         terminal.note(format!("The list of shared nodes stays: {error}"));
     }

@@ -34,6 +34,8 @@ pub(super) enum Outcome {
 #[derive(Default)]
 pub(super) struct Bridge {
     pub(super) shared: Shared,
+    /// The record as it was last read or written.
+    pub(super) saved: Shared,
     writes_to_consul: bool,
     /// By side.
     views: [View; 2],
@@ -71,6 +73,14 @@ impl Bridge {
             (Observation::Node(name, Some(node)), Some(it)) => _ = it.nodes.insert(name, *node),
             (Observation::Node(name, None), Some(it)) => _ = it.nodes.remove(&name),
             (Observation::Node(..), None) => {}
+        }
+    }
+
+    /// Learns what imports and other bridges have recorded. Read the record between observations and their poll.
+    pub(super) fn on_record(&mut self, record: Shared) {
+        if record != self.saved {
+            self.shared.merge(record.clone());
+            self.saved = record;
         }
     }
 

@@ -12,7 +12,7 @@ pub(super) mod finish;
 mod machine;
 mod probe;
 mod read;
-mod record;
+pub(super) mod record;
 mod shared;
 pub(super) mod status;
 #[cfg(test)]
@@ -40,7 +40,6 @@ use tribune_client::text::one_line;
 use self::catalog::Side;
 use self::machine::{Bridge, LIMIT_PAUSE, Observation, Outcome};
 pub(super) use self::probe::{NOT_TRIBUNE, is_consul};
-pub(super) use self::record::is_record;
 pub(super) use self::shared::Shared;
 use self::work::Work;
 use super::follow::Event;
@@ -100,16 +99,6 @@ async fn mirror(
     events: &Sender<Event>,
 ) -> Infallible {
     let mut log = Log { events, printed: BTreeMap::new() };
-    let mut saved = loop {
-        match record::load(&apis[Side::Tribune as usize]).await {
-            Ok(it) => break it,
-            Err(error) => {
-                log.remind(format!("The bridge waits, because it cannot read Tribune: {error}"));
-            }
-        }
-        sleep(TICK).await;
-    };
-    bridge.shared.merge(saved.clone());
     let (out, mut seen) = mpsc::unbounded_channel();
     let written = Side::BOTH.map(|side| {
         let (sender, receiver) = mpsc::unbounded_channel();
@@ -134,9 +123,17 @@ async fn mirror(
             }
             bridge.observe(side, result.unwrap_or(Observation::Lost));
         }
+        let (record, index) = match record::load(&apis[Side::Tribune as usize]).await {
+            Ok(it) => it,
+            Err(error) => {
+                log.remind(format!("The bridge waits, because it cannot read Tribune: {error}"));
+                continue;
+            }
+        };
+        bridge.on_record(record);
         let due = bridge.poll(now());
         if next_record <= now()
-            && let Err(error) = update_record(apis, &mut bridge, &mut saved).await
+            && let Err(error) = update_record(apis, &mut bridge, index).await
         {
             log.remind(format!("The bridge cannot update its list of shared nodes: {error}"));
             next_record = now() + REVIEW;
@@ -199,7 +196,7 @@ fn kept_note(side: Side, node: &str) -> String {
 async fn update_record(
     apis: &[ApiClient; 2],
     bridge: &mut Bridge,
-    saved: &mut Shared,
+    index: u64,
 ) -> Result<(), String> {
     let ([consul, tribune], mut result) = (apis, Ok(()));
     for (node, row) in bridge.unseen() {
@@ -212,9 +209,11 @@ async fn update_record(
             Err(_) => result = Err(format!("a side does not confirm a deletion on {node:?}")),
         }
     }
-    if bridge.is_ready() && bridge.shared != *saved {
-        record::save(tribune, &bridge.shared).await?;
-        saved.clone_from(&bridge.shared);
+    if bridge.is_ready()
+        && bridge.shared != bridge.saved
+        && record::save(tribune, &bridge.shared, Some(index)).await?
+    {
+        bridge.saved.clone_from(&bridge.shared);
     }
     result
 }

@@ -1,33 +1,68 @@
-//! Keeps the list of [`Shared`] rows in a key of Tribune, for the next bridge and for the status.
+//! Keeps the list of [`Shared`] rows in a key of Tribune. Imports and bridges write it, so each write is conditional.
 
-use bytes::Bytes;
 use hyper::Method;
-use serde_json::json;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use tribune_base::json::base64_decode;
 use tribune_client::ApiClient;
 
 use super::shared::Shared;
+use super::{TICK, read};
 use crate::http;
+use crate::object::text;
 
-/// The list is empty if the token may not read it.
-pub(super) async fn load(tribune: &ApiClient) -> Result<Shared, String> {
-    let reply = http::ask(tribune, &Method::GET, PATH, &[("raw", "")], Bytes::new()).await?;
+/// Returns the list and its index. It is empty if the token may not read it.
+pub(super) async fn load(tribune: &ApiClient) -> Result<(Shared, u64), String> {
+    let reply = read::ask(tribune, PATH, &[]).await?;
     if matches!(reply.status, 403 | 404) {
-        return Ok(Shared::default());
+        return Ok(Default::default());
     }
-    reply.json().map_err(|it| format!("{PATH}: {it}"))
+    let [pair]: [Value; 1] = reply.json().map_err(failed)?;
+    let value = base64_decode(text(&pair, "Value")).map_err(failed)?;
+    Ok((serde_json::from_slice(&value).map_err(failed)?, pair["ModifyIndex"].as_u64().unwrap_or(0)))
 }
 
-pub(super) async fn save(tribune: &ApiClient, shared: &Shared) -> Result<(), String> {
-    let reply = if *shared == Shared::default() {
-        http::ask(tribune, &Method::DELETE, PATH, &[], Bytes::new()).await?
+/// Returns false if the list no longer has `index`, or after a rate limit.
+pub(super) async fn save(
+    tribune: &ApiClient,
+    shared: &Shared,
+    index: Option<u64>,
+) -> Result<bool, String> {
+    let (method, body) = if *shared == Shared::default() {
+        (Method::DELETE, String::new())
     } else {
-        http::ask(tribune, &Method::PUT, PATH, &[], json!(shared).to_string().into()).await?
+        (Method::PUT, json!(shared).to_string())
     };
-    reply.ok().map(drop).map_err(|it| format!("{PATH}: {it}"))
+    let index = index.map(|it| it.to_string());
+    let query = index.as_deref().map(|it| ("cas", it));
+    let reply =
+        http::ask(tribune, &method, &format!("/v1/{PATH}"), query.as_slice(), body.into()).await?;
+    if index.is_some() && http::is_limited(&reply) {
+        Ok(false)
+    } else {
+        reply.json().map_err(failed)
+    }
+}
+
+pub(crate) async fn edit(tribune: &ApiClient, change: impl Fn(&mut Shared)) -> Result<(), String> {
+    for _ in 0..60 {
+        let (old, index) = load(tribune).await?;
+        let mut new = old.clone();
+        change(&mut new);
+        if new == old || save(tribune, &new, Some(index)).await? {
+            return Ok(());
+        }
+        sleep(TICK).await;
+    }
+    Err(failed("no write was accepted for a minute"))
+}
+
+fn failed(error: impl std::fmt::Display) -> String {
+    format!("/v1/{PATH}: {error}")
 }
 
 pub(crate) fn is_record(key: &str) -> bool {
-    PATH.strip_prefix("/v1/kv/") == Some(key)
+    PATH.strip_prefix("kv/") == Some(key)
 }
 
-const PATH: &str = "/v1/kv/service/bridge/shared";
+const PATH: &str = "kv/service/bridge/shared";

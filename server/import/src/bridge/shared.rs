@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, Node, Row, Side};
 use crate::journal::Journal;
-use crate::object::{Id, Kind};
+use crate::object::{Id, Kind, Objects};
 
 /// The rows that both sides have had, by node and in lower case. A side that lacks such a row has deleted it, and
 /// gets no copy.
@@ -14,10 +14,10 @@ use crate::object::{Id, Kind};
 pub(crate) struct Shared(BTreeMap<String, BTreeSet<Row>>);
 
 impl Shared {
-    /// The rows among the objects that an import has written.
-    pub(crate) fn imported(journal: &Journal) -> Self {
+    /// The rows among these objects.
+    pub(crate) fn of<'a, I: Iterator<Item = &'a Id>>(ids: I) -> Self {
         let mut shared = Self::default();
-        for Id { kind, name } in journal.copies() {
+        for Id { kind, name } in ids {
             match (kind, name.split_once('/')) {
                 (Kind::Node, _) => shared.add(name, [Row::Node]),
                 (Kind::Service, Some((node, id))) => shared.add(node, [Row::Service(id.into())]),
@@ -28,7 +28,29 @@ impl Shared {
         shared
     }
 
-    pub(super) fn add(&mut self, node: &str, rows: impl IntoIterator<Item = Row>) {
+    /// Takes note of a pass that has read `source` and `target`. `before` has the copies in the journal before it.
+    pub(crate) fn on_import(
+        &mut self,
+        before: &Self,
+        journal: &Journal,
+        source: &Objects,
+        target: &Objects,
+    ) {
+        let after = Self::of(journal.copies());
+        for (node, rows) in &before.0 {
+            rows.iter().filter(|it| !after.has(node, it)).for_each(|it| self.forget(node, it));
+        }
+        // The journal alone may be outdated: after a deletion on both sides, Tribune can use a name again.
+        let is_in_source = |id: &Id| source.get(id).is_some_and(|it| it.omission.is_none());
+        let found = target.iter().filter(|(id, it)| {
+            it.omission.is_none()
+                && (is_in_source(id) || journal.expected(id).contains(&it.fingerprint))
+        });
+        let written = journal.copies().filter(|it| is_in_source(it));
+        self.merge(Self::of(found.map(|it| it.0).chain(written)));
+    }
+
+    fn add(&mut self, node: &str, rows: impl IntoIterator<Item = Row>) {
         self.0.entry(node.to_owned()).or_default().extend(rows);
     }
 

@@ -74,7 +74,7 @@ async fn lag(
     names_max: usize,
 ) -> Result<(String, bool), String> {
     let mut bridge =
-        Bridge::new(mode == Some(true), record::load(apis[Side::Tribune as usize]).await?);
+        Bridge::new(mode == Some(true), record::load(apis[Side::Tribune as usize]).await?.0);
     let mut outdated = |catalogs: [Catalog; 2]| -> BTreeSet<_> {
         for (side, catalog) in Side::BOTH.into_iter().zip(catalogs) {
             bridge.observe(side, Observation::All(catalog));

@@ -1,6 +1,7 @@
 //! The bridge between two model clusters, with moves and faults that a seed draws.
 
 mod cluster;
+mod import;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -106,8 +107,18 @@ impl World {
             (self.pick(&[0, 1, 2]), self.pick(&Side::BOTH), self.rng.chance(1, 2));
         let (external, imported) = (format!("rds{n}"), format!("imported{n}"));
         let cluster = &mut self.clusters[side as usize];
-        match self.rng.below(9) {
+        match self.rng.below(11) {
             0 | 1 => self.import(&imported),
+            9 => self.import_namesake(&external),
+            // No bridge sees the node on both sides. The next one may be a standby.
+            10 => {
+                self.import(&imported);
+                self.clusters[side as usize].leave(&imported);
+                self.deleted.push((side, imported, Row::Node));
+                if coin {
+                    self.restart();
+                }
+            }
             2 if coin && self.imported.contains(&imported) => {
                 cluster.leave(&imported);
                 self.deleted.push((side, imported, Row::Node));
@@ -141,13 +152,10 @@ impl World {
         }
     }
 
-    fn import(&mut self, name: &str) {
-        if self.imported.insert(name.to_owned()) {
-            let services = [("db".to_owned(), true)].into();
-            self.clusters.iter_mut().for_each(|it| it.register(name, &services, true));
-            self.record.add(name, self.clusters[0].catalog.nodes[name].real_rows());
-            self.bridge.shared.merge(self.record.clone());
-        }
+    /// The new bridge lacks the import's file.
+    fn restart(&mut self) {
+        (self.bridge, self.observations) =
+            (Bridge::new(true, Shared::default()), Default::default());
     }
 
     fn notice_failure(&mut self, side: Side, n: usize, forces_leave: bool) {
@@ -166,10 +174,7 @@ impl World {
         match self.rng.below(8) {
             0 => cluster.is_down = true,
             1 | 2 => _ = cluster.hidden.insert(name.to_owned()),
-            3 => {
-                (self.bridge, self.observations) =
-                    (Bridge::new(true, self.record.clone()), Default::default());
-            }
+            3 => self.restart(),
             4 => cluster.allowance = Some(1),
             // Both addresses lead to this side.
             5 => {
@@ -200,6 +205,7 @@ impl World {
                 self.bridge.observe(side, it);
             }
         }
+        self.bridge.on_record(self.record.clone());
         let mut due = self.bridge.poll(self.now);
         // A service with too much metadata is refused for good.
         let count = due.iter().filter(|it| !it.1.node.starts_with("full")).count();
@@ -212,6 +218,7 @@ impl World {
             }
         }
         self.record.clone_from(&self.bridge.shared);
+        self.bridge.saved.clone_from(&self.record);
         self.bridge.on_ended(self.now);
         self.transactions.extend(due);
         self.rng.shuffle(&mut self.transactions);

@@ -378,3 +378,78 @@ fn a_service_of_tribune_stays_mirrored_after_consul_has_deleted_its_shared_node(
     import(new, &prune, 0);
     import(new, &flags(old, "-status"), 0);
 }
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_bridge_that_has_missed_an_import_revives_nothing() {
+    for is_running in [false, true] {
+        let [old, new] = &servers();
+        let standby = || bridge(old, new, "-state-dir=data");
+        let paused = is_running.then(standby).inspect(|it| {
+            it.says("follows Tribune");
+            it.signal("STOP");
+        });
+        ["a", "b", "c"].iter().for_each(|it| register(old, it, it, "passing"));
+        import(new, &as_root(old, "-only=catalog"), 0);
+        deregister(old, "a");
+        put(old, "catalog/deregister", &json!({ "Node": "b", "ServiceID": "b" }));
+        deregister(new, "c");
+        let _bridge = paused.inspect(|it| it.signal("CONT")).unwrap_or_else(standby);
+        assert!(import(new, &flags(old, "-status"), 2).contains("a in Tribune is shared"));
+        assert_eq!([healthy(old, "a"), healthy(old, "b"), healthy(new, "c")], [""; 3]);
+    }
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn an_import_prunes_a_node_of_which_consul_has_only_a_copy() {
+    let [old, new] = &servers();
+    let prune = as_root(old, "-only=catalog -prune");
+    let rules = r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
+    put(new, "acl/policy", &json!({ "Name": "no-keys", "Rules": rules }));
+    let token = put(new, "acl/token", &json!({ "Policies": [{ "Name": "no-keys" }] }));
+    register(old, "x", "db", "passing");
+    let weak = format!("{prune} -token={}", token["SecretID"].as_str().unwrap());
+    assert!(import(new, &weak, 0).contains("Warning: a bridge may bring deleted nodes back"));
+    deregister(old, "x");
+    let bridge = bridge(old, new, "-state-dir=data");
+    shows(old, "db", "x*");
+    import(new, &prune, 0);
+    assert_eq!(get(new, "catalog/node/x"), Value::Null);
+    shows(old, "db", "");
+
+    // Without a bridge, the import frees the names.
+    drop(bridge);
+    register(old, "y", "db", "passing");
+    import(new, &prune, 0);
+    assert!(value(new, "service/bridge/shared").contains(r#""y""#));
+    deregister(old, "y");
+    import(new, &prune, 0);
+    assert!(!value(new, "service/bridge/shared").contains(r#""y""#));
+}
+
+#[test]
+#[cfg_attr(lacks = "consul", ignore = "needs TRIBUNE_CONSUL_BINARY")]
+fn a_service_never_gets_the_address_of_a_node_that_was_not_copied() {
+    let [old, new] = &servers();
+    register(old, "y", "web", "passing");
+    add(old, "y", &json!({ "Service": "web", "Address": "192.0.2.1" }), &Value::Null);
+    import(new, &as_root(old, "-only=catalog"), 0);
+    for (node, service) in [("x", "db"), ("y", "web")] {
+        put(new, "catalog/register", &json!({ "Node": node, "Address": "192.0.2.2" }));
+        register(old, node, service, "passing");
+    }
+    let bridge = bridge(old, new, "");
+    shows(new, "db", "x*");
+    drop(bridge);
+    let before = get(new, "health/service/db");
+    import(new, &as_root(old, "-only=catalog"), 2);
+    assert_eq!(get(new, "health/service/db"), before);
+    assert_eq!(get(new, "catalog/service/web")[0]["ServiceAddress"], "192.0.2.1");
+
+    // The target refuses a node that exceeds a transaction.
+    let large = json!({ "Node": "x", "Address": "192.0.2.1", "TaggedAddresses": { "a": "x".repeat(600_000) } });
+    put(old, "catalog/register", &large);
+    import(new, &as_root(old, "-only=catalog -overwrite"), 2);
+    assert_eq!(get(new, "health/service/db"), before);
+}

@@ -109,7 +109,7 @@ impl World {
         let cluster = &mut self.clusters[side as usize];
         match self.rng.below(11) {
             0 | 1 => self.import(&imported),
-            9 => self.import_namesake(&external),
+            9 => self.import_namesake(),
             // No bridge sees the node on both sides. The next one may be a standby.
             10 => {
                 self.import(&imported);

@@ -20,12 +20,12 @@ impl World {
         }
     }
 
-    /// Imports a node if Tribune has its own with that name. The two have different addresses.
-    pub(super) fn import_namesake(&mut self, name: &str) {
-        if self.clusters.iter().all(|it| it.catalog.nodes.get(name).is_some_and(Node::is_external))
-        {
-            assert_eq!(self.pass(name), [""; 0], "the real rows of Tribune's node change");
+    /// Imports a node that both sides register, each with its own address and service.
+    pub(super) fn import_namesake(&mut self) {
+        for (cluster, id) in self.clusters.iter_mut().zip(["db", "web"]) {
+            cluster.register("namesake", &[(id.to_owned(), true)].into(), false);
         }
+        assert_eq!(self.pass("namesake"), [""; 0], "the real rows of Tribune's node change");
     }
 
     /// Records the first import of a node, and returns its changes.

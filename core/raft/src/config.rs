@@ -36,7 +36,7 @@ pub struct Config {
 
     /// Uncommitted entries. The leader refuses further proposals.
     pub uncommitted_entries_max: u64,
-    /// Bytes of uncommitted entries. The leader refuses further proposals.
+    /// Bytes of uncommitted entries. The leader refuses further proposals. It keeps the last eighth for those of up to 8 KiB.
     pub uncommitted_bytes_max: u64,
     /// Reads without a result. Further reads fail.
     pub reads_max: usize,
@@ -173,6 +173,9 @@ impl Config {
         if limits.contains(&0) || has_zero_time { Err(ConfigError::Limit) } else { Ok(()) }
     }
 }
+
+/// See [`Config::uncommitted_bytes_max`].
+pub(crate) const SHORT_ENTRY_LEN: usize = 8 << 10;
 
 #[test]
 fn the_check_accepts_the_presets_and_rejects_invalid_values() {

@@ -275,8 +275,13 @@ impl Node {
         }
         let last = self.log.last().index;
         let uncommitted = last.0 - self.commit.0;
+        let reserve = if crate::config::SHORT_ENTRY_LEN < payload.len() {
+            self.config.uncommitted_bytes_max / 8
+        } else {
+            0
+        };
         if self.config.uncommitted_entries_max <= uncommitted
-            || self.config.uncommitted_bytes_max <= self.log.bytes(self.commit, last)
+            || self.config.uncommitted_bytes_max - reserve <= self.log.bytes(self.commit, last)
         {
             return Err(ProposeError::Overloaded { uncommitted });
         }

@@ -23,6 +23,19 @@ fn transcripts() {
     tribune_golden::check_scripts(folder, Cluster::run);
 }
 
+#[test]
+fn long_entries_leave_room_for_short_ones() {
+    let config = Config { uncommitted_bytes_max: 800_000, ..Config::lan(1) };
+    let mut cluster = Cluster { config: Some(config), ..Cluster::default() };
+    for command in ["cluster 3", "timeout 1", "settle"] {
+        cluster.run(command);
+    }
+    let (now, leader) = (cluster.now, &mut cluster.servers.get_mut(&id("1")).unwrap().node);
+    let fill =
+        |len| (0..99).take_while(|_| leader.propose(now, vec![0; len].into()).is_ok()).count();
+    assert_eq!([100_000, 8_000].map(fill), [7, 13]);
+}
+
 /// The servers, with the messages between them.
 #[derive(Default)]
 struct Cluster {

@@ -120,8 +120,10 @@ impl Responses {
             true => self.account.take(Purpose::Subscriptions, Rank::Urgent, cost),
             false => Ok(self.account.record(Purpose::Answers, cost)),
         });
+        // Long responses leave room for short ones.
+        let max = self.waiting_max - if share.is_some() { self.waiting_max / 8 } else { 0 };
         let (mut share, has_room) =
-            (share.transpose(), waiting == 0 || waiting + payload.len() <= self.waiting_max);
+            (share.transpose(), waiting == 0 || waiting + payload.len() <= max);
         let error = if self.frame_len_max < payload.len() {
             Some(RpcError::Unsupported)
         } else if !has_room || share.is_err() {

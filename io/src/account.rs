@@ -456,9 +456,6 @@ impl fmt::Debug for Account {
     }
 }
 
-/// A request has its body, the command that is made of it, and the encoding of that.
-pub(crate) const BODY_COPIES: usize = 3;
-
 /// How long a request waits for room.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
 

@@ -282,16 +282,27 @@ pub fn cost_of_building(len: usize, pretty: bool) -> usize {
     len.saturating_mul(if pretty { 3 } else { 1 }).saturating_add(doubled)
 }
 
-/// The memory for the structures that the body of a request becomes, if it has so many values that this matters. Even
-/// an empty object can become a whole definition.
+/// The memory for a body of `len` bytes, unless its connection covers that. A request has its body, the command that is made
+/// of it, and the encoding of that. The buffers of a short body are twice as long.
+#[inline]
+pub fn cost_of_body(path: &str, len: usize) -> Option<usize> {
+    // The agent answers a health update itself, so its body does not wait for a server.
+    let is_covered =
+        len <= CONNECTION_LEN / 8 || len <= CONNECTION_LEN && path.starts_with(CHECK_UPDATE);
+    (!is_covered).then(|| 3 * len + 4 * len.min(CONNECTION_LEN))
+}
+
+/// The memory for the structures that a request becomes, if its target is so long or its body has so many values that this
+/// matters. Even an empty object can become a whole definition.
 #[inline]
 pub fn cost_of_parsing(request: &Request<'_>) -> Option<(Rank, usize)> {
-    let unparsed = ["/v1/kv/", "/v1/agent/check/update/", snapshot::PATH];
-    if request.body.is_empty() || unparsed.iter().any(|it| request.path.starts_with(it)) {
-        return None;
+    let unparsed = ["/v1/kv/", CHECK_UPDATE, snapshot::PATH];
+    let token_len = request.token.map_or(0, |it| it.0.len());
+    let mut len = 12 * (request.path.len() + request.query.len() + token_len);
+    if !request.body.is_empty() && !unparsed.iter().any(|it| request.path.starts_with(it)) {
+        let cost_of = |it: &u8| usize::from(*it == b'{') * 1_024 + usize::from(*it == b',') * 64;
+        len += request.body.iter().map(cost_of).sum::<usize>();
     }
-    let cost_of = |it: &u8| usize::from(*it == b'{') * 1_024 + usize::from(*it == b',') * 64;
-    let len: usize = request.body.iter().map(cost_of).sum();
     let rank = if len <= 4 * SHORT_LEN_MAX { Rank::Urgent } else { Rank::Large };
     (2 * CONNECTION_LEN < len).then_some((rank, len))
 }
@@ -304,11 +315,13 @@ pub fn uncounted_len_max(max: usize) -> usize {
 /// The length of the first piece of a long list.
 pub const FIRST_PIECE_LEN: usize = 2 << 20;
 
-/// The share of a connection. It covers a body and an answer of up to this length.
+/// The share of a connection. It covers an answer of up to this length.
 pub const CONNECTION_LEN: usize = 16 << 10;
 
 /// Answers and bodies up to this length are [urgent](Rank::Urgent).
 pub const SHORT_LEN_MAX: usize = 128 << 10;
+
+const CHECK_UPDATE: &str = "/v1/agent/check/update/";
 
 const OPERATORS: [&str; 4] =
     ["/v1/operator/", "/v1/agent/metrics", "/v1/agent/self", "/v1/agent/members"];

@@ -45,8 +45,7 @@ impl AgentHandle {
             if room.is_lacking() {
                 Box::pin(room.wait()).await?;
             }
-            let name =
-                memory::may_be_costly(request).then(|| Name::of_path(request.path, &self.view()));
+            let name = memory::may_be_costly(request).then(|| Name::of_path(request.path, self));
             let turn = match name.filter(|it| self.shared().edge.http_turns.is_costly(*it)) {
                 Some(name) => Box::pin(room.turn(name)).await,
                 None => None,

@@ -25,7 +25,7 @@ use tribune_core::rpc::{
 };
 use tribune_core::{Answer, Attempt, Call, Step};
 
-use crate::account::{BODY_COPIES, Share, WAIT_MAX};
+use crate::account::{Share, WAIT_MAX};
 use crate::edge::dns::{self, Settings};
 use crate::edge::execute::{execute, execute_counted};
 use crate::edge::held;
@@ -193,11 +193,10 @@ async fn answer_http(
     {
         return Ok(response.into());
     }
-    let (account, len) = (agent.protection().account(), request.body.len());
-    let is_counted = CONNECTION_LEN < len && request.path != snapshot::PATH;
-    let _body = is_counted
-        .then(|| account.take(Purpose::Bodies, Rank::Urgent, BODY_COPIES * len))
-        .transpose()?;
+    let cost = memory::cost_of_body(request.path, request.body.len())
+        .filter(|_| request.path != snapshot::PATH);
+    let take = |it| agent.protection().account().take(Purpose::Bodies, Rank::Urgent, it);
+    let _body = cost.map(take).transpose()?;
     let answer = pin!(agent.answer(request, Some(recipient), |step| async move {
         if is_fetch && !matches!(step, Step::Submit(Call::Forward { .. })) {
             return Err(Error::not_found("The server no longer holds this list"));

@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tribune_api::error::Error;
-use tribune_base::hash::fnv1a;
 use tribune_base::time::Duration;
 use tribune_core::View;
 
 use super::workers::wake_idle_worker;
+use crate::handle::AgentHandle;
 
 /// The costly reads of one protocol.
 #[derive(Debug, Default)]
@@ -49,8 +49,8 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Name {
-    pub(crate) const fn of(text: &[u8], family: &str) -> Self {
-        Self { own: fnv1a(text), family: !fnv1a(family.as_bytes()) }
+    pub(crate) fn of(text: &[u8], family: &str) -> Self {
+        Self { own: hash(text), family: !hash(family.as_bytes()) }
     }
 
     /// The family of a prepared query is its template.
@@ -58,14 +58,11 @@ impl Name {
         Self::of(name.as_bytes(), view.snapshot.all().resolve_query(name).map_or("", |it| &it.name))
     }
 
-    /// The family of any other path is its route.
-    pub(crate) fn of_path(path: &str, view: &View) -> Self {
+    /// The family of any other path is its beginning, which tells the route.
+    pub(crate) fn of_path(path: &str, agent: &AgentHandle) -> Self {
         match path.strip_prefix("/v1/query/").and_then(|it| it.strip_suffix("/execute")) {
-            Some(name) => Self::of_query(name, view),
-            None => {
-                let end = path.match_indices('/').nth(3).map_or(path.len(), |it| it.0);
-                Self::of(path.as_bytes(), &path[..end])
-            }
+            Some(name) => Self::of_query(name, &agent.view()),
+            None => Self::of(path.as_bytes(), path.get(.."/v1/health/node/".len()).unwrap_or(path)),
         }
     }
 
@@ -73,6 +70,15 @@ impl Name {
     pub(crate) const fn next(self) -> Self {
         Self { own: self.own.wrapping_add(1), family: self.family.wrapping_add(1) }
     }
+}
+
+/// Each list needs two hashes, so this takes eight bytes at a time.
+fn hash(text: &[u8]) -> u64 {
+    let mix =
+        |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(9);
+    let (words, rest) = text.as_chunks();
+    let hash = words.iter().map(|it| u64::from_le_bytes(*it)).fold(1, mix);
+    mix(hash, rest.iter().fold(0, |word, it| word << 8 | u64::from(*it)))
 }
 
 impl Default for Scores {
@@ -180,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    const NAMES: [Name; 2] = [Name::of(b"a", "x"), Name::of(b"b", "y")];
+    const NAMES: [Name; 2] = [Name { own: 1, family: 3 }, Name { own: 2, family: 4 }];
 
     #[test]
     fn a_name_is_costly_while_many_of_its_reads_are_slow() {

@@ -48,6 +48,7 @@ fn put_header(len: usize, parts: impl IntoIterator<Item: AsRef<[u8]>>, out: &mut
 pub(super) struct Payload {
     /// Invariant: each has [`PART_LEN`] bytes.
     full: VecDeque<Vec<u8>>,
+    /// Invariant: its capacity is at most [`PART_LEN`].
     last: Vec<u8>,
 }
 
@@ -80,17 +81,31 @@ impl Payload {
         out.put_slice(&self.full.pop_front().unwrap_or_else(|| std::mem::take(&mut self.last)));
         self.len() == 0
     }
-}
 
-impl Write for Payload {
-    type Error = Infallible;
-
-    fn write_all(&mut self, mut bytes: &[u8]) -> Result<(), Infallible> {
+    /// Appends bytes that the last part has no room for.
+    #[inline(never)]
+    fn grow(&mut self, mut bytes: &[u8]) {
+        // A long body would otherwise fill its part exactly, and the fields after it would double that.
+        let capacity = (self.last.len() + bytes.len() + 512).max(2 * self.last.len());
+        self.last.reserve_exact(capacity.min(PART_LEN) - self.last.len());
         while let Some(part) = bytes.split_off(..PART_LEN - self.last.len()) {
             self.last.extend_from_slice(part);
             self.full.push_back(std::mem::replace(&mut self.last, Vec::with_capacity(PART_LEN)));
         }
         self.last.extend_from_slice(bytes);
+    }
+}
+
+impl Write for Payload {
+    type Error = Infallible;
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        if bytes.len() < self.last.capacity().wrapping_sub(self.last.len()) {
+            self.last.extend_from_slice(bytes);
+        } else {
+            self.grow(bytes);
+        }
         Ok(())
     }
 }

@@ -379,6 +379,29 @@ fn short_bodies_with_many_values_end_no_client_agent() {
 }
 
 #[test]
+fn short_requests_that_wait_for_frozen_servers_end_no_client_agent() {
+    let mut all = Datacenter::start_with(Mode::Secure, configure);
+    all.servers.iter().for_each(|it| it.signal("STOP"));
+    let token = all.client.token.clone().unwrap();
+    for (query, body) in [(0, 16_000), (0, 40_000), (15_000, 0)] {
+        let target = format!("/v1/kv/a?token={token}&x={}", "x".repeat(query));
+        let request =
+            format!("PUT {target} HTTP/1.0\r\nContent-Length: {body}\r\n\r\n{}", "x".repeat(body));
+        let connect = |_| {
+            let mut stream = TcpStream::connect(all.client.http).ok()?;
+            stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+            stream.write_all(request.as_bytes()).ok().map(|()| stream)
+        };
+        for mut stream in Vec::from_iter((0..800).filter_map(connect)) {
+            _ = stream.read(&mut [0]);
+        }
+        all.client.assert_runs();
+    }
+    all.servers.iter().for_each(|it| it.signal("CONT"));
+    eventually("the agent writes again", || all.client.put("/v1/kv/a", [0; 16_000]).status == 200);
+}
+
+#[test]
 fn paused_uploads_give_their_connections_to_other_clients() {
     let limits = "-hcl=limits { http_max_conns_per_client = 0, requests_max_size = 1000000 }";
     let server = Agent::start_server("n1", "dc1", &[limits]);

@@ -8,18 +8,18 @@ use bytes::{Bytes, BytesMut};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, timeout_at};
 use tribune_api::error::Error;
-use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
+use tribune_api::memory::{Purpose, Rank, cost_of_body};
 use tribune_core::Pieces;
 
 use super::pieces::{Incomplete, LaterPieces};
 use super::receive::{BODY_PAUSE_MAX, BODY_STEP, ResponseGuard};
-use crate::account::{Account, BODY_COPIES, CROWDED_STALL, Mark, STALL, Share, WAIT_MAX};
+use crate::account::{Account, CROWDED_STALL, Mark, STALL, Share, WAIT_MAX};
 
 /// Reads a body of at most `max` bytes, even if `Content-Length` is missing. The client must make progress,
 /// see [`BODY_PAUSE_MAX`]. `setting` is the setting that the error names if the body is too long. A long body gets a
 /// `share` of the account.
 pub(super) async fn collect(
-    body: &mut Incoming,
+    (body, path): (&mut Incoming, &str),
     (max, setting): (u64, &'static str),
     account: &Account,
     share: &mut Option<Share>,
@@ -33,12 +33,9 @@ pub(super) async fn collect(
         return Err(too_large(announced));
     }
     let (len, mut bytes) = (announced as usize, BytesMut::new());
-    if CONNECTION_LEN < len {
-        let waiting = account.wait_for(
-            (Purpose::Bodies, Rank::of("", len)),
-            BODY_COPIES * len,
-            Instant::now() + WAIT_MAX,
-        );
+    if let Some(cost) = cost_of_body(path, len) {
+        let waiting =
+            account.wait_for((Purpose::Bodies, Rank::of("", len)), cost, Instant::now() + WAIT_MAX);
         *share = Some(Box::pin(waiting).await?);
     }
     let mut first = Bytes::new();
@@ -66,9 +63,11 @@ pub(super) async fn collect(
         if max < len {
             return Err(too_large(len));
         }
-        if announced.max(CONNECTION_LEN as u64) < len {
+        if announced < len
+            && let Some(cost) = cost_of_body(path, len as usize)
+        {
             let share = share.get_or_insert_with(|| account.record(Purpose::Bodies, 0));
-            share.grow_to(Rank::of("", len as usize), BODY_COPIES * len as usize)?;
+            share.grow_to(Rank::of("", len as usize), cost)?;
         }
         if len_next <= len {
             (deadline, len_next) = (now + BODY_PAUSE_MAX, len + BODY_STEP as u64);

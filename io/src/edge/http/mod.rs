@@ -36,6 +36,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
@@ -226,11 +227,17 @@ async fn answer_requests<S: Stream>(
     let mut connection = pin!(connection);
     let mut repoll = Repoll::default();
     let mut watchers = (stop.clone(), shedding.clone());
+    // The first request of a new connection may be on its way.
+    let spared_until = Instant::now() + SPARE_IDLE_MAX;
     let mut stopped = pin!(async {
+        let shed = async {
+            _ = watchers.1.changed().await;
+            Box::pin(sleep_until(spared_until)).await;
+        };
         tokio::select! {
             biased;
             _ = watchers.0.changed() => {}
-            _ = watchers.1.changed(), if !remote.is_spare => {}
+            () = shed, if !remote.is_spare => {}
         }
     });
     let (mut is_registered, mut is_stopping) = (false, false);
@@ -279,7 +286,7 @@ async fn handle(
         Ok(Bytes::new())
     } else {
         body::collect(
-            &mut incoming,
+            (&mut incoming, path),
             (body_max, setting),
             api.agent.protection().account(),
             &mut share,

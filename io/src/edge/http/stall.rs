@@ -102,7 +102,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
         }
         let len = buf.filled().len() - before;
         self.head_len = len + if self.phase.is_in_head() { self.head_len } else { 0 };
-        if self.head_len < CONNECTION_LEN {
+        // A read that fills the first buffer doubles it.
+        if self.head_len < CONNECTION_LEN / 2 {
             return Poll::Ready(Ok(()));
         }
         let grown = 2 * self.head_len;

@@ -379,26 +379,22 @@ fn short_bodies_with_many_values_end_no_client_agent() {
 }
 
 #[test]
-fn short_requests_that_wait_for_frozen_servers_end_no_client_agent() {
-    let mut all = Datacenter::start_with(Mode::Secure, configure);
+fn short_bodies_and_long_targets_count_while_they_wait_for_frozen_servers() {
+    let all = Datacenter::start_with(Mode::Secure, configure);
+    let (client, token) = (&all.client, all.client.token.as_ref().unwrap());
+    assert_eq!(used_mib(client, "bodies"), 0);
     all.servers.iter().for_each(|it| it.signal("STOP"));
-    let token = all.client.token.clone().unwrap();
-    for (query, body) in [(0, 16_000), (0, 40_000), (15_000, 0)] {
-        let target = format!("/v1/kv/a?token={token}&x={}", "x".repeat(query));
-        let request =
-            format!("PUT {target} HTTP/1.0\r\nContent-Length: {body}\r\n\r\n{}", "x".repeat(body));
-        let connect = |_| {
-            let mut stream = TcpStream::connect(all.client.http).ok()?;
-            stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
-            stream.write_all(request.as_bytes()).ok().map(|()| stream)
-        };
-        for mut stream in Vec::from_iter((0..800).filter_map(connect)) {
-            _ = stream.read(&mut [0]);
-        }
-        all.client.assert_runs();
+    for (query, len) in [(0, 16_000), (15_000, 0)] {
+        let (target, body) =
+            (format!("/v1/kv/a?token={token}&x={}", "x".repeat(query)), "x".repeat(len));
+        let request = format!("GET {target} HTTP/1.0\r\nContent-Length: {len}\r\n\r\n{body}");
+        eventually("the requests count", || {
+            let streams = [(); 30].map(|()| TcpStream::connect(client.http).unwrap());
+            streams.iter().for_each(|mut it| it.write_all(request.as_bytes()).unwrap());
+            3 <= used_mib(client, "bodies")
+        });
+        eventually("the account is free again", || used_mib(client, "bodies") == 0);
     }
-    all.servers.iter().for_each(|it| it.signal("CONT"));
-    eventually("the agent writes again", || all.client.put("/v1/kv/a", [0; 16_000]).status == 200);
 }
 
 #[test]

@@ -107,8 +107,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
             return Poll::Ready(Ok(()));
         }
         let grown = 2 * self.head_len;
-        // A body has been admitted.
-        if self.phase.is_responding() {
+        // A body has been admitted, and the first read may have a short head with a part of its body.
+        if self.phase.is_responding() || self.head_len < CONNECTION_LEN {
             self.buffer.raise_to(grown);
             return Poll::Ready(Ok(()));
         }

@@ -286,9 +286,8 @@ pub fn cost_of_building(len: usize, pretty: bool) -> usize {
 /// of it, and the encoding of that. The buffers of a short body are twice as long.
 #[inline]
 pub fn cost_of_body(path: &str, len: usize) -> Option<usize> {
-    // The agent answers a health update itself, so its body does not wait for a server.
-    let is_covered =
-        len <= CONNECTION_LEN / 8 || len <= CONNECTION_LEN && path.starts_with(CHECK_UPDATE);
+    // A health update goes on with all the output that a check keeps by default.
+    let is_covered = len <= 2 << 10 || len <= 5 << 10 && path.starts_with(CHECK_UPDATE);
     (!is_covered).then(|| 3 * len + 4 * len.min(CONNECTION_LEN))
 }
 

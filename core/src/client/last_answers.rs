@@ -101,13 +101,12 @@ impl AnswerKey {
 fn meaning(question: &Question<'_>, config: &Config) -> (String, Option<String>) {
     let text = question.name.to_ascii_lowercase();
     let Ok(parsed) = name::parse(&text, config) else { return (text, None) };
-    let (lookup, tag) = match parsed.lookup {
+    let (lookup, tag) = match (parsed.lookup, question.kind) {
         // Names of RFC 2782 exist only for the type SRV.
-        it @ Lookup::Location { .. } if question.kind != RecordKind::Srv => (it, None),
-        Lookup::Service { name, tag } | Lookup::Location { name, tag } => {
+        (Lookup::Service { name, tag }, _) | (Lookup::Location { name, tag }, RecordKind::Srv) => {
             (Lookup::Service { name, tag: None }, tag)
         }
-        it => (it, None),
+        (other, _) => (other, None),
     };
     let datacenter = parsed.datacenter.unwrap_or(&config.datacenter);
     (format!("{datacenter} {lookup:?}"), tag.map(str::to_owned))

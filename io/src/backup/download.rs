@@ -183,7 +183,7 @@ mod tests {
         let start = |id: usize| downloads.start(Uuid(id as u128), backup());
         (0..DOWNLOADS_MAX).for_each(|it| start(it).unwrap());
         assert_eq!(start(99).unwrap_err().status(), 429);
-        tokio::time::sleep(2 * IDLE_MAX).await;
+        sleep(2 * IDLE_MAX).await;
         start(99).unwrap();
     }
 }

@@ -368,7 +368,7 @@ impl Importer<'_> {
             let result = write::apply(&self.target, &mut plan, &mut self.journal, &bar);
             if let Some(before) = before {
                 let edit = |it: &mut bridge::Shared| {
-                    it.on_import(&before, &self.journal, &source, &target)
+                    it.on_import(&before, &self.journal, &source, &target);
                 };
                 let listed =
                     self.target.runtime.block_on(bridge::record::edit(&self.target.api, edit));

@@ -90,7 +90,7 @@ macro_rules! catalogue {
         /// The catalogue. `R`: elections and the replicated log; `M`: membership; `S`: snapshots and security;
         /// `W`: the write-ahead log; `K`: keys, sessions and blocking queries; `L`: sessions and locks;
         /// `T`: transactions and TTLs; `H`: the history of keys; `C`: the catalog; `G`: gossip; `D`: datacenters;
-        /// `A`: access control; `E`: the engine of containers; `V`: the views of client agents.
+        /// `A`: access control; `E`: the engine of containers; `V`: the views of client agents; `X`: exactly-once writes.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Bug {
             $(#[doc = $title] $id,)*
@@ -372,6 +372,11 @@ catalogue! {
     V12 "each delivery begins with the oldest view, and has the same length" Planted;
     V13 "an agent that hears no member applies the failures that it declares" Planted;
     V14 "failures that gossip reports may empty an answer" Planted;
+
+    X01 "a write is executed after an inquiry has found that it was not" Planted;
+    X02 "a receipt says that each write has succeeded" Planted;
+    X03 "snapshots lack the receipts" Planted;
+    X04 "a write that was not executed ends as unknown" Planted;
 
     A01 "a cached answer for one caller is given to another" Planted;
     A02 "readers that may see different rows get the same rendering" Planted;

@@ -9,6 +9,7 @@ use tribune_base::id::Uuid;
 use tribune_base::time::{LeaderTime, WallTime};
 
 use crate::format::Format;
+use crate::receipt::Mark;
 use crate::table::Command;
 
 /// A log entry: the commands of one request or of one synchronisation.
@@ -29,6 +30,15 @@ pub struct Entry {
     /// The client that made the request. Entries have it only while some keys have a history.
     #[n(4)]
     pub author: Option<Box<Author>>,
+}
+
+/// What the log has about an entry besides the entry itself.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Envelope {
+    /// The format. An entry or a mark that needs a newer one raises it.
+    pub format: Format,
+    /// The write that the entry has, or asks about.
+    pub mark: Option<Mark>,
 }
 
 /// The client that has requested a change.
@@ -68,11 +78,7 @@ impl Entry {
 
     /// The bytes for the log: the version of the format, and the entry.
     pub fn encode(&self) -> Bytes {
-        // Most entries fit without growing. The log keeps a copy without spare capacity.
-        let mut buf = Vec::with_capacity(1_000);
-        cbor::encode_to(&mut buf, &self.format().0);
-        cbor::encode_to(&mut buf, self);
-        Bytes::copy_from_slice(&buf)
+        Envelope::default().encode(self)
     }
 
     /// Reads what [`encode`](Self::encode) wrote.
@@ -81,10 +87,43 @@ impl Entry {
     ///
     /// The bytes are damaged, or a later release wrote them.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        match cbor::decode_first(bytes)? {
-            (version, entry) if Format(version).is_supported() => Ok(cbor::decode(entry)?),
-            (version, _) => Err(DecodeError::Version { version }),
+        Envelope::decode(bytes).map(|(_, entry)| entry)
+    }
+}
+
+impl Envelope {
+    /// The format in which `entry` is written.
+    pub fn format_of(self, entry: &Entry) -> Format {
+        let of_mark = if self.mark.is_some() { Format::SECOND } else { Format::FIRST };
+        self.format.max(of_mark).max(entry.format())
+    }
+
+    /// The bytes for the log: the version of the format, the entry, and the mark if there is one.
+    pub fn encode(self, entry: &Entry) -> Bytes {
+        // Most entries fit without growing. The log keeps a copy without spare capacity.
+        let mut buf = Vec::with_capacity(1_000);
+        cbor::encode_to(&mut buf, &self.format_of(entry).0);
+        cbor::encode_to(&mut buf, entry);
+        if let Some(mark) = &self.mark {
+            cbor::encode_to(&mut buf, mark);
         }
+        Bytes::copy_from_slice(&buf)
+    }
+
+    /// Reads what [`encode`](Self::encode) wrote.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are damaged, or a later release wrote them.
+    pub fn decode(bytes: &[u8]) -> Result<(Self, Entry), DecodeError> {
+        let (version, rest) = cbor::decode_first(bytes)?;
+        let (entry, mark) = match Format(version) {
+            Format::FIRST => (cbor::decode(rest)?, &[][..]),
+            format if format.is_supported() => cbor::decode_first(rest)?,
+            _ => return Err(DecodeError::Version { version }),
+        };
+        let mark = (!mark.is_empty()).then(|| cbor::decode(mark)).transpose()?;
+        Ok((Self { format: Format(version), mark }, entry))
     }
 }
 

@@ -28,8 +28,11 @@ impl Format {
     /// The format that all releases support.
     pub const FIRST: Self = Self(1);
 
+    /// The format with [receipts](crate::receipt).
+    pub const SECOND: Self = Self(2);
+
     /// The newest format that this release supports.
-    pub const NEWEST: Self = Self(1);
+    pub const NEWEST: Self = Self::SECOND;
 
     /// The format of an encoded entry of any release. `None`: the bytes are not an entry.
     pub fn of_entry(bytes: &[u8]) -> Option<Self> {

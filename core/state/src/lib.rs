@@ -70,6 +70,7 @@ mod permit;
 pub mod prepared_query;
 pub mod quota;
 mod reader;
+pub mod receipt;
 pub mod restore;
 pub mod session;
 mod size;

@@ -259,7 +259,7 @@ impl Snapshot {
     /// The state as a backup contains it: without an upload in progress.
     #[must_use]
     pub fn to_backup(&self) -> Self {
-        Self { restore: Table::default(), ..self.clone() }
+        Self { restore: Table::default(), receipts: None, ..self.clone() }
     }
 
     /// The [size](Self::size) of the rows of a backup that is being uploaded.

@@ -220,6 +220,9 @@ impl Loader {
             Value::Record(Record::Restore(_)) if self.is_backup => {
                 return inconsistent("a backup contains an upload");
             }
+            Value::Record(Record::Receipt(_)) if self.is_backup => {
+                return inconsistent("a backup contains a receipt");
+            }
             Value::Record(record) => {
                 self.state.restore_record(record).map_err(RestoreError::Inconsistent)?;
                 self.count += 1;

@@ -1,17 +1,19 @@
 //! The state of one server.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use tribune_base::bug;
 use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
-use crate::entry::Entry;
+use crate::entry::{Entry, Envelope};
 use crate::format::Format;
 use crate::kv;
 use crate::kv_history;
 use crate::limits::Limit;
 use crate::outcome::{Outcome, Reason, Refusal, has_failed};
+use crate::receipt::{ANSWER_LEN_MAX, Fate, Mark, Receipts};
 use crate::table::{Effects, Snapshot, Tx};
 use crate::txn::Results;
 use crate::watch::ChangedTopic;
@@ -20,6 +22,7 @@ use crate::watch::ChangedTopic;
 #[derive(Debug, Default, Eq, PartialEq)]
 pub struct Store {
     state: Snapshot,
+    receipts: Receipts,
 }
 
 /// The results of a log entry.
@@ -45,16 +48,48 @@ impl Store {
     ///
     /// If a successful transaction exceeds the limit, each outcome is a refusal with [`Reason::Forgotten`].
     pub fn apply_within(&mut self, at: Index, entry: &Entry, limit: Option<Limit>) -> Applied {
-        let results = limit.map_or(Results::NONE, Results::within);
+        self.apply_logged(at, (Envelope::default(), entry), limit).1
+    }
+
+    /// Like [`apply_within`](Self::apply_within), for an entry as the log has it. An inquiry returns the outcomes of
+    /// its write.
+    pub fn apply_logged(
+        &mut self,
+        at: Index,
+        (Envelope { format, mark }, entry): (Envelope, &Entry),
+        limit: Option<Limit>,
+    ) -> (Fate, Applied) {
+        self.state.format = self.state.format.max(format);
+        if let Some(mark) = mark.filter(|it| it.is_inquiry || self.is_late(*it)) {
+            let empty = Entry { stamp: entry.stamp, clock: entry.clock, ..Vec::new().into() };
+            let (applied, _) = self.execute(at, &empty, Results::NONE);
+            let (fate, outcomes) = match mark.is_inquiry {
+                true => self.receipts.inquire(mark, (self.state.index, self.state.clock)),
+                false => (Fate::Late, Vec::new()),
+            };
+            return (fate, Applied { outcomes, ..applied });
+        }
+        let len_max = limit.map(|it| it.max).max(mark.map(|_| ANSWER_LEN_MAX));
+        let results =
+            len_max.map_or(Results::NONE, |it| Results::within(Limit::fixed(it, "bytes")));
         let (mut applied, results) = self.execute(at, entry, results);
-        if let Err(exceeded) = results.check()
-            && limit.is_some()
+        if let Some(mark) = mark {
+            let (now, is_whole) =
+                ((self.state.index, self.state.clock), results.len() <= ANSWER_LEN_MAX);
+            self.receipts.record(mark, now, &applied.outcomes, is_whole);
+        }
+        if let Some(Err(exceeded)) = limit.map(|it| results.check_against(it))
             && !applied.outcomes.iter().any(has_failed)
         {
             let text = format!("The transaction has taken effect, but has no answer. {exceeded}");
             applied.outcomes.fill(Err(Refusal { reason: Reason::Forgotten, text }));
         }
-        applied
+        (Fate::Executed(self.state.index), applied)
+    }
+
+    /// Whether the entry of the write with this mark would be skipped.
+    pub fn is_late(&self, mark: Mark) -> bool {
+        self.receipts.is_late(mark)
     }
 
     pub(crate) fn execute(
@@ -104,6 +139,12 @@ impl Store {
         self.state.clone()
     }
 
+    /// The current state with its receipts, for a snapshot on disk. O(receipts).
+    pub fn to_save(&self) -> Snapshot {
+        let receipts = (!bug!(X03)).then(|| Arc::new(self.receipts.clone()));
+        Snapshot { receipts, ..self.snapshot() }
+    }
+
     /// The current state.
     pub const fn view(&self) -> &Snapshot {
         &self.state
@@ -134,8 +175,9 @@ impl Snapshot {
 }
 
 impl From<Snapshot> for Store {
-    fn from(state: Snapshot) -> Self {
-        Self { state }
+    fn from(mut state: Snapshot) -> Self {
+        let receipts = state.receipts.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        Self { state, receipts }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The tables of the replicated state. To add one, write its module and add a line to `tables!`.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 use tribune_acl::Needs;
@@ -13,6 +14,7 @@ use crate::entry::Entry;
 use crate::format::Format;
 use crate::kv;
 use crate::outcome::Outcome;
+use crate::receipt::{self, Receipts};
 use crate::txn::Results;
 use crate::watch::ChangedTopic;
 
@@ -198,6 +200,8 @@ macro_rules! tables {
             $(pub(crate) $module: crate::$module::Table,)*
             /// The index of the last touched topic of each table, by the table's number.
             pub(crate) last_changes: [Index; NUMBERS],
+            /// Only on the way between a store and a file. Readers would make each write copy them.
+            pub(crate) receipts: Option<Arc<Receipts>>,
         }
 
         /// One change of the state.
@@ -209,7 +213,11 @@ macro_rules! tables {
         /// One record of a snapshot.
         #[derive(Clone, Decode, Encode)]
         #[cbor(flat)]
-        pub(crate) enum Record { $(#[n($number)] $Variant(#[n(0)] crate::$module::Record),)* }
+        pub(crate) enum Record {
+            #[n(0)]
+            Receipt(#[n(0)] receipt::Record),
+            $(#[n($number)] $Variant(#[n(0)] crate::$module::Record),)*
+        }
 
         /// A change that other tables react to.
         #[derive(Clone, Debug)]
@@ -298,10 +306,14 @@ macro_rules! tables {
 
             pub(crate) fn save_records(&self, out: &mut dyn FnMut(Record)) {
                 $(self.$module.save(&mut |it| out(Record::$Variant(it)));)*
+                self.receipts.iter().flat_map(|it| it.records()).map(Record::Receipt).for_each(out);
             }
 
             pub(crate) fn restore_record(&mut self, record: Record) -> Result<(), &'static str> {
-                match record { $(Record::$Variant(it) => self.$module.restore(it),)* }
+                match record {
+                    Record::Receipt(it) => Arc::make_mut(self.receipts.get_or_insert_default()).restore(it),
+                    $(Record::$Variant(it) => self.$module.restore(it),)*
+                }
             }
 
             /// Checks the invariants of all tables. O(size).

@@ -137,7 +137,11 @@ impl Results {
 
     /// Fails if rows were left out.
     pub(crate) const fn check(&self) -> Result<(), Exceeded> {
-        self.limit.check("The results of the transaction", self.len)
+        self.check_against(self.limit)
+    }
+
+    pub(crate) const fn check_against(&self, limit: Limit) -> Result<(), Exceeded> {
+        limit.check("The results of the transaction", self.len)
     }
 
     /// The reply with these rows. Beyond the limit, it has none, and `rows` is not called.

@@ -1,12 +1,31 @@
 //! The tokens and certificates in log entries that a server has not applied.
 
+use std::collections::BTreeMap;
+
 use tribune_base::id::Index;
 
 use crate::catalog::{self, SERF_HEALTH};
-use crate::entry::Entry;
+use crate::entry::{Entry, Envelope};
 use crate::restore::{self, Part};
 use crate::store::Store;
 use crate::table::{Command, Snapshot};
+
+impl Store {
+    /// The next entries of the log, without those that will be skipped.
+    pub fn without_late(
+        &self,
+        entries: impl Iterator<Item = (Index, (Envelope, Entry))>,
+    ) -> impl Iterator<Item = (Index, Entry)> {
+        let mut numbers = BTreeMap::new();
+        entries.filter_map(move |(at, (Envelope { mark, .. }, entry))| {
+            if let Some(mark) = mark {
+                let last = numbers.entry(mark.lane).or_default();
+                *last = Some(mark.number).filter(|it| *last < *it && !self.is_late(mark))?;
+            }
+            Some((at, entry))
+        })
+    }
+}
 
 impl Snapshot {
     /// The tables `acl` and `trust` after these entries, each with its position in the log. All others are empty.

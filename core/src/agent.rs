@@ -2,6 +2,7 @@
 
 mod access;
 mod forward;
+mod track;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
+use tribune_api::plan::Write;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
@@ -16,6 +18,7 @@ use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
 use tribune_state::Store;
+use tribune_state::receipt::Mark;
 
 use crate::call::Call;
 use crate::client::lookups::Lookups;
@@ -32,7 +35,7 @@ use crate::membership::user_event::UserEvents;
 use crate::membership::{Membership, PoolEvent, ServerTags};
 use crate::news::News;
 use crate::output::Output;
-use crate::pending::{PendingOperatorCall, PendingRead, RequestId, ServerRequest};
+use crate::pending::{PendingOperatorCall, PendingRead, PendingWrite, RequestId, ServerRequest};
 use crate::pool_kind::PoolKind;
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin, Target};
@@ -260,7 +263,7 @@ impl Agent {
 
     /// Passes on the queued events, in a fixed order. Returns whether there were any.
     fn pass_events(&mut self) -> bool {
-        let mut any = false;
+        let mut any = self.advance_writes();
         self.announce();
         while let Some(output) = self.server.as_mut().and_then(|it| it.poll_raft()) {
             any = true;
@@ -320,16 +323,15 @@ impl Agent {
             self.has_queued_by_wait = true;
             cx.event(Event::QueuedByWait);
         }
+        let call = self.track(id, call, wait_max);
         self.execute(id, call, wait_max);
     }
 
     fn execute(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) {
         let Self { cx, membership, events, local, server, news, .. } = self;
         let result = match call {
-            Call::Write(write) => {
-                let request = ServerRequest::Write(write, cx.leader_deadline(wait_max));
-                return self.start(id, request);
-            }
+            Call::Write(write) => return self.write(id, write, None, wait_max),
+            Call::Tracked(write, mark) => return self.write(id, write, Some(mark), wait_max),
             Call::Read { read, seen } => {
                 let request = ServerRequest::Read(PendingRead::new(cx, read, seen, wait_max));
                 return self.start(id, request);
@@ -395,6 +397,17 @@ impl Agent {
         cx.finish(id, result);
     }
 
+    fn write(
+        &mut self,
+        id: RequestId,
+        write: Write,
+        mark: Option<Mark>,
+        wait_max: Option<Duration>,
+    ) {
+        let leader_deadline = self.cx.leader_deadline(wait_max);
+        self.start(id, ServerRequest::Write(PendingWrite { write, mark, leader_deadline }));
+    }
+
     /// Executes a request that needs the replicated state.
     fn start(&mut self, id: RequestId, request: ServerRequest) {
         match &mut self.server {
@@ -406,6 +419,7 @@ impl Agent {
 
     /// The client has closed its connection.
     fn cancel(&mut self, id: RequestId) {
+        let id = self.cx.own_writes.as_mut().and_then(|it| it.remove(id)).unwrap_or(id);
         self.cx.pending.take(id);
         self.shared_queries.cancel(&mut self.cx, id);
         self.lookups.cancel(id);

@@ -13,6 +13,7 @@ use tribune_api::operator::OperatorCall;
 use tribune_api::plan::{Read, Write};
 use tribune_base::secret::Digest;
 use tribune_base::time::Duration;
+use tribune_state::receipt::Mark;
 
 use crate::pool_kind::PoolKind;
 use crate::rpc::{Forward, Request};
@@ -23,6 +24,8 @@ use crate::subscription::Lookup;
 pub enum Call {
     /// Commit a log entry.
     Write(Write),
+    /// Commit a log entry whose agent [tracks](crate::Tracking) it, or an inquiry about one.
+    Tracked(Write, Mark),
     /// Wait in the queue of a lock.
     Lock(LockWait),
     /// Answer a query that the [view](crate::View) cannot answer, because it is not fresh enough or the
@@ -131,6 +134,7 @@ impl Call {
                 *forward = forward.waiting_for(*wait);
             }
             Self::Write(_)
+            | Self::Tracked(..)
             | Self::Forward { .. }
             | Self::Operator { .. }
             | Self::Agent(..)
@@ -162,7 +166,7 @@ impl Call {
     /// Whether the call may still take effect if the agent stops before it replies, and must not be repeated.
     pub fn changes(&self) -> bool {
         match self {
-            Self::Write(_) => true,
+            Self::Write(_) | Self::Tracked(..) => true,
             Self::Operator { call, .. } => call.changes(),
             Self::Forward { forward, .. } => forward.request.changes(),
             Self::Read { .. }

@@ -128,7 +128,9 @@ impl Config {
                 wait + wait / 16
             }
             // Unlike a blocking query, these also get the time to wait for a leader.
-            Request::Http(_) | Request::Query(_) => wait + wait / 16 + self.hold_max,
+            Request::Http(_) | Request::Tracked(_) | Request::Query(_) => {
+                wait + wait / 16 + self.hold_max
+            }
         }
     }
 

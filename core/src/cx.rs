@@ -1,7 +1,7 @@
 //! What all components of an agent use: configuration, time, randomness, outputs, the clients that wait for
 //! a reply, and calls to other agents.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use tribune_base::bug;
 use tribune_base::id::ServerId;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_state::Format;
 
 use crate::config::Config;
 use crate::event::Event;
@@ -25,6 +26,7 @@ use crate::rpc::directory::ServerDirectory;
 use crate::rpc::{self, Call, CallId, Forward, Peer, Recipient, Request, Route, RpcError};
 use crate::security::Security;
 use crate::tolerated::Tolerated;
+use crate::tracking::{Next, OwnWrites};
 
 /// The context of a step of the agent.
 #[derive(Debug)]
@@ -38,6 +40,8 @@ pub(crate) struct Cx {
     pub(crate) rng: Rng,
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
+    /// `None`: the shell has given no entropy for them.
+    pub(crate) own_writes: Option<OwnWrites>,
     calls: Calls,
     tolerated: Tolerated,
     security: Security,
@@ -55,6 +59,7 @@ impl Cx {
             directory: ServerDirectory::new(&config.datacenter, now, calls_rng),
             calls: Calls::new(calls_rng.draw()),
             security: Security::default(),
+            own_writes: None,
             security_version: 0,
             denied_count: 0,
             is_evicted: false,
@@ -188,15 +193,46 @@ impl Cx {
 
     /// Tells a client why its request failed.
     pub(crate) fn fail(&mut self, id: RequestId, error: Error) {
-        self.push(Output::Reply { id, result: Err(self.cause(error)) });
+        self.finish(id, Err::<Reply, _>(error));
     }
 
     /// Replies to a client with a result.
     pub(crate) fn finish(&mut self, id: RequestId, result: Result<impl Into<Reply>, Error>) {
-        self.push(Output::Reply {
-            id,
-            result: result.map(Into::into).map_err(|it| self.cause(it)),
-        });
+        self.conclude(id, result.map(Into::into).map_err(|it| self.cause(it)));
+    }
+
+    fn conclude(&mut self, id: RequestId, mut result: Result<Reply, Error>) {
+        let now = (self.now, self.wall());
+        let writes = self.own_writes.as_mut();
+        if let Some(id) = writes.map_or(Some(id), |it| it.on_result(now, id, &mut result)) {
+            self.push(Output::Reply { id, result });
+        }
+    }
+
+    /// The next thing that is due for a write of this agent's clients.
+    pub(crate) fn poll_own_write(&mut self) -> Option<Next> {
+        self.own_writes.as_ref().filter(|it| it.poll_timeout() <= self.now)?;
+        let now = (self.now, self.wall());
+        self.own_writes.as_mut()?.poll(now)
+    }
+
+    /// The newest format that this agent and all running servers of its datacenter support.
+    pub(crate) fn announced_format(&self) -> Format {
+        let running = self.directory.own_servers().filter(|(_, it)| it.is_alive());
+        running.map(|(_, it)| it.tags().format).fold(Format::NEWEST, Format::min)
+    }
+
+    /// Whether the servers that a request goes to announce that they keep receipts.
+    pub(crate) fn keeps_receipts(&self, recipient: &Recipient) -> bool {
+        match recipient {
+            Recipient::AnyServer => Format::SECOND <= self.announced_format(),
+            Recipient::Datacenter(name) => {
+                let next = self.directory.pick_in(self.now, name, &BTreeSet::new());
+                let next = next.and_then(|(id, _)| self.directory.get(id));
+                next.is_none_or(|it| Format::SECOND <= it.tags().format)
+            }
+            Recipient::Leader | Recipient::Agent(_) => false,
+        }
     }
 
     /// The error that names the cause of a failure. An evicted agent finds neither servers nor a leader.
@@ -269,6 +305,12 @@ impl Cx {
         address_of: impl FnOnce(&str) -> Option<SocketAddr>,
     ) {
         let target = match &forward.recipient {
+            there @ Recipient::Datacenter(_)
+                if matches!(forward.request, Request::Tracked(_))
+                    && !self.keeps_receipts(there) =>
+            {
+                return self.fail(id, Error::NeedsUpgrade);
+            }
             Recipient::Datacenter(name) => Target::Datacenter(name.as_str().into()),
             Recipient::Leader => Target::Leader,
             Recipient::AnyServer if self.directory.knows_own_server() => Target::AnyServer,
@@ -349,7 +391,9 @@ impl Cx {
 
     /// Whether requests are in progress that end soon, unlike blocking queries. O(requests).
     pub(crate) fn is_busy(&self) -> bool {
-        !self.pending.waiting(Pending::ends_soon).is_empty() || self.calls.has_client_write()
+        !self.pending.waiting(Pending::ends_soon).is_empty()
+            || self.calls.has_client_write()
+            || self.own_writes.as_ref().is_some_and(|it| !it.is_empty())
     }
 
     /// The leader has changed, or is no longer known.
@@ -384,6 +428,7 @@ impl Cx {
             .poll_timeout()
             .min(self.directory.poll_timeout())
             .min(pending)
+            .min(self.own_writes.as_ref().map_or(Instant::NEVER, OwnWrites::poll_timeout))
             .min(self.tolerated.poll_timeout())
     }
 

@@ -71,6 +71,7 @@ mod server;
 mod stats;
 pub mod subscription;
 mod tolerated;
+mod tracking;
 pub mod view;
 
 pub use agent::{Agent, Restored};
@@ -87,4 +88,5 @@ pub use render::{Answer, Answers, Pieces, Question, RenderJob, Rendered, Uncache
 pub use reply::{Reply, Restart};
 pub use request::{Arrival, Attempt, Step};
 pub use server::bootstrap;
+pub use tracking::Tracking;
 pub use view::{Freshness, View, ViewVersion};

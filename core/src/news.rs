@@ -13,8 +13,9 @@ use tribune_base::id::{Index, LogId, NodeId, ServerId};
 use tribune_base::time::WallTime;
 use tribune_gossip::Member;
 use tribune_raft::{self as raft, Payload};
+use tribune_state::entry::Envelope;
 use tribune_state::trust::{self, CLOCK_DIFFERENCE_MAX};
-use tribune_state::{Entry, Snapshot, Store};
+use tribune_state::{Snapshot, Store};
 
 use crate::cx::Cx;
 use crate::local::LocalSync;
@@ -45,12 +46,12 @@ impl News {
         let covered = log.snapshot.as_ref().map_or(Index(0), |it| it.last.index);
         let tail = || log.entries.iter().filter(|it| covered < it.id.index);
         let entries = tail().filter_map(|it| match &it.payload {
-            Payload::Command(bytes) => Some((it.id.index, Entry::decode(bytes).ok()?)),
+            Payload::Command(bytes) => Some((it.id.index, Envelope::decode(bytes).ok()?)),
             Payload::Empty | Payload::Configuration(_) => None,
         });
         let last = tail().next_back().filter(|_| cx.acl().is_on() || store.view().has_acl());
         Self {
-            logged: last.map(|it| (it.id, store.view().access_after(entries))),
+            logged: last.map(|it| (it.id, store.view().access_after(store.without_late(entries)))),
             ..Self::default()
         }
     }

@@ -12,6 +12,7 @@ use tribune_api::query::Failover;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, SyncId};
+use tribune_state::receipt::Mark;
 
 use crate::reply::{Reply, Restart};
 use crate::rpc::IncomingId;
@@ -29,9 +30,8 @@ pub(crate) enum Pending {
     Commit { answer: WriteAnswer, pretty: bool },
     /// The commit of the renewal of a session. `pretty`: the client wants indented JSON.
     Renewal { session: SessionId, pretty: bool },
-    /// The commit of its log entry by the leader. If this leader fails, the write waits for another one until
-    /// the given time.
-    ForwardedWrite(Write, Instant),
+    /// The commit of its log entry by the leader.
+    ForwardedWrite(PendingWrite),
     /// The response of the leader.
     ForwardedOperatorCall(PendingOperatorCall),
     /// The commit of a change of the Raft configuration.
@@ -119,8 +119,7 @@ impl Pending {
 /// A request that a server executes. If that takes a leader, the request waits for one.
 #[derive(Debug)]
 pub(crate) enum ServerRequest {
-    /// The write, and until when it waits for a leader.
-    Write(Write, Instant),
+    Write(PendingWrite),
     Read(PendingRead),
     OperatorCall(PendingOperatorCall),
 }
@@ -129,11 +128,20 @@ impl ServerRequest {
     /// Until when the request waits for a leader.
     pub(crate) const fn leader_deadline(&self) -> Instant {
         match self {
-            Self::Write(_, deadline) => *deadline,
+            Self::Write(write) => write.leader_deadline,
             Self::Read(read) => read.leader_deadline,
             Self::OperatorCall(call) => call.leader_deadline,
         }
     }
+}
+
+/// A write that is not in the log of this server.
+#[derive(Debug)]
+pub(crate) struct PendingWrite {
+    pub(crate) write: Write,
+    pub(crate) mark: Option<Mark>,
+    /// Until when the write waits for a leader.
+    pub(crate) leader_deadline: Instant,
 }
 
 /// A call about the servers, which the leader executes.

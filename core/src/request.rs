@@ -77,6 +77,15 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
+        if let Some(tracking) = &attempt.tracking {
+            let tracking = **tracking;
+            let step = self.begin(request, attempt, &mut tracking.ids(new_id));
+            return if let Step::Submit(it) = step {
+                Step::Submit(tracking.attach(it))
+            } else {
+                step
+            };
+        }
         let spent = self.now.since(*attempt.began.get_or_insert(self.now));
         if spent < WAIT_PRECISION || bug!(K17) {
             return self.begin(request, attempt, new_id);
@@ -257,7 +266,7 @@ fn in_pool(call: PoolCall) -> Step {
     }
 }
 
-const fn forward(request: rpc::Request, recipient: Recipient, wait: Duration) -> Step {
+pub(crate) const fn forward(request: rpc::Request, recipient: Recipient, wait: Duration) -> Step {
     Step::Submit(Call::Forward { forward: Forward { request, recipient }, wait })
 }
 

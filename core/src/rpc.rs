@@ -43,6 +43,7 @@ use tribune_state::{Outcome, Registration};
 use crate::message::ServerMessage;
 use crate::pool_kind::PoolKind;
 use crate::subscription::{Delivery, Poll};
+use crate::tracking::Tracking;
 use crate::view::View;
 pub use peer::{Group, Peer, Role, Route};
 
@@ -259,6 +260,9 @@ pub enum Request {
     /// A prepared query that has no instances in the datacenter of the caller.
     #[n(3)]
     Query(#[n(0)] Box<RemoteQuery>),
+    /// An HTTP request that changes something, or an inquiry about it. Earlier releases refuse both.
+    #[n(4)]
+    Tracked(#[n(0)] Box<(OwnedRequest, Tracking)>),
     /// A request for the [report](tribune_api::diagnosis::Report) of a server, which is the body of the response.
     /// A client agent gets the problems of the server only if the anonymous token may see them.
     #[n(30)]
@@ -407,6 +411,10 @@ pub enum RpcError {
     #[n(12)]
     #[error("this agent was evicted")]
     Evicted,
+    /// The answer to an inquiry: the write was not executed, and never will be.
+    #[n(13)]
+    #[error("the write was not executed")]
+    NotExecuted,
 }
 
 /// One of up to three connections to a peer, so that long messages do not delay urgent ones.
@@ -468,10 +476,16 @@ impl Forward {
 }
 
 impl Request {
+    /// Takes the tracking off an HTTP request.
+    pub fn detach(self) -> (Self, Option<Tracking>) {
+        if let Self::Tracked(it) = self { (Self::Http(it.0), Some(it.1)) } else { (self, None) }
+    }
+
     /// Whether the request may change something. If so, it must not be executed twice.
     pub fn changes(&self) -> bool {
         match self {
             Self::Http(request) => request.changes(),
+            Self::Tracked(it) => !it.1.is_inquiry(),
             Self::Dns(_) | Self::Query(_) | Self::Report | Self::ReportFor(_) => false,
         }
     }
@@ -556,7 +570,10 @@ impl RpcError {
 
     /// Whether a retry at another agent would fail too.
     pub const fn is_final(self) -> bool {
-        matches!(self, Self::DiskFull | Self::Denied | Self::Unsupported | Self::Evicted)
+        matches!(
+            self,
+            Self::DiskFull | Self::Denied | Self::Unsupported | Self::Evicted | Self::NotExecuted
+        )
     }
 }
 
@@ -577,9 +594,8 @@ impl From<RpcError> for Error {
             RpcError::DiskFull => Self::DiskFull,
             RpcError::ShuttingDown => Self::ShuttingDown,
             RpcError::Denied => Self::PermissionDenied,
-            RpcError::Unsupported => Self::bad(
-                "this request needs a later release: all servers must be upgraded and running",
-            ),
+            RpcError::Unsupported => Self::NeedsUpgrade,
+            RpcError::NotExecuted => Self::NotExecuted,
             RpcError::ConnectionLost => Self::ServerLost,
             RpcError::LeadershipLost => Self::LeadershipLost,
             RpcError::DeadlineExceeded => Self::Timeout,

@@ -31,6 +31,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
+use tribune_state::receipt::Fate;
 use tribune_state::{Outcome, Store};
 
 use crate::cx::Cx;
@@ -233,9 +234,7 @@ impl Server {
     ) {
         let Self { consensus, replica, reads, writes, .. } = self;
         match request {
-            ServerRequest::Write(write, leader_deadline) => {
-                writes.start(cx, consensus, replica, id, write, leader_deadline);
-            }
+            ServerRequest::Write(write) => writes.start(cx, consensus, replica, id, write),
             ServerRequest::Read(read) => reads.start(cx, consensus, replica, id, read),
             ServerRequest::OperatorCall(call) => self.operate(cx, membership, id, call),
         }
@@ -511,7 +510,7 @@ impl Server {
             }
             raft::Output::Persist(batch) => Output::Persist(batch),
             raft::Output::TakeSnapshot(meta) => {
-                Output::SaveSnapshot { meta, snapshot: replica.snapshot().into() }
+                Output::SaveSnapshot { meta, snapshot: replica.store().to_save().into() }
             }
             raft::Output::ForgetLog { through } => {
                 Output::ForgetLog { through: consensus.discardable(through) }
@@ -567,15 +566,14 @@ impl Server {
                     // Only a proposer needs the rows of a transaction. They may have grown since its admission.
                     let proposer = self.writes.committed(entry.id);
                     let results = proposer.map(|_| cx.config().context.limits.doubled().answer);
-                    let applied = self.replica.apply(entry.id, &commands, results);
+                    let (fate, applied) = self.replica.apply(entry.id, &commands, results);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
                         self.publisher.on_change(self.replica.view(), topic);
                         self.locks.on_change(cx, &mut self.consensus, topic);
                     }
                     if let Some(proposer) = proposer {
-                        let index = self.replica.view().index();
-                        self.on_outcomes(cx, local, proposer, index, applied.outcomes);
+                        self.on_outcomes(cx, local, proposer, fate, applied.outcomes);
                     }
                 }
                 Payload::Configuration(_) => {
@@ -612,9 +610,16 @@ impl Server {
         cx: &mut Cx,
         local: &mut LocalSync,
         proposer: Proposer,
-        index: Index,
+        fate: Fate,
         outcomes: Vec<Outcome>,
     ) {
+        let mut fail = |error| self.writes.fail(cx, &mut self.consensus, local, proposer, error);
+        let index = match fate {
+            Fate::Executed(index) => index,
+            Fate::NotExecuted => return fail(RpcError::NotExecuted),
+            Fate::Late => return fail(RpcError::DeadlineExceeded),
+            Fate::Unknown => return fail(RpcError::Unsupported),
+        };
         match proposer {
             Proposer::Client(id) => match cx.pending.take(id) {
                 Some(Pending::Commit { answer, pretty }) => {
@@ -667,7 +672,7 @@ impl Server {
         if role == Role::Leader {
             return self.establish(cx, membership, local);
         }
-        self.writes.on_leadership_lost(cx, local);
+        self.writes.on_leadership_lost(cx, &mut self.consensus, local);
         if self.consensus.other_leader().is_some() {
             Self::on_leader_transferred(cx);
             local.retry_sync(cx.now());

@@ -162,6 +162,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         if parts.wal.is_incomplete() {
             agent.repair_log();
         }
+        agent.track_writes(parts.ids.draw());
         parts.rpc.set_protection(Arc::clone(&parts.protection));
         let (handle, queue) = AgentHandle::new(clock, parts.ids, agent.view(), parts.protection);
         let Parts { wal, wal_events, storage, checks, edge, dns, .. } = parts;

@@ -37,6 +37,12 @@ fn no_seed_breaks_an_invariant_and_each_operation_occurs_in_each_mode() {
         return;
     }
     assert_eq!(summary.missing(), [], "these operations have never succeeded");
+    let inquiries = summary.counts.iter().filter(|it| it.0.0 == "KV-4").flat_map(|it| it.1);
+    assert_eq!(
+        inquiries.filter(|it| 20 < **it).count(),
+        6,
+        "each mode needs both answers to an inquiry"
+    );
     for (first, group, count) in [
         (Mode::Open, "DN", 2),
         (Mode::Open, "KR", 2),

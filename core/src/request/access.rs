@@ -27,6 +27,7 @@ use crate::call::Call;
 use crate::render::Answers;
 use crate::reply::Restart;
 use crate::rpc::{self, Group, Peer, Recipient};
+use crate::tracking::Tracking;
 
 /// What the attempts of one request have found out. The shell keeps it until the response.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +46,8 @@ pub struct Attempt {
     /// When the first attempt began.
     pub(super) began: Option<Instant>,
     /// How often the leader has refused the write.
-    refusals: u8,
+    pub(crate) refusals: u8,
+    pub(super) tracking: Option<Box<Tracking>>,
     pub(super) accessor: Option<Uuid>,
     /// For a bootstrap, the shell sets this to the index in the reset file.
     pub bootstrap_reset: Index,
@@ -55,6 +57,11 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    /// The first attempt of a request that another agent has forwarded with `tracking`.
+    pub fn with(tracking: Option<Tracking>) -> Self {
+        Self { tracking: tracking.map(Box::new), ..Self::default() }
+    }
+
     /// Prepares the next attempt.
     pub fn restart(&mut self, reason: Restart) {
         match reason {
@@ -170,7 +177,7 @@ impl<A: Answers> Arrival<'_, A> {
     }
 
     /// Whether the view includes all changes of access control from before the request.
-    pub(super) fn is_confirmed(&self, attempt: &Attempt) -> bool {
+    pub(crate) fn is_confirmed(&self, attempt: &Attempt) -> bool {
         attempt.is_confirmed
             || self.view.snapshot.has_acl()
                 && self.view.satisfies(self.now, Consistency::Default, None)
@@ -366,7 +373,7 @@ impl<A: Answers> Arrival<'_, A> {
             && caller.token.is_some_and(|it| state.has_global_token(&it))
     }
 
-    fn to_primary(&self, request: &Request<'_>, wait: Duration) -> Step {
+    pub(crate) fn to_primary(&self, request: &Request<'_>, wait: Duration) -> Step {
         let context = &self.view.context;
         // Two datacenters may each name the other as the primary.
         let Some(primary) =

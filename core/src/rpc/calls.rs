@@ -15,7 +15,7 @@ use tribune_gossip::ExchangeId;
 use tribune_local::SyncId;
 
 use super::directory::{LAG_MAX, ServerDirectory};
-use super::{Call, CallId, Channel, Forward, Reply, Request, RpcError};
+use super::{Call, CallId, Forward, Reply, Request, RpcError};
 use crate::client::tokens;
 use crate::output::Output;
 use crate::pending::{Proposer, RequestId};
@@ -182,7 +182,7 @@ impl Calls {
             }
             Err(error) => {
                 let is_silent = matches!(error, RpcError::Unsent | RpcError::ConnectionLost);
-                if let Some(server) = server {
+                if let Some(server) = server.filter(|_| !pending.is_about_write(error)) {
                     servers.mark_unreachable(now, server);
                     servers.set_silent(server, is_silent);
                 }
@@ -319,10 +319,7 @@ impl Calls {
         mut pending: PendingCall,
         error: RpcError,
     ) {
-        let repeatable = pending.call.is_repeatable()
-            || !error.maybe_executed()
-            || pending.repeats_proposal_by_mistake()
-            || pending.repeats_wan_call_by_mistake();
+        let repeatable = pending.call.is_repeatable() || !error.maybe_executed();
         // If two servers in a row know no leader, there is none.
         let leaderless = (pending.error, error) == (RpcError::NoLeader, RpcError::NoLeader);
         if !repeatable || leaderless || error.is_final() {
@@ -444,21 +441,18 @@ impl PendingCall {
         if self.sent_to.is_some() { self.deadline } else { self.deadline.min(self.retry_at) }
     }
 
+    /// Whether an error says what became of a tracked write, and nothing against the server that has sent it.
+    const fn is_about_write(&self, error: RpcError) -> bool {
+        use RpcError::{DeadlineExceeded, LeadershipLost, NotExecuted, Unsupported};
+        matches!(self.call, Call::Forward(Forward { request: Request::Tracked(_), .. }))
+            && matches!(error, DeadlineExceeded | LeadershipLost | NotExecuted | Unsupported)
+    }
+
     fn transfers_leadership(&self) -> bool {
         let Call::Forward(Forward { request: Request::Http(request), .. }) = &self.call else {
             return false;
         };
         request.path.ends_with(TRANSFER_LEADER)
-    }
-
-    /// Planted bug: a proposal that may have been executed is sent again.
-    fn repeats_proposal_by_mistake(&self) -> bool {
-        bug!(K12) && matches!(self.call, Call::Propose(_))
-    }
-
-    /// Planted bug: a call that another datacenter may have executed is sent again.
-    fn repeats_wan_call_by_mistake(&self) -> bool {
-        bug!(D04) && self.call.channel() == Channel::Wan
     }
 }
 

@@ -7,6 +7,7 @@ use tribune_base::time::{Duration, Instant, LeaderTime};
 use tribune_raft as raft;
 use tribune_raft::{Configuration, ProposeError, SnapshotMeta};
 use tribune_state::Permit;
+use tribune_state::entry::Envelope;
 
 use crate::cx::Cx;
 use crate::event::Event;
@@ -182,14 +183,19 @@ impl Consensus {
     }
 
     /// Appends an entry to the log, with the current time.
-    pub(crate) fn propose(&mut self, cx: &Cx, permit: Permit<'_>) -> Result<LogId, ProposeError> {
+    pub(crate) fn propose(
+        &mut self,
+        cx: &Cx,
+        permit: Permit<'_>,
+        envelope: Envelope,
+    ) -> Result<LogId, ProposeError> {
         if self.is_resigning {
             return Err(ProposeError::Transferring);
         }
         let entry = permit.into_entry();
         entry.stamp = cx.wall();
         entry.clock = self.clock.map_or(LeaderTime(0), |it| it.time(cx.now()));
-        self.raft.propose(cx.now(), entry.encode())
+        self.raft.propose(cx.now(), envelope.encode(entry))
     }
 
     /// Refuses further proposals, and transfers the leadership once the earlier ones are committed: their
@@ -227,9 +233,9 @@ impl Consensus {
     /// Stores a request that waits for a leader.
     pub(crate) fn hold(&mut self, cx: &mut Cx, id: RequestId, mut request: ServerRequest) {
         if bug!(A03)
-            && let ServerRequest::Write(write, _) = &mut request
+            && let ServerRequest::Write(it) = &mut request
         {
-            write.caller.token = None;
+            it.write.caller.token = None;
         }
         let deadline = request.leader_deadline();
         cx.pending.wait(id, Pending::Leader(request), deadline);

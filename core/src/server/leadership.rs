@@ -80,7 +80,13 @@ impl LeaderContext<'_> {
         let entry = entry.into();
         let mut entry = self.writes.expand(self.replica, &entry).unwrap_or(entry);
         assert!(entry.format() <= self.replica.view().format(), "a duty has used a new format");
-        self.writes.propose(self.cx, self.consensus, Permit::for_duty(&mut entry), proposer)
+        self.writes.propose(
+            self.cx,
+            self.consensus,
+            self.replica,
+            (Permit::for_duty(&mut entry), None),
+            proposer,
+        )
     }
 
     /// Changes the Raft configuration. If that is not possible now, a later comparison tries again.

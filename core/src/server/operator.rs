@@ -215,7 +215,7 @@ impl Server {
         }
         match self.propose_removal(cx, server) {
             Ok(at) => {
-                self.writes.add(at, Proposer::Client(id));
+                self.writes.add(at, Proposer::Client(id), None);
                 let deadline = cx.now() + cx.config().write_max;
                 cx.pending.wait(id, Pending::ConfigurationChange, deadline);
             }

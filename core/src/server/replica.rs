@@ -6,6 +6,8 @@ use tribune_api::error::Error;
 use tribune_api::limits::Limit;
 use tribune_base::id::{Index, LogId};
 use tribune_base::secret::Digest;
+use tribune_state::entry::Envelope;
+use tribune_state::receipt::Fate;
 use tribune_state::{Applied, Command, Entry, Permit, Snapshot, Store, acl, catalog};
 
 use crate::cx::Cx;
@@ -36,9 +38,15 @@ impl Replica {
     /// # Panics
     ///
     /// This release does not know the entry. Without it, the state would differ from that of other servers.
-    pub(crate) fn apply(&mut self, at: LogId, entry: &Bytes, results: Option<Limit>) -> Applied {
-        let entry = Entry::decode(entry).unwrap_or_else(|error| panic!("entry {at}: {error}"));
-        self.store.apply_within(at.index, &entry, results)
+    pub(crate) fn apply(
+        &mut self,
+        at: LogId,
+        entry: &Bytes,
+        results: Option<Limit>,
+    ) -> (Fate, Applied) {
+        let (envelope, entry) =
+            Envelope::decode(entry).unwrap_or_else(|error| panic!("entry {at}: {error}"));
+        self.store.apply_logged(at.index, (envelope, &entry), results)
     }
 
     /// The caller with this token, or the anonymous one. `None`: the token is not valid.

@@ -12,8 +12,10 @@ use tribune_base::id::{Index, LogId};
 use tribune_base::time::{Duration, Instant};
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
+use tribune_state::entry::Envelope;
 use tribune_state::quota::Quota;
-use tribune_state::{Command, Entry, Outcome, Permit, Refusal, acl, catalog};
+use tribune_state::receipt::Mark;
+use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog};
 
 use super::consensus::Consensus;
 use super::intentions;
@@ -21,7 +23,7 @@ use super::replica::Replica;
 use crate::cx::Cx;
 use crate::local::LocalSync;
 use crate::output::Output;
-use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
+use crate::pending::{Pending, PendingWrite, Proposer, RequestId, ServerRequest};
 use crate::reply::{Reply, Restart};
 use crate::rpc::calls::{Origin, Target};
 use crate::rpc::incoming::{CommandResult, IncomingProposals};
@@ -32,7 +34,7 @@ use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError, SyncCall
 pub(crate) struct Writes {
     /// In the log of this leader, uncommitted. Invariant: each client among the proposers is pending, or has
     /// cancelled its request.
-    proposed: BTreeMap<LogId, Proposer>,
+    proposed: BTreeMap<LogId, (Proposer, Option<Mark>)>,
     /// For the leader, but not sent yet. Those of one step share a call.
     unsent: VecDeque<(Proposer, Proposal)>,
     /// The length of all entries that the leader has received and not answered.
@@ -51,26 +53,27 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    /// Commits a client's entry, which waits for a leader until `leader_deadline`.
+    /// Commits a client's entry.
     pub(crate) fn start(
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
-        write: Write,
-        leader_deadline: Instant,
+        pending: PendingWrite,
     ) {
-        if can_propose(cx, consensus, &write.entry) {
-            self.propose_write(cx, consensus, replica, id, write, leader_deadline);
+        let PendingWrite { write, mark, .. } = &pending;
+        if can_propose(cx, consensus, (&write.entry, *mark)) {
+            self.propose_write(cx, consensus, replica, id, pending);
         } else if consensus.other_leader().is_some() {
-            let entry = intentions::guarded(&write.entry).as_ref().unwrap_or(&write.entry).encode();
+            let entry = Envelope { mark: *mark, ..Envelope::default() }
+                .encode(intentions::guarded(&write.entry).as_ref().unwrap_or(&write.entry));
             let proposal = Proposal { entry, token: write.caller.token, sync: None };
             self.forward(proposal, Proposer::Client(id));
             let deadline = cx.now() + cx.config().hold_max;
-            cx.pending.wait(id, Pending::ForwardedWrite(write, leader_deadline), deadline);
+            cx.pending.wait(id, Pending::ForwardedWrite(pending), deadline);
         } else {
-            consensus.hold(cx, id, ServerRequest::Write(write, leader_deadline));
+            consensus.hold(cx, id, ServerRequest::Write(pending));
         }
     }
 
@@ -80,13 +83,13 @@ impl Writes {
         consensus: &mut Consensus,
         replica: &Replica,
         id: RequestId,
-        mut write: Write,
-        leader_deadline: Instant,
+        mut pending: PendingWrite,
     ) {
+        let (write, mark) = (&mut pending.write, pending.mark);
         if consensus.is_disk_full() {
             return cx.fail(id, Error::DiskFull);
         }
-        if let Err(error) = check_format(cx, consensus, replica, &write.entry) {
+        if let Err(error) = check_format(cx, consensus, replica, (&write.entry, mark)) {
             return cx.fail(id, error.into());
         }
         let mut expanded = self.expand(replica, &write.entry);
@@ -97,14 +100,14 @@ impl Writes {
         if let Err(refusal) = self.admit(cx, consensus, replica, permit.entry_mut()) {
             return cx.fail(id, refusal.into());
         }
-        match self.propose(cx, consensus, permit, Proposer::Client(id)) {
+        match self.propose(cx, consensus, replica, (permit, mark), Proposer::Client(id)) {
             Ok(_) => {
                 let pending = Pending::Commit { answer: write.answer, pretty: write.pretty };
                 cx.pending.wait(id, pending, cx.now() + cx.config().write_max);
             }
             // Another server is about to lead.
             Err(ProposeError::Transferring | ProposeError::NotLeader { .. }) => {
-                consensus.hold(cx, id, ServerRequest::Write(write, leader_deadline));
+                consensus.hold(cx, id, ServerRequest::Write(pending));
             }
             Err(error @ ProposeError::Overloaded { .. }) => cx.fail(id, error.into()),
         }
@@ -115,17 +118,27 @@ impl Writes {
         &mut self,
         cx: &Cx,
         consensus: &mut Consensus,
-        mut permit: Permit<'_>,
+        replica: &Replica,
+        (mut permit, mark): (Permit<'_>, Option<Mark>),
         proposer: Proposer,
     ) -> Result<Index, ProposeError> {
-        let of_mesh =
-            intentions::is_of_mesh(permit.entry_mut()).then(|| permit.entry_mut().clone());
-        let at = consensus.propose(cx, permit)?;
+        let changes_mesh = intentions::is_of_mesh(permit.entry_mut())
+            && !mark.is_some_and(|it| self.is_late(replica, it));
+        let of_mesh = changes_mesh.then(|| permit.entry_mut().clone());
+        let envelope = Envelope { format: usable_format(cx, consensus, replica), mark };
+        let at = consensus.propose(cx, permit, envelope)?;
         if let Some(entry) = of_mesh {
             self.mesh.push(at.index, Entry { stamp: cx.wall(), ..entry });
         }
-        self.add(at, proposer);
+        self.add(at, proposer, mark);
         Ok(at.index)
+    }
+
+    /// Whether the next entry will be skipped if it has this mark. O(uncommitted entries).
+    fn is_late(&self, replica: &Replica, mark: Mark) -> bool {
+        let mut earlier = self.proposed.values().filter_map(|it| it.1);
+        replica.store().is_late(mark)
+            || earlier.any(|it| it.lane == mark.lane && mark.number <= it.number)
     }
 
     /// The entry that this leader proposes instead of `entry`, if there is one.
@@ -146,14 +159,14 @@ impl Writes {
     }
 
     /// Stores the proposer of the entry `at`.
-    pub(crate) fn add(&mut self, at: LogId, proposer: Proposer) {
-        let before = self.proposed.insert(at, proposer);
+    pub(crate) fn add(&mut self, at: LogId, proposer: Proposer, mark: Option<Mark>) {
+        let before = self.proposed.insert(at, (proposer, mark));
         assert!(before.is_none(), "{at} was proposed twice");
     }
 
     /// Removes and returns the proposer of the entry `at`, which is committed. `None`: another server.
     pub(crate) fn committed(&mut self, at: LogId) -> Option<Proposer> {
-        self.proposed.remove(&at)
+        self.proposed.remove(&at).map(|it| it.0)
     }
 
     /// Queues an encoded entry for the leader.
@@ -203,42 +216,49 @@ impl Writes {
             Err(error) => vec![Err(error); proposers.len()],
         };
         for (proposer, result) in proposers.into_iter().zip(results) {
-            self.on_result(cx, consensus, local, proposer, result);
+            match (proposer, result) {
+                // A client that has registered a service expects it in this server's state.
+                (Proposer::Sync(id), Ok(it)) => {
+                    self.unapplied.insert((it.index, id), it.outcomes);
+                }
+                (_, Ok(it)) if it.index == Index(0) || bug!(V09) => {
+                    self.acknowledge(cx, proposer, it)
+                }
+                (_, Ok(it)) => self.held.push_back((cx.now() + APPLY_MAX, proposer, it)),
+                (_, Err(error)) => self.fail(cx, consensus, local, proposer, error),
+            }
         }
     }
 
-    fn on_result(
+    /// Tells the proposer of an entry why it has no outcomes.
+    pub(crate) fn fail(
         &mut self,
         cx: &mut Cx,
         consensus: &mut Consensus,
         local: &mut LocalSync,
         proposer: Proposer,
-        result: CommandResult,
+        error: RpcError,
     ) {
-        match (proposer, result) {
-            // A client that has registered a service expects it in this server's state.
-            (Proposer::Sync(id), Ok(it)) => {
-                self.unapplied.insert((it.index, id), it.outcomes);
-            }
-            (_, Ok(it)) if it.index == Index(0) || bug!(V09) => self.acknowledge(cx, proposer, it),
-            (_, Ok(it)) => self.held.push_back((cx.now() + APPLY_MAX, proposer, it)),
-            (Proposer::Client(id), Err(error)) => {
-                // The client may have cancelled its request.
-                let Some(Pending::ForwardedWrite(write, deadline)) = cx.pending.take(id) else {
-                    return;
-                };
-                if matches!(error, RpcError::NotLeader | RpcError::NoLeader | RpcError::Unsent) {
-                    consensus.hold(cx, id, ServerRequest::Write(write, deadline));
-                } else if error == RpcError::Denied && write.caller.token.is_some() {
-                    cx.reply(id, Restart::Refused);
-                } else {
-                    cx.fail(id, error.into());
+        use RpcError::{Denied, NoLeader, NotExecuted, NotLeader, Unsent};
+        match proposer {
+            Proposer::Client(id) => match (cx.pending.take(id), error) {
+                // The client has cancelled its request.
+                (None, _) => {}
+                (Some(Pending::ForwardedWrite(it)), NotLeader | NoLeader | Unsent) => {
+                    consensus.hold(cx, id, ServerRequest::Write(it));
                 }
-            }
-            (Proposer::Sync(id), Err(_)) => local.synced(cx.now(), id, Err(SyncFailed)),
-            (Proposer::Peer { call, n }, Err(error)) => self.respond(cx, call, n, Err(error)),
-            (Proposer::Lock(id), Err(error)) => self.on_lock_result(id, Err(error)),
-            (Proposer::Duty, _) => unreachable!("a leader commits its own entries"),
+                (Some(Pending::ForwardedWrite(it)), Denied) if it.write.caller.token.is_some() => {
+                    cx.reply(id, Restart::Refused);
+                }
+                // A renewal may be executed twice.
+                (Some(Pending::Renewal { .. }), _) => cx.reply(id, Restart::Outdated),
+                (Some(_), NotExecuted) => cx.reply(id, Restart::Refused),
+                (Some(_), error) => cx.fail(id, error.into()),
+            },
+            Proposer::Sync(id) => local.synced(cx.now(), id, Err(SyncFailed)),
+            Proposer::Peer { call, n } => self.respond(cx, call, n, Err(error)),
+            Proposer::Lock(id) => self.on_lock_result(id, Err(error)),
+            Proposer::Duty => {}
         }
     }
 
@@ -247,9 +267,9 @@ impl Writes {
         match proposer {
             Proposer::Client(id) => {
                 // The client may have cancelled its request.
-                let Some(Pending::ForwardedWrite(write, _)) = cx.pending.take(id) else { return };
+                let Some(Pending::ForwardedWrite(pending)) = cx.pending.take(id) else { return };
                 let (Committed { index, outcomes }, Write { answer, pretty, .. }) =
-                    (committed, write);
+                    (committed, pending.write);
                 match &outcomes[..] {
                     // The leader has refused the whole entry.
                     [Err(it), ..] if index == Index(0) => cx.fail(id, it.clone().into()),
@@ -296,28 +316,21 @@ impl Writes {
         local: &mut LocalSync,
     ) {
         for (proposer, _) in std::mem::take(&mut self.unsent) {
-            self.on_result(cx, consensus, local, proposer, Err(RpcError::NotLeader));
+            self.fail(cx, consensus, local, proposer, RpcError::NotLeader);
         }
         cx.on_leader_changed(consensus.raft().leader());
     }
 
     /// This server no longer leads. The next leader may still commit its uncommitted entries.
-    pub(crate) fn on_leadership_lost(&mut self, cx: &mut Cx, local: &mut LocalSync) {
+    pub(crate) fn on_leadership_lost(
+        &mut self,
+        cx: &mut Cx,
+        consensus: &mut Consensus,
+        local: &mut LocalSync,
+    ) {
         self.mesh = intentions::Unapplied::default();
-        for proposer in std::mem::take(&mut self.proposed).into_values() {
-            match proposer {
-                Proposer::Client(id) => {
-                    if cx.pending.take(id).is_some() {
-                        cx.fail(id, Error::LeadershipLost);
-                    }
-                }
-                Proposer::Sync(id) => local.synced(cx.now(), id, Err(SyncFailed)),
-                Proposer::Peer { call, n } => {
-                    self.respond(cx, call, n, Err(RpcError::LeadershipLost));
-                }
-                Proposer::Lock(id) => self.on_lock_result(id, Err(RpcError::LeadershipLost)),
-                Proposer::Duty => {}
-            }
+        for (proposer, _) in std::mem::take(&mut self.proposed).into_values() {
+            self.fail(cx, consensus, local, proposer, RpcError::LeadershipLost);
         }
     }
 
@@ -430,15 +443,15 @@ impl Writes {
         proposal: &Proposal,
         proposer: Proposer,
     ) -> Result<Option<Committed>, RpcError> {
-        let entry = decode(&proposal.entry)?;
-        if !can_propose(cx, consensus, &entry) {
+        let (Envelope { mark, .. }, entry) = decode(&proposal.entry)?;
+        if !can_propose(cx, consensus, (&entry, mark)) {
             return Err(RpcError::NotLeader);
         }
         if consensus.is_disk_full() {
             return Err(RpcError::DiskFull);
         }
         let mut entry = self.expand(replica, &entry).unwrap_or(entry);
-        check_format(cx, consensus, replica, &entry)?;
+        check_format(cx, consensus, replica, (&entry, mark))?;
         if let Some(caller) = proposal.sync.as_ref().filter(|_| cx.acl().is_on()) {
             // The first tokens are in the log, and an agent repeats a refused change only after a minute.
             if !replica.view().has_acl() {
@@ -469,7 +482,7 @@ impl Writes {
             let outcomes = vec![Err(refusal); entry.commands.len()];
             return Ok(Some(Committed { index: Index(0), outcomes }));
         }
-        self.propose(cx, consensus, permit, proposer)?;
+        self.propose(cx, consensus, replica, (permit, mark), proposer)?;
         Ok(None)
     }
 
@@ -501,10 +514,10 @@ impl Writes {
     }
 }
 
-/// Whether this server leads, and knows all tokens and intentions if it needs them. A new leader may not have
+/// Whether this server leads, and knows the tokens, intentions and format that it needs. A new leader may not have
 /// applied the last revocation yet.
-fn can_propose(cx: &Cx, consensus: &Consensus, entry: &Entry) -> bool {
-    let needs_state = cx.acl().is_on() && !bug!(A04) || needs_expansion(entry);
+fn can_propose(cx: &Cx, consensus: &Consensus, (entry, mark): (&Entry, Option<Mark>)) -> bool {
+    let needs_state = cx.acl().is_on() && !bug!(A04) || needs_expansion(entry) || mark.is_some();
     if needs_state { consensus.leads() } else { consensus.raft().is_leader() }
 }
 
@@ -513,15 +526,25 @@ fn check_format(
     cx: &Cx,
     consensus: &Consensus,
     replica: &Replica,
-    entry: &Entry,
+    (entry, mark): (&Entry, Option<Mark>),
 ) -> Result<(), RpcError> {
-    let (format, raft) = (entry.format(), consensus.raft());
-    if format <= replica.view().format() {
-        return Ok(());
+    let format = Envelope { mark, ..Envelope::default() }.format_of(entry);
+    if format <= usable_format(cx, consensus, replica) {
+        Ok(())
+    } else {
+        Err(RpcError::Unsupported)
+    }
+}
+
+/// The format of this leader's entries: that of the state, or a newer one once all servers run and support it.
+fn usable_format(cx: &Cx, consensus: &Consensus, replica: &Replica) -> Format {
+    let (format, raft) = (replica.view().format(), consensus.raft());
+    if Format::NEWEST <= format {
+        return format;
     }
     let others = raft.configuration().members().filter(|it| *it != raft.id());
-    let is_supported = format.is_supported() && cx.directory.all_support(others, format);
-    if is_supported { Ok(()) } else { Err(RpcError::Unsupported) }
+    let announced = cx.announced_format();
+    if cx.directory.all_support(others, announced) { format.max(announced) } else { format }
 }
 
 /// The outcome of a command that stands for a refusal.
@@ -535,8 +558,8 @@ fn refusal(command: &Command) -> Option<Outcome> {
 
 /// Decodes the entry of another agent. One that this release does not know must not enter the log, because
 /// servers could not apply it.
-fn decode(entry: &[u8]) -> Result<Entry, RpcError> {
-    Entry::decode(entry).map_err(|_| RpcError::Unsupported)
+fn decode(entry: &[u8]) -> Result<(Envelope, Entry), RpcError> {
+    Envelope::decode(entry).map_err(|_| RpcError::Unsupported)
 }
 
 /// Checks that the entry of a client agent changes only the catalog's rows of its own node.
@@ -544,7 +567,7 @@ fn check_sync(node: &str, entry: &[u8]) -> Result<(), RpcError> {
     // The leader runs checks that have a definition. An agent could make it call any address.
     let has_definition = |it: &catalog::Command| matches!(it, catalog::Command::Register(it) if it.checks.iter().any(|it| it.definition.is_some()));
     let is_own = |it: &Command| matches!(it, Command::Catalog(it) if it.node() == node && !has_definition(it));
-    if decode(entry)?.commands.iter().all(is_own) { Ok(()) } else { Err(RpcError::Denied) }
+    if decode(entry)?.1.commands.iter().all(is_own) { Ok(()) } else { Err(RpcError::Denied) }
 }
 
 /// How long a follower delays the result of a committed write. One that lags further must not stop its writers.

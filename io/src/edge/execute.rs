@@ -13,7 +13,7 @@ use tribune_api::{acl, snapshot};
 use tribune_base::id::Index;
 use tribune_base::time::Duration;
 use tribune_core::rpc::Recipient;
-use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, Step, View};
+use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, Step, Tracking, View};
 
 use super::cache::AnswerCache;
 use super::http::abandon;
@@ -31,10 +31,11 @@ impl AgentHandle {
     pub(crate) async fn answer<F: Future<Output = Result<Reply, Error>>>(
         &self,
         request: &Request<'_>,
-        from: Option<&Recipient>,
+        from: Option<(&Recipient, Option<&Tracking>)>,
         execute: impl Fn(Step) -> F,
     ) -> Result<Answer, Error> {
-        let (mut attempt, mut room) = (Attempt::default(), Room::new(self));
+        let (from, tracking) = (from.map(|it| it.0), from.and_then(|it| it.1));
+        let (mut attempt, mut room) = (Attempt::with(tracking.copied()), Room::new(self));
         let mut _parsed = None;
         if let Some((rank, len)) = memory::cost_of_parsing(request) {
             let (account, deadline) = (self.protection().account(), Instant::now() + WAIT_MAX);
@@ -102,7 +103,7 @@ impl AgentHandle {
 
     /// Asks for the room that a write needs. After the commit, neither its answer nor its rows can be refused.
     fn prepare(&self, room: &Room<'_>, step: &Step, request: &Request<'_>) {
-        let Step::Submit(Call::Write(write)) = step else { return };
+        let Step::Submit(Call::Write(write) | Call::Tracked(write, _)) = step else { return };
         if request.path == snapshot::PATH {
             room.expect_restore();
         } else if request.path == "/v1/txn" {
@@ -198,7 +199,7 @@ pub(crate) async fn execute(
     let mut call = match step {
         Step::Done(answer) => return Ok(answer.into()),
         Step::Submit(call) => call,
-        Step::Login(step) => return Box::pin(login::answer(agent, &step)).await,
+        Step::Login(step) => return Box::pin(login::answer(agent, &step, None)).await,
         Step::Download(step) => {
             return Box::pin(download::answer(agent, step)).await.map(Reply::Answer);
         }

@@ -23,14 +23,14 @@ use tribune_base::time::Duration;
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
 };
-use tribune_core::{Answer, Attempt, Call, Step};
+use tribune_core::{Answer, Attempt, Call, Step, Tracking};
 
 use crate::account::{Share, WAIT_MAX};
 use crate::edge::dns::{self, Settings};
 use crate::edge::execute::{execute, execute_counted};
-use crate::edge::held;
 use crate::edge::protection::{Origin, guard};
 use crate::edge::turns::Name;
+use crate::edge::{held, login};
 use crate::handle::AgentHandle;
 use crate::observe::observer;
 use crate::rpc::Responses;
@@ -77,6 +77,8 @@ impl ForwardedRequests {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
         *count += 1;
+        let (request, tracking) = forward.request.detach();
+        let forward = Forward { request, ..forward };
         // The agent executes changes on this thread. Planning writes of keys here saves two thread switches.
         // Other requests can take long to parse or to render, and would delay heartbeats.
         let is_cheap = matches!(&forward.request, Request::Http(it) if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000);
@@ -89,7 +91,8 @@ impl ForwardedRequests {
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
         let answer = async move {
             let answering = pin!(async {
-                let mut result = answer(&agent, &dns, (from, &peer), forward, wait).await;
+                let mut result =
+                    answer(&agent, &dns, (from, &peer), (forward, tracking), wait).await;
                 (room_to_send(&agent, &mut result).await, result)
             });
             let lacks_turn = || agent.shared().edge.http_turns.refusal().filter(|_| takes_turns);
@@ -139,14 +142,19 @@ async fn answer(
     agent: &AgentHandle,
     dns: &Settings,
     (from, peer): (ServerId, &Peer),
-    Forward { request, recipient }: Forward,
+    (Forward { request, recipient }, tracking): (Forward, Option<Tracking>),
     wait: Duration,
 ) -> Result<Reply, RpcError> {
     recipient.check(&agent.view())?;
     let answer = match request {
-        Request::Http(request) => {
-            answer_http(agent, from, &request.as_request(), &recipient, wait).await
+        Request::Http(request) if let Some(it) = tracking.filter(|it| it.is_inquiry()) => {
+            Box::pin(answer_inquiry(agent, &request.as_request(), (&recipient, it), wait)).await
         }
+        Request::Http(request) => {
+            answer_http(agent, from, &request.as_request(), (&recipient, tracking.as_ref()), wait)
+                .await
+        }
+        Request::Tracked(_) => unreachable!("the tracking is detached"),
         Request::Query(query) => answer_query(agent, &query, wait).await,
         Request::Report => Box::pin(answer_report(agent, peer, None)).await,
         Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
@@ -155,10 +163,33 @@ async fn answer(
             return Reply::to_forward(Ok(response));
         }
     };
-    Reply::to_forward(match answer {
+    let result = match answer {
         Ok(answer) => render_all(agent, answer).await,
         Err(error) => Err(error),
-    })
+    };
+    if let Some(it) = tracking { it.to_forward(result) } else { Reply::to_forward(result) }
+}
+
+/// Finds out what became of a write. The rate limits and the audit log have had the write itself.
+async fn answer_inquiry(
+    agent: &AgentHandle,
+    request: &http::Request<'_>,
+    (from, tracking): (&Recipient, Tracking),
+    wait: Duration,
+) -> Result<Answer, Error> {
+    let account = agent.protection().account();
+    let take = |(rank, len)| account.take(Purpose::Bodies, rank, len);
+    let body = memory::cost_of_body(request.path, request.body.len());
+    let _body = body.map(|it| take((Rank::Urgent, it))).transpose()?;
+    let mut attempt = Attempt::default();
+    loop {
+        let parsed = memory::cost_of_parsing(request).map(take).transpose()?;
+        let call = agent.arrival(&agent.view(), Some(from)).inquiry(request, tracking, &attempt)?;
+        drop(parsed);
+        let reply = agent.submit_within(call, Some(wait)).await?;
+        let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
+        attempt.restart(reason);
+    }
 }
 
 /// Waits for the memory of the copy of a response that the connection sends. Without it, a read fails.
@@ -177,7 +208,7 @@ async fn answer_http(
     agent: &AgentHandle,
     from: ServerId,
     request: &http::Request<'_>,
-    recipient: &Recipient,
+    (recipient, tracking): (&Recipient, Option<&Tracking>),
     wait: Duration,
 ) -> Result<Answer, Error> {
     let origin = match recipient {
@@ -197,7 +228,10 @@ async fn answer_http(
         .filter(|_| request.path != snapshot::PATH);
     let take = |it| agent.protection().account().take(Purpose::Bodies, Rank::Urgent, it);
     let _body = cost.map(take).transpose()?;
-    let answer = pin!(agent.answer(request, Some(recipient), |step| async move {
+    let answer = pin!(agent.answer(request, Some((recipient, tracking)), |step| async move {
+        if let Step::Login(step) = &step {
+            return Box::pin(login::answer(agent, step, tracking.copied())).await;
+        }
         if is_fetch && !matches!(step, Step::Submit(Call::Forward { .. })) {
             return Err(Error::not_found("The server no longer holds this list"));
         }

@@ -185,7 +185,7 @@ impl Meter {
 /// Returns the timer that measures how long it takes to commit `call`, if it is a write.
 #[allow(clippy::wildcard_enum_match_arm)] // A new table needs no timer.
 pub(crate) fn write_timer(call: &Call) -> Option<Timer> {
-    let Call::Write(write) = call else { return None };
+    let (Call::Write(write) | Call::Tracked(write, _)) = call else { return None };
     match write.entry.commands.first()? {
         _ if write.entry.atomic => Some(Timer::TxnApply),
         Command::Session(_) => Some(Timer::SessionApply),

@@ -204,7 +204,9 @@ impl Kv {
         match (response.status, request.action.mode()) {
             (200, None) => self.on_written(report, request, &response.body),
             (200 | 404, Some(mode)) => self.on_read(report, request, mode, response, end),
-            (429 | 503 | 507, None) => self.on_refused(report, request),
+            (429 | 500 | 503 | 507, None) if !leaves_doubt(response) => {
+                self.on_refused(report, request)
+            }
             _ => Observation::default(),
         }
     }
@@ -349,6 +351,12 @@ impl Kv {
         let exact = is_about_one(action);
         self.model.rows(subject, at).filter(move |(key, _)| !exact || *key == subject)
     }
+}
+
+/// Whether a response says that its write may or may not take effect.
+pub(crate) fn leaves_doubt(response: &Response) -> bool {
+    response.status == 500
+        && String::from_utf8_lossy(&response.body).contains("may still take effect")
 }
 
 /// Returns the command of an action that deletes.

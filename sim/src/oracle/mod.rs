@@ -60,8 +60,8 @@ use crate::time::{Clock, SimTime};
 use crate::workload::{Action, Local};
 use crate::world::disk::Disk;
 
-pub(crate) use self::kv::base64;
 pub use self::kv::{ClientRequest, Observation, Outcome};
+pub(crate) use self::kv::{base64, leaves_doubt};
 pub use self::liveness::{Liveness, WRITES};
 pub(crate) use self::truth::{CommittedEntry, Content, Truth};
 

@@ -2,6 +2,8 @@
 
 use tribune_base::id::{Index, LogId, Term, Uuid};
 use tribune_raft::{Configuration, Payload};
+use tribune_state::entry::Envelope;
+use tribune_state::receipt::Fate;
 use tribune_state::{Applied, ChangedTopic, Command, Entry, Snapshot, Store, has_failed, restore};
 
 /// The committed log that all servers must agree with.
@@ -74,6 +76,11 @@ impl Truth {
         self.entries.len()
     }
 
+    /// Returns the state after all committed entries, with its receipts.
+    pub(crate) const fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Returns the last committed entry.
     pub(crate) fn last(&self) -> &CommittedEntry {
         self.entries.last().expect("the first entry always exists")
@@ -107,8 +114,16 @@ impl Truth {
             Payload::Empty => Content::Empty,
             Payload::Configuration(it) => Content::Configuration((**it).clone()),
             Payload::Command(bytes) => {
-                let commands = Entry::decode(bytes).expect("a committed command can be decoded");
-                applied = self.store.apply(entry.id.index, &commands);
+                let (envelope, mut commands) =
+                    Envelope::decode(bytes).expect("a committed command can be decoded");
+                let fate;
+                (fate, applied) =
+                    self.store.apply_logged(entry.id.index, (envelope, &commands), None);
+                // KV-2 notices if the wrong entries are skipped.
+                if fate == Fate::Late {
+                    (commands.commands, commands.author) = Default::default();
+                }
+                applied.outcomes.truncate(commands.commands.len());
                 Content::Commands(commands)
             }
         };

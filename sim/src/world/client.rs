@@ -61,7 +61,13 @@ impl World {
         let ticket = Ticket { client, generation: self.clients[client].generation };
         let latency = self.client_latency(Subject::Request, ticket);
         self.after(latency, Event::Arrive { host: n, what: Arrival::Request(ticket) });
-        self.after(client::timeout(action), Event::Client { ticket, what: ClientEvent::Timeout });
+        // Some clients of a script wait as long as their agent tries to learn what became of a write.
+        let is_patient = op.serial % 8 == 1
+            && action.mode().is_none()
+            && action.wait_time().is_none()
+            && !self.is_healed();
+        let timeout = if is_patient { PATIENCE } else { client::timeout(action) };
+        self.after(timeout, Event::Client { ticket, what: ClientEvent::Timeout });
     }
 
     /// Returns the host that gets a request. Without a leader, a request for it goes to any reachable host.
@@ -164,6 +170,8 @@ fn value_of(action: Action, response: &Response) -> Option<String> {
     let (_, rest) = body.split_once("\"Value\":\"")?;
     Some(rest.split('"').next()?.to_owned())
 }
+
+const PATIENCE: Duration = Duration::from_secs(35);
 
 /// The limits of the latency between a client and its agent.
 const LATENCY_MIN: Duration = Duration::from_micros(50);

@@ -18,6 +18,7 @@ mod attempt;
 mod call;
 pub(super) mod config;
 pub(super) mod dns;
+mod doubt;
 mod edge;
 mod join;
 mod log;
@@ -227,6 +228,7 @@ impl Host {
 impl World {
     /// Starts an agent from its disk, unless it is up.
     pub(super) fn start(&mut self, n: usize) {
+        let tracks_writes = self.tracks_writes(n);
         if self.hosts[n].agent.is_some() || !self.may_start(n) {
             return;
         }
@@ -250,6 +252,9 @@ impl World {
             recovery::configuration(it, &restored.raft, host.id).expect("peers.json is valid")
         });
         let mut agent = Agent::new(config, restored, choice.draw(), Instant::START);
+        if tracks_writes {
+            agent.track_writes(host.new_id(n));
+        }
         if disk.is_incomplete {
             agent.repair_log();
         }
@@ -483,7 +488,11 @@ impl World {
                 self.start_task(n, Task::Render { view, at, job });
             }
             Output::SaveSnapshot { meta, snapshot } => {
-                self.oracles.of(n).on_snapshot(n, &meta, &snapshot);
+                self.oracles.of(n).on_snapshot(
+                    n,
+                    &meta,
+                    tribune_state::Store::from((*snapshot).clone()).view(),
+                );
                 let bytes: Bytes = snapshot.to_chunks().concat().into();
                 self.access.check_no_secret("snapshots", &bytes);
                 self.start_task(n, Task::SaveSnapshot { meta, bytes });

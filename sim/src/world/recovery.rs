@@ -162,7 +162,7 @@ impl World {
             let address = leader.raft().configuration().address(self.hosts[*n].id.into());
             let is_current = agent.version().applied == last.id.index;
             let is_whole = is_current && !agent.raft().is_repairing();
-            (!is_current || *agent.store().view() == last.state)
+            (!is_current || agent.store() == self.oracles.primary.truth.store())
                 && address.is_none_or(|it| is_whole && it == self.hosts[*n].rpc_address())
         };
         self.clients.iter().all(|it| it.pending.is_none() && it.next().is_none())

@@ -278,6 +278,14 @@ pub enum Error {
     )]
     Timeout,
 
+    /// A server does not know the request or its format. Nothing changed.
+    #[error("this request needs a later release: all servers must be upgraded and running")]
+    NeedsUpgrade,
+
+    /// The answer to an agent that asks what became of a write. No client gets it.
+    #[error("the write was not executed")]
+    NotExecuted,
+
     /// The disk of the log is full. Nothing changed. Free space in the server's data directory.
     #[error("no space left for the log on this server; free space in its data_dir")]
     DiskFull,
@@ -322,7 +330,9 @@ impl Error {
     /// The HTTP status.
     pub const fn status(&self) -> u16 {
         match self {
-            Self::BadRequest(_) | Self::UnprintablePath | Self::NoWanPool => 400,
+            Self::BadRequest(_) | Self::UnprintablePath | Self::NoWanPool | Self::NeedsUpgrade => {
+                400
+            }
             Self::NoAcl | Self::NoCoordinates => 401,
             Self::PermissionDenied
             | Self::Denied(_)
@@ -359,6 +369,7 @@ impl Error {
             | Self::AgentUnreachable
             | Self::LeadershipLost
             | Self::Timeout
+            | Self::NotExecuted
             | Self::ReadInterrupted
             | Self::NotReady => 500,
             Self::Unsupported(_) => 501,

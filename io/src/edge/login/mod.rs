@@ -17,7 +17,7 @@ use tribune_api::error::Error;
 use tribune_api::login::{Claims, Config, Login, Site};
 use tribune_base::id::Index;
 use tribune_base::secret::Secret;
-use tribune_core::{Call, Reply};
+use tribune_core::{Call, Reply, Tracking};
 
 use crate::clock;
 use crate::fetch::Request;
@@ -45,7 +45,11 @@ enum VerifyError {
 }
 
 /// Verifies a login and commits its token. Records the outcome in the audit log.
-pub(crate) async fn answer(agent: &AgentHandle, login: &Login) -> Result<Reply, Error> {
+pub(crate) async fn answer(
+    agent: &AgentHandle,
+    login: &Login,
+    tracking: Option<Tracking>,
+) -> Result<Reply, Error> {
     let (verifier, method) = (&agent.shared().edge.logins, login.request.method.as_str());
     let claims = verifier.verify(&login.config, &login.request.bearer.0).await;
     let fields = claims.as_ref().map(Claims::to_string).unwrap_or_default();
@@ -53,8 +57,12 @@ pub(crate) async fn answer(agent: &AgentHandle, login: &Login) -> Result<Reply, 
         Ok(claims) => {
             let view = agent.view();
             let (state, context, now) = (&view.snapshot, &*view.context, view.wall(agent.now()));
-            Server { state, context, now, reset: Index(0), new_id: &mut || agent.new_id() }
-                .finish_login(login, &claims)
+            let mut draw = || agent.new_id();
+            let new_id: &mut dyn FnMut() -> _ = match tracking {
+                Some(it) => &mut it.ids(draw),
+                None => &mut draw,
+            };
+            Server { state, context, now, reset: Index(0), new_id }.finish_login(login, &claims)
         }
         Err(VerifyError::Invalid(reason)) => Err(Error::Denied(reason)),
         Err(VerifyError::Issuer(reason)) => {
@@ -78,7 +86,8 @@ pub(crate) async fn answer(agent: &AgentHandle, login: &Login) -> Result<Reply, 
         ("decision", &decision),
     ];
     agent.protection().audit.event("LoginEvent", &details);
-    agent.submit(Call::Write(prepared?.0)).await
+    let call = Call::Write(prepared?.0);
+    agent.submit(if let Some(it) = tracking { it.attach(call) } else { call }).await
 }
 
 impl Verifier {

@@ -44,6 +44,7 @@ impl Access {
     fn check_departure(&mut self, datacenter: usize, request: &rpc::Request) {
         let (secret, client) = match request {
             rpc::Request::Http(it) => (&it.token, it.remote),
+            rpc::Request::Tracked(it) => (&it.0.token, it.0.remote),
             rpc::Request::Query(it) => (&it.token, None),
             rpc::Request::Dns(it) => (&it.token, None),
             rpc::Request::Report | rpc::Request::ReportFor(_) => return,
@@ -79,6 +80,7 @@ fn without_tokens(call: &Call) -> Bytes {
     } else if let Call::Forward(forward) = &mut call {
         match &mut forward.request {
             rpc::Request::Http(it) if it.path != RULES => (it.token, it.body) = Default::default(),
+            rpc::Request::Tracked(it) => (it.0.token, it.0.body) = Default::default(),
             rpc::Request::Dns(it) => it.token = None,
             rpc::Request::Query(it) => it.token = None,
             rpc::Request::Http(_) | rpc::Request::Report | rpc::Request::ReportFor(_) => {}

@@ -11,9 +11,10 @@ use tribune_base::id::Index;
 use tribune_base::time::Instant;
 use tribune_core::rpc::{Recipient, Request};
 use tribune_core::{
-    Answer, Arrival, Attempt, Input, RenderJob, Rendered, Reply, RequestId, Step, View,
+    Answer, Arrival, Attempt, Input, RenderJob, Rendered, Reply, RequestId, Step, Tracking, View,
 };
 
+use super::doubt::Start;
 use super::{Host, HostEvent, Sender, Subject, World};
 use crate::world::access::user_at;
 
@@ -22,6 +23,9 @@ use crate::world::access::user_at;
 pub(super) struct InProgress {
     request: Request,
     from: Option<Recipient>,
+    tracking: Option<Tracking>,
+    /// Of a write whose outcome this agent has to find out.
+    start: Option<Start>,
     attempt: Attempt,
     /// The index of the state in which the last attempt has begun.
     index: Index,
@@ -51,8 +55,10 @@ impl World {
         request: Request,
         from: Option<Recipient>,
     ) {
-        let (attempt, index) = Default::default();
-        self.attempt(n, sender, InProgress { request, from, attempt, index });
+        let (request, tracking) = request.detach();
+        let start = self.start_of_write(n, &request).filter(|_| from.is_none());
+        let (attempt, index) = (Attempt::with(tracking), Index(0));
+        self.attempt(n, sender, InProgress { request, from, tracking, start, attempt, index });
     }
 
     /// Another thread makes the next attempt of a request, so the state may change before it.
@@ -78,11 +84,22 @@ impl World {
         let (now, answers) = (host.shell.now, &host.shell.answers);
         let arrival = Arrival { from: it.from.as_ref(), view: &view, now, answers };
         let step = match &it.request {
+            Request::Http(http)
+                if let Some(tracking) = it.tracking.filter(|it| it.is_inquiry()) =>
+            {
+                match arrival.inquiry(&http.as_request(), tracking, &it.attempt) {
+                    Ok(call) => Step::Submit(call),
+                    Err(error) => return self.finish(n, sender, &it, Err(error)),
+                }
+            }
             Request::Http(http) => {
                 arrival.step(&http.as_request(), &mut it.attempt, &mut || host.new_id(n))
             }
             Request::Query(query) => arrival.remote_query(query, &it.attempt),
-            request @ (Request::Dns(_) | Request::Report | Request::ReportFor(_)) => {
+            request @ (Request::Tracked(_)
+            | Request::Dns(_)
+            | Request::Report
+            | Request::ReportFor(_)) => {
                 unreachable!("{request:?} has no attempts")
             }
         };
@@ -148,15 +165,38 @@ impl World {
                 return self.retry_later(n, id);
             }
             Ok(reply) => Ok(Answer::from(reply).into()),
-            Err(error) if error.status() == 403 => Ok(error.into()),
+            Err(error)
+                if error.status() == 403 && !it.tracking.is_some_and(Tracking::is_inquiry) =>
+            {
+                Ok(error.into())
+            }
             Err(error) => Err(error),
         };
         if let Ok(response) = &mut result {
             it.attempt.finish(response);
         }
         if let Some(sender) = self.hosts[n].shell.senders.remove(&id) {
-            self.respond(n, sender, result);
+            self.finish(n, sender, &it, result);
         }
+    }
+
+    fn finish(
+        &mut self,
+        n: usize,
+        sender: Sender,
+        it: &InProgress,
+        result: Result<Response, Error>,
+    ) {
+        if let Some(start) = it.start {
+            self.check_doubt(n, start, &it.request, &result);
+        }
+        let (Sender::Agent(call, _), Some(tracking)) = (sender, it.tracking) else {
+            return self.respond(n, sender, result);
+        };
+        if tracking.is_inquiry() {
+            self.count_inquiry(&result);
+        }
+        self.respond_to_call(n, call, tracking.to_forward(result));
     }
 
     /// Checks and sends a response that was rendered from a view at some time.

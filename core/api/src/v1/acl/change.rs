@@ -33,6 +33,20 @@ pub enum Change {
     Logout,
 }
 
+impl Change {
+    /// Whether a secondary datacenter passes the change on to the primary one, in some state.
+    pub fn may_be_global(&self) -> bool {
+        match self {
+            Self::Bootstrap(_) | Self::Clone(..) | Self::Logout => true,
+            Self::Create(draft) => draft.row.is_global(),
+            Self::Update(target, _) | Self::Delete(target) => {
+                !matches!(target.kind(), Kind::AuthMethod | Kind::BindingRule)
+            }
+            Self::Login(_) => false,
+        }
+    }
+}
+
 /// The server that prepares a change.
 pub struct Server<'a> {
     /// Its state, which the leader has confirmed.
@@ -113,18 +127,40 @@ impl Server<'_> {
         Ok(Prepared::Write(Write { entry: command.into(), caller, answer, pretty }.into()))
     }
 
+    /// The form of the response to a change that a server has [prepared](Self::prepare) earlier, with the same ids.
+    pub fn recall(&mut self, change: Change) -> WriteAnswer {
+        let mut secret = |id: Uuid, chosen: Option<Secret>| {
+            if id == Uuid(0) {
+                (self.new_id)();
+            }
+            let secret = chosen.unwrap_or_else(|| Secret((self.new_id)().to_string()));
+            Written::with_secret(Some(&secret))
+        };
+        WriteAnswer::Acl(match change {
+            Change::Delete(_) | Change::Logout => return WriteAnswer::Bool,
+            Change::Bootstrap(chosen) => secret(Uuid(0), chosen).of_bootstrap(),
+            Change::Clone(..) | Change::Login(_) => secret(Uuid(0), None),
+            Change::Create(it) if it.row.kind() == Kind::Token => secret(it.row.id, it.secret),
+            Change::Create(_) => Written::default(),
+            Change::Update(target, _) => {
+                let token = target.find(self.state.all()).and_then(Row::token);
+                let secret = token.and_then(|it| self.context.reveal_secret(&it.secret));
+                Written::with_secret(secret.as_ref())
+            }
+        })
+    }
+
     /// Whether the change is about a global row. A token that is not here may be a new one of the primary.
     fn is_global(&self, change: &Change, own: &Target) -> bool {
         let target = match change {
-            Change::Bootstrap(_) => return true,
-            Change::Create(draft) => return draft.row.is_global(),
+            Change::Bootstrap(_) | Change::Create(_) | Change::Login(_) => {
+                return change.may_be_global();
+            }
             Change::Update(target, _) | Change::Delete(target) => target,
             Change::Clone(id, _) => &Target::Id(Kind::Token, *id),
-            Change::Login(_) => return false,
             Change::Logout => own,
         };
-        !matches!(target.kind(), Kind::AuthMethod | Kind::BindingRule)
-            && target.find(self.state.all()).is_none_or(Row::is_global)
+        change.may_be_global() && target.find(self.state.all()).is_none_or(Row::is_global)
     }
 
     fn bootstrap(&mut self, secret: Option<Secret>) -> Result<(Command, WriteAnswer), Error> {

@@ -1,0 +1,65 @@
+//! The agent's part in [exactly-once writes](crate::tracking).
+
+use tribune_base::id::Uuid;
+use tribune_base::time::Duration;
+use tribune_state::Format;
+use tribune_state::receipt::INQUIRY_MAX;
+
+use super::Agent;
+use crate::call::Call;
+use crate::pending::RequestId;
+use crate::rpc::{Forward, Request};
+use crate::tracking::{Next, OwnWrites};
+
+impl Agent {
+    /// From now on, this agent finds out what became of a write that gets no response. Secrets follow from `entropy`,
+    /// so it must be unpredictable, and new at each start. Call this before the first request.
+    pub fn track_writes(&mut self, entropy: Uuid) {
+        self.cx.own_writes.get_or_insert_with(|| OwnWrites::new(entropy));
+    }
+
+    /// Returns the call to execute for a client. An agent that has forwarded it waits for `wait_max`.
+    pub(super) fn track(&mut self, id: RequestId, call: Call, wait_max: Option<Duration>) -> Call {
+        if !self.gets_receipt(&call) {
+            return call;
+        }
+        let cx = &mut self.cx;
+        let deadline = cx.wait_deadline(cx.config().write_max.min(INQUIRY_MAX / 2), wait_max);
+        let times = (cx.wall(), deadline);
+        match &mut cx.own_writes {
+            Some(writes) => writes.begin(id, call, times),
+            None => call,
+        }
+    }
+
+    /// Whether a call is a write that should ask for a receipt.
+    fn gets_receipt(&self, call: &Call) -> bool {
+        if let Call::Forward {
+            forward: Forward { request: Request::Http(it), recipient }, ..
+        } = call
+        {
+            return it.changes() && self.cx.keeps_receipts(recipient);
+        }
+        let (Call::Write(_), Some(server)) = (call, &self.server) else { return false };
+        // A lone voter fails only together with the connections of its clients.
+        !server.raft().configuration().is_lone_voter(server.raft().id())
+            && (Format::SECOND <= server.store().view().format()
+                || Format::SECOND <= self.cx.announced_format())
+    }
+
+    /// Continues the writes whose last call has left something to do. Returns whether there were any.
+    pub(super) fn advance_writes(&mut self) -> bool {
+        let mut any = false;
+        while let Some(next) = self.cx.poll_own_write() {
+            any = true;
+            match next {
+                Next::Execute(id, call) => self.execute(id, call, None),
+                Next::GiveUp(client, error) => {
+                    self.cancel(client);
+                    self.cx.fail(client, error);
+                }
+            }
+        }
+        any
+    }
+}

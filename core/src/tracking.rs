@@ -1,0 +1,101 @@
+//! Exactly-once writes: the agent that has taken a write finds out what became of it.
+//!
+//! ```text
+//!   write ──> no response ──> inquiry ─┬─> the result of the write
+//!     ^                                └─> not executed ──> the write again, with a new number
+//! ```
+//!
+//! [`tribune_state::receipt`] explains why an inquiry tells the truth. Only the first agent asks and repeats. Servers
+//! pass its [`Tracking`] on, also to another datacenter. One that cannot keep a receipt refuses the write, which is
+//! then sent without tracking.
+
+mod inquiry;
+mod own_writes;
+
+use minicbor::{Decode, Encode};
+use tribune_api::error::Error;
+use tribune_api::http::Response;
+use tribune_base::id::Uuid;
+use tribune_base::secret::{Digest, Secret};
+use tribune_state::receipt::Mark;
+
+pub(crate) use self::own_writes::{Next, OwnWrites};
+use crate::call::Call;
+use crate::rpc::{Forward, Recipient, Reply, Request, RpcError};
+
+/// Goes with one attempt of a write, and with the inquiries about it.
+#[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
+pub struct Tracking {
+    #[n(0)]
+    pub(crate) mark: Mark,
+    /// The ids and secrets of new rows follow from this, so any server can repeat the response although the log has
+    /// no secret. Writes of keys need none.
+    #[n(1)]
+    seed: Option<Secret<Uuid>>,
+}
+
+impl Tracking {
+    /// Whether the request only asks what became of the write.
+    pub const fn is_inquiry(self) -> bool {
+        self.mark.is_inquiry
+    }
+
+    /// Returns the ids for the new rows of the write, in the same order at each server. Without a seed, `draw` does.
+    pub fn ids(self, mut draw: impl FnMut() -> Uuid) -> impl FnMut() -> Uuid {
+        let mut state = self.seed.map(|it| it.0);
+        move || state.as_mut().map_or_else(&mut draw, |it| Uuid::from_entropy(ratchet(it).0))
+    }
+
+    /// Attaches this to a call that commits the write or passes it on. Other calls stay as they are.
+    pub fn attach(mut self, call: Call) -> Call {
+        if let Call::Write(write) = call {
+            return Call::Tracked(write, self.mark);
+        }
+        let Call::Forward { forward: Forward { request, recipient }, wait } = call else {
+            return call;
+        };
+        // The servers of another datacenter must not be able to ask for results in this one.
+        if let Recipient::Datacenter(name) = &recipient {
+            [self.mark.lane, _] = derive(self.mark.lane, name);
+        }
+        let request = match (request, &recipient) {
+            (Request::Http(it), Recipient::AnyServer | Recipient::Datacenter(_)) => {
+                Request::Tracked(Box::new((it, self)))
+            }
+            (request, _) => request,
+        };
+        Call::Forward { forward: Forward { request, recipient }, wait }
+    }
+
+    /// Like [`Reply::to_forward`]. An error that leaves the outcome open is for the first agent, not for its client.
+    ///
+    /// # Errors
+    ///
+    /// The first agent has to ask, or to send the write again.
+    pub fn to_forward(self, result: Result<Response, Error>) -> Result<Reply, RpcError> {
+        match result {
+            Err(Error::NeedsUpgrade) => Err(RpcError::Unsupported),
+            Err(Error::NotExecuted) => Err(RpcError::NotExecuted),
+            Err(Error::LeadershipLost) => Err(RpcError::LeadershipLost),
+            Err(Error::ServerLost | Error::Timeout) => Err(RpcError::DeadlineExceeded),
+            Err(_) if self.is_inquiry() => {
+                Reply::to_forward(result).and(Err(RpcError::DeadlineExceeded))
+            }
+            result => Reply::to_forward(result),
+        }
+    }
+}
+
+/// Two values that reveal neither each other nor `secret`.
+fn derive(secret: Uuid, purpose: &str) -> [Uuid; 2] {
+    let digest = Digest::of(&[b"tribune write\0", &secret.0.to_be_bytes(), purpose.as_bytes()]);
+    let (halves, _) = digest.0.as_chunks();
+    [halves[0], halves[1]].map(|it| Uuid(u128::from_be_bytes(it)))
+}
+
+/// Returns the next unpredictable value. The new `state` does not reveal it.
+fn ratchet(state: &mut Uuid) -> Uuid {
+    let [next, value] = derive(*state, "");
+    *state = next;
+    value
+}

@@ -1,0 +1,77 @@
+//! The steps of an inquiry at a server. It has the request of the write, which says where that went and what form its
+//! response has. It needs no token: the write may have deleted that, and only its agent knows the lane.
+
+use tribune_acl::Caller;
+use tribune_api::acl;
+use tribune_api::error::Error;
+use tribune_api::http::Request;
+use tribune_api::plan::{self, Plan, Write, WriteAnswer};
+use tribune_base::id::{Index, Uuid};
+use tribune_base::time::Duration;
+
+use super::Tracking;
+use crate::call::Call;
+use crate::render::Answers;
+use crate::request::{Arrival, Attempt, Step, forward};
+use crate::rpc::{self, Recipient};
+
+impl<A: Answers> Arrival<'_, A> {
+    /// The next call for an inquiry about `request`. It may start again, as after [`step`](Self::step).
+    ///
+    /// # Errors
+    ///
+    /// The write was not executed, or requests of its kind have no receipts.
+    pub fn inquiry(
+        &self,
+        request: &Request<'_>,
+        tracking: Tracking,
+        attempt: &Attempt,
+    ) -> Result<Call, Error> {
+        let (state, context) = (&self.view.snapshot, &*self.view.context);
+        let is_across = matches!(self.from, Some(Recipient::Datacenter(_)));
+        let is_absent_here = attempt.refusals != 0;
+        let (request, new_id) =
+            (&Request { token: None, ..request.clone() }, &mut tracking.ids(Uuid::default));
+        let step = match plan::plan(request, &Caller::UNRESTRICTED, context) {
+            Plan::Remote(there) if !is_across => {
+                let request = rpc::Request::Http(request.to_owned(&context.node));
+                forward(request, Recipient::Datacenter(there.datacenter), Duration::ZERO)
+            }
+            // The state at the time of the write has decided whether its row is a global one.
+            Plan::Acl { change, .. } if is_absent_here && change.may_be_global() => {
+                self.to_primary(request, Duration::ZERO)
+            }
+            _ if is_absent_here => return Err(Error::NotExecuted),
+            Plan::Acl { .. } if !self.is_confirmed(attempt) => Step::Submit(Call::Confirm(None)),
+            Plan::Acl { change, pretty } => {
+                let now = self.view.wall(self.now);
+                let mut server = acl::Server { state, context, now, reset: Index(0), new_id };
+                Step::Submit(entry(server.recall(*change), pretty))
+            }
+            Plan::Write(mut write) => {
+                write.identify(new_id);
+                Step::Submit(entry(write.answer, write.pretty))
+            }
+            Plan::Read(_) | Plan::Remote(_) => return Err(Error::NotExecuted),
+            Plan::Answer(_)
+            | Plan::Lock(_)
+            | Plan::Agent(_)
+            | Plan::Download(_)
+            | Plan::Status(_)
+            | Plan::Pool(_)
+            | Plan::Operator { .. }
+            | Plan::OtherAgent(_) => return Err(Error::NeedsUpgrade),
+        };
+        if let Step::Submit(call) = step {
+            Ok(tracking.attach(call))
+        } else {
+            Err(Error::NotExecuted)
+        }
+    }
+}
+
+/// The call that commits an inquiry, once it has the mark. If the write was not executed, its reply is
+/// [`Restart::Refused`](crate::Restart::Refused).
+pub(super) fn entry(answer: WriteAnswer, pretty: bool) -> Call {
+    Call::Write(Write { entry: Vec::new().into(), caller: Caller::UNRESTRICTED, answer, pretty })
+}

@@ -1,0 +1,243 @@
+//! The writes that this agent has taken, until their clients have a reply.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_api::error::Error;
+use tribune_api::plan::Write;
+use tribune_base::bug;
+use tribune_base::id::Uuid;
+use tribune_base::secret::Secret;
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_state::receipt::{INQUIRY_MAX, Mark};
+
+use super::{Tracking, inquiry, ratchet};
+use crate::call::Call;
+use crate::pending::RequestId;
+use crate::reply::{Reply, Restart};
+use crate::rpc::{Forward, Request};
+
+/// Stands between the clients and the components that execute their writes. The first call for a write has the id of
+/// its client. Each later one has its own, so that a late result of an earlier call finds no request.
+#[derive(Debug)]
+pub(crate) struct OwnWrites {
+    /// Each lane, with the write that uses it.
+    lanes: Vec<(Uuid, Option<Box<OwnWrite>>)>,
+    /// Invariant: the positions of the lanes without a write.
+    free: Vec<usize>,
+    /// Invariant: the position of each write, by the id of its client and by that of its call.
+    positions: BTreeMap<RequestId, usize>,
+    /// Invariant: the `wake_at` of each write that has one.
+    timers: BTreeSet<(Instant, usize)>,
+    entropy: Secret<Uuid>,
+    last_number: u64,
+    /// Counts down, because the ids of the shell count up.
+    last_call: RequestId,
+}
+
+#[derive(Debug)]
+struct OwnWrite {
+    client: RequestId,
+    /// The call in progress. `None`: the next one begins at `wake_at`.
+    call: Option<RequestId>,
+    original: Original,
+    /// Of the last attempt. `None`: a server has refused it for that.
+    tracking: Option<Tracking>,
+    /// The error of the last attempt, while its outcome is open.
+    doubt: Option<Error>,
+    /// Unlike the agent's own clock, this one goes on while the machine is suspended.
+    began: WallTime,
+    deadline: Instant,
+    wake_at: Instant,
+}
+
+/// The call of a client.
+#[derive(Debug)]
+enum Original {
+    Write(Write),
+    Forward(Forward),
+}
+
+/// What the agent has to do for a write.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // It exists only for a moment.
+pub(crate) enum Next {
+    /// Execute this call.
+    Execute(RequestId, Call),
+    /// Cancel the client's request, and tell it this.
+    GiveUp(RequestId, Error),
+}
+
+impl OwnWrites {
+    pub(crate) const fn new(entropy: Uuid) -> Self {
+        Self {
+            lanes: Vec::new(),
+            free: Vec::new(),
+            positions: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            entropy: Secret(entropy),
+            last_number: 0,
+            last_call: RequestId(u64::MAX),
+        }
+    }
+
+    /// Takes the write of a client, which waits until `deadline`. Returns the call to execute instead.
+    pub(crate) fn begin(
+        &mut self,
+        client: RequestId,
+        call: Call,
+        (began, deadline): (WallTime, Instant),
+    ) -> Call {
+        let original = if let Call::Write(write) = &call {
+            Original::Write(write.clone())
+        } else if let Call::Forward { forward, .. } = &call {
+            Original::Forward(forward.clone())
+        } else {
+            return call;
+        };
+        let at = self.free.pop().unwrap_or_else(|| {
+            self.lanes.push((ratchet(&mut self.entropy.0), None));
+            self.lanes.len() - 1
+        });
+        let tracking = self.next_attempt(at, &original, began);
+        self.lanes[at].1 = Some(Box::new(OwnWrite {
+            client,
+            call: Some(client),
+            original,
+            tracking: Some(tracking),
+            doubt: None,
+            began,
+            deadline,
+            wake_at: Instant::NEVER,
+        }));
+        self.positions.insert(client, at);
+        tracking.attach(call)
+    }
+
+    fn next_attempt(&mut self, at: usize, original: &Original, wall: WallTime) -> Tracking {
+        // With the clock, numbers also grow after a virtual machine was reset to an earlier state of its memory.
+        self.last_number = (self.last_number + 1).max(wall.0.saturating_mul(1_000));
+        let needs_seed = matches!(original, Original::Forward(Forward { request: Request::Http(it), .. })
+            if !it.path.starts_with("/v1/kv/"));
+        Tracking {
+            mark: Mark { lane: self.lanes[at].0, number: self.last_number, is_inquiry: false },
+            seed: needs_seed.then(|| Secret(ratchet(&mut self.entropy.0))),
+        }
+    }
+
+    /// The call `id` has ended. Returns the client that gets `result`, or `None` if its write goes on.
+    pub(crate) fn on_result(
+        &mut self,
+        (now, wall): (Instant, WallTime),
+        id: RequestId,
+        result: &mut Result<Reply, Error>,
+    ) -> Option<RequestId> {
+        let Some(at) = self.positions.get(&id).copied() else { return Some(id) };
+        let write = self.lanes[at].1.as_mut().expect("a position belongs to a write");
+        let client = write.client;
+        let Some(pause) = write.on_result(wall, result) else {
+            self.remove(client);
+            return Some(client);
+        };
+        if id != client {
+            self.positions.remove(&id);
+        }
+        self.timers.remove(&(write.wake_at, at));
+        (write.call, write.wake_at) = (None, write.deadline.min(now + pause));
+        self.timers.insert((write.wake_at, at));
+        None
+    }
+
+    /// The next thing that is due.
+    pub(crate) fn poll(&mut self, (now, wall): (Instant, WallTime)) -> Option<Next> {
+        let (_, at) = *self.timers.first().filter(|it| it.0 <= now)?;
+        self.timers.pop_first();
+        let mut write = self.lanes[at].1.take().expect("a timer belongs to a write");
+        let next = if write.deadline <= now {
+            Next::GiveUp(write.client, write.doubt.take().unwrap_or(Error::Timeout))
+        } else {
+            if write.doubt.is_none() && write.tracking.is_some() {
+                write.tracking = Some(self.next_attempt(at, &write.original, wall));
+            }
+            self.last_call.0 -= 1;
+            (write.call, write.wake_at) = (Some(self.last_call), write.deadline);
+            self.positions.insert(self.last_call, at);
+            self.timers.insert((write.wake_at, at));
+            Next::Execute(self.last_call, write.next_call())
+        };
+        self.lanes[at].1 = Some(write);
+        Some(next)
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.timers.first().map_or(Instant::NEVER, |it| it.0)
+    }
+
+    /// Forgets the write of a client. Returns the id of its call, if that is another one.
+    pub(crate) fn remove(&mut self, client: RequestId) -> Option<RequestId> {
+        let at = self.positions.remove(&client)?;
+        let write = self.lanes[at].1.take()?;
+        self.free.push(at);
+        self.timers.remove(&(write.wake_at, at));
+        write.call.filter(|it| *it != client).inspect(|it| _ = self.positions.remove(it))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.positions.is_empty()
+    }
+}
+
+impl OwnWrite {
+    /// Returns the pause before the next call. `None`: the client gets `result`.
+    fn on_result(&mut self, wall: WallTime, result: &mut Result<Reply, Error>) -> Option<Duration> {
+        self.tracking?;
+        let is_recent = wall <= self.began + INQUIRY_MAX / 2;
+        match (self.doubt.take(), &*result) {
+            (None, Err(it @ (Error::LeadershipLost | Error::ServerLost | Error::Timeout))) => {
+                self.doubt = (!self.original.is_repeated_by_mistake()).then(|| it.clone());
+            }
+            (None, Err(Error::NeedsUpgrade)) => self.tracking = None,
+            (Some(_), Err(Error::NotExecuted) | Ok(Reply::Restart(Restart::Refused)))
+                if is_recent && !bug!(X04) => {}
+            (
+                Some(doubt),
+                Err(Error::NotExecuted | Error::NeedsUpgrade | Error::Evicted)
+                | Ok(Reply::Restart(_)),
+            ) => {
+                *result = Err(doubt);
+                return None;
+            }
+            (Some(doubt), Err(_)) => {
+                self.doubt = Some(doubt);
+                return Some(INQUIRY_PAUSE);
+            }
+            (None, _) | (Some(_), Ok(_)) => return None,
+        }
+        Some(Duration::ZERO)
+    }
+
+    fn next_call(&self) -> Call {
+        let is_inquiry = self.doubt.is_some();
+        let call = match &self.original {
+            Original::Write(it) if is_inquiry => inquiry::entry(it.answer, it.pretty),
+            Original::Write(it) => Call::Write(it.clone()),
+            Original::Forward(it) => Call::Forward { forward: it.clone(), wait: Duration::ZERO },
+        };
+        match self.tracking {
+            Some(it) => Tracking { mark: Mark { is_inquiry, ..it.mark }, ..it }.attach(call),
+            None => call,
+        }
+    }
+}
+
+impl Original {
+    /// Planted bugs: a write that may have been executed is sent again.
+    fn is_repeated_by_mistake(&self) -> bool {
+        match self {
+            Self::Write(_) => bug!(K12),
+            Self::Forward(_) => bug!(D04),
+        }
+    }
+}
+
+/// The pause after an inquiry that has failed.
+const INQUIRY_PAUSE: Duration = Duration::from_millis(100);

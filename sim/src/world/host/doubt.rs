@@ -1,0 +1,78 @@
+//! KV-4: a write ends as unknown only in the cases that the book lists.
+
+use tribune_api::error::Error;
+use tribune_api::http::Response;
+use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_core::rpc::Request;
+use tribune_state::Format;
+
+use super::World;
+use crate::oracle::leaves_doubt;
+
+/// When a write has arrived, by the clocks of its agent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Start(Instant, WallTime);
+
+impl World {
+    /// Whether an agent asks for receipts. In some plans, every other one acts like those of earlier releases.
+    pub(super) const fn tracks_writes(&self, n: usize) -> bool {
+        self.plan.seed % 8 != 7 || n.is_multiple_of(2)
+    }
+
+    /// `None`: the request gets no receipt.
+    pub(super) fn start_of_write(&self, n: usize, request: &Request) -> Option<Start> {
+        let is_logged = matches!(request, Request::Http(it) if it.changes()
+            && !["/v1/agent/", "/v1/operator/raft/"].iter().any(|path| it.path.starts_with(path)));
+        let datacenters = [&self.oracles.primary, &self.oracles.secondary];
+        let have_receipts = datacenters[..=usize::from(self.plan.setup.secondary != 0)]
+            .iter()
+            .all(|it| Format::SECOND <= it.truth.last().state.format());
+        (is_logged && have_receipts && self.tracks_writes(n)).then(|| self.clocks(n))
+    }
+
+    fn clocks(&self, n: usize) -> Start {
+        let host = &self.hosts[n];
+        Start(host.shell.now, host.wall(host.shell.now))
+    }
+
+    pub(super) fn check_doubt(
+        &mut self,
+        n: usize,
+        Start(began, wall_before): Start,
+        request: &Request,
+        result: &Result<Response, Error>,
+    ) {
+        let Start(now, wall) = self.clocks(n);
+        let has_had_quorum = self.healed.contains(&n)
+            && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
+        let is_excused =
+            began + WRITE_MAX <= now && !has_had_quorum || wall_before + JUMP_MIN < wall;
+        let holds = is_excused || !leaves_doubt(&result.clone().unwrap_or_else(Response::from));
+        self.oracles.of(n).report.require(holds, "KV-4", || {
+            format!(
+                "host {}: {request:?} ended after {:?} with {result:?}",
+                n + 1,
+                now.since(began)
+            )
+        });
+    }
+
+    pub(super) fn count_inquiry(&mut self, result: &Result<Response, Error>) {
+        match result {
+            Ok(_) => self.access.checks.count(("KV-4", "inquiries that find their write")),
+            Err(Error::NotExecuted) => {
+                self.access.checks.count(("KV-4", "inquiries that come first"))
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// How long a write waits for a quorum.
+const WRITE_MAX: Duration = Duration::from_secs(30);
+
+/// How long an agent may take to find a server that has a quorum.
+const REACH_MAX: Duration = Duration::from_secs(15);
+
+/// After a longer jump of its wall clock, an agent does not send a write again.
+const JUMP_MIN: Duration = Duration::from_secs(60);

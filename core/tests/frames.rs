@@ -28,6 +28,7 @@ use tribune_core::subscription::{Changed, Delivery, Grant, Poll, Updates, ViewId
 use tribune_core::{PoolKind, ServerMessage};
 use tribune_raft::{Appended, Configuration, Entry, Message, Payload, Round, SnapshotMeta};
 use tribune_state::excerpt::{Subject, Update};
+use tribune_state::receipt::Mark;
 use tribune_state::{Command, Refusal, Registration, Service, Store, kv};
 
 /// Add fields and variants with new numbers only. `UPDATE_GOLDEN=1` writes the file again.
@@ -187,6 +188,9 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         query_source: QuerySource { agent: "c1".into(), ip: Some([10, 0, 0, 9].into()) },
         remote: None,
     };
+    let mark = Mark { lane: Uuid(5), number: 6, is_inquiry: false };
+    let tracking = decode(&encode(&(mark, Uuid(7)))).expect("a mark and a seed");
+    let tracked = Request::Tracked(Box::new((request.clone(), tracking)));
     let request = Request::Http(request);
     let forward = |recipient| Call::Forward(Forward { request: request.clone(), recipient });
     let question = ForwardedQuestion {
@@ -211,6 +215,10 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("forward to the leader", forward(Recipient::Leader)),
         ("forward to an agent", forward(Recipient::Agent("c1".to_owned()))),
         ("forward to a datacenter", forward(Recipient::Datacenter("dc2".into()))),
+        (
+            "forward a tracked write",
+            Call::Forward(Forward { request: tracked, recipient: Recipient::AnyServer }),
+        ),
         ("forward a DNS question", question),
         (
             "ask for a report",
@@ -259,6 +267,7 @@ fn results() -> impl Iterator<Item = (&'static str, Result<Reply, RpcError>)> {
         ("keyring operation", Ok(Reply::Keyring(KeyringOperation::Use("key".into())))),
         ("exchanged", Ok(Reply::Exchange { pool: PoolKind::Lan, payload })),
         ("error", Err(RpcError::NoLeader)),
+        ("not executed", Err(RpcError::NotExecuted)),
     ]
     .into_iter()
 }

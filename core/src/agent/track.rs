@@ -41,8 +41,8 @@ impl Agent {
             return it.changes() && self.cx.keeps_receipts(recipient);
         }
         let (Call::Write(_), Some(server)) = (call, &self.server) else { return false };
-        // A lone voter fails only together with the connections of its clients.
-        !server.raft().configuration().is_lone_voter(server.raft().id())
+        // A single server fails only together with the connections of its clients.
+        !(server.raft().is_leader() && server.raft().configuration().members().nth(1).is_none())
             && (Format::SECOND <= server.store().view().format()
                 || Format::SECOND <= self.cx.announced_format())
     }

@@ -48,7 +48,7 @@ pub struct Attempt {
     /// How often the leader has refused the write.
     pub(crate) refusals: u8,
     pub(super) tracking: Option<Box<Tracking>>,
-    pub(super) accessor: Option<Uuid>,
+    pub(crate) accessor: Option<Uuid>,
     /// For a bootstrap, the shell sets this to the index in the reset file.
     pub bootstrap_reset: Index,
     /// Why the request is permitted only in the permissive mode. The shell reports this as
@@ -302,7 +302,10 @@ impl<A: Answers> Arrival<'_, A> {
         self.route(&Request { token, ..request.clone() }, plan, caller, new_id)
     }
 
-    fn without_local<'a>(&self, token: Option<Secret<&'a str>>) -> Option<Secret<&'a str>> {
+    pub(crate) fn without_local<'a>(
+        &self,
+        token: Option<Secret<&'a str>>,
+    ) -> Option<Secret<&'a str>> {
         token.filter(|it| {
             self.view.snapshot.token(&it.digest()).is_none_or(|(row, _)| row.is_global())
         })

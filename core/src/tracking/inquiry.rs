@@ -1,5 +1,5 @@
 //! The steps of an inquiry at a server. It has the request of the write, which says where that went and what form its
-//! response has. It needs no token: the write may have deleted that, and only its agent knows the lane.
+//! response has. Its token serves only the audit log: the write may have deleted it, and only its agent knows the lane.
 
 use tribune_acl::Caller;
 use tribune_api::acl;
@@ -25,13 +25,19 @@ impl<A: Answers> Arrival<'_, A> {
         &self,
         request: &Request<'_>,
         tracking: Tracking,
-        attempt: &Attempt,
+        attempt: &mut Attempt,
     ) -> Result<Call, Error> {
         let (state, context) = (&self.view.snapshot, &*self.view.context);
         let is_across = matches!(self.from, Some(Recipient::Datacenter(_)));
         let is_absent_here = attempt.refusals != 0;
-        let (request, new_id) =
-            (&Request { token: None, ..request.clone() }, &mut tracking.ids(Uuid::default));
+        let token = request.token.map(|it| it.digest());
+        let caller = self.view.caller(token, self.now);
+        attempt.accessor = caller.and_then(|it| it.accessor).or(attempt.accessor);
+        if context.acl.is_on() && attempt.accessor.is_none() && !self.is_confirmed(attempt) {
+            return Ok(Call::Confirm(token));
+        }
+        let request = &Request { token: self.without_local(request.token), ..request.clone() };
+        let new_id = &mut tracking.ids(Uuid::default);
         let step = match plan::plan(request, &Caller::UNRESTRICTED, context) {
             Plan::Remote(there) if !is_across => {
                 let request = rpc::Request::Http(request.to_owned(&context.node));

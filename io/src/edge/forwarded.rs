@@ -184,10 +184,15 @@ async fn answer_inquiry(
     let mut attempt = Attempt::default();
     loop {
         let parsed = memory::cost_of_parsing(request).map(take).transpose()?;
-        let call = agent.arrival(&agent.view(), Some(from)).inquiry(request, tracking, &attempt)?;
+        let call =
+            agent.arrival(&agent.view(), Some(from)).inquiry(request, tracking, &mut attempt)?;
         drop(parsed);
         let reply = agent.submit_within(call, Some(wait)).await?;
-        let tribune_core::Reply::Restart(reason) = reply else { return Ok(reply.into()) };
+        let tribune_core::Reply::Restart(reason) = reply else {
+            let mut answer = Answer::from(reply);
+            attempt.finish(&mut answer.response);
+            return Ok(answer);
+        };
         attempt.restart(reason);
     }
 }

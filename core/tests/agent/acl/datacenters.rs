@@ -15,7 +15,7 @@ fn datacenters(down_policy: DownPolicy) -> World {
     with_primary_servers(1, down_policy)
 }
 
-fn with_primary_servers(count: u128, down_policy: DownPolicy) -> World {
+pub(super) fn with_primary_servers(count: u128, down_policy: DownPolicy) -> World {
     let mut world = World::of_datacenters(&[count, 1]);
     (1..=count).for_each(|it| world.configure(&format!("n{it}"), closed()));
     world.join_wan("b1", "n1");

@@ -3,6 +3,7 @@
 mod agents;
 mod clients;
 mod datacenters;
+mod exactly_once;
 mod leave;
 mod matrix;
 mod pages;

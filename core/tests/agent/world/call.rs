@@ -142,6 +142,12 @@ impl World {
         self.input(to, Input::ConnectionClosed { connection });
     }
 
+    /// The calls of `at` lose their responses. Their recipients do not notice that, and go on with them.
+    pub fn lose_responses(&mut self, at: &str) {
+        let connection = self.connection_of(at);
+        self.break_calls(|id, _| id.connection == connection);
+    }
+
     /// Ends the calls that `which` selects, because their connections are lost.
     pub(super) fn break_calls(&mut self, which: impl Fn(&IncomingId, &str) -> bool) {
         let broken: Vec<_> = self.pending.extract_if(.., |id, it| which(id, it)).collect();

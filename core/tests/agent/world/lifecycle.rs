@@ -25,6 +25,7 @@ impl World {
         let seed = u64::try_from(number).unwrap() << 32 | host.incarnation;
         host.stopped = false;
         let agent = host.agent.insert(Agent::new(config, restored, seed, now));
+        agent.track_writes(tribune_base::id::Uuid(seed.into()));
         if let Some(tls) = self.tls {
             agent.handle(now, Input::Security(Box::new(Security { tls, ..Security::default() })));
         }
@@ -33,9 +34,13 @@ impl World {
 
     /// Starts a client agent called `c<number>`, which has not joined a pool.
     pub fn add_client(&mut self, number: u128) -> String {
+        self.add_client_in(1, number)
+    }
+
+    pub fn add_client_in(&mut self, datacenter: u8, number: u128) -> String {
         let name = format!("c{number}");
         let mut host = Host::new(100 + number);
-        host.is_client = true;
+        (host.is_client, host.datacenter) = (true, datacenter);
         self.hosts.insert(name.clone(), host);
         self.start(&name);
         name

@@ -10,7 +10,9 @@ use tribune_api::query::QuerySource;
 use tribune_base::id::{Index, Uuid};
 use tribune_base::time::Duration;
 use tribune_core::rpc::{self, Recipient};
-use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, Uncached};
+use tribune_core::{
+    Answer, Arrival, Attempt, Call, Input, Reply, RequestId, Step, Tracking, Uncached,
+};
 use tribune_state::Command;
 
 use super::{World, register_call, stale, write_call};
@@ -22,6 +24,7 @@ pub type Ticket = (String, RequestId);
 pub(super) struct InProgress {
     request: rpc::Request,
     from: Option<(Recipient, Duration)>,
+    tracking: Option<Tracking>,
     attempt: Attempt,
 }
 
@@ -94,7 +97,12 @@ impl World {
         from: Option<(&Recipient, Duration)>,
     ) {
         let from = from.map(|(recipient, wait)| (recipient.clone(), wait));
-        self.attempt(name, id, InProgress { request, from, attempt: Attempt::default() });
+        let (request, tracking) = request.detach();
+        self.attempt(
+            name,
+            id,
+            InProgress { request, from, tracking, attempt: Attempt::with(tracking) },
+        );
     }
 
     fn attempt(&mut self, name: &str, id: RequestId, mut it: InProgress) {
@@ -103,6 +111,18 @@ impl World {
             Arrival { from, view: &self.agent(name).view(), now: self.now, answers: &Uncached };
         let mut ids = (u128::from(id.0) << 96..).map(Uuid::from_entropy);
         let step = match &it.request {
+            rpc::Request::Http(request)
+                if let Some(tracking) = it.tracking.filter(|it| it.is_inquiry()) =>
+            {
+                match arrival.inquiry(&request.as_request(), tracking, &mut it.attempt) {
+                    Ok(call) => Step::Submit(call),
+                    Err(error) => {
+                        self.requests.insert(id, it);
+                        return self.finish(name, id, Err(error));
+                    }
+                }
+            }
+            rpc::Request::Tracked(_) => unreachable!("the tracking is detached"),
             rpc::Request::Http(request) => {
                 arrival.step(&request.as_request(), &mut it.attempt, &mut || ids.next().unwrap())
             }
@@ -129,6 +149,7 @@ impl World {
 
     /// Sends the result of a request to its client, or to the agent that has forwarded it.
     pub(super) fn finish(&mut self, name: &str, id: RequestId, result: Result<Reply, Error>) {
+        let tracking = self.requests.get(&id).and_then(|it| it.tracking);
         let result = match (result, self.requests.remove(&id)) {
             (Ok(Reply::Restart(reason)), Some(mut it)) => {
                 it.attempt.restart(reason);
@@ -142,7 +163,12 @@ impl World {
         };
         let host = self.hosts.get_mut(name).unwrap();
         if let Some(call) = host.forwarded.remove(&id) {
-            return self.respond_to(name, call, rpc::Reply::to_forward(result));
+            let result = if let Some(it) = tracking {
+                it.to_forward(result)
+            } else {
+                rpc::Reply::to_forward(result)
+            };
+            return self.respond_to(name, call, result);
         }
         let before = host.replies.insert(id, result.unwrap_or_else(Response::from));
         assert_eq!(before, None, "{id:?} was answered twice");

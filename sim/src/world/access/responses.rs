@@ -226,7 +226,19 @@ impl Access {
     }
 
     fn check_accessor(&mut self, request: &Request, verdict: &Verdict, response: &Response) {
+        // The server that answers an inquiry about a write no longer knows a token that has ended since.
+        let (state, has_expiry) = (
+            self.logs[request.datacenter].state(Index(u64::MAX)),
+            |it: &tribune_state::acl::Token| it.expires.is_some(),
+        );
+        let may_have_ended = |it: Token| {
+            state.token(&it.secret().digest()).and_then(|it| it.0.token()).is_none_or(has_expiry)
+        };
         let is_optional = !self.has_tokens()
+            || !self.is_calm
+                && response.status != 403
+                && request.token.is_some_and(may_have_ended)
+                && (request.action.is_write() || matches!(request.action, Action::Manage(_)))
             || request.may_be_permissive
             || *verdict == Verdict::UnknownToken
             || matches!(request.action, Action::Dns(_));

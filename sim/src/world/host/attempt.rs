@@ -87,7 +87,7 @@ impl World {
             Request::Http(http)
                 if let Some(tracking) = it.tracking.filter(|it| it.is_inquiry()) =>
             {
-                match arrival.inquiry(&http.as_request(), tracking, &it.attempt) {
+                match arrival.inquiry(&http.as_request(), tracking, &mut it.attempt) {
                     Ok(call) => Step::Submit(call),
                     Err(error) => return self.finish(n, sender, &it, Err(error)),
                 }

@@ -2,16 +2,18 @@
 
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_base::time::{Duration, Instant, WallTime};
+use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::Request;
 use tribune_state::Format;
 
 use super::World;
 use crate::oracle::leaves_doubt;
+use crate::plan::{Errand, Fault};
+use crate::time::SimTime;
 
-/// When a write has arrived, by the clocks of its agent.
+/// When a write has arrived, by the clock of its agent and by that of the world.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start(Instant, WallTime);
+pub(super) struct Start(Instant, SimTime);
 
 impl World {
     /// Whether an agent asks for receipts. In some plans, every other one acts like those of earlier releases.
@@ -27,27 +29,29 @@ impl World {
         let have_receipts = datacenters[..=usize::from(self.plan.setup.secondary != 0)]
             .iter()
             .all(|it| Format::SECOND <= it.truth.last().state.format());
-        (is_logged && have_receipts && self.tracks_writes(n)).then(|| self.clocks(n))
-    }
-
-    fn clocks(&self, n: usize) -> Start {
-        let host = &self.hosts[n];
-        Start(host.shell.now, host.wall(host.shell.now))
+        (is_logged && have_receipts && self.tracks_writes(n))
+            .then(|| Start(self.hosts[n].shell.now, self.now))
     }
 
     pub(super) fn check_doubt(
         &mut self,
         n: usize,
-        Start(began, wall_before): Start,
+        Start(began, since): Start,
         request: &Request,
         result: &Result<Response, Error>,
     ) {
-        let Start(now, wall) = self.clocks(n);
+        if !leaves_doubt(&result.clone().unwrap_or_else(Response::from)) {
+            return;
+        }
+        let now = self.hosts[n].shell.now;
+        let was_set =
+            self.plan.items.iter().filter(|it| (since..=self.now).contains(&it.at)).any(|it| {
+                matches!(it.what, Fault::Step { host, .. } if host == n)
+                    || matches!(it.what, Fault::Errand(Errand::Age(_)))
+            });
         let has_had_quorum = self.healed.contains(&n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
-        let is_excused =
-            began + WRITE_MAX <= now && !has_had_quorum || wall_before + JUMP_MIN < wall;
-        let holds = is_excused || !leaves_doubt(&result.clone().unwrap_or_else(Response::from));
+        let holds = began + WRITE_MAX <= now && !has_had_quorum || was_set;
         self.oracles.of(n).report.require(holds, "KV-4", || {
             format!(
                 "host {}: {request:?} ended after {:?} with {result:?}",
@@ -73,6 +77,3 @@ const WRITE_MAX: Duration = Duration::from_secs(30);
 
 /// How long an agent may take to find a server that has a quorum.
 const REACH_MAX: Duration = Duration::from_secs(15);
-
-/// After a longer jump of its wall clock, an agent does not send a write again.
-const JUMP_MIN: Duration = Duration::from_secs(60);

@@ -1,0 +1,142 @@
+//! Writes whose response is lost, at each moment of their way.
+
+use serde_json::{Value, json};
+use tribune_api::acl::DownPolicy;
+use tribune_api::http::Method::{self, Delete, Post, Put};
+use tribune_base::time::Duration;
+
+use super::datacenters::with_primary_servers;
+use super::{ROOT, cluster, text};
+use crate::world::{World, secs};
+
+/// A client of the agent `c9`. The agent `at` loses the responses to its calls, `after` the start of each write.
+struct Client<'a> {
+    world: &'a mut World,
+    token: &'a str,
+    at: &'a str,
+    after: Duration,
+}
+
+impl Client<'_> {
+    fn write(&mut self, method: Method, target: &str, body: &Value) -> Value {
+        let sent = self.world.begin("c9", self.token, method, target, &body.to_string());
+        self.world.run(self.after);
+        self.world.lose_responses(self.at);
+        let response = self.world.end(sent);
+        assert_eq!(response.status, 200, "{target} after {:?}: {}", self.after, text(&response));
+        serde_json::from_slice(&response.body).unwrap_or_default()
+    }
+
+    fn read(&mut self, token: &str, target: &str) -> Value {
+        serde_json::from_slice(&self.world.get("c9", token, target).body).unwrap_or_default()
+    }
+
+    /// Creates a row. `list` must gain that one, with the `id` of the response.
+    fn create(
+        &mut self,
+        (method, target): (Method, &str),
+        body: &Value,
+        [list, id]: [&str; 2],
+    ) -> Value {
+        let before = self.read(self.token, list).as_array().unwrap().clone();
+        let created = self.write(method, target, body);
+        let after = self.read(self.token, list);
+        let new = after.as_array().unwrap().iter().filter(|it| !before.contains(it));
+        assert_eq!(
+            Vec::from_iter(new.map(|it| &it[id])),
+            [&created[id]],
+            "{target} after {:?}",
+            self.after
+        );
+        created
+    }
+
+    /// Creates a token, whose secret must work in its datacenter.
+    fn create_token(&mut self, target: &str, body: &Value, dc: &str) -> String {
+        let token =
+            self.create((Put, target), body, [&format!("acl/tokens?dc={dc}"), "AccessorID"]);
+        let own =
+            self.read(token["SecretID"].as_str().unwrap(), &format!("acl/token/self?dc={dc}"));
+        assert_eq!(own["AccessorID"], token["AccessorID"]);
+        format!("acl/token/{}", token["AccessorID"].as_str().unwrap())
+    }
+
+    fn write_each_kind(&mut self, n: u64) {
+        let (key, none) = (format!("kv/a{n}?dc=dc1"), &Value::Null);
+        assert_eq!([0; 2].map(|_| self.write(Put, &format!("{key}&cas=0"), none)), [true, false]);
+        let session = self.create(
+            (Put, "session/create?dc=dc1"),
+            &json!({ "Node": "n1" }),
+            ["session/list?dc=dc1", "ID"],
+        );
+        for verb in ["acquire", "release"] {
+            assert_eq!(
+                self.write(Put, &format!("{key}&{verb}={}", session["ID"].as_str().unwrap()), none),
+                true
+            );
+        }
+        let row = self.read(self.token, &key)[0].take();
+        let take =
+            json!(["get", "delete"].map(|it| json!({ "KV": { "Verb": it, "Key": row["Key"] } })));
+        assert_eq!(self.write(Put, "txn?dc=dc1", &take)["Results"], json!([{ "KV": row }]));
+        self.create(
+            (Post, "query?dc=dc1"),
+            &json!({ "Service": { "Service": "web" } }),
+            ["query?dc=dc1", "ID"],
+        );
+
+        self.create(
+            (Put, "acl/policy"),
+            &json!({ "Name": format!("a{n}") }),
+            ["acl/policies?dc=dc1", "ID"],
+        );
+        let id = |first| format!("{first}{n:07}-0000-4000-8000-000000000000");
+        self.create_token("acl/token", &json!({ "AccessorID": id('a') }), "dc1");
+        self.create_token("acl/token", &json!({ "SecretID": id('b') }), "dc1");
+        let token = self.create_token("acl/token", &json!({}), "dc1");
+        self.create_token(&format!("{token}/clone"), &json!({}), "dc1");
+        assert_eq!(self.write(Put, &token, &json!({ "Description": "b" }))["Description"], "b");
+        assert_eq!(self.write(Delete, &token, none), true);
+    }
+}
+
+#[test]
+fn each_kind_of_write_takes_effect_once_and_gets_its_real_response() {
+    let world = &mut cluster();
+    for n in 0..12 {
+        Client { world, token: ROOT, at: "c9", after: Duration::from_millis(n) }.write_each_kind(n);
+    }
+}
+
+#[test]
+fn writes_from_a_secondary_datacenter_do_so_too() {
+    let world = &mut with_primary_servers(3, DownPolicy::ExtendCache);
+    let client = world.add_client_in(2, 9);
+    world.join(&client, "b1");
+    let token =
+        world.manage(Put, "acl/token", &json!({ "Policies": [{ "Name": "global-management" }] }));
+    let token = token["SecretID"].as_str().unwrap();
+    for (n, at) in (0..16).zip(["c9", "b1"].into_iter().cycle()) {
+        // The replication of tokens has lost its responses, too.
+        world.run(secs(20));
+        let mut client = Client { world, token, at, after: Duration::from_millis(n * n / 4) };
+        client.create_token("acl/token", &json!({ "Local": true }), "dc2");
+        client.write_each_kind(n);
+    }
+}
+
+#[test]
+fn a_server_that_wakes_up_does_not_pass_on_a_write_that_another_one_has_executed() {
+    for frozen in ["n1", "n2", "n3"] {
+        let mut world = cluster();
+        world.pause(frozen);
+        let first = world.begin("c9", ROOT, Put, "kv/a", "1");
+        world.run(secs(2));
+        world.lose_responses("c9");
+        assert_eq!(text(&world.end(first)), "true");
+        assert_eq!(text(&world.send("c9", ROOT, Put, "kv/a", "2")), "true");
+        world.resume(frozen);
+        world.run(secs(5));
+        assert_eq!(text(&world.get("c9", ROOT, "kv/a?raw")), "2");
+    }
+}

@@ -21,8 +21,8 @@ pub enum Output {
     /// Deliver a message. The protocol tolerates loss, duplication and reordering.
     Send { to: ServerId, message: Message },
 
-    /// Try to connect to the server within `timeout`, in a way that succeeds even while its process is
-    /// suspended. Then call [`Node::probed`](crate::Node::probed).
+    /// Try to reach the server within about `timeout`, in a way that succeeds even while its process is
+    /// busy. Then call [`Node::probed`](crate::Node::probed).
     Probe { to: ServerId, id: ProbeId, timeout: Duration },
 
     /// Apply these entries to the replicated state, in order.

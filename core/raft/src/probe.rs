@@ -1,13 +1,13 @@
-//! A follower probes the host of a silent leader, and starts an election early if it is unreachable.
+//! A follower probes a silent leader, and starts an election early if it is unreachable.
 //!
-//! Silence alone does not distinguish a failed leader from one that waits for a processor or a disk. An
-//! attempt to connect does, because the operating system answers it without the help of the process:
+//! Silence alone does not distinguish a failed leader from one that waits for a processor or a disk. A
+//! probe does, because the operating system and a thread without other work answer it:
 //!
-//! | The leader | The connection | The follower waits for |
+//! | The leader | The probe | The follower waits for |
 //! | --- | --- | --- |
-//! | is busy or suspended | is accepted | the election timeout |
+//! | is busy | is answered | the election timeout |
 //! | has crashed | is refused | the end of its promise |
-//! | has lost its network or its power | times out repeatedly | the end of its promise |
+//! | is frozen, or has lost its network or its power | times out repeatedly | the end of its promise |
 //!
 //! A result may be wrong, so it never shortens [the promise](crate#the-lease). Each voter probes for
 //! itself, so a leader is replaced early only if a majority cannot reach it.
@@ -26,7 +26,7 @@ pub struct ProbeId(pub u64);
 /// The result of an [`Output::Probe`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ProbeResult {
-    /// The host has accepted the connection, or the attempt has failed for a local reason.
+    /// The server has answered, or the attempt has failed for a local reason.
     Inconclusive,
     /// The host or the network has refused the connection.
     Refused,

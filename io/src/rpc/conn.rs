@@ -1,27 +1,29 @@
 //! An outgoing connection to another agent. It carries requests and messages to the peer, and responses
 //! back. It is opened when there is a frame to send.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 use tribune_base::cbor;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, Role, RpcError};
+use tribune_core::rpc::{CallId, Channel, Frame, Group, Peer, Reply, Role, RpcError};
 
 use super::duplex::{Duplex, Progress};
 use super::frame;
 use super::handshake::{Policy, Remote, Session};
 use super::pool::{CallResult, Kind, Queued};
 use super::preamble::{HandshakeError, HandshakeRefusal};
-use super::{Limits, Rpc};
+use super::{Limits, Rpc, probe};
 use crate::account::Account;
 use crate::net::Net;
 use crate::tls::Stream;
@@ -37,8 +39,14 @@ pub(super) struct Conn<N> {
     results: mpsc::UnboundedSender<CallResult>,
     /// Frames that were taken from `queue` and are not sent yet.
     waiting: VecDeque<Queued>,
-    /// Requests that were sent and have no response yet.
-    pending: BTreeSet<CallId>,
+    /// Requests that were sent and have no response yet, and whether each is a poll.
+    pending: BTreeMap<CallId, bool>,
+    /// Whether the peer has promised in the last handshake to answer probes.
+    pub(super) answers_probes: Arc<AtomicBool>,
+    /// Whether any handshake has succeeded.
+    knows_peer: bool,
+    /// How long the peer's host took to accept the last connection.
+    round_trip: Duration,
     /// Whether this connection only waits for the responses to `pending`.
     is_retired: bool,
     rng: Rng,
@@ -67,7 +75,7 @@ impl<N: Net> Conn<N> {
         (queue, results): (mpsc::Receiver<Queued>, mpsc::UnboundedSender<CallResult>),
         rng: Rng,
     ) -> Self {
-        let (waiting, pending) = (VecDeque::new(), BTreeSet::new());
+        let (waiting, pending) = (VecDeque::new(), BTreeMap::new());
         Self {
             net,
             rpc,
@@ -77,6 +85,9 @@ impl<N: Net> Conn<N> {
             results,
             waiting,
             pending,
+            answers_probes: Arc::default(),
+            knows_peer: false,
+            round_trip: Duration::ZERO,
             is_retired: false,
             rng,
         }
@@ -93,7 +104,8 @@ impl<N: Net> Conn<N> {
             }
             match self.connect().await {
                 Ok(Session { stream, incoming, remote }) => {
-                    failures = 0;
+                    (failures, self.knows_peer) = (0, true);
+                    self.answers_probes.store(remote.preamble.answers_probes(), Ordering::Relaxed);
                     let (mut duplex, rpc) = (Duplex::new(stream, incoming), self.rpc.clone());
                     match self.carry(&mut duplex, &remote, rpc.outdated(&remote)).await {
                         Ended::Done => {
@@ -134,7 +146,7 @@ impl<N: Net> Conn<N> {
     }
 
     fn fail_pending(&mut self) {
-        for id in std::mem::take(&mut self.pending) {
+        for id in std::mem::take(&mut self.pending).into_keys() {
             self.report(id, RpcError::ConnectionLost);
         }
     }
@@ -146,6 +158,7 @@ impl<N: Net> Conn<N> {
         let mut retired =
             Self::new(self.net.clone(), self.rpc.clone(), to, (queue, self.results.clone()), rng);
         (retired.pending, retired.is_retired) = (std::mem::take(&mut self.pending), true);
+        retired.round_trip = self.round_trip;
         tokio::spawn(async move {
             retired.carry(&mut duplex, &remote, sleep(RETIRED_MAX)).await;
             retired.fail_pending();
@@ -154,7 +167,7 @@ impl<N: Net> Conn<N> {
     }
 
     /// Connects to the peer, with TLS if both sides have it.
-    async fn connect(&self) -> Result<Session<N::Stream>, HandshakeError> {
+    async fn connect(&mut self) -> Result<Session<N::Stream>, HandshakeError> {
         let policy = self.rpc.policy();
         let settings = &policy.tls.settings;
         if policy.tls.can_connect() {
@@ -179,27 +192,67 @@ impl<N: Net> Conn<N> {
     }
 
     async fn open(
-        &self,
+        &mut self,
         policy: &Policy,
         uses_tls: bool,
     ) -> Result<Session<N::Stream>, HandshakeError> {
-        let handshake =
-            self.rpc.open(policy, self.dial().await?, uses_tls, self.channel == Channel::Wan);
-        let session =
-            timeout(self.rpc.0.limits.silence_max, handshake).await.map_err(timed_out)??;
+        let stream = self.dial().await?;
+        let handshake = self.rpc.open(policy, stream, uses_tls, self.channel == Channel::Wan);
+        let is_alive = async {
+            sleep(PROBE_DELAY + self.round_trip * 4).await;
+            probe::is_alive(&self.net, &self.address, self.patience()).await
+        };
+        let session = tokio::select! {
+            biased;
+            result = timeout(self.rpc.0.limits.silence_max, handshake) => result.map_err(timed_out)??,
+            false = is_alive, if self.probes_handshake() => {
+                return Err(HandshakeError::Io(io::ErrorKind::TimedOut.into()));
+            }
+        };
         let server = session.remote.preamble.server.0;
         debug!(target: "rpc", peer = %self.address, %server, tls = uses_tls, "connected");
         Ok(session)
     }
 
+    /// Whether a call waits for a server that may answer probes. An unknown one is probed too: if it is a busy server
+    /// of an earlier release, calls that were never sent go to another one a little sooner.
+    fn probes_handshake(&self) -> bool {
+        let calls_server = |it: &Queued| {
+            matches!(
+                (it.kind, &it.recipients),
+                (Kind::Request(_), Some(Group::Servers | Group::Datacenter(_)))
+            )
+        };
+        self.rpc.0.probes.load(Ordering::Relaxed)
+            && (self.answers_probes.load(Ordering::Relaxed)
+                || !self.knows_peer && self.waiting.iter().any(calls_server))
+    }
+
+    /// How long the peer may take to answer a probe, which needs two round trips.
+    fn patience(&self) -> Duration {
+        let least = if self.channel == Channel::Wan { PATIENCE * 2 } else { PATIENCE };
+        least.max(self.round_trip * 4)
+    }
+
+    /// The longest time without a frame while responses are expected.
+    fn keepalive_max(&self, probes: bool) -> Duration {
+        let max = self.rpc.0.limits.keepalive_max;
+        let is_urgent = probes && self.pending.values().any(|is_poll| !is_poll);
+        if is_urgent { max.min(URGENT_KEEPALIVE) } else { max }
+    }
+
     /// Resolves the address of the peer, and tries each result.
-    async fn dial(&self) -> io::Result<N::Stream> {
+    async fn dial(&mut self) -> io::Result<N::Stream> {
         let Limits { resolve_max, connect_max, .. } = self.rpc.0.limits;
         let found = timeout(resolve_max, self.net.resolve(&self.address)).await;
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for addr in found.map_err(timed_out)?? {
+            let start = Instant::now();
             match timeout(connect_max, self.net.connect(addr)).await.map_err(timed_out).flatten() {
-                Ok((stream, _)) => return Ok(stream),
+                Ok((stream, _)) => {
+                    self.round_trip = start.elapsed().min(connect_max);
+                    return Ok(stream);
+                }
                 Err(error) => last = error,
             }
         }
@@ -217,6 +270,10 @@ impl<N: Net> Conn<N> {
         let (limits, account) = (self.rpc.0.limits, self.rpc.account());
         // The time when the last frame was sent, and the time of the first frame since the peer's last bytes.
         let (mut sent_at, mut silent_since) = (Instant::now(), None);
+        let may_probe =
+            self.rpc.0.probes.load(Ordering::Relaxed) && remote.preamble.answers_probes();
+        // The task that probes the silent peer, and ends to give it up.
+        let mut probing = JoinSet::new();
         loop {
             match self.receive(&mut duplex.incoming, remote, &account) {
                 Ok(true) => account.let_arrivals_pass().await,
@@ -228,34 +285,46 @@ impl<N: Net> Conn<N> {
             }
             if self.fill(&mut duplex.outgoing, &remote.peer) {
                 sent_at = Instant::now();
-            } else if !self.pending.is_empty() && sent_at + limits.keepalive_max <= Instant::now() {
+            } else if !self.pending.is_empty()
+                && sent_at + self.keepalive_max(may_probe) <= Instant::now()
+            {
                 frame::put(&cbor::encode(&Frame::Keepalive), &mut duplex.outgoing);
                 sent_at = Instant::now();
             }
             if !duplex.outgoing.is_empty() {
                 silent_since = silent_since.or_else(|| Some(Instant::now()));
             }
+            let probes = may_probe && !self.pending.is_empty();
             let deadline = match silent_since {
+                Some(since) if probes => since + limits.keepalive_min + PROBE_DELAY,
                 Some(since) => since + limits.silence_max,
                 None if self.pending.is_empty() => sent_at + limits.idle_max,
-                None => sent_at + limits.keepalive_max,
+                None => sent_at + self.keepalive_max(may_probe),
             };
             tokio::select! {
                 biased;
                 () = &mut outdated => return Ended::Outdated,
                 progress = duplex.progress() => match progress {
                     Ok(Progress::Written) => {}
-                    Ok(Progress::Read) => silent_since = None,
+                    Ok(Progress::Read) if probing.is_empty() => silent_since = None,
+                    Ok(Progress::Read) => (silent_since, probing) = (None, JoinSet::new()),
                     Ok(Progress::Closed) => {
                         return Ended::Broken(io::ErrorKind::UnexpectedEof.into());
                     }
                     Err(error) => return Ended::Broken(error),
                 },
+                _ = probing.join_next(), if !probing.is_empty() => {
+                    return Ended::Broken(io::ErrorKind::TimedOut.into());
+                }
                 frame = self.queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
                     let Some(frame) = frame else { return Ended::Done };
                     self.waiting.push_back(frame);
                 }
-                () = sleep_until(deadline) => match silent_since {
+                () = sleep_until(deadline), if probing.is_empty() => match silent_since {
+                    Some(_) if probes => {
+                        let (net, address) = (self.net.clone(), Arc::clone(&self.address));
+                        probing.spawn(probe::outwait(net, address, self.patience()));
+                    }
                     Some(_) => return Ended::Broken(io::ErrorKind::TimedOut.into()),
                     None if self.pending.is_empty() => return Ended::Idle,
                     None => {}
@@ -280,7 +349,7 @@ impl<N: Net> Conn<N> {
                     if let Ok(Reply::Response(response)) = &mut result {
                         is_long |= account.on_arrival(&mut response.body);
                     }
-                    if self.pending.remove(&id) {
+                    if self.pending.remove(&id).is_some() {
                         // Only the handshake of a server tells this agent that it is evicted.
                         let result = result.map_err(|it| {
                             if it == RpcError::Evicted { RpcError::Denied } else { it }
@@ -310,7 +379,7 @@ impl<N: Net> Conn<N> {
                 continue;
             }
             match queued.kind {
-                Kind::Request(id) => _ = self.pending.insert(id),
+                Kind::Request(id) => _ = self.pending.insert(id, queued.is_poll),
                 Kind::Cancel(id) => _ = self.pending.remove(&id),
                 Kind::Message if queued.is_late(now, &limits) => {
                     self.rpc.counts().dropped_late.add(1);
@@ -413,3 +482,12 @@ fn timed_out(_: Elapsed) -> io::Error {
 
 /// How long a retired connection waits for responses. Only blocking queries take longer, and they are repeated.
 const RETIRED_MAX: Duration = Duration::from_secs(35);
+
+/// How late an answer may be before the server is probed.
+const PROBE_DELAY: Duration = Duration::from_millis(100);
+
+/// How long a near server of this datacenter may take to answer a probe.
+const PATIENCE: Duration = Duration::from_millis(750);
+
+/// With keepalives at this interval, a blocking query leaves a frozen server within two seconds.
+const URGENT_KEEPALIVE: Duration = Duration::from_millis(500);

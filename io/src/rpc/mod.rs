@@ -42,6 +42,10 @@
 //! responses, it sends a keepalive every [`Limits::keepalive_max`]. TCP alone would need minutes to
 //! detect that a peer has crashed.
 //!
+//! [With probes](Rpc::with_probes), a dialer that waits for responses asks a silent server for a sign of life
+//! instead, if the server's preamble promises one. It also sends its keepalives more often, unless it waits only
+//! for a poll, as thousands of idle agents do.
+//!
 //! # Damaged and malicious input
 //!
 //! * `len` is compared with [`Limits::frame_len_max`] first. A long frame then gets a buffer of its own length,
@@ -63,6 +67,7 @@ mod handshake;
 mod pool;
 pub mod preamble;
 mod probe;
+mod reception;
 mod refusal;
 mod serve;
 mod strangers;
@@ -70,7 +75,7 @@ mod strangers;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
@@ -89,6 +94,7 @@ use preamble::OwnPreamble;
 
 pub use pool::{CallResult, Pool};
 pub use preamble::Preamble;
+pub use reception::{AgentNet, Port};
 pub use refusal::GossipNetworks;
 pub use serve::{Received, Responses, Server};
 
@@ -106,6 +112,8 @@ struct Shared {
     enrollments: OnceLock<Enrollments>,
     protection: OnceLock<Arc<Protection>>,
     refusals: refusal::Refusals,
+    /// Whether connections probe a server that owes an answer.
+    probes: AtomicBool,
 }
 
 impl Rpc {
@@ -123,7 +131,15 @@ impl Rpc {
             enrollments,
             protection,
             refusals,
+            probes: AtomicBool::new(false),
         }))
+    }
+
+    /// Sets whether connections probe silent servers, to leave frozen ones sooner and busy ones later.
+    #[must_use]
+    pub fn with_probes(self, probes: bool) -> Self {
+        self.0.probes.store(probes, Ordering::Relaxed);
+        self
     }
 
     /// Changes the settings of TLS, also for existing connections.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::JoinSet;
@@ -10,12 +10,13 @@ use tokio::time::Instant;
 use tracing::error;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
-use tribune_core::rpc::{CallId, Channel, Frame, Group, Reply, RpcError};
+use tribune_core::rpc::{Call, CallId, Channel, Frame, Group, Reply, RpcError};
 use tribune_raft::ProbeResult;
 
 use super::conn::Conn;
 use super::frame::Payload;
-use super::{Limits, Rpc, probe};
+use super::probe::{self, Subject};
+use super::{Limits, Rpc};
 use crate::net::Net;
 
 /// Sends frames to other agents. No method waits for a peer.
@@ -38,6 +39,8 @@ struct Queue {
     frames: mpsc::Sender<Queued>,
     /// The number of bytes in `frames`.
     bytes: Arc<AtomicUsize>,
+    /// Whether the peer has promised in the last handshake to answer probes.
+    answers_probes: Arc<AtomicBool>,
 }
 
 /// A frame that waits for its connection. Dropping it subtracts its length from the queue's bytes.
@@ -48,6 +51,7 @@ pub(super) struct Queued {
     /// The length of the payload before it is sent.
     len: usize,
     pub(super) kind: Kind,
+    pub(super) is_poll: bool,
     /// The agents that may receive the frame. `None`: all.
     pub(super) recipients: Option<Group<String>>,
     bytes: Arc<AtomicUsize>,
@@ -91,7 +95,10 @@ impl<N: Net> Pool<N> {
         report: impl FnOnce(ProbeResult) + Send + 'static,
     ) {
         let net = self.net.clone();
-        tokio::spawn(async move { report(probe::run(net, &to, timeout).await) });
+        let queue = self.queues.get(&(Arc::clone(&to), Channel::Control));
+        let answers = queue.is_some_and(|it| it.answers_probes.load(Ordering::Relaxed));
+        let subject = if answers { Subject::Process } else { Subject::Host };
+        tokio::spawn(async move { report(probe::run(net, &to, timeout, subject).await) });
     }
 
     fn enqueue(&mut self, to: &Arc<str>, channel: Channel, frame: &Frame) -> Result<(), RpcError> {
@@ -141,8 +148,9 @@ impl<N: Net> Pool<N> {
         let results = self.results.clone();
         let conn =
             Conn::new(self.net.clone(), self.rpc.clone(), key.clone(), (queue, results), rng);
+        let answers_probes = Arc::clone(&conn.answers_probes);
         self.conns.spawn(conn.run());
-        self.queues.insert(key, Queue { frames, bytes: Arc::default() });
+        self.queues.insert(key, Queue { frames, bytes: Arc::default(), answers_probes });
     }
 }
 
@@ -161,7 +169,16 @@ impl Queued {
         let len = payload.len();
         bytes.fetch_add(len, Ordering::Relaxed);
         let (kind, recipients) = (Kind::of(frame), frame.route().map(|it| it.recipients.owned()));
-        Self { since: Instant::now(), payload, len, kind, recipients, bytes: Arc::clone(bytes) }
+        let is_poll = matches!(frame, Frame::Request { call: Call::Poll(_), .. });
+        Self {
+            since: Instant::now(),
+            payload,
+            len,
+            kind,
+            is_poll,
+            recipients,
+            bytes: Arc::clone(bytes),
+        }
     }
 
     /// Whether this frame has waited for so long that it is useless.

@@ -198,6 +198,16 @@ impl Preamble {
         Self { cross_datacenter, ..self.clone() }
     }
 
+    /// Announces that the agent [answers probes](super::Port::answering_probes) even while it is busy.
+    #[must_use]
+    pub fn answering_probes(self) -> Self {
+        Self { newest: self.newest.max(ANSWERS_PROBES), ..self }
+    }
+
+    pub(super) const fn answers_probes(&self) -> bool {
+        ANSWERS_PROBES <= self.newest
+    }
+
     /// Returns the magic and the encoded preamble.
     pub fn encode(&self) -> BytesMut {
         let mut out = BytesMut::from(&MAGIC[..]);
@@ -285,6 +295,9 @@ pub const MAGIC: &[u8; 8] = b"tribrpc\n";
 /// The versions of the protocol that this release supports.
 const OLDEST: u64 = 1;
 const NEWEST: u64 = 1;
+
+/// This version differs from the first only in that the listener answers probes while it is busy.
+const ANSWERS_PROBES: u64 = 2;
 
 /// The maximum length of an encoded preamble. This leaves space for fields of later releases.
 pub(super) const LEN_MAX: usize = 4 << 10;

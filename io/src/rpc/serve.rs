@@ -508,4 +508,4 @@ impl Arriving {
 }
 
 /// The pause after an error of the listener.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);

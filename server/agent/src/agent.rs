@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -53,8 +53,8 @@ use tribune_io::entropy::{self, Ids};
 use tribune_io::gossip::{Guard, Strictness, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::http::Reloads;
-use tribune_io::net::{Net as _, TokioNet};
-use tribune_io::rpc::{Preamble, Rpc};
+use tribune_io::net::Net as _;
+use tribune_io::rpc::{AgentNet, Port, Preamble, Rpc};
 use tribune_io::storage::{FileStorage, NoStorage};
 use tribune_io::wal::{MemoryWal, Wal};
 
@@ -175,10 +175,8 @@ fn run_agent<W: Wal + 'static, S: Storage>(
         version = settings::VERSION,
         "Tribune agent running"
     );
-    let ours = Preamble::new(settings.id.into(), &config.datacenter);
     let (wal, wal_events) = (found.wal, found.wal_events);
-    let rpc =
-        Rpc::new(ours, settings::rpc(&config, files)).with_gossip_from(&config.gossip_networks);
+    let rpc = rpc(&config, Preamble::new(settings.id.into(), &config.datacenter), files);
     let on_edge = edge.handle().clone();
     let credentials = Credentials::new(&config, found.node_id, &rpc, (lan.clone(), wan.clone()))?;
     let security = Input::Security(Box::new(credentials.security()));
@@ -192,7 +190,7 @@ fn run_agent<W: Wal + 'static, S: Storage>(
         wal_events,
         storage,
         checks,
-        net: TokioNet,
+        net: AgentNet,
         rpc,
         listeners,
         gossip,
@@ -210,7 +208,7 @@ fn run_agent<W: Wal + 'static, S: Storage>(
         agent.handle(Instant::START, security);
         agent
     };
-    let (node_thread, handle, stopped) = spawn(&config, agent, parts)?;
+    let (node_thread, handle, stopped) = spawn(&config, files, agent, parts)?;
     // The ports are taken now. A second agent that fails to start must not replace and then remove the file
     // of the running one.
     let _pid = match &config.pid_file {
@@ -224,6 +222,18 @@ fn run_agent<W: Wal + 'static, S: Storage>(
     // The agent's thread ends with its driver, and the write-ahead log's thread ends with it.
     let ended = node_thread.join();
     final_result(outcome, ended.is_err())
+}
+
+/// Returns the state of the connections to other agents. Client agents follow the `fast_failover` of each server.
+fn rpc(config: &Config, ours: Preamble, files: OpenFiles) -> Rpc {
+    let ours = if answers_probes(config) { ours.answering_probes() } else { ours };
+    Rpc::new(ours, settings::rpc(config, files))
+        .with_gossip_from(&config.gossip_networks)
+        .with_probes(!config.server || config.raft.fast_failover)
+}
+
+const fn answers_probes(config: &Config) -> bool {
+    config.server && config.raft.fast_failover
 }
 
 /// Returns the encryption of a gossip pool, if it has any: the keyring on disk, or else a new one with the
@@ -257,7 +267,7 @@ fn guard(config: &Config, pool: PoolKind) -> Result<Guard, Failed> {
 
 /// The sockets on which this agent receives traffic from other agents.
 struct Sockets {
-    listeners: Vec<TcpListener>,
+    listeners: Vec<Port>,
     gossip: UdpSocket,
     gossip_wan: Option<UdpSocket>,
 }
@@ -266,19 +276,21 @@ struct Sockets {
 #[allow(clippy::type_complexity)] // The type occurs only here.
 fn spawn<W: Wal + 'static, S: Storage>(
     config: &Config,
+    files: OpenFiles,
     agent: impl FnOnce() -> Agent + Send + 'static,
-    parts: impl FnOnce(Sockets) -> Parts<W, S, Checks, TokioNet> + Send + 'static,
+    parts: impl FnOnce(Sockets) -> Parts<W, S, Checks, AgentNet> + Send + 'static,
 ) -> Result<(thread::JoinHandle<()>, AgentHandle, oneshot::Receiver<Stopped>), Failed> {
     let (started, handle) = oneshot::channel();
     let (ended, stopped) = oneshot::channel();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|it| Failed::new("threads cannot be started", it))?;
     let listen = settings::rpc_listen(config);
+    let waiting_max = answers_probes(config).then(|| files.waiting_max());
     let engine = Engine::new(config.containers.endpoint.clone());
     let gossip = (settings::gossip_listen(config), settings::gossip_listen_wan(config));
     let thread = thread::Builder::new().name("node".into()).spawn(move || {
         runtime.block_on(async move {
-            let sockets = match Sockets::bind(&listen, gossip).await {
+            let sockets = match Sockets::bind(&listen, gossip, waiting_max).await {
                 Ok(sockets) => sockets,
                 Err(error) => {
                     let _ = started.send(Err(error));
@@ -300,24 +312,29 @@ fn spawn<W: Wal + 'static, S: Storage>(
 
 impl Sockets {
     /// Listens for other agents at each of `addresses`. Each comes with the configuration key that sets its
-    /// port.
+    /// port. With `waiting_max`, the ports [answer probes](Port::answering_probes).
     async fn bind(
         addresses: &[(SocketAddr, &'static str)],
         (gossip, gossip_wan): (SocketAddr, Option<SocketAddr>),
+        waiting_max: Option<usize>,
     ) -> Result<Self, Failed> {
         let mut listeners = Vec::new();
         for (addr, key) in addresses {
-            let listener = TokioNet.listen(*addr).await;
+            let listener = AgentNet.listen(*addr).await;
             let failed = |it| edge::cannot_listen("other agents", addr, key, &it);
             listeners.push(listener.map_err(failed)?);
             info!(address = %addr, "Listening for other agents");
         }
+        if let Some(max) = waiting_max {
+            listeners = Port::answering_probes(listeners, max)
+                .map_err(|it| Failed::new("threads cannot be started", it))?;
+        }
         let failed = |it| edge::cannot_listen("gossip", &gossip, "ports.serf_lan", &it);
-        let gossip = TokioNet.bind(gossip).await.map_err(failed)?;
+        let gossip = AgentNet.bind(gossip).await.map_err(failed)?;
         let gossip_wan = match gossip_wan {
             Some(addr) => {
                 let failed = |it| edge::cannot_listen("gossip", &addr, "ports.serf_wan", &it);
-                Some(TokioNet.bind(addr).await.map_err(failed)?)
+                Some(AgentNet.bind(addr).await.map_err(failed)?)
             }
             None => None,
         };

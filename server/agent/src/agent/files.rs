@@ -39,4 +39,10 @@ impl OpenFiles {
     pub(super) const fn agents_max(self) -> usize {
         self.max / 4
     }
+
+    /// The maximum number of new connections that wait for the agent's thread, at each of three ports. As many
+    /// may wait for their first byte.
+    pub(super) fn waiting_max(self) -> usize {
+        (self.max / 48).min(4_096)
+    }
 }

@@ -19,6 +19,7 @@ mod files;
 mod first_steps;
 mod flags;
 mod frameworks;
+mod frozen;
 mod functions;
 mod healing;
 mod http_edge;

@@ -159,8 +159,14 @@ impl Agent {
         self.arguments.push(argument.into());
     }
 
-    /// Gives an agent of a secure cluster a port for HTTPS, through which commands then reach it.
+    /// Gives an agent of a secure cluster a port for HTTPS, through which commands then reach it. An agent in
+    /// another network namespace serves HTTP at its address instead.
     pub fn use_https(&mut self) {
+        if self.place.namespace.is_some() {
+            self.add_argument("-https-port=-1");
+            return self
+                .add_argument(format!(r#"-hcl=addresses {{ http = "{}" }}"#, self.place.ip));
+        }
         let ports = Ports::reserve();
         self.add_argument(format!("-https-port={}", ports.list()[0]));
         self.https = Some(ports);

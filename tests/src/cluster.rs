@@ -39,7 +39,7 @@ impl Cluster {
         self.prepare_at(Place::here(), arguments)
     }
 
-    fn prepare_at(&mut self, place: Place, arguments: &[&str]) -> usize {
+    pub(crate) fn prepare_at(&mut self, place: Place, arguments: &[&str]) -> usize {
         let quick = "performance { raft_multiplier = 1 }";
         let bind = format!("-bind={}", place.ip);
         let mut all = vec!["-server", &bind, "-hcl", quick];

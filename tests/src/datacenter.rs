@@ -3,7 +3,7 @@
 use std::fs;
 use std::ops::{Deref, DerefMut};
 
-use crate::agent::{Agent, eventually};
+use crate::agent::{Agent, Place, eventually};
 use crate::cluster::Cluster;
 use crate::secure::secret;
 
@@ -35,13 +35,20 @@ impl Datacenter {
 
     /// Like [`start`](Self::start). `configure` changes each agent before its first start, also later ones.
     pub fn start_with(mode: Mode, configure: fn(&mut Agent)) -> Self {
-        let client = Agent::prepare_as("c1", &["-bind=127.0.0.1"]);
+        Self::start_at(mode, &[const { Place::here() }; 4], configure)
+    }
+
+    /// Like [`start_with`](Self::start_with). The servers run at the first three `places`, and the client agent at
+    /// the fourth.
+    pub fn start_at(mode: Mode, places: &[Place], configure: fn(&mut Agent)) -> Self {
+        let client =
+            Agent::prepare_at(places[3].clone(), "c1", &[&format!("-bind={}", places[3].ip)]);
         let mut all = Self { cluster: Cluster { servers: Vec::new() }, client, mode, configure };
         if mode == Mode::Secure {
             let key = all.client.run(&["keygen"]);
             fs::write(all.client.dir().join("key"), key).expect("the directory is writable");
         }
-        (0..3).for_each(|_| _ = all.prepare_server());
+        places[..3].iter().for_each(|it| _ = all.prepare_server_at(it.clone()));
         all.servers.iter_mut().for_each(Agent::spawn);
         if mode == Mode::Secure {
             let first = &all.servers[0];
@@ -61,8 +68,12 @@ impl Datacenter {
 
     /// Prepares another server without starting it. Returns its position. All servers join each other.
     pub fn prepare_server(&mut self) -> usize {
+        self.prepare_server_at(Place::here())
+    }
+
+    fn prepare_server_at(&mut self, place: Place) -> usize {
         let stable = r#"-hcl=autopilot { server_stabilization_time = "1s" }"#;
-        let position = self.cluster.prepare(&["-bootstrap-expect=3", stable]);
+        let position = self.cluster.prepare_at(place, &["-bootstrap-expect=3", stable]);
         let token = self.servers[0].token.clone();
         let (server, others) = self.cluster.servers.split_last_mut().expect("it was just added");
         for other in others {

@@ -77,6 +77,11 @@ impl Network {
         self.cut(other, one);
     }
 
+    /// Drops all packets between a place and the others.
+    pub fn isolate(&self, place: usize) {
+        (0..self.places.len()).filter(|it| *it != place).for_each(|it| self.partition(place, it));
+    }
+
     /// Restores all links.
     pub fn heal(&self) {
         for from in 0..self.places.len() {

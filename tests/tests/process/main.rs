@@ -15,6 +15,7 @@ mod containers;
 mod delivery;
 mod dns;
 mod durability;
+mod exactly_once;
 mod files;
 mod first_steps;
 mod flags;

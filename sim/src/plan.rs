@@ -177,6 +177,13 @@ pub enum Fault {
         /// How long the fault lasts.
         length: Duration,
     },
+    /// Like a [pause](Self::Pause) of the whole process, which then answers no probes either.
+    Freeze {
+        /// The agent.
+        target: Target,
+        /// How long the fault lasts.
+        length: Duration,
+    },
     /// The clock of a server changes its speed.
     Rate {
         /// The server.
@@ -366,6 +373,7 @@ impl Plan {
         let mut plan = Self { duplicate_name, setup, knobs, items, quorum_only, ..calm };
         setup::draw(&mut plan);
         plan.items.sort_by_key(|it| it.at);
+        freeze_some(failover, &mut plan.items);
         if plan.setup.has_users {
             // With any history, each entry names its client, from which the oracles know its request.
             let unused = Rule { prefix: "unused/".into(), versions_max: 1, age_max: length };
@@ -402,6 +410,17 @@ impl Plan {
             scripts: workload::draw(seed, length, servers, agents),
             heal_at: SimTime::default() + length,
             quorum_only: false,
+        }
+    }
+}
+
+/// Turns half of the pauses into freezes.
+fn freeze_some(rng: &mut Rng, items: &mut [Item]) {
+    for item in items {
+        if let Fault::Pause { target, length } = item.what
+            && rng.chance(1, 2)
+        {
+            item.what = Fault::Freeze { target, length };
         }
     }
 }

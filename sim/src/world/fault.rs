@@ -60,7 +60,8 @@ impl World {
             Fault::Damage { target, down } => self.damage(item, target, down),
             Fault::Rotate { servers, down } => self.rotate(item, servers, down),
             Fault::Step { host, ahead_ms } => self.set_clock(host, ahead_ms),
-            Fault::Pause { target, length } => self.pause_target(item, target, length),
+            Fault::Pause { target, length } => self.pause_target(item, target, length, false),
+            Fault::Freeze { target, length } => self.pause_target(item, target, length, true),
             Fault::Rate { server, rate } => self.set_rate(server, rate),
             Fault::Stall { target, length } => {
                 let server = self.target_host(target);
@@ -184,10 +185,10 @@ impl World {
         }
     }
 
-    fn pause_target(&mut self, item: usize, target: Target, length: Duration) {
+    fn pause_target(&mut self, item: usize, target: Target, length: Duration, freezes: bool) {
         let host = self.target_host(target);
         if self.hosts[host].is_running() {
-            self.pause(host);
+            self.pause(host, freezes);
             let what = Ending::Resume { host, incarnation: self.hosts[host].incarnation };
             self.after(length, Event::End { item, what });
         }

@@ -108,6 +108,8 @@ struct Shell {
     overdue_count: u32,
     /// While the host is paused: the events that have arrived.
     backlog: Option<Vec<Event>>,
+    /// Whether the last pause also stops the thread that answers probes.
+    freezes: bool,
     /// The last role in the trace.
     role: Option<Role>,
     joining: BTreeMap<PoolKind, Joining>,
@@ -356,7 +358,8 @@ impl World {
         }
     }
 
-    pub(super) fn pause(&mut self, n: usize) {
+    pub(super) fn pause(&mut self, n: usize, freezes: bool) {
+        self.hosts[n].shell.freezes = freezes;
         self.hosts[n].shell.backlog = Some(Vec::new());
         self.oracles.of(n).on_pause(n);
     }

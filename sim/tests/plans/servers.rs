@@ -114,6 +114,23 @@ fn a_leader_with_a_full_disk_refuses_writes_and_recovers() {
 }
 
 #[test]
+fn a_frozen_leader_is_replaced_within_two_seconds_and_a_busy_one_is_not() {
+    let (target, length) = (Target::Leader(0), SECONDS * 4);
+    for_each_seed(SEEDS, |seed| {
+        let replaced_after = |what| {
+            let (mut plan, fault) = (Plan::calm(seed, 3, SECONDS * 18), item(12_000, what));
+            let start = fault.at;
+            plan.knobs.raft = tribune_raft::Config::lan(5).with_fast_failover();
+            plan.items = vec![fault];
+            elections(&play(plan)).get(1).map(|it| it.at.since(start))
+        };
+        let frozen = replaced_after(Fault::Freeze { target, length });
+        assert!(frozen.is_some_and(|it| it < SECONDS * 2), "seed {seed}: {frozen:?}");
+        assert_eq!(replaced_after(Fault::Pause { target, length }), None, "seed {seed}");
+    });
+}
+
+#[test]
 fn a_leader_that_was_paused_serves_no_stale_reads() {
     for_each_seed(SEEDS, |seed| {
         let mut plan = Plan::calm(seed, 3, SECONDS * 15);

@@ -129,7 +129,10 @@ impl Access {
             mode: if setup.mode == Mode::Open { AclMode::Off } else { AclMode::Enforcing },
         };
         let held = plan.items.iter().filter_map(|it| {
-            let (Fault::Clog { length, .. } | Fault::Pause { length, .. }) = it.what else {
+            let (Fault::Clog { length, .. }
+            | Fault::Pause { length, .. }
+            | Fault::Freeze { length, .. }) = it.what
+            else {
                 return None;
             };
             Some(length)

@@ -1,4 +1,4 @@
-//! Probes of a leader. A paused host accepts them, and some fail although the leader is healthy.
+//! Probes of a leader. A paused host answers them, and a frozen one does not. Some fail although the leader is healthy.
 
 use tribune_base::time::Duration;
 use tribune_core::Input;
@@ -17,6 +17,9 @@ impl World {
                 _ if is_reset => (ProbeResult::Refused, RESET),
                 None => (ProbeResult::TimedOut, timeout),
                 Some(to) if self.hosts[to].agent.is_none() => (ProbeResult::Refused, RESET),
+                Some(to) if self.hosts[to].is_paused() && self.hosts[to].shell.freezes => {
+                    (ProbeResult::TimedOut, timeout + timeout / 2)
+                }
                 Some(_) => (ProbeResult::Inconclusive, RESET),
             };
         self.note(Place::Host(n), "probe", result as u64, || format!("{address}: {result:?}"));

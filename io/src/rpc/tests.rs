@@ -1,5 +1,6 @@
 //! Connections between two agents over the loopback interface.
 
+mod probes;
 mod security;
 
 use std::net::SocketAddr;

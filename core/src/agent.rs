@@ -341,10 +341,13 @@ impl Agent {
                 let call = PendingOperatorCall { call, pretty, request, leader_deadline };
                 return self.start(id, ServerRequest::OperatorCall(call));
             }
-            Call::Lock(call) => match server {
-                Some(server) => return server.wait_for_lock(cx, id, call, wait_max),
-                None => Err(Error::NotReady),
-            },
+            Call::Lock(call) if let Some(server) = server => {
+                return server.wait_for_lock(cx, id, (call, None), wait_max);
+            }
+            Call::TrackedLock(call, mark) if let Some(server) = server => {
+                return server.wait_for_lock(cx, id, (call, Some(mark)), wait_max);
+            }
+            Call::Lock(_) | Call::TrackedLock(..) => Err(Error::NotReady),
             Call::Confirm(token) => return self.confirm(id, token, wait_max),
             Call::ReloadAcl(settings) => return self.reload_acl(id, *settings),
             Call::AcquireIgnoresWait(ignores) => {

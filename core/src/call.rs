@@ -28,6 +28,8 @@ pub enum Call {
     Tracked(Write, Mark),
     /// Wait in the queue of a lock.
     Lock(LockWait),
+    /// The same for another agent, which may move on to another server.
+    TrackedLock(LockWait, Mark),
     /// Answer a query that the [view](crate::View) cannot answer, because it is not fresh enough or the
     /// client waits for a change.
     Read {
@@ -126,7 +128,7 @@ impl Call {
         match self {
             Self::Read { read, .. } => shorten(&mut read.wait),
             Self::LookUp(lookup) => lookup.read.iter_mut().for_each(|it| shorten(&mut it.wait)),
-            Self::Lock(lock) => shorten(&mut lock.request.wait),
+            Self::Lock(lock) | Self::TrackedLock(lock, _) => shorten(&mut lock.request.wait),
             Self::Events(list) => shorten(&mut list.wait),
             Self::Agent(AgentCall::Service(read), _) => shorten(&mut read.wait),
             Self::Forward { forward, wait } if !wait.is_zero() => {
@@ -158,7 +160,7 @@ impl Call {
 
     /// Whether the call waits for a lock although its client may have meant only an attempt.
     pub(crate) fn queues_by_wait(&self) -> bool {
-        matches!(self, Self::Lock(it) if it.is_by_wait)
+        matches!(self, Self::Lock(it) | Self::TrackedLock(it, _) if it.is_by_wait)
             || matches!(self, Self::Forward { forward: Forward { request: Request::Http(it), .. }, .. }
                 if queues_by_wait(&it.as_request()))
     }
@@ -172,6 +174,7 @@ impl Call {
             Self::Read { .. }
             | Self::LookUp(_)
             | Self::Lock(_)
+            | Self::TrackedLock(..)
             | Self::Agent(..)
             | Self::Confirm(_)
             | Self::ReloadAcl(_)

@@ -14,6 +14,7 @@ use tribune_base::id::ServerId;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Format;
+use tribune_state::receipt::Mark;
 
 use crate::config::Config;
 use crate::event::Event;
@@ -209,6 +210,14 @@ impl Cx {
         }
     }
 
+    /// The mark for the next changes of this client agent's own rows.
+    pub(crate) fn mark_sync(&mut self) -> Option<Mark> {
+        let knows_servers = self.directory.own_servers().any(|(_, it)| it.is_alive());
+        let wall =
+            (knows_servers && self.keeps_receipts(&Recipient::AnyServer)).then(|| self.wall())?;
+        self.own_writes.as_mut().map(|it| it.mark_sync(wall))
+    }
+
     /// The next thing that is due for a write of this agent's clients.
     pub(crate) fn poll_own_write(&mut self) -> Option<Next> {
         self.own_writes.as_ref().filter(|it| it.poll_timeout() <= self.now)?;
@@ -393,7 +402,7 @@ impl Cx {
     pub(crate) fn is_busy(&self) -> bool {
         !self.pending.waiting(Pending::ends_soon).is_empty()
             || self.calls.has_client_write()
-            || self.own_writes.as_ref().is_some_and(|it| !it.is_empty())
+            || self.own_writes.as_ref().is_some_and(OwnWrites::is_recovering)
     }
 
     /// The leader has changed, or is no longer known.

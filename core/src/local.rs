@@ -11,6 +11,7 @@ use tribune_local::{
     self as local, CatalogRows, ChangeSeq, CheckDefinition, CheckOutcome, LocalServices,
     PersistedFile, Reload, RunId, ServiceDefinition, SyncFailed, SyncId,
 };
+use tribune_state::entry::Envelope;
 use tribune_state::{Command, Entry, Node, Outcome, Registration};
 
 use crate::config::Config;
@@ -264,8 +265,9 @@ impl LocalSync {
         let (call, origin) = match request {
             SyncRequest::Sync { id, commands } => {
                 let tokens = self.tokens_for(cx, &commands);
+                let envelope = Envelope { mark: cx.mark_sync(), ..Envelope::default() };
                 (
-                    Call::Sync { node, tokens, command: Entry::from(commands).encode() },
+                    Call::Sync { node, tokens, command: envelope.encode(&Entry::from(commands)) },
                     Origin::Sync(id),
                 )
             }

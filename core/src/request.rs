@@ -77,15 +77,20 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
-        if let Some(tracking) = &attempt.tracking {
-            let tracking = **tracking;
-            let step = self.begin(request, attempt, &mut tracking.ids(new_id));
-            return if let Step::Submit(it) = step {
-                Step::Submit(tracking.attach(it))
-            } else {
-                step
-            };
-        }
+        let Some(tracking) = attempt.tracking.as_deref().copied() else {
+            return self.resume(request, attempt, new_id);
+        };
+        let step = self.resume(request, attempt, &mut tracking.ids(new_id));
+        if let Step::Submit(call) = step { Step::Submit(tracking.attach(call)) } else { step }
+    }
+
+    /// Takes the first step for the time that earlier attempts have left.
+    fn resume(
+        &self,
+        request: &Request<'_>,
+        attempt: &mut Attempt,
+        new_id: &mut dyn FnMut() -> Uuid,
+    ) -> Step {
         let spent = self.now.since(*attempt.began.get_or_insert(self.now));
         if spent < WAIT_PRECISION || bug!(K17) {
             return self.begin(request, attempt, new_id);

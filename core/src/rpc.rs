@@ -468,10 +468,17 @@ impl Call {
 impl Forward {
     /// The same request, which waits for a change or a lock for only `rest`.
     pub(crate) fn waiting_for(&self, rest: Duration) -> Self {
-        let Request::Http(request) = &self.request else { return self.clone() };
+        let mut forward = self.clone();
+        let request = match &mut forward.request {
+            Request::Http(it) => it,
+            Request::Tracked(it) => &mut it.0,
+            Request::Dns(_) | Request::Query(_) | Request::Report | Request::ReportFor(_) => {
+                return forward;
+            }
+        };
         // The first parameter with a name counts, and zero would mean the default.
-        let request = request.for_next(&format!("wait={}ms", rest.as_millis().max(1)));
-        Self { request: Request::Http(request), recipient: self.recipient.clone() }
+        *request = request.for_next(&format!("wait={}ms", rest.as_millis().max(1)));
+        forward
     }
 }
 
@@ -485,7 +492,7 @@ impl Request {
     pub fn changes(&self) -> bool {
         match self {
             Self::Http(request) => request.changes(),
-            Self::Tracked(it) => !it.1.is_inquiry(),
+            Self::Tracked(it) => !it.1.is_inquiry() && it.0.changes(),
             Self::Dns(_) | Self::Query(_) | Self::Report | Self::ReportFor(_) => false,
         }
     }

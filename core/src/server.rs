@@ -31,7 +31,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckOutcome, RunId};
 use tribune_raft::{self as raft, Configuration, Payload, Role};
-use tribune_state::receipt::Fate;
+use tribune_state::receipt::{Fate, Mark};
 use tribune_state::{Outcome, Store};
 
 use crate::cx::Cx;
@@ -256,7 +256,7 @@ impl Server {
         &mut self,
         cx: &mut Cx,
         id: RequestId,
-        call: LockWait,
+        call: (LockWait, Option<Mark>),
         wait_max: Option<Duration>,
     ) {
         self.locks.start(cx, id, call, wait_max);

@@ -8,6 +8,9 @@
 //! [`tribune_state::receipt`] explains why an inquiry tells the truth. Only the first agent asks and repeats. Servers
 //! pass its [`Tracking`] on, also to another datacenter. One that cannot keep a receipt refuses the write, which is
 //! then sent without tracking.
+//!
+//! Waits for locks and the agent's own rows need no inquiry, because they may be sent twice. They have marks all the
+//! same, so that a server which wakes up cannot undo what came after them.
 
 mod inquiry;
 mod own_writes;
@@ -51,6 +54,9 @@ impl Tracking {
         if let Call::Write(write) = call {
             return Call::Tracked(write, self.mark);
         }
+        if let Call::Lock(lock) = call {
+            return Call::TrackedLock(lock, self.mark);
+        }
         let Call::Forward { forward: Forward { request, recipient }, wait } = call else {
             return call;
         };
@@ -65,6 +71,14 @@ impl Tracking {
             (request, _) => request,
         };
         Call::Forward { forward: Forward { request, recipient }, wait }
+    }
+
+    /// A wait for a lock goes to the next server, whose entries must outrank those of the last one. A server of this
+    /// datacenter may itself try several of another one.
+    pub(crate) fn move_on(&mut self, to: &Recipient) {
+        let step = if *to == Recipient::AnyServer { 16 } else { 1 };
+        let last = self.mark.number | (NUMBERS_OF_WAIT - 1);
+        self.mark.number = self.mark.number.saturating_add(step).min(last);
     }
 
     /// Like [`Reply::to_forward`]. An error that leaves the outcome open is for the first agent, not for its client.
@@ -85,6 +99,9 @@ impl Tracking {
         }
     }
 }
+
+/// A wait for a lock has a block of so many numbers, for the servers that it goes to.
+const NUMBERS_OF_WAIT: u64 = 1 << 16;
 
 /// Two values that reveal neither each other nor `secret`.
 fn derive(secret: Uuid, purpose: &str) -> [Uuid; 2] {

@@ -34,11 +34,11 @@ impl Agent {
 
     /// Whether a call is a write that should ask for a receipt.
     fn gets_receipt(&self, call: &Call) -> bool {
-        if let Call::Forward {
-            forward: Forward { request: Request::Http(it), recipient }, ..
-        } = call
+        if let Call::Forward { forward: Forward { request: Request::Http(it), recipient }, wait } =
+            call
         {
-            return it.changes() && self.cx.keeps_receipts(recipient);
+            let waits_for_lock = !wait.is_zero() && it.as_request().changes();
+            return (it.changes() || waits_for_lock) && self.cx.keeps_receipts(recipient);
         }
         let (Call::Write(_), Some(server)) = (call, &self.server) else { return false };
         // A single server fails only together with the connections of its clients.

@@ -326,6 +326,12 @@ impl Calls {
             return self.finish(pending, Err(error));
         }
         pending.error = error;
+        if let Call::Forward(Forward { request: Request::Tracked(it), recipient }) =
+            &mut pending.call
+            && !it.0.changes()
+        {
+            it.1.move_on(recipient);
+        }
         if let Some((server, _)) = pending.sent_to.take() {
             // The server may be healthy although the connection broke.
             let second_chance = error == RpcError::ConnectionLost

@@ -13,7 +13,9 @@ use tribune_api::kv::LockWait;
 use tribune_base::bug;
 use tribune_base::id::{Index, SessionId};
 use tribune_base::time::{Duration, Instant};
+use tribune_state::entry::Envelope;
 use tribune_state::kv::{self, Command, LockRequest, Progress, Ticket};
+use tribune_state::receipt::Mark;
 use tribune_state::{ChangedTopic, Entry, Topic};
 
 use super::consensus::Consensus;
@@ -45,6 +47,7 @@ struct Wait {
     id: RequestId,
     request: LockRequest,
     caller: Caller,
+    mark: Option<Mark>,
     pretty: bool,
     stage: Stage,
     /// Whether the state may contain the request.
@@ -77,7 +80,7 @@ impl LockWaits {
         &mut self,
         cx: &mut Cx,
         id: RequestId,
-        call: LockWait,
+        (call, mark): (LockWait, Option<Mark>),
         wait_max: Option<Duration>,
     ) {
         let LockWait { request, caller, pretty, .. } = call;
@@ -85,6 +88,7 @@ impl LockWaits {
         let wait = Wait {
             id,
             caller,
+            mark,
             pretty,
             stage: Stage::Due(cx.now()),
             maybe_queued: false,
@@ -153,7 +157,9 @@ impl LockWaits {
             if let Some(command) = wait.step(cx, replica, consensus.raft().leader().is_some()) {
                 // A request is also withdrawn after its token was deleted.
                 let token = wait.caller.token.filter(|_| wait.stage == Stage::Enqueuing);
-                let proposal = Proposal { token, ..Entry::from(command).encode().into() };
+                let mark = wait.mark.filter(|_| wait.stage == Stage::Enqueuing);
+                let entry = Envelope { mark, ..Envelope::default() }.encode(&Entry::from(command));
+                let proposal = Proposal { token, ..entry.into() };
                 writes.commit_lock(cx, consensus, replica, id, proposal);
             }
             if wait.stage == Stage::Done {

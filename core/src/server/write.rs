@@ -444,6 +444,10 @@ impl Writes {
         proposer: Proposer,
     ) -> Result<Option<Committed>, RpcError> {
         let (Envelope { mark, .. }, entry) = decode(&proposal.entry)?;
+        // No inquiry follows the rows of an agent, so they can do without their mark.
+        let mark = mark.filter(|it| {
+            proposal.sync.is_none() || !it.is_inquiry && Format::SECOND <= replica.view().format()
+        });
         if !can_propose(cx, consensus, (&entry, mark)) {
             return Err(RpcError::NotLeader);
         }

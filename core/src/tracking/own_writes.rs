@@ -10,7 +10,7 @@ use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::receipt::{INQUIRY_MAX, Mark};
 
-use super::{Tracking, inquiry, ratchet};
+use super::{NUMBERS_OF_WAIT, Tracking, inquiry, ratchet};
 use crate::call::Call;
 use crate::pending::RequestId;
 use crate::reply::{Reply, Restart};
@@ -28,6 +28,8 @@ pub(crate) struct OwnWrites {
     positions: BTreeMap<RequestId, usize>,
     /// Invariant: the `wake_at` of each write that has one.
     timers: BTreeSet<(Instant, usize)>,
+    /// The lane of the agent's own services and checks.
+    sync_lane: Uuid,
     entropy: Secret<Uuid>,
     last_number: u64,
     /// Counts down, because the ids of the shell count up.
@@ -54,7 +56,8 @@ struct OwnWrite {
 #[derive(Debug)]
 enum Original {
     Write(Write),
-    Forward(Forward),
+    /// With the time that it may wait for a lock.
+    Forward(Forward, Duration),
 }
 
 /// What the agent has to do for a write.
@@ -68,12 +71,13 @@ pub(crate) enum Next {
 }
 
 impl OwnWrites {
-    pub(crate) const fn new(entropy: Uuid) -> Self {
+    pub(crate) fn new(mut entropy: Uuid) -> Self {
         Self {
             lanes: Vec::new(),
             free: Vec::new(),
             positions: BTreeMap::new(),
             timers: BTreeSet::new(),
+            sync_lane: ratchet(&mut entropy),
             entropy: Secret(entropy),
             last_number: 0,
             last_call: RequestId(u64::MAX),
@@ -85,12 +89,13 @@ impl OwnWrites {
         &mut self,
         client: RequestId,
         call: Call,
-        (began, deadline): (WallTime, Instant),
+        (began, mut deadline): (WallTime, Instant),
     ) -> Call {
         let original = if let Call::Write(write) = &call {
             Original::Write(write.clone())
-        } else if let Call::Forward { forward, .. } = &call {
-            Original::Forward(forward.clone())
+        } else if let Call::Forward { forward, wait } = &call {
+            deadline = deadline + *wait;
+            Original::Forward(forward.clone(), *wait)
         } else {
             return call;
         };
@@ -113,13 +118,25 @@ impl OwnWrites {
         tracking.attach(call)
     }
 
-    fn next_attempt(&mut self, at: usize, original: &Original, wall: WallTime) -> Tracking {
+    /// The mark for the next changes of the agent's own rows.
+    pub(crate) fn mark_sync(&mut self, wall: WallTime) -> Mark {
+        self.next_mark(self.sync_lane, 1, wall)
+    }
+
+    /// Takes a block of `count` numbers.
+    fn next_mark(&mut self, lane: Uuid, count: u64, wall: WallTime) -> Mark {
         // With the clock, numbers also grow after a virtual machine was reset to an earlier state of its memory.
-        self.last_number = (self.last_number + 1).max(wall.0.saturating_mul(1_000));
-        let needs_seed = matches!(original, Original::Forward(Forward { request: Request::Http(it), .. })
+        let number = (self.last_number + 1).max(wall.0.min(1 << 43) << 20).next_multiple_of(count);
+        self.last_number = number + count - 1;
+        Mark { lane, number, is_inquiry: false }
+    }
+
+    fn next_attempt(&mut self, at: usize, original: &Original, wall: WallTime) -> Tracking {
+        let needs_seed = matches!(original, Original::Forward(Forward { request: Request::Http(it), .. }, _)
             if !it.path.starts_with("/v1/kv/"));
+        let waits = matches!(original, Original::Forward(_, wait) if !wait.is_zero());
         Tracking {
-            mark: Mark { lane: self.lanes[at].0, number: self.last_number, is_inquiry: false },
+            mark: self.next_mark(self.lanes[at].0, if waits { NUMBERS_OF_WAIT } else { 1 }, wall),
             seed: needs_seed.then(|| Secret(ratchet(&mut self.entropy.0))),
         }
     }
@@ -181,8 +198,9 @@ impl OwnWrites {
         write.call.filter(|it| *it != client).inspect(|it| _ = self.positions.remove(it))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.positions.is_empty()
+    /// Whether a write has needed more than one call, and has no result yet.
+    pub(crate) fn is_recovering(&self) -> bool {
+        !self.timers.is_empty()
     }
 }
 
@@ -220,7 +238,7 @@ impl OwnWrite {
         let call = match &self.original {
             Original::Write(it) if is_inquiry => inquiry::entry(it.answer, it.pretty),
             Original::Write(it) => Call::Write(it.clone()),
-            Original::Forward(it) => Call::Forward { forward: it.clone(), wait: Duration::ZERO },
+            Original::Forward(it, wait) => Call::Forward { forward: it.clone(), wait: *wait },
         };
         match self.tracking {
             Some(it) => Tracking { mark: Mark { is_inquiry, ..it.mark }, ..it }.attach(call),
@@ -234,7 +252,7 @@ impl Original {
     fn is_repeated_by_mistake(&self) -> bool {
         match self {
             Self::Write(_) => bug!(K12),
-            Self::Forward(_) => bug!(D04),
+            Self::Forward(..) => bug!(D04),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::kv_history;
 use crate::limits::Limit;
 use crate::outcome::{Outcome, Reason, Refusal, has_failed};
 use crate::receipt::{ANSWER_LEN_MAX, Fate, Mark, Receipts};
-use crate::table::{Effects, Snapshot, Tx};
+use crate::table::{Command, Effects, Snapshot, Tx};
 use crate::txn::Results;
 use crate::watch::ChangedTopic;
 
@@ -60,7 +60,12 @@ impl Store {
         limit: Option<Limit>,
     ) -> (Fate, Applied) {
         self.state.format = self.state.format.max(format);
-        if let Some(mark) = mark.filter(|it| it.is_inquiry || self.is_late(*it)) {
+        // The server that has a request for a lock may commit it several times.
+        let may_repeat = matches!(entry.commands[..], [Command::Kv(kv::Command::Enqueue(_))]);
+        let is_late = |it: Mark| {
+            self.is_late(Mark { number: it.number.saturating_add(may_repeat.into()), ..it })
+        };
+        if let Some(mark) = mark.filter(|it| it.is_inquiry || is_late(*it)) {
             let empty = Entry { stamp: entry.stamp, clock: entry.clock, ..Vec::new().into() };
             let (applied, _) = self.execute(at, &empty, Results::NONE);
             let (fate, outcomes) = match mark.is_inquiry {

@@ -138,7 +138,7 @@ fn a_follower_queues_many_large_writes_and_loses_none() {
 }
 
 #[test]
-fn writes_not_yet_sent_to_a_failed_leader_go_to_the_next_leader() {
+fn writes_for_a_failed_leader_succeed_whether_or_not_it_has_received_them() {
     let mut world = World::of(3);
     world.run(Duration::from_secs(4));
     let leader = world.leader().unwrap();
@@ -151,9 +151,7 @@ fn writes_not_yet_sent_to_a_failed_leader_go_to_the_next_leader() {
     world.stop(&leader);
     world.run(Duration::from_secs(4));
     let answers: Vec<_> = writes.into_iter().map(|it| world.reply(it).status).collect();
-    let lost = answers.iter().filter(|it| **it == 500).count();
-    assert!((1..10).contains(&lost), "a few were in flight: {answers:?}");
-    assert!(answers[lost..].iter().all(|it| *it == 200), "{answers:?}");
+    assert_eq!(answers, [200; 30]);
 }
 
 #[test]

@@ -176,19 +176,18 @@ fn a_datacenter_is_reachable_through_its_remaining_servers() {
 
 /// The write may have arrived before the connection broke, so a retry could apply it twice.
 #[test]
-fn after_a_lost_connection_a_read_is_retried_and_a_write_is_not() {
+fn after_a_lost_connection_a_read_is_retried_and_a_write_is_asked_about() {
     let mut world = world(&[1, 2]);
-    for (method, want, count) in [(Put, "rpc error making call: EOF", 1), (Get, "", 2)] {
+    for (method, want) in [(Put, "true"), (Get, "x")] {
         let before = world.forwards;
-        let asked = world.ask("n1", method, "/v1/kv/a?raw&dc=dc2", "x");
+        let asked = world.ask("n1", method, "/v1/kv/a?raw&cas=0&dc=dc2", "x");
         world.run(Duration::from_millis(11));
         for server in ["b1", "b2"] {
             world.break_connection("n1", server);
         }
         world.run(Duration::from_millis(200));
         let answer = world.reply(asked);
-        assert!(text(&answer).starts_with(want), "{}", text(&answer));
-        assert_eq!(world.forwards - before, count);
+        assert_eq!((text(&answer), world.forwards - before), (want, 2));
     }
 }
 

@@ -81,7 +81,7 @@ impl Client<'_> {
         assert_eq!(self.write(Put, "txn?dc=dc1", &take)["Results"], json!([{ "KV": row }]));
         self.create(
             (Post, "query?dc=dc1"),
-            &json!({ "Service": { "Service": "web" } }),
+            &json!({ "Name": format!("q{n}"), "Service": { "Service": "web" } }),
             ["query?dc=dc1", "ID"],
         );
 
@@ -125,18 +125,37 @@ fn writes_from_a_secondary_datacenter_do_so_too() {
     }
 }
 
+/// Each of the servers is frozen in turn, because one of them is that of the agent.
 #[test]
-fn a_server_that_wakes_up_does_not_pass_on_a_write_that_another_one_has_executed() {
+fn a_server_that_wakes_up_does_not_pass_on_writes_that_another_one_has_executed() {
     for frozen in ["n1", "n2", "n3"] {
         let mut world = cluster();
-        world.pause(frozen);
-        let first = world.begin("c9", ROOT, Put, "kv/a", "1");
-        world.run(secs(2));
-        world.lose_responses("c9");
-        assert_eq!(text(&world.end(first)), "true");
-        assert_eq!(text(&world.send("c9", ROOT, Put, "kv/a", "2")), "true");
-        world.resume(frozen);
+        let agent =
+            world.token(r#"node "c9" { policy = "write" } service "web" { policy = "write" }"#);
+        world.send(
+            "c9",
+            ROOT,
+            Put,
+            "agent/token/agent",
+            &json!({ "Token": agent.secret }).to_string(),
+        );
+        let session = world.manage(Put, "session/create", &json!({ "Checks": [] }));
+        let lock = format!("kv/b?queue=1m&acquire={}", session["ID"].as_str().unwrap());
         world.run(secs(5));
-        assert_eq!(text(&world.get("c9", ROOT, "kv/a?raw")), "2");
+        world.pause(frozen);
+        for body in [r#"{"Name":"web","Port":1}"#, r#"{"Name":"web","Port":2}"#] {
+            let sent = ["agent/service/register", "kv/a", &lock]
+                .map(|it| world.begin("c9", ROOT, Put, it, body));
+            world.run(secs(2));
+            world.lose_responses("c9");
+            assert_eq!(sent.map(|it| world.end(it).status), [200; 3]);
+            world.run(secs(2));
+        }
+        world.resume(frozen);
+        world.run(secs(1));
+        for target in ["kv/a?raw", "kv/b?raw", "catalog/node/c9"] {
+            let response = world.get("c9", ROOT, target);
+            assert!(text(&response).contains(r#""Port":2"#), "{target}: {}", text(&response));
+        }
     }
 }

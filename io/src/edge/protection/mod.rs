@@ -141,7 +141,7 @@ fn can_wait(call: &Call) -> bool {
     matches!(call, Call::Read { read, .. } if read.min_index != Index(0))
         || matches!(call, Call::Forward { wait, .. } if !wait.is_zero())
         || matches!(call, Call::LookUp(it) if it.read.is_some())
-        || matches!(call, Call::Lock(_) | Call::Events(_))
+        || matches!(call, Call::Lock(_) | Call::TrackedLock(..) | Call::Events(_))
 }
 
 /// Runs `execute` unless a limit forbids it, between the request's two records in the audit log.

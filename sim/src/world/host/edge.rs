@@ -114,7 +114,7 @@ impl World {
     pub(super) fn submit(&mut self, n: usize, sender: Sender, call: Call) {
         let host = &mut self.hosts[n];
         let id = RequestId(host.shell.next_request);
-        if let Call::Lock(lock) = &call {
+        if let Call::Lock(lock) | Call::TrackedLock(lock, _) = &call {
             self.oracles.of(n).locks.on_wait(n, id, &lock.request);
         }
         if let (Sender::Client(ticket), Call::Read { read, .. }) = (sender, &call)

@@ -8,7 +8,7 @@ use tribune_state::Store;
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(store) = Store::restore([Bytes::copy_from_slice(bytes)]) {
-        let again = Store::restore(store.snapshot().to_chunks());
+        let again = Store::restore(store.to_save().to_chunks());
         assert_eq!(again.as_ref(), Ok(&store));
     }
 });

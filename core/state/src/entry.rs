@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use minicbor::{Decode, Encode};
+use minicbor::{Decode, Decoder, Encode};
 use tribune_base::cbor::{self, Malformed};
 use tribune_base::id::Uuid;
 use tribune_base::time::{LeaderTime, WallTime};
 
-use crate::format::Format;
+use crate::format::{Format, fields};
 use crate::receipt::Mark;
 use crate::table::Command;
 
@@ -98,12 +98,13 @@ impl Envelope {
         self.format.max(of_mark).max(entry.format())
     }
 
-    /// The bytes for the log: the version of the format, the entry, and the mark if there is one.
+    /// The bytes for the log: the version of the format, the entry with its fields, and the mark if there is one.
     pub fn encode(self, entry: &Entry) -> Bytes {
         // Most entries fit without growing. The log keeps a copy without spare capacity.
         let mut buf = Vec::with_capacity(1_000);
-        cbor::encode_to(&mut buf, &self.format_of(entry).0);
-        cbor::encode_to(&mut buf, entry);
+        let format = self.format_of(entry);
+        cbor::encode_to(&mut buf, &format.0);
+        fields::encode_to(&mut buf, entry, format);
         if let Some(mark) = &self.mark {
             cbor::encode_to(&mut buf, mark);
         }
@@ -117,11 +118,14 @@ impl Envelope {
     /// The bytes are damaged, or a later release wrote them.
     pub fn decode(bytes: &[u8]) -> Result<(Self, Entry), DecodeError> {
         let (version, rest) = cbor::decode_first(bytes)?;
-        let (entry, mark) = match Format(version) {
+        let (mut entry, rest): (Entry, _) = match Format(version) {
             Format::FIRST => (cbor::decode(rest)?, &[][..]),
             format if format.is_supported() => cbor::decode_first(rest)?,
             _ => return Err(DecodeError::Version { version }),
         };
+        let mut decoder = Decoder::new(rest);
+        fields::decode_into(&mut entry, &mut decoder)?;
+        let mark = &rest[decoder.position()..];
         let mark = (!mark.is_empty()).then(|| cbor::decode(mark)).transpose()?;
         Ok((Self { format: Format(version), mark }, entry))
     }

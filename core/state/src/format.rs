@@ -1,8 +1,16 @@
 //! Formats: which releases can apply a log entry or read a snapshot.
 //!
-//! An entry is marked with the oldest format that has all its commands, and a snapshot with the newest format
-//! among the entries that its state has applied. So a new release writes what its predecessor reads, until a
-//! client uses a new feature. The leader accepts that request only when all servers support its format.
+//! | Format | Adds |
+//! | --- | --- |
+//! | 1 | all tables and commands. Data of format [`zero`] is converted to it |
+//! | 2 | marks in entries and [receipts](crate::receipt) in snapshots; the fields in `format/fields.rs` |
+//!
+//! A state and its snapshots have the newest format among the entries that it has applied, so it never falls. The
+//! leader writes entries in the format of the state, or in a newer one as soon as all servers run and announce that.
+//! Until then, it refuses an entry that needs the newer one.
+//!
+//! A [backup](crate::Snapshot::to_backup) has format 1, which can hold all rows, so that earlier releases restore it.
+//! Agents send each other entries in the oldest format that suffices.
 //!
 //! # Changing a released format
 //!
@@ -11,9 +19,11 @@
 //!
 //! 1. Raise [`Format::NEWEST`], once per release.
 //! 2. Return the new number from [`Table::format`](crate::table::Table::format) for the commands concerned.
-//! 3. Save new records and fields only after such a command.
+//! 3. Save new records and fields only in a state of that format. A backup that has any needs the format too.
 //! 4. A duty of the leader proposes such a command only when the state already has its format.
+//! 5. Add the bytes to `tests/formats.rs`, and a data directory to the process tests in `released.rs`.
 
+pub(crate) mod fields;
 pub mod zero;
 
 use std::fmt;

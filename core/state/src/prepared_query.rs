@@ -17,6 +17,7 @@ use tribune_base::tree::Tree;
 
 use crate::acl::StoredSecret;
 use crate::catalog::{Name, fold};
+use crate::format::fields::TARGETS;
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
 use crate::session;
@@ -121,9 +122,6 @@ impl Failover {
     }
 }
 
-/// Marks a list of targets. No datacenter can have this name, so servers of all releases skip it.
-const TARGETS: &str = "(Targets)";
-
 /// A change of the prepared queries.
 #[derive(Clone, Debug, Decode, Encode, Eq, PartialEq)]
 #[cbor(flat)]
@@ -150,7 +148,7 @@ pub struct Topic;
 /// A row.
 #[derive(Clone, Decode, Encode)]
 #[cbor(transparent)]
-pub(crate) struct Record(#[cbor(n(0), with = "cbor::shared")] Arc<PreparedQuery>);
+pub(crate) struct Record(#[cbor(n(0), with = "cbor::shared")] pub(crate) Arc<PreparedQuery>);
 
 impl PreparedQuery {
     /// Whether the query matches more names than its own.

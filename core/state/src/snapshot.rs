@@ -1,8 +1,9 @@
 //! The format of snapshots: the state as a sequence of records, for files and for other servers.
 //!
 //! ```text
-//!   snapshot := header record* count     each a CBOR value
+//!   snapshot := header (record fields?)* count     each a CBOR value
 //!   header   := [version, index, last change of each table, clock]
+//!   fields   := a map, from format 2 on, in the chunk of its record
 //!   count    := number of records
 //! ```
 //!
@@ -26,7 +27,7 @@ use tribune_base::id::Index;
 use tribune_base::time::LeaderTime;
 
 pub(crate) use self::kept::KeptChunk;
-use crate::format::Format;
+use crate::format::{Format, fields};
 use crate::store::Store;
 use crate::table::{NUMBERS, Record, Snapshot};
 
@@ -48,6 +49,8 @@ struct Header {
 enum Value {
     Header(Header),
     Record(Record),
+    /// A record that had [`fields`] after it.
+    WithFields(Record),
     Count(u64),
 }
 
@@ -91,7 +94,7 @@ impl Snapshot {
             if written.is_err() {
                 return;
             }
-            cbor::encode_to(&mut chunk, &record);
+            fields::encode_to(&mut chunk, &record, self.format);
             count += 1;
             if CHUNK_LEN <= chunk.len() {
                 written = write(&chunk);
@@ -223,7 +226,11 @@ impl Loader {
             Value::Record(Record::Receipt(_)) if self.is_backup => {
                 return inconsistent("a backup contains a receipt");
             }
-            Value::Record(record) => {
+            // Servers of an earlier release would refuse such a backup, and the others restore it.
+            Value::WithFields(_) if self.is_backup || self.state.format < Format::SECOND => {
+                return inconsistent("a record has fields of another format");
+            }
+            Value::Record(record) | Value::WithFields(record) => {
                 self.state.restore_record(record).map_err(RestoreError::Inconsistent)?;
                 self.count += 1;
             }
@@ -250,7 +257,9 @@ fn value(decoder: &mut Decoder<'_>, is_first: bool) -> Result<Value, RestoreErro
         }
         Value::Header(header)
     } else if matches!(decoder.datatype(), Ok(Type::Array)) {
-        Value::Record(decode(decoder)?)
+        let mut record: Record = decode(decoder)?;
+        let has_fields = fields::decode_into(&mut record, decoder)?;
+        if has_fields { Value::WithFields(record) } else { Value::Record(record) }
     } else {
         Value::Count(decode(decoder)?)
     })

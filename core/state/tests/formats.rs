@@ -13,12 +13,14 @@ use tribune_base::coordinate::Coordinate;
 use tribune_base::id::{Index, NodeId, SessionId, Term, Uuid};
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, LeaderTime, WallTime};
+use tribune_state::entry::Envelope;
 use tribune_state::kv_history::{self, Keys, Moment, Rule};
 use tribune_state::prepared_query::{self, Failover, PreparedQuery, ServiceQuery, Template};
+use tribune_state::receipt::{Fate, Mark};
 use tribune_state::{
-    Author, Autopilot, Check, Command, Definition, Deregistration, Entry, Node, Outcome, Reason,
-    Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights, acl,
-    autopilot, catalog, coordinate, history, kv, restore, session, txn,
+    Author, Autopilot, Check, Command, Definition, Deregistration, Entry, Format, Node, Outcome,
+    Reason, Refusal, Registration, Reply, Service, ServiceAddress, Session, Status, Store, Weights,
+    acl, autopilot, catalog, coordinate, history, kv, restore, session, txn,
 };
 
 fn map(key: &str) -> Option<BTreeMap<String, String>> {
@@ -400,6 +402,105 @@ fn restores(line: &mut impl FnMut(&str, &[u8])) {
     line("snapshot with upload", &store.view().to_chunks().concat());
 }
 
+/// Each command that can have a value which format 1 folds into another field.
+fn folded_values() -> Entry {
+    let service = |id: &str, locality: &str| {
+        let mesh = catalog::Mesh { locality: Some(locality.into()), ..Default::default() };
+        Service { id: id.into(), name: id.into(), mesh: Some(mesh.into()), ..Service::default() }
+    };
+    let services = vec![
+        service("a", r#"{"Region":"r","Zone":"z"}"#),
+        service("b", r#"{"Region":"r","Zone":"z","SocketPath":"/b","Ports":[{"Port":1}]}"#),
+    ];
+    let mut check =
+        Check { node: "n1".into(), id: "c".into(), kind: "ttl".into(), ..Check::default() };
+    check.set_status_word("unknown");
+    let mut query = Box::<PreparedQuery>::default();
+    query.service.failover = Failover::to_targets(vec!["dc2".into()]);
+    let (node, service) = (|| "n1".to_owned(), service("d", r#"{"SocketPath":"/d"}"#).into());
+    let commands: Vec<Command> = vec![
+        Registration { node: node(), services, checks: vec![check.clone()], ..Default::default() }
+            .into(),
+        txn::Command::Put { row: catalog::Row::Service { node: node(), service }, cas: None }
+            .into(),
+        txn::Command::Put { row: catalog::Row::Check(check.into()), cas: None }.into(),
+        prepared_query::Command::Create(query.clone()).into(),
+        prepared_query::Command::Update(query).into(),
+    ];
+    commands.into()
+}
+
+fn has_folded_value(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    ["SocketPath", "Ports", "\0unknown", "(Targets)"].iter().any(|it| text.contains(it))
+}
+
+const SECOND: Envelope = Envelope { format: Format::SECOND, mark: None };
+
+/// Marks, receipts, and the fields of format 2.
+fn second_format(line: &mut impl FnMut(&str, &[u8])) {
+    let mark = |lane, is_inquiry| Some(Mark { lane: Uuid(lane), number: 7, is_inquiry });
+    let set = Entry::from(kv::Command::Set { key: "a".into(), value: "v".into(), flags: 7 });
+    let entries = [
+        ("format 2", None, set.clone()),
+        ("mark", mark(1, false), set),
+        ("inquiry", mark(2, true), Vec::new().into()),
+        ("fields and mark", mark(3, false), folded_values()),
+    ];
+    let mut store = Store::default();
+    for (name, mark, entry) in entries {
+        let envelope = Envelope { mark, ..SECOND };
+        line(name, &envelope.encode(&entry));
+        store.apply_logged(store.index().next(), (envelope, &entry), None);
+        assert_eq!(Envelope::decode(&envelope.encode(&entry)), Ok((envelope, entry)));
+    }
+    line("snapshot with receipts and fields", &store.to_save().to_chunks().concat());
+    line("folded values", &folded_values().encode());
+    line("backup with folded values", &store.to_save().to_backup().to_chunks().concat());
+    assert_eq!(Store::restore(store.to_save().to_chunks()), Ok(store));
+}
+
+#[test]
+fn only_format_1_stores_folded_values() {
+    let mut store = Store::default();
+    for entry in folded_values().commands.into_iter().map(Entry::from) {
+        assert!(has_folded_value(&entry.encode()) && !has_folded_value(&SECOND.encode(&entry)));
+        assert!(
+            store.apply_logged(store.index().next(), (SECOND, &entry), None).1.outcomes[0].is_ok()
+        );
+    }
+    let mut snapshot = store.to_save().to_chunks().concat();
+    assert!(!has_folded_value(&snapshot));
+    snapshot[1] = 1;
+    let error = Store::restore([snapshot.into()]).unwrap_err().to_string();
+    assert!(error.contains("fields of another format"), "{error}");
+}
+
+#[test]
+fn a_backup_has_format_1_and_its_restore_keeps_the_format_and_the_receipts() {
+    let marked = |is_inquiry| Envelope {
+        mark: Some(Mark { lane: Uuid(1), number: 1, is_inquiry }),
+        ..SECOND
+    };
+    let [mut first, mut second] = [Store::default(), Store::default()];
+    first.apply(Index(1), &folded_values());
+    second.apply_logged(Index(1), (marked(false), &folded_values()), None);
+    let mut backup = second.to_save().to_backup().to_chunks();
+    assert_eq!(backup, first.view().to_chunks());
+
+    let upload = restore::Command::Chunk { id: Uuid(1), number: 0, bytes: backup.remove(0) };
+    let commit = restore::Command::Commit { id: Uuid(1), parts: restore::Part::ALL.into() };
+    for command in [upload, commit] {
+        assert_eq!(
+            second.apply(second.index().next(), &command.into()).outcomes,
+            [Ok(Reply::Done)]
+        );
+    }
+    assert_eq!(second.view().format(), Format::SECOND);
+    let (fate, _) = second.apply_logged(Index(4), (marked(true), &Vec::new().into()), None);
+    assert_eq!(fate, Fate::Executed(Index(1)));
+}
+
 #[test]
 fn formats_keep_their_bytes() {
     let mut text = String::new();
@@ -434,6 +535,7 @@ fn formats_keep_their_bytes() {
     let snapshot = snapshot();
     line("snapshot", &snapshot);
     assert_eq!(Store::restore([snapshot.into()]).unwrap().index(), Index(31));
+    second_format(&mut line);
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/formats.txt");
     tribune_golden::check(path, &text);

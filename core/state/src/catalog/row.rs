@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use tribune_base::id::{Index, NodeId};
 
 use super::definition::Definition;
+use crate::format::fields::UNUSUAL_STATUS;
 
 /// A name in the spelling that look-ups use. Names of nodes and services that differ in case only are
 /// equal, as in DNS.
@@ -96,7 +97,7 @@ pub struct Mesh {
     #[n(2)]
     pub proxy: Option<String>,
     /// The field `Locality` of the API, as JSON. The object also holds the service's `SocketPath` and `Ports`,
-    /// because servers of all releases store it unchanged.
+    /// as in format 1.
     #[n(3)]
     pub locality: Option<String>,
 }
@@ -154,8 +155,8 @@ pub struct Check {
     /// Follows from the service. Ignored in a registration.
     #[n(8)]
     pub service_tags: Vec<String>,
-    /// How it is checked: `ttl`, `http`, …, or empty. An [unusual status](Self::set_status_word) follows, because
-    /// servers of all releases store this text unchanged.
+    /// How it is checked: `ttl`, `http`, …, or empty. An [unusual status](Self::set_status_word) follows, as in
+    /// format 1.
     #[n(9)]
     pub kind: String,
     /// Stored for monitors, which read it back. Agents store none.
@@ -264,9 +265,6 @@ impl Check {
         self.service_id.is_empty()
     }
 }
-
-/// Separates the kind of a check from the word of its status.
-const UNUSUAL_STATUS: char = '\0';
 
 impl Status {
     /// The word of the API.

@@ -96,7 +96,7 @@ fn a_snapshot_of_a_later_release_is_an_error() {
     let restore = |values: &[&[u8]]| Store::restore([values.concat().into()]);
     let header = &[&[0x84, 1, 7, 0x80 + 16][..], &[0; 17]].concat()[..];
     assert_eq!(restore(&[header, &[0]]).map(|it| it.index()), Ok(Index(7)));
-    assert_eq!(restore(&[&[0x84, 2], &header[2..]]), Err(RestoreError::Version { version: 2 }));
+    assert_eq!(restore(&[&[0x84, 9], &header[2..]]), Err(RestoreError::Version { version: 9 }));
     let unknown_table: &[u8] = &[0x82, 23, 0x80];
     let error = restore(&[header, unknown_table, &[1]]);
     assert!(matches!(error, Err(RestoreError::Malformed(_))), "{error:?}");

@@ -17,8 +17,8 @@ use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
-use tribune_state::Store;
 use tribune_state::receipt::Mark;
+use tribune_state::{Format, Store};
 
 use crate::call::Call;
 use crate::client::lookups::Lookups;
@@ -27,6 +27,7 @@ use crate::client::tokens::Tokens;
 use crate::config::Config;
 use crate::cx::{Cx, TRAVEL_MAX};
 use crate::event::Event;
+use crate::formats::Formats;
 use crate::input::Input;
 use crate::leave::Leave;
 use crate::local::LocalSync;
@@ -89,11 +90,24 @@ pub struct Restored {
 impl Agent {
     /// An agent that continues where `restored` ends. `seed` determines all of its random numbers.
     pub fn new(config: Config, restored: Restored, seed: u64, now: Instant) -> Self {
+        Self::with_max_format(config, restored, seed, now, Format::NEWEST)
+    }
+
+    /// Like [`new`](Self::new), for a server that announces and opens no format after `cap`, unless its data has one.
+    pub fn with_max_format(
+        config: Config,
+        restored: Restored,
+        seed: u64,
+        now: Instant,
+        cap: Format,
+    ) -> Self {
         let Restored { store, raft, recover, files, services, checks } = restored;
         let mut rng = Rng::stream(seed, "node");
         let mut wan_rng = Rng::stream(seed, "wan");
         let pool_seeds = (rng.draw(), wan_rng.draw());
-        let mut cx = Cx::new(config, rng, &mut wan_rng, now);
+        let (formats, event) = Formats::new(cap, &store, &raft);
+        let mut cx = Cx::new(config, formats, rng, &mut wan_rng, now);
+        event.into_iter().for_each(|it| cx.event(Event::Format(it)));
         let registered = (files, services, checks);
         let is_server = cx.config().server;
         let mut this = Self {
@@ -307,7 +321,7 @@ impl Agent {
     fn announce(&mut self) {
         if let Some(server) = &mut self.server {
             let leaves = self.leave.as_ref().is_some_and(Leave::is_permanent);
-            server.announce(&self.cx, &mut self.membership, leaves);
+            server.announce(&mut self.cx, &mut self.membership, leaves);
             self.news.follow(&self.cx, server, &mut self.membership, &mut self.local);
         }
     }

@@ -12,8 +12,9 @@ use tribune_base::coordinate::Coordinate;
 use tribune_base::id::NodeId;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, WallTime};
-use tribune_state::{Autopilot, Format};
+use tribune_state::Autopilot;
 
+use crate::formats::Formats;
 use crate::rpc::Request;
 
 /// The configuration of an agent. Only the security settings in `context` change while the agent runs.
@@ -146,7 +147,7 @@ impl Config {
     }
 
     /// The member tags of this agent when it starts.
-    pub(crate) fn tags(&self) -> BTreeMap<String, String> {
+    pub(crate) fn tags(&self, formats: Formats) -> BTreeMap<String, String> {
         let role = if self.server { "consul" } else { "node" };
         let tags = [
             ("build", format!("{}:{}", self.version, self.revision)),
@@ -158,8 +159,9 @@ impl Config {
             ("vsn_max", "3".to_owned()),
             ("vsn_min", "2".to_owned()),
         ];
-        let tags =
-            tags.into_iter().chain(self.server.then(|| self.server_tags()).into_iter().flatten());
+        let tags = tags
+            .into_iter()
+            .chain(self.server.then(|| self.server_tags(formats)).into_iter().flatten());
         tags.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -173,13 +175,13 @@ impl Config {
     }
 
     /// The member tags that only servers have.
-    fn server_tags(&self) -> Vec<(&'static str, String)> {
+    fn server_tags(&self, formats: Formats) -> Vec<(&'static str, String)> {
         let mut tags = vec![
             ("acls", u8::from(self.context.acl.is_on()).to_string()),
-            ("format", Format::NEWEST.to_string()),
             ("port", self.server_port.to_string()),
             ("raft_vsn", "3".to_owned()),
         ];
+        tags.extend(formats.tags().map(|(name, it)| (name, it.to_string())));
         tags.extend(self.acl_tag().map(|it| (MODE_TAG, it.to_owned())));
         if let Some(wan) = &self.wan {
             tags.push(("wan_join_port", wan.port.to_string()));

@@ -18,6 +18,7 @@ use tribune_state::receipt::Mark;
 
 use crate::config::Config;
 use crate::event::Event;
+use crate::formats::Formats;
 use crate::message::ServerMessage;
 use crate::output::Output;
 use crate::pending::{Pending, PendingRequests, RequestId};
@@ -41,6 +42,7 @@ pub(crate) struct Cx {
     pub(crate) rng: Rng,
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
+    pub(crate) formats: Formats,
     /// `None`: the shell has given no entropy for them.
     pub(crate) own_writes: Option<OwnWrites>,
     calls: Calls,
@@ -55,7 +57,13 @@ pub(crate) struct Cx {
 }
 
 impl Cx {
-    pub(crate) fn new(config: Config, rng: Rng, calls_rng: &mut Rng, now: Instant) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        formats: Formats,
+        rng: Rng,
+        calls_rng: &mut Rng,
+        now: Instant,
+    ) -> Self {
         Self {
             directory: ServerDirectory::new(&config.datacenter, now, calls_rng),
             calls: Calls::new(calls_rng.draw()),
@@ -65,6 +73,7 @@ impl Cx {
             denied_count: 0,
             is_evicted: false,
             config,
+            formats,
             now,
             is_unsettled: true,
             outputs: VecDeque::new(),
@@ -228,7 +237,7 @@ impl Cx {
     /// The newest format that this agent and all running servers of its datacenter support.
     pub(crate) fn announced_format(&self) -> Format {
         let running = self.directory.own_servers().filter(|(_, it)| it.is_alive());
-        running.map(|(_, it)| it.tags().format).fold(Format::NEWEST, Format::min)
+        running.map(|(_, it)| it.tags().format).fold(self.formats.max(), Format::min)
     }
 
     /// Whether the servers that a request goes to announce that they keep receipts.

@@ -9,6 +9,17 @@ use tribune_state::Format;
 use crate::pool_kind::PoolKind;
 use crate::rpc::Peer;
 
+/// News about the format of the stored data, and the [cap](crate::Agent::with_max_format) on it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FormatEvent {
+    /// The state of this server has this format from now on.
+    Raised(Format),
+    /// The data of this server has this format, which is newer than its cap.
+    CapIgnored(Format),
+    /// The cluster has this format, so its leader does not add this server.
+    CapTooLow(Format),
+}
+
 /// An event that the shell writes to the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
@@ -51,7 +62,9 @@ pub enum Event {
         /// The address of the server.
         address: String,
     },
-    /// The pool has a server whose release is too old for the state. The leader does not add it.
+    /// News about the format of the stored data.
+    Format(FormatEvent),
+    /// The pool has a server whose release is too old for the state, or whose cap is too low. The leader does not add it.
     OutdatedServer {
         /// The name of the server.
         name: String,

@@ -53,6 +53,7 @@ mod client;
 pub mod config;
 mod cx;
 pub mod event;
+mod formats;
 pub mod input;
 mod leave;
 mod local;

@@ -55,8 +55,8 @@ impl Membership {
     /// Creates the pools, with this agent as their only member.
     pub(crate) fn new(cx: &Cx, (lan_seed, wan_seed): (u64, u64)) -> Self {
         Self {
-            lan: Gossip::lan(cx.config(), lan_seed, cx.now()),
-            wan: Gossip::wan(cx.config(), wan_seed, cx.now()),
+            lan: Gossip::lan(cx, lan_seed),
+            wan: Gossip::wan(cx, wan_seed),
             join_servers_at: Instant::NEVER,
             refresh_at: cx.now(),
             wan_failures: BTreeMap::new(),
@@ -232,6 +232,11 @@ impl Membership {
     /// Changes the tags of this agent in the pool of its datacenter.
     pub(crate) fn set_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
         self.lan.set_tags(now, tags);
+    }
+
+    /// Changes the tags of this server in the WAN pool.
+    pub(crate) fn set_wan_tags(&mut self, now: Instant, tags: &BTreeMap<String, String>) {
+        self.wan.iter_mut().for_each(|it| it.set_tags(now, tags));
     }
 
     /// Changes those tags of this server in the pool of its datacenter that follow from its state.

@@ -407,7 +407,10 @@ impl Server {
     }
 
     /// Announces in the member tags what has changed about this server.
-    pub(crate) fn announce(&mut self, cx: &Cx, membership: &mut Membership, is_leaving: bool) {
+    pub(crate) fn announce(&mut self, cx: &mut Cx, membership: &mut Membership, is_leaving: bool) {
+        if let Some(event) = cx.formats.follow(self.replica.view().format()) {
+            cx.event(Event::Format(event));
+        }
         self.discovery.announce(cx, membership, &self.consensus, is_leaving);
     }
 

@@ -23,7 +23,7 @@ use tribune_gossip::{
 use tribune_state::{Format, Snapshot};
 
 use super::keyring::{IncomingQuery, KeyringQueries, Outcome};
-use crate::config::{Config, Encryption};
+use crate::config::Encryption;
 use crate::cx::Cx;
 use crate::event::Event;
 use crate::output::Output;
@@ -81,30 +81,33 @@ struct Join {
 
 impl Gossip {
     /// Creates the LAN pool, with this agent as its only member.
-    pub(super) fn lan(config: &Config, seed: u64, now: Instant) -> Self {
+    pub(super) fn lan(cx: &Cx, seed: u64) -> Self {
+        let config = cx.config();
         let addr = SocketAddr::new(config.ip(), config.serf_lan_port);
         let settings = (config.gossip.clone(), config.encryption);
-        Self::new(PoolKind::Lan, settings, (&config.name, config), addr, (seed, now))
+        Self::new(PoolKind::Lan, settings, (&config.name, cx), addr, seed)
     }
 
     /// Creates the WAN pool, if this agent belongs to it.
-    pub(super) fn wan(config: &Config, seed: u64, now: Instant) -> Option<Self> {
+    pub(super) fn wan(cx: &Cx, seed: u64) -> Option<Self> {
+        let config = cx.config();
         let wan = config.wan.as_ref()?;
         let addr = SocketAddr::new(wan.address, wan.port);
         let name = config.wan_name(&config.name);
         let settings = (wan.gossip.clone(), wan.encryption);
-        Some(Self::new(PoolKind::Wan, settings, (&name, config), addr, (seed, now)))
+        Some(Self::new(PoolKind::Wan, settings, (&name, cx), addr, seed))
     }
 
     fn new(
         kind: PoolKind,
         (settings, encryption): (tribune_gossip::Config, Encryption),
-        (name, config): (&str, &Config),
+        (name, cx): (&str, &Cx),
         addr: SocketAddr,
-        (seed, now): (u64, Instant),
+        seed: u64,
     ) -> Self {
+        let (config, now) = (cx.config(), cx.now());
         let settings = tribune_gossip::Config { started: config.started, ..settings };
-        let own = Identity::new(name, config.id, addr, shared(&config.tags()));
+        let own = Identity::new(name, config.id, addr, shared(&config.tags(cx.formats)));
         Self {
             kind,
             pool: Pool::new(settings, own, seed, now),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tribune_base::id::{ClusterId, ServerId};
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::{Member, Status};
+use tribune_state::Format;
 
 use super::consensus::Consensus;
 use crate::cx::Cx;
@@ -39,6 +40,7 @@ struct Announced {
     acl: Option<&'static str>,
     leaving: bool,
     cluster: Option<ClusterId>,
+    formats: [Format; 2],
 }
 
 impl Discovery {
@@ -102,12 +104,16 @@ impl Discovery {
         leaving: bool,
     ) {
         let (fresh, cluster) = (consensus.is_fresh(), consensus.cluster());
-        let announced = Announced { fresh, acl: cx.config().acl_tag(), leaving, cluster };
+        let formats = cx.formats.tags().map(|it| it.1);
+        let announced = Announced { fresh, acl: cx.config().acl_tag(), leaving, cluster, formats };
         if announced == self.announced {
             return;
         }
+        let mut tags = cx.config().tags(cx.formats);
+        if formats != self.announced.formats {
+            membership.set_wan_tags(cx.now(), &tags);
+        }
         self.announced = announced;
-        let mut tags = cx.config().tags();
         let mut tag = |name: &str, value: String| tags.insert(name.to_owned(), value);
         if fresh {
             tag("fresh", "1".to_owned());
@@ -147,6 +153,11 @@ impl Discovery {
         let is_new = cx.directory.get(id).is_none_or(|it| it.tags().cluster != tags.cluster);
         if is_new && consensus.is_foreign(id, &tags) {
             cx.event(Event::ForeignServer { id, address: tags.address.clone() });
+        }
+        if consensus.is_fresh()
+            && let Some(event) = cx.formats.on_server(member)
+        {
+            cx.event(Event::Format(event));
         }
         let datacenter = cx.config().datacenter.clone();
         cx.directory.insert(id, (&member.name, &datacenter), tags, &mut cx.rng);

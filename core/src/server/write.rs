@@ -543,7 +543,7 @@ fn check_format(
 /// The format of this leader's entries: that of the state, or a newer one once all servers run and support it.
 fn usable_format(cx: &Cx, consensus: &Consensus, replica: &Replica) -> Format {
     let (format, raft) = (replica.view().format(), consensus.raft());
-    if Format::NEWEST <= format {
+    if cx.formats.max() <= format {
         return format;
     }
     let others = raft.configuration().members().filter(|it| *it != raft.id());

@@ -59,13 +59,13 @@ fn a_command_of_an_unsupported_format_does_not_enter_the_log() {
         world.run(secs(1));
         let response = world.reply(write);
         assert!(response.body.starts_with(b"this request needs a later release"), "{response:?}");
-        assert_eq!(world.agent(&name).store().view().format(), Format::FIRST);
+        assert_eq!(world.agent(&name).store().view().format(), Format::NEWEST);
     }
 }
 
 #[test]
 fn the_leader_adds_only_servers_that_support_the_format_of_the_state() {
-    for (format, is_added) in [("0", false), ("1", true), ("2", true)] {
+    for (format, is_added) in [("1", false), ("2", true), ("3", true)] {
         let mut world = World::of(3);
         world.run(secs(4));
         let tags = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("format", format)];

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use tracing::{debug, error, info, warn};
 use tribune_core::Event;
+use tribune_core::event::FormatEvent;
 use tribune_core::rpc::Peer;
 use tribune_local as agent;
 use tribune_raft::{Change, Role};
@@ -47,8 +48,9 @@ pub fn report(event: &Event) {
             );
         }
         Event::OutdatedServer { name, format } => {
-            error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it");
+            error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it, or raise its max_format");
         }
+        Event::Format(event) => report_format(*event),
         Event::Refused { name, other, reason } => {
             error!(target: TARGET, name, address = %other, "{reason}");
         }
@@ -80,6 +82,20 @@ pub fn report(event: &Event) {
             info!(target: TARGET, "the disk has room again: this server accepts writes");
         }
         Event::Agent(event) => report_agent(event),
+    }
+}
+
+fn report_format(event: FormatEvent) {
+    match event {
+        FormatEvent::Raised(format) => {
+            info!(target: TARGET, "the data has format {format} from now on: releases without it cannot read the data directory");
+        }
+        FormatEvent::CapIgnored(format) => {
+            warn!(target: TARGET, "max_format is ignored: the data already has format {format}");
+        }
+        FormatEvent::CapTooLow(format) => {
+            error!(target: TARGET, "the cluster has format {format}, and does not add this server: remove max_format, and restart");
+        }
     }
 }
 

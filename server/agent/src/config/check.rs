@@ -124,6 +124,7 @@ impl Checker<'_> {
                 drain_time: self.span("performance.leave_drain_time", "5s"),
             },
             raft: self.raft(),
+            max_format: self.max_format(server),
             autopilot: self.autopilot(),
             kv_history: self.kv_history(),
             gossip_lan: self.gossip("gossip_lan"),

@@ -121,7 +121,7 @@ const SECRET_WORDS: [&str; 8] =
 
 const SERVER_KEYS: &str = "autopilot. backup. kv_history kv_replication. raft_ performance.raft_multiplier \
                            gossip_wan. serf_wan ports.serf_wan ports.server reconnect_timeout_wan limits.health_history \
-                           mass_failure. enable_external_checks config_entries. performance.fast_failover";
+                           mass_failure. enable_external_checks config_entries. performance.fast_failover max_format";
 
 /// Keys that have an effect only together with another one.
 const NEEDS: [(&str, &str); 3] = [

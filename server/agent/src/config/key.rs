@@ -200,6 +200,7 @@ pub(crate) const KEYS: &[Key] = &[
     honoured("raft_snapshot_threshold", Int),
     honoured("raft_snapshot_interval", Duration),
     honoured("raft_trailing_logs", Int),
+    honoured("max_format", Uint),
     unneeded("raft_boltdb", Raw),
     unneeded("raft_logstore", Raw),
     honoured("backup.directory", Text),

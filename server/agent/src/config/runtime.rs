@@ -19,6 +19,7 @@ use tribune_io::rotate::Rotation;
 use tribune_io::rpc::GossipNetworks;
 use tribune_io::tls::Connector;
 use tribune_local::ScriptChecks;
+use tribune_state::Format;
 use tribune_state::kv_history::Rule;
 
 use super::schema::Setting;
@@ -85,6 +86,8 @@ pub struct Config {
     pub leave: Leave,
     /// Timing of Raft and the size of its log.
     pub raft: Raft,
+    /// The newest format that a server announces and opens.
+    pub(crate) max_format: Format,
     /// Settings for replicating keys from another datacenter, if configured.
     pub kv_replication: Option<KvReplication>,
     /// The rules for the history of keys. `None` keeps those of the cluster.

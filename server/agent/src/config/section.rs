@@ -11,6 +11,7 @@ use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_io::http::Timeouts;
 use tribune_io::rpc::GossipNetworks;
+use tribune_state::Format;
 use tribune_state::history::HEALTH_MAX;
 
 use super::address;
@@ -92,6 +93,16 @@ impl Checker<'_> {
             snapshot_interval: if interval.is_zero() { Duration::from_secs(30) } else { interval },
             trailing_logs: positive("raft_trailing_logs", 10_240),
         }
+    }
+
+    /// Returns the cap on the format, which only servers have.
+    pub(crate) fn max_format(&mut self, server: bool) -> Format {
+        let path = "max_format";
+        let cap = self.small(path);
+        if cap == Some(0) {
+            self.report(path, format!("{path} cannot be 0. Must be 1 or more"));
+        }
+        cap.filter(|_| server).map_or(Format::NEWEST, |it| Format(it.into()))
     }
 
     pub(crate) fn autopilot(&mut self) -> Autopilot {

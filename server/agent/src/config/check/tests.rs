@@ -62,6 +62,7 @@ fn problems_are_described_like_in_the_original() {
             "dns_config { udp_answer_limit = -1 }",
             "dns_config.udp_answer_limit cannot be -1. Must be greater than or equal to zero",
         ),
+        ("max_format = 0", "max_format cannot be 0. Must be 1 or more"),
         (
             "autopilot { max_trailing_logs = -1 }",
             "autopilot.max_trailing_logs cannot be -1. Must be greater than or equal to zero",

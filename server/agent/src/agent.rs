@@ -202,9 +202,9 @@ fn run_agent<W: Wal + 'static, S: Storage>(
         protection,
         dns,
     };
-    let core = found.core;
+    let (core, max_format) = (found.core, config.max_format);
     let agent = move || {
-        let mut agent = Agent::new(settings, core, seed, Instant::START);
+        let mut agent = Agent::with_max_format(settings, core, seed, Instant::START, max_format);
         agent.handle(Instant::START, security);
         agent
     };

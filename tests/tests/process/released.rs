@@ -10,6 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use regex::bytes::Regex;
 use serde_json::Value;
 use tribune_tests::agent::{Agent, eventually, root};
 
@@ -33,6 +34,19 @@ fn the_data_directory_of_format_1_opens() {
 }
 
 #[test]
+fn the_data_directory_of_format_2_opens() {
+    let mut server = unpack("format-2");
+    let receipt = ("raft/snapshots", r"\x82\x00\x83\x01\x50.{16}\x86");
+    let mark = ("raft/wal", r"log-marked.{0,80}\x83\x50.{17,25}\xf4");
+    for (dir, bytes) in [receipt, mark] {
+        let bytes = Regex::new(&format!("(?s-u){bytes}")).unwrap();
+        let mut files = fs::read_dir(server.data().join(dir)).unwrap();
+        assert!(files.any(|it| bytes.is_match(&fs::read(it.unwrap().path()).unwrap())), "{dir}");
+    }
+    start_and_compare(&mut server);
+}
+
+#[test]
 fn the_data_directory_of_a_secure_server_opens() {
     let mut server = unpack("f699476-secure");
     start_and_compare(&mut server);
@@ -49,7 +63,16 @@ fn the_data_directory_of_a_secure_server_opens() {
 
 #[test]
 fn the_backup_of_format_1_is_restored() {
-    let (files, server) = (unpack("f699476"), Agent::dev());
+    restore_and_compare("f699476");
+}
+
+#[test]
+fn the_backup_of_a_cluster_in_format_2_is_restored() {
+    restore_and_compare("format-2");
+}
+
+fn restore_and_compare(name: &str) {
+    let (files, server) = (unpack(name), Agent::dev());
     let restored = server.put("/v1/snapshot", fs::read(files.dir().join("backup.snap")).unwrap());
     assert_eq!(restored.status, 200, "{}", restored.text());
     // A restore writes the rows anew, and leaves out sessions and the services of agents.

@@ -16,23 +16,161 @@ in_both_modes!(
     servers_are_restarted_under_load_without_a_failed_request,
     #[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
     servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request,
+    #[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+    the_format_rises_after_the_upgrade_of_the_last_server,
+    one_capped_server_keeps_the_format_until_its_cap_is_removed,
 );
 
 fn servers_are_restarted_under_load_without_a_failed_request(mode: Mode) {
-    replace_under_load(Datacenter::start_with(mode, configure), &[binary()]);
+    under_load(&mut Datacenter::start_with(mode, configure), |servers, loads| {
+        servers.iter_mut().for_each(|it| replace(it, binary(), loads));
+    });
 }
 
 fn servers_are_upgraded_and_rolled_back_under_load_without_a_failed_request(mode: Mode) {
+    under_load(&mut start_old(mode), |servers, loads| {
+        for server in &mut *servers {
+            server.add_argument(CAP);
+            replace(server, binary(), loads);
+        }
+        write_rows(&servers[0], &NEW_FIELDS);
+        for server in servers {
+            server.arguments.retain(|it| it != CAP);
+            replace(server, &old_binary().unwrap(), loads);
+            check_rows(server, &NEW_FIELDS);
+        }
+    });
+}
+
+fn the_format_rises_after_the_upgrade_of_the_last_server(mode: Mode) {
+    let mut all = start_old(mode);
+    under_load(&mut all, |servers, loads| {
+        for n in 0..servers.len() {
+            assert!(!servers.iter().any(|it| it.log().contains(RAISED)), "after {n} servers");
+            replace(&mut servers[n], binary(), loads);
+        }
+        servers.iter().for_each(|it| it.expect_log(RAISED));
+        write_rows(&servers[0], &NEW_FIELDS);
+        for server in servers {
+            replace(server, binary(), loads);
+            check_rows(server, &NEW_FIELDS);
+            assert_eq!(server.log().matches(RAISED).count(), 1);
+        }
+    });
+    // The old client agent reads these rows, also from its views.
+    check_rows(&all.client, &NEW_FIELDS);
+}
+
+#[test]
+#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+fn the_old_build_refuses_a_directory_of_format_2_and_restores_its_backup() {
+    let old = old_binary().unwrap();
+    for settings in ["raft_snapshot_threshold = 9999", FREQUENT_SNAPSHOTS] {
+        let mut server = Agent::start_server("n1", "dc1", &["-hcl", settings]);
+        write_rows(&server, &NEW_FIELDS);
+        if settings == FREQUENT_SNAPSHOTS {
+            eventually("there is a snapshot", || {
+                server.is_ready() && server.log().contains("snapshot saved")
+            });
+        }
+        let backup = server.dir().join("backup.snap").display().to_string();
+        server.run(&["snapshot", "save", &backup]);
+        server.kill();
+        let before = server.log().len();
+        start(&mut server, &old);
+        assert_eq!(server.wait(), Some(1));
+        assert!(server.log()[before..].contains("format 2"), "{}", server.log());
+        start(&mut server, binary());
+        server.wait_until_ready();
+        check_rows(&server, &NEW_FIELDS);
+
+        let restored = start_ready("n1", &old, &["-server", "-bootstrap"]);
+        restored.run(&["snapshot", "restore", &backup]);
+        check_rows(&restored, &NEW_FIELDS);
+    }
+}
+
+#[test]
+#[cfg_attr(lacks = "old_binary", ignore = "needs TRIBUNE_OLD_BINARY, from tests/build-old")]
+fn writes_pass_between_datacenters_of_any_release_and_format() {
+    let (old, mut agents) = (old_binary().unwrap(), Vec::<Agent>::new());
+    let datacenters =
+        [("new", binary(), None), ("old", &*old, None), ("capped", binary(), Some(CAP))];
+    for (name, of_server, cap) in datacenters {
+        let datacenter = format!("-datacenter={name}");
+        let wan = agents.first().map(|it| format!("-retry-join-wan={}", it.wan));
+        let mut arguments = vec!["-server", "-bootstrap", &datacenter];
+        arguments.extend(wan.as_deref().into_iter().chain(cap));
+        let server = start_ready("n1", of_server, &arguments);
+        let join = format!("-retry-join={}", server.lan);
+        let client = |name, binary| start_ready(name, binary, &[&datacenter, &join]);
+        agents.extend([server, client("c1", &old), client("c2", binary())]);
+    }
+    for (n, agent) in agents.iter().enumerate() {
+        for (name, ..) in datacenters {
+            let path = format!("/v1/kv/{n}?dc={name}");
+            eventually("the datacenters are joined", || agent.get(&path).status == 404);
+            for answer in ["true", "false"] {
+                assert_eq!(agent.put(&format!("{path}&cas=0"), "").text(), answer, "{path}");
+            }
+        }
+    }
+    assert_eq!([0, 6].map(|it| formats(&agents[it], "")), [["2", "2"], ["1", "1"]]);
+}
+
+fn one_capped_server_keeps_the_format_until_its_cap_is_removed(mode: Mode) {
+    let mut all = Datacenter::start_with(mode, |it| {
+        configure(it);
+        it.add_argument(CAP);
+    });
+    under_load(&mut all, |servers, loads| {
+        for n in 0..servers.len() {
+            assert!(servers.iter().all(|it| formats(it, "")[1] == "1"), "after {n} servers");
+            assert_eq!(formats(&servers[n], "?wan=1"), ["1", "1"]);
+            servers[n].arguments.retain(|it| it != CAP);
+            replace(&mut servers[n], binary(), loads);
+        }
+        for server in &*servers {
+            server.expect_log(RAISED);
+            assert_eq!(["", "?wan=1"].map(|it| formats(server, it)), [["2", "2"]; 2]);
+        }
+        servers[0].add_argument(CAP);
+        replace(&mut servers[0], binary(), loads);
+        servers[0].expect_log("max_format is ignored: the data already has format 2");
+        assert_eq!(formats(&servers[0], ""), ["2", "2"]);
+    });
+
+    let (leader, new) = (all.leader(), all.prepare_server());
+    all.servers[new].spawn();
+    all.servers[new].expect_log("the cluster has format 2, and does not add this server");
+    all.servers[leader].expect_log("raise its max_format");
+    assert_eq!(all.client.put("/v1/kv/a", "").text(), "true");
+    let peers = all.servers[leader].get("/v1/operator/raft/configuration").json();
+    assert_eq!(peers["Servers"].as_array().unwrap().len(), 3);
+    all.servers[new].kill();
+    all.servers[new].arguments.retain(|it| it != CAP);
+    all.servers[new].spawn();
+    all.servers[new].expect_log(RAISED);
+}
+
+/// The format that a server announces in a pool, and that of its data.
+fn formats(server: &Agent, pool: &str) -> [String; 2] {
+    let members = server.get(&format!("/v1/agent/members{pool}")).json();
+    let port = server.server.port().to_string();
+    let own = members.as_array().unwrap().iter().find(|it| it["Tags"]["port"] == port).unwrap();
+    ["format", "data_format"].map(|it| own["Tags"][it].as_str().unwrap().to_owned())
+}
+
+fn start_old(mode: Mode) -> Datacenter {
     let old = old_binary().expect("TRIBUNE_OLD_BINARY is set");
     assert!(fs::read(&old).unwrap() != fs::read(binary()).unwrap(), "the builds are equal");
-    let all = Datacenter::start_with(mode, |agent| {
+    Datacenter::start_with(mode, |agent| {
         configure(agent);
         // The second client agent has the new build from the beginning.
         if !agent.arguments.iter().any(|it| it == "-node=c2") {
             agent.binary = old_binary().unwrap();
         }
-    });
-    replace_under_load(all, &[binary(), &old]);
+    })
 }
 
 fn configure(agent: &mut Agent) {
@@ -41,30 +179,15 @@ fn configure(agent: &mut Agent) {
     agent.add_argument("-hcl=performance { raft_multiplier = 5 }");
 }
 
-/// Restarts the servers one by one with each build of `rounds`.
-fn replace_under_load(all: Datacenter, rounds: &[&Path]) {
+/// Changes the servers while clients write through two client agents. No request may fail.
+fn under_load(all: &mut Datacenter, change: impl FnOnce(&mut [Agent], &[Load])) {
     let second = all.add_client("c2");
-    let (mut cluster, clients) = (all.cluster, [all.client, second]);
-    write_rows(&clients[0]);
-
-    let loads = [0, 1, 2, 3].map(|n| Load::start(n, clients[n % 2].caller()));
-    for binary in rounds {
-        for server in &mut cluster.servers {
-            server.signal("TERM");
-            assert_eq!(server.wait(), Some(0), "{}", server.log());
-            loads.iter().for_each(Load::wait_for_progress);
-            start(server, binary);
-            eventually("the server is ready", || {
-                server.assert_runs();
-                server.try_call("GET", "/v1/kv/row", b"").is_ok_and(|it| it.status == 200)
-            });
-            server.run(&["ready"]);
-            check_rows(server);
-        }
-    }
+    write_rows(&all.client, &ROWS);
+    let loads = [0, 1, 2, 3].map(|n| Load::start(n, [&all.client, &second][n % 2].caller()));
+    change(&mut all.servers, &loads);
 
     let results: Vec<_> = loads.into_iter().flat_map(Load::finish).collect();
-    for server in &cluster.servers {
+    for server in &all.servers {
         let keys = server.cli(&["kv", "get", "-keys", "-separator=", "load"]).stdout;
         let keys: BTreeSet<_> = str::from_utf8(&keys).unwrap().lines().collect();
         let lost = results.iter().flatten().find(|it| !keys.contains(it.as_str()));
@@ -72,6 +195,21 @@ fn replace_under_load(all: Datacenter, rounds: &[&Path]) {
     }
     let failed: Vec<_> = results.iter().filter(|it| it.is_err()).collect();
     assert!(failed.is_empty(), "{} of {} failed: {failed:#?}", failed.len(), results.len());
+}
+
+/// Restarts a server with this build.
+fn replace(server: &mut Agent, binary: &Path, loads: &[Load]) {
+    server.signal("TERM");
+    assert_eq!(server.wait(), Some(0), "{}", server.log());
+    loads.iter().for_each(Load::wait_for_progress);
+    start(server, binary);
+    eventually("the server is ready", || {
+        server.assert_runs();
+        server.try_call("GET", "/v1/kv/row", b"").is_ok_and(|it| it.status == 200)
+    });
+    server.run(&["ready"]);
+    check_rows(server, &ROWS);
+    loads.iter().for_each(Load::wait_for_progress);
 }
 
 /// With `TRIBUNE_OLD_BINARY`, `UPDATE_GOLDEN=1` records the directory again.
@@ -85,7 +223,7 @@ fn a_server_starts_from_the_data_directory_of_the_oldest_supported_build() {
     tar("-xzf", &server);
     server.spawn();
     server.wait_until_ready();
-    check_rows(&server);
+    check_rows(&server, &ROWS);
     assert_eq!(server.get("/v1/kv/last?raw").text(), "in the log");
     assert_eq!(server.get("/v1/agent/service/web").status, 200);
     assert!(!server.log().contains("snapshot=0"), "the snapshot was not read: {}", server.log());
@@ -96,7 +234,7 @@ fn record(mut server: Agent, binary: &Path) {
     server.add_argument(format!("-hcl={FREQUENT_SNAPSHOTS}"));
     start(&mut server, binary);
     server.wait_until_ready();
-    write_rows(&server);
+    write_rows(&server, &ROWS);
     let snapshots = |it: &Agent| it.log().matches("snapshot").count();
     let before = snapshots(&server);
     eventually("snapshots are saved", || server.is_ready() && before + 1 < snapshots(&server));
@@ -121,16 +259,23 @@ fn start(agent: &mut Agent, binary: &Path) {
     agent.spawn();
 }
 
-fn write_rows(agent: &Agent) {
-    for (request, body, _) in ROWS {
+fn start_ready(name: &str, binary: &Path, arguments: &[&str]) -> Agent {
+    let mut agent = Agent::prepare_as(name, &[&["-bind=127.0.0.1"], arguments].concat());
+    start(&mut agent, binary);
+    agent.wait_until_ready();
+    agent
+}
+
+fn write_rows(agent: &Agent, rows: &[Row]) {
+    for (request, body, _) in rows {
         let (method, path) = request.split_once(' ').unwrap();
         let response = agent.call(method, path, body.as_bytes());
         assert_eq!(response.status, 200, "{request}: {}", response.text());
     }
 }
 
-fn check_rows(agent: &Agent) {
-    for (_, _, path) in ROWS {
+fn check_rows(agent: &Agent, rows: &[Row]) {
+    for (_, _, path) in rows {
         eventually(path, || agent.get(path).text().contains("kept"));
     }
 }
@@ -177,12 +322,19 @@ impl Load {
     }
 }
 
+const CAP: &str = "-hcl=max_format = 1";
+
+/// What a server logs when its format rises.
+const RAISED: &str = "the data has format 2 from now on";
+
 /// Each build then starts from snapshots of the other one.
 const FREQUENT_SNAPSHOTS: &str =
     "raft_snapshot_threshold = 20 raft_snapshot_interval = \"100ms\" raft_trailing_logs = 10";
 
 /// A request that writes a row with the word "kept", its body, and the path that shows the row.
-const ROWS: [(&str, &str, &str); 6] = [
+type Row = (&'static str, &'static str, &'static str);
+
+const ROWS: [Row; 6] = [
     ("PUT /v1/kv/row", "kept", "/v1/kv/row?raw"),
     ("PUT /v1/catalog/register", r#"{"Node":"kept","Address":"10.0.0.1"}"#, "/v1/catalog/nodes"),
     (
@@ -196,5 +348,29 @@ const ROWS: [(&str, &str, &str); 6] = [
         "PUT /v1/config",
         r#"{"Kind":"service-defaults","Name":"kept"}"#,
         "/v1/config/service-defaults",
+    ),
+];
+
+/// Rows that have the word in a field of format 2.
+const NEW_FIELDS: [Row; 4] = [
+    (
+        "PUT /v1/catalog/register",
+        r#"{"Node":"a","Address":"10.0.0.2","Service":{"Service":"socket","SocketPath":"/kept"}}"#,
+        "/v1/health/service/socket?stale",
+    ),
+    (
+        "PUT /v1/catalog/register",
+        r#"{"Node":"b","Address":"10.0.0.3","Service":{"Service":"ports","Ports":[{"Name":"kept","Port":1,"Default":true}]}}"#,
+        "/v1/health/service/ports?stale",
+    ),
+    (
+        "PUT /v1/catalog/register",
+        r#"{"Node":"c","Address":"10.0.0.4","Service":{"Service":"odd"},"Check":{"CheckID":"odd","Status":"kept"}}"#,
+        "/v1/health/service/odd?stale",
+    ),
+    (
+        "POST /v1/query",
+        r#"{"Name":"targets","Service":{"Service":"a","Failover":{"Targets":[{"Datacenter":"kept"}]}}}"#,
+        "/v1/query/targets/explain?stale",
     ),
 ];

@@ -38,6 +38,8 @@ fn the_data_of_a_release() {
         }
         if is_secure {
             recorder.security();
+        } else if server.log().contains("the data has format") {
+            recorder.second_format();
         }
         if place == "snapshot" {
             wait_for_two_snapshots(&server);
@@ -161,6 +163,32 @@ impl Recorder<'_> {
             "/v1/session/list /v1/history/versions/@/plain /v1/config/service-defaults /v1/connect/intentions
              /v1/health/service/mass-@ /v1/catalog/service/mass-@",
         );
+    }
+
+    /// The fields of format 2, and writes with a mark. Those of a lone server's own clients have none.
+    fn second_format(&mut self) {
+        let join = format!("-retry-join={}", self.server.lan);
+        let mut client =
+            Agent::prepare_as(&format!("client-{}", self.place), &["-bind=127.0.0.1", &join]);
+        client.binary.clone_from(&self.server.binary);
+        client.spawn();
+        client.wait_until_ready();
+        let mut through = Recorder { server: &client, place: self.place, paths: self.paths };
+        for (n, field) in
+            [r#""SocketPath":"/run/@""#, r#""Ports":[{"Name":"a","Port":1,"Default":true}]"#]
+                .iter()
+                .enumerate()
+        {
+            let node = format!(
+                r#"{{"Node":"@-fields-{n}","Address":"10.0.2.1","Check":{{"CheckID":"odd","Status":"unknown"}},
+                    "Service":{{"Service":"fields-@","Locality":{{"Region":"r","Zone":"z"}},{field}}}}}"#
+            );
+            through.send("PUT /v1/catalog/register", &node);
+        }
+        let query = r#"{"Name":"targets-@","Service":{"Service":"a","Failover":{"Targets":[{"Datacenter":"dc2"}]}}}"#;
+        through.send("POST /v1/query", query);
+        through.send("PUT /v1/kv/@/through", "@-marked");
+        through.show("/v1/health/service/fields-@");
     }
 
     fn security(&mut self) {

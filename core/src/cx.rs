@@ -221,7 +221,8 @@ impl Cx {
 
     /// The mark for the next changes of this client agent's own rows.
     pub(crate) fn mark_sync(&mut self) -> Option<Mark> {
-        let knows_servers = self.directory.own_servers().any(|(_, it)| it.is_alive());
+        let knows_servers =
+            self.directory.own_servers().any(|(_, it)| it.is_alive() && !it.tags().fresh);
         let wall =
             (knows_servers && self.keeps_receipts(&Recipient::AnyServer)).then(|| self.wall())?;
         self.own_writes.as_mut().map(|it| it.mark_sync(wall))
@@ -243,7 +244,10 @@ impl Cx {
     /// Whether the servers that a request goes to announce that they keep receipts.
     pub(crate) fn keeps_receipts(&self, recipient: &Recipient) -> bool {
         match recipient {
-            Recipient::AnyServer => Format::SECOND <= self.announced_format(),
+            // The leader does not add a server that is too old, so that one stays without a log.
+            Recipient::AnyServer => self.directory.own_servers().all(|(_, it)| {
+                Format::SECOND <= it.tags().format || !it.is_alive() || it.tags().fresh
+            }),
             Recipient::Datacenter(name) => {
                 let next = self.directory.pick_in(self.now, name, &BTreeSet::new());
                 let next = next.and_then(|(id, _)| self.directory.get(id));

@@ -211,7 +211,9 @@ impl OwnWrite {
         let is_recent = wall <= self.began + INQUIRY_MAX / 2;
         match (self.doubt.take(), &*result) {
             (None, Err(it @ (Error::LeadershipLost | Error::ServerLost | Error::Timeout))) => {
-                self.doubt = (!self.original.is_repeated_by_mistake()).then(|| it.clone());
+                let repeats = self.original.repeats_entry_by_mistake()
+                    || self.original.repeats_request_by_mistake();
+                self.doubt = (!repeats).then(|| it.clone());
             }
             (None, Err(Error::NeedsUpgrade)) => self.tracking = None,
             (Some(_), Err(Error::NotExecuted) | Ok(Reply::Restart(Restart::Refused)))
@@ -248,12 +250,14 @@ impl OwnWrite {
 }
 
 impl Original {
-    /// Planted bugs: a write that may have been executed is sent again.
-    fn is_repeated_by_mistake(&self) -> bool {
-        match self {
-            Self::Write(_) => bug!(K12),
-            Self::Forward(..) => bug!(D04),
-        }
+    /// Planted bug: an entry that may have been executed is sent again.
+    fn repeats_entry_by_mistake(&self) -> bool {
+        bug!(K12) && matches!(self, Self::Write(_))
+    }
+
+    /// Planted bug: the same for a forwarded request.
+    fn repeats_request_by_mistake(&self) -> bool {
+        bug!(D04) && matches!(self, Self::Forward(..))
     }
 }
 

@@ -155,22 +155,32 @@ impl ApiClient {
         &self,
         path: &str,
         query: &[(&str, &str)],
-        mut out: impl FnMut(&[u8]) -> io::Result<()>,
+        out: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<(), RequestError> {
+        self.download(path, query, out).await.map(drop)
+    }
+
+    /// Like [`follow`](Self::follow). Returns whether `out` has taken the whole body.
+    pub async fn download(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        mut out: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<bool, RequestError> {
         let target = self.target(path, query);
         let response = self.send(&Method::GET, &target, Full::<Bytes>::default()).await;
         let response = response.map_err(|reason| self.failed(&Method::GET, &target, reason))?;
         if response.status() != 200 {
             let reply = Reply::read(response).await;
-            return reply.map_err(|it| self.failed(&Method::GET, &target, it))?.ok().map(drop);
+            return reply.map_err(|it| self.failed(&Method::GET, &target, it))?.ok().map(|_| true);
         }
         let mut body = response.into_body();
-        while let Some(Ok(frame)) = body.frame().await {
-            if frame.data_ref().is_some_and(|it| out(it).is_err()) {
-                break;
+        while let Some(frame) = body.frame().await {
+            if !frame.is_ok_and(|it| it.data_ref().is_none_or(|it| out(it).is_ok())) {
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     fn target(&self, path: &str, query: &[(&str, &str)]) -> String {

@@ -45,6 +45,29 @@ fn a_backup_travels_through_a_client_agent_and_between_datacenters() {
 }
 
 #[test]
+fn a_download_that_breaks_off_begins_again() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    let agent = Agent::start(&["-dev"]);
+    let file = agent.dir().join("backup.snap");
+    let file = file.to_str().unwrap();
+    agent.run(&["snapshot", "save", file]);
+    let (archive, listener) =
+        (fs::read(file).unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = format!("-http-addr={}", listener.local_addr().unwrap());
+    let server = std::thread::spawn(move || {
+        for len in [archive.len() / 2, archive.len()] {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().find(|it| it.as_ref().unwrap().is_empty());
+            write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", archive.len()).unwrap();
+            stream.write_all(&archive[..len]).unwrap();
+        }
+    });
+    assert!(agent.run(&["snapshot", "save", &address, file]).starts_with("Saved and verified"));
+    server.join().unwrap();
+}
+
+#[test]
 fn clients_of_a_lost_cluster_learn_that_their_rows_are_outdated() {
     let (lost, new) = (Agent::start(&["-dev"]), Agent::start(&["-dev"]));
     let file = lost.dir().join("backup.snap");

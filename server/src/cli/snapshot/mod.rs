@@ -5,7 +5,7 @@ mod inspect;
 mod restore;
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use clap::{Args, Subcommand};
@@ -49,20 +49,27 @@ impl Snapshot {
 impl Save {
     fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
         let (path, client) = (path(&self.args)?, connect(&self.target, terminal)?);
-        let meta = file::save(Path::new(path), |file| download(&client, file));
+        let save = || file::save(Path::new(path), |file| download(&client, file));
+        // After the loss of its server, the agent asks another one.
+        let meta = save().or_else(|it| if it.kind() == BROKEN_OFF { save() } else { Err(it) });
         let meta = meta.map_err(|error| format!("Error saving snapshot: {error}"))?;
         terminal.line(format!("Saved and verified snapshot to index {}", meta.index));
         Ok(())
     }
 }
 
-/// Writes a backup to `out`. It ends early if the connection breaks, so the caller must verify it.
+/// Writes a backup to `out`.
 fn download(client: &Client, mut out: impl Write) -> io::Result<()> {
     let mut failure = None;
     let write = |bytes: &[u8]| out.write_all(bytes).map_err(|it| failure.insert(it).kind().into());
-    client.runtime.block_on(client.api.follow(PATH, &[], write)).map_err(io::Error::other)?;
-    failure.map_or(Ok(()), Err)
+    let is_whole =
+        client.runtime.block_on(client.api.download(PATH, &[], write)).map_err(io::Error::other)?;
+    let broken_off =
+        || io::Error::new(BROKEN_OFF, "the download broke off; its server may have failed");
+    if is_whole { Ok(()) } else { Err(failure.unwrap_or_else(broken_off)) }
 }
+
+const BROKEN_OFF: ErrorKind = ErrorKind::ConnectionAborted;
 
 fn connect(target: &Target, terminal: &Terminal<'_>) -> Result<Client, String> {
     Client::new(target, terminal)

@@ -2,18 +2,18 @@
 
 use tribune_api::error::Error;
 use tribune_api::http::Response;
-use tribune_base::time::{Duration, Instant};
+use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_core::rpc::Request;
 use tribune_state::Format;
 
 use super::World;
 use crate::oracle::leaves_doubt;
-use crate::plan::{Errand, Fault};
+use crate::plan::Fault;
 use crate::time::SimTime;
 
-/// When a write has arrived, by the clock of its agent and by that of the world.
+/// When a write has arrived, by the clocks of its agent and by that of the world.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start(Instant, SimTime);
+pub(super) struct Start(Instant, WallTime, SimTime);
 
 impl World {
     /// Whether an agent asks for receipts. In some plans, every other one acts like those of earlier releases.
@@ -29,14 +29,15 @@ impl World {
         let have_receipts = datacenters[..=usize::from(self.plan.setup.secondary != 0)]
             .iter()
             .all(|it| Format::SECOND <= it.truth.last().state.format());
+        let (host, now) = (&self.hosts[n], self.hosts[n].shell.now);
         (is_logged && have_receipts && self.tracks_writes(n))
-            .then(|| Start(self.hosts[n].shell.now, self.now))
+            .then(|| Start(now, host.wall(now), self.now))
     }
 
     pub(super) fn check_doubt(
         &mut self,
         n: usize,
-        Start(began, since): Start,
+        Start(began, wall, since): Start,
         request: &Request,
         result: &Result<Response, Error>,
     ) {
@@ -44,11 +45,9 @@ impl World {
             return;
         }
         let now = self.hosts[n].shell.now;
-        let was_set =
-            self.plan.items.iter().filter(|it| (since..=self.now).contains(&it.at)).any(|it| {
-                matches!(it.what, Fault::Step { host, .. } if host == n)
-                    || matches!(it.what, Fault::Errand(Errand::Age(_)))
-            });
+        let mut faults = self.plan.items.iter().filter(|it| (since..=self.now).contains(&it.at));
+        let was_set = wall + Duration::from_mins(1) < self.hosts[n].wall(now)
+            || faults.any(|it| matches!(it.what, Fault::Step { host, .. } if host == n));
         let has_had_quorum = self.healed.contains(&n)
             && self.oracles.primary.liveness.served.is_some_and(|it| it + REACH_MAX < self.now);
         let holds = began + WRITE_MAX <= now && !has_had_quorum || was_set;

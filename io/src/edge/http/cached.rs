@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use hyper::header::{CACHE_CONTROL, HeaderMap};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tribune_api::cached::{Key, Policy, Retraction, ViewTerms};
@@ -41,11 +40,9 @@ struct Slot {
 /// Answers a request that may have the parameter `cached`.
 pub(super) async fn answer(
     request: &Request<'_>,
-    headers: &HeaderMap,
+    cache_control: &str,
     api: &Arc<Api>,
 ) -> Result<Answer, Error> {
-    let cache_control =
-        headers.get(CACHE_CONTROL).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let (context, is_server, has_views, is_cut_off) = {
         let view = api.agent.view();
         let is_cut_off = view.local_views.as_ref().is_some_and(|it| it.is_cut_off());

@@ -1,50 +1,39 @@
-//! The HTTP server of the agent, which uses hyper. It limits the size of requests, and responds to every
+//! The HTTP server of the agent. It limits the size of requests, and responds to every
 //! request, even if its processing fails.
 
 mod body;
 pub(crate) mod cached;
-mod convert;
-mod escaping;
+mod connection;
 mod framing;
+mod head;
 mod held;
 mod limit;
 mod pieces;
 mod receive;
-mod repoll;
+mod response;
 mod restore;
+mod socket;
 pub(super) mod spare;
-mod stall;
 #[cfg(test)]
 mod tests;
 mod ui;
 
-use std::convert::Infallible;
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
 
 use bytes::Bytes;
-use hyper::body::{Body as _, Incoming};
-use hyper::header::{self, HeaderValue};
-use hyper::http::request::Parts;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 use tribune_api::admission::HttpAdmission;
 use tribune_api::agent::{AgentCall, Counter};
 use tribune_api::cached::Retraction;
 use tribune_api::error::Error;
-use tribune_api::http::{Method, Request, Response};
+use tribune_api::http::{Request, Response};
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
-use tribune_api::{acl, flags, snapshot};
+use tribune_api::{acl, flags};
 use tribune_base::secret::Secret;
 use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
@@ -54,16 +43,13 @@ use crate::edge::execute::execute_counted;
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
-use crate::limit::{Admitted, Connections, Refusal, SPARE_IDLE_MAX};
+use crate::limit::{Admitted, Connections, Refusal};
 use crate::net::{Listener, Peer, Stream};
 use crate::observe::monitor::Monitor;
-use body::ResponseBody;
-use escaping::EscapingReader;
+use connection::serve;
+use head::Head;
 use limit::Refusals;
 use pieces::LaterPieces;
-use receive::{HeadDeadline, Phase, ResponseGuard};
-use repoll::Repoll;
-use stall::Counted;
 
 pub(super) use held::abandon;
 pub use receive::Timeouts;
@@ -90,8 +76,7 @@ pub struct Api {
     pub join_port: u16,
     /// The default port of servers in the WAN pool, for requests to join one.
     pub join_port_wan: u16,
-    /// Whether responses have a `Date` header. Simulations turn it off, because hyper reads the
-    /// real clock for it.
+    /// Whether responses have a `Date` header. Simulations turn it off, because it shows the real clock.
     pub date: bool,
 }
 
@@ -150,7 +135,7 @@ where
                 let (api, stop) = (Arc::clone(&api), stop.clone());
                 tasks.spawn(async move {
                     let remote = Remote { from, is_spare: admitted.0.is_spare };
-                    serve(stream, remote, api, stop).await;
+                    serve(Box::pin(stream), remote, api, stop).await;
                     drop(admitted);
                 });
             }
@@ -173,158 +158,22 @@ struct Remote {
     is_spare: bool,
 }
 
-/// Serves one connection until either side closes it. If `stop` is true or memory runs out, it ends after the current
-/// response.
-async fn serve<S: Stream>(
-    mut stream: S,
-    remote: Remote,
-    api: Arc<Api>,
-    stop: watch::Receiver<bool>,
-) {
-    let is_refused = AtomicBool::new(false);
-    answer_requests(&mut stream, remote, Arc::clone(&api), &stop, &is_refused).await;
-    // Closing now would reset a client that still sends its body, before it has read why the body was refused.
-    if is_refused.into_inner() && !*stop.borrow() {
-        let is_needed = remote.is_spare || api.agent.protection().account().is_crowded();
-        let linger = if is_needed { LINGER_MAX / 8 } else { LINGER_MAX };
-        _ = tokio::time::timeout(linger, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
-            .await;
-    }
-}
-
-/// `is_refused` says whether the last request had a body and has failed.
-async fn answer_requests<S: Stream>(
-    stream: &mut S,
-    remote: Remote,
-    api: Arc<Api>,
-    stop: &watch::Receiver<bool>,
-    is_refused: &AtomicBool,
-) {
-    let date = api.date;
-    let head_len_max = api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end());
-    let phase = Phase::default();
-    let short = Timeouts { head: SPARE_IDLE_MAX, idle: Some(SPARE_IDLE_MAX) };
-    let timeouts = if remote.is_spare { short } else { api.timeouts };
-    let mut head = HeadDeadline::new(phase.clone(), timeouts);
-    let stream = Counted::new(stream, api.agent.protection().account(), phase.clone());
-    let shedding = api.agent.protection().account().shedding();
-    let stream = EscapingReader::new(stream, phase.clone());
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
-        let (api, guard) = (Arc::clone(&api), phase.start_response());
-        let has_body = !request.body().is_end_stream();
-        async move {
-            let response = handle(request, remote, &api, guard).await;
-            is_refused.store(has_body && !response.status().is_success(), Ordering::Relaxed);
-            Ok::<_, Infallible>(response)
-        }
-    });
-    let connection = http1::Builder::new()
-        .title_case_headers(true) // `X-Consul-Index`: some clients compare the names byte by byte.
-        .auto_date_header(date)
-        .keep_alive(!remote.is_spare)
-        .max_buf_size(head_len_max)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = pin!(connection);
-    let mut repoll = Repoll::default();
-    let mut watchers = (stop.clone(), shedding.clone());
-    // The first request of a new connection may be on its way.
-    let spared_until = Instant::now() + SPARE_IDLE_MAX;
-    let mut stopped = pin!(async {
-        let shed = async {
-            _ = watchers.1.changed().await;
-            Box::pin(sleep_until(spared_until)).await;
-        };
-        tokio::select! {
-            biased;
-            _ = watchers.0.changed() => {}
-            () = shed, if !remote.is_spare => {}
-        }
-    });
-    let (mut is_registered, mut is_stopping) = (false, false);
-    // `select!` would poll `stop` whenever this task runs, and all connections would contend for its lock.
-    // One poll is enough to register the waker.
-    let served = poll_fn(|cx| {
-        let has_changed =
-            || stop.has_changed().unwrap_or(true) || shedding.has_changed().unwrap_or(true);
-        let must_poll = !is_stopping && (!is_registered || has_changed());
-        if must_poll && stopped.as_mut().poll(cx).is_ready() {
-            is_stopping = true;
-            connection.as_mut().graceful_shutdown();
-        }
-        is_registered = true;
-        let polled = repoll.poll(cx, |cx| connection.as_mut().poll(cx));
-        if polled.is_pending() && head.has_passed(cx) {
-            debug!(from = %remote.from, "closed a connection: the head of a request did not arrive in time");
-            return Poll::Ready(Ok(()));
-        }
-        polled
-    })
-    .await;
-    if let Err(error) = served {
-        debug!(from = %remote.from, %error, "an HTTP connection failed");
-    }
-}
-
-/// Processes a request. Every error becomes a response.
-async fn handle(
-    request: hyper::Request<Incoming>,
-    remote: Remote,
-    api: &Arc<Api>,
-    guard: ResponseGuard,
-) -> hyper::Response<ResponseBody> {
-    let (head, mut incoming) = request.into_parts();
-    let (method, path) = (convert::method(&head.method), head.uri.path());
-    let (body_max, setting) = if path.starts_with("/v1/kv/") {
-        (api.agent.view().context.kv_value_max as u64, "limits.kv_max_value_size")
-    } else {
-        (BODY_LEN_MAX, "This release, and no configuration,")
-    };
-    // A backup has any length, so it is not collected.
-    let is_restore = method == Method::Put && path == snapshot::PATH;
-    let mut share = None;
-    let body = if is_restore {
-        Ok(Bytes::new())
-    } else {
-        body::collect(
-            (&mut incoming, path),
-            (body_max, setting),
-            api.agent.protection().account(),
-            &mut share,
-        )
-        .await
-    };
-    let is_read = body.is_ok();
-    // These bodies mean nothing. They are read only because the next request comes after them.
-    let is_ignored = matches!(method, Method::Get | Method::Head | Method::Options);
-    let body = if is_ignored { Ok(Bytes::new()) } else { body };
-    let mut response =
-        respond((head, method), body, is_restore.then_some(incoming), remote, api, guard).await;
-    if !is_read || is_restore && !response.status().is_success() {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    }
-    response
-}
-
-/// `backup` is the body of a restore, which is still to be read.
+/// Processes a request. Every error becomes a response. `backup` is the body of a restore, which is still to be read.
 async fn respond(
-    (head, method): (Parts, Method),
+    head: &Head<'_>,
     body: Result<Bytes, Error>,
-    backup: Option<Incoming>,
+    backup: Option<restore::Parts>,
     Remote { from, is_spare }: Remote,
     api: &Arc<Api>,
-    guard: ResponseGuard,
-) -> hyper::Response<ResponseBody> {
-    let path = match api.admission().locate(head.uri.path()) {
+) -> (Answer, Option<LaterPieces>) {
+    let path = match api.admission().locate(head.path) {
         Ok(path) => path,
-        Err(response) => {
-            return convert::response(response.into(), None, api, head, guard);
-        }
+        Err(response) => return (response.into(), None),
     };
-    let headers = convert::RequestHeaders::new(&head.headers);
-    let sent = head.uri.query().unwrap_or_default();
+    let (method, sent, headers) = (head.method(), head.query, &head.headers);
     let (query, token) = acl::split_token(sent);
     let parameters = headers.parameters(&query);
-    let token = ui::token(&path, &head.headers, body.as_deref().unwrap_or_default(), api).or(token);
+    let token = ui::token(&path, headers, body.as_deref().unwrap_or_default(), api).or(token);
     let mut request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| headers.token().map(Secret)),
         remote: Some(from.ip()),
@@ -348,9 +197,10 @@ async fn respond(
             }
             let start = api.agent.now();
             let answer = if path.starts_with("/ui/") {
-                Ok(Box::pin(ui::answer(&request, &head.headers, api)).await)
+                Ok(Box::pin(ui::answer(&request, headers, api)).await)
             } else if request.query.contains("cached") {
-                Box::pin(cached::answer(&request, &head.headers, api)).await
+                Box::pin(cached::answer(&request, headers.cache_control.unwrap_or_default(), api))
+                    .await
             } else {
                 answer_in_pieces(&request, api).await
             };
@@ -373,10 +223,8 @@ async fn respond(
     if 500 <= status {
         api.agent.meter().count(Counter::HttpErrors, 1);
     }
-    debug!(method = %head.method, path = head.uri.path(), status, "answered a request");
-    let mut response = convert::response(answer, later, api, head, guard);
-    convert::add_default_policy(response.headers_mut(), &api.agent.view());
-    response
+    debug!(method = %head.method, path = head.path, status, "answered a request");
+    (answer, later)
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.
@@ -453,14 +301,8 @@ async fn reload(api: &Api) -> Result<Response, Error> {
     }
 }
 
-/// The allowed values of [`Api::head_len_max`]. A connection also reads at most `head_len_max` bytes at once.
+/// The allowed values of [`Api::head_len_max`].
 pub const HEAD_LEN: RangeInclusive<usize> = 8 << 10..=400 << 10;
-
-/// The maximum length of a request body, except for the value of a key.
-const BODY_LEN_MAX: u64 = 4 << 20;
-
-/// How long the rest of a refused body is discarded.
-const LINGER_MAX: Duration = Duration::from_secs(2);
 
 /// The pause after an error of the listener.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);

@@ -65,32 +65,24 @@ impl fmt::Debug for LaterPieces {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::sync::{Arc, Mutex};
 
-    use hyper::server::conn::http1;
-    use hyper::service::service_fn;
-    use hyper_util::rt::TokioIo;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+    use tokio::io::{AsyncReadExt as _, DuplexStream};
 
     use super::*;
-    use crate::edge::http::body::{Body, ResponseBody};
-    use crate::edge::http::receive::Phase;
+    use crate::account::Account;
+    use crate::edge::http::response::Rest;
+    use crate::edge::http::socket::Socket;
 
-    /// Serves one response with the pieces that `request` returns. Returns its client, which has sent the
-    /// request.
-    async fn connect(request: impl FnMut(&str) -> ResponseFuture + Send + 'static) -> DuplexStream {
-        let (mut client, server) = tokio::io::duplex(16 << 10);
-        let later = Mutex::new(Some(LaterPieces::new("1".to_owned(), request)));
-        let service = service_fn(move |_| {
-            let later = later.lock().unwrap().take().expect("the client makes one request");
-            let body = Body::Stream { first: Bytes::from_static(b"0,"), later };
-            let body = ResponseBody::new(body, Phase::default().start_response());
-            async { Ok::<_, Infallible>(hyper::Response::new(body)) }
+    /// Sends one body with the pieces that `request` returns. Returns its client.
+    fn connect(request: impl FnMut(&str) -> ResponseFuture + Send + 'static) -> DuplexStream {
+        let (client, server) = tokio::io::duplex(16 << 10);
+        let mut rest = Rest::Requested(LaterPieces::new("1".to_owned(), request));
+        tokio::spawn(async move {
+            let account = Account::default();
+            rest.send(&mut Socket::new(Box::pin(server), &account), "0,".into(), true).await
         });
-        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(server), service));
-        client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
         client
     }
 
@@ -115,8 +107,8 @@ mod tests {
             };
             Box::pin(async { response })
         });
-        let text = read(client.await).await;
-        assert!(text.ends_with("\r\n\r\n2\r\n0,\r\n2\r\n1,\r\n1\r\n3\r\n0\r\n\r\n"), "{text}");
+        let text = read(client).await;
+        assert_eq!(text, "2\r\n0,\r\n2\r\n1,\r\n1\r\n3\r\n0\r\n\r\n");
     }
 
     #[tokio::test]
@@ -126,7 +118,7 @@ mod tests {
                 let failure = failure.clone();
                 Box::pin(async { failure })
             });
-            let text = read(client.await).await;
+            let text = read(client).await;
             assert!(text.ends_with("2\r\n0,\r\n"), "{text}");
         }
     }
@@ -138,8 +130,7 @@ mod tests {
         let mut client = connect(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
             Box::pin(async { piece(&"x".repeat(64 << 10), Some("more")) })
-        })
-        .await;
+        });
         let mut before = 0;
         for _ in 0..3 {
             for _ in 0..100 {
@@ -164,8 +155,7 @@ mod tests {
                 drop(in_request);
                 Err(Error::Timeout)
             })
-        })
-        .await;
+        });
         _ = client.read(&mut [0; 1_024]).await.unwrap();
         while Arc::strong_count(&alive) < 3 {
             tokio::task::yield_now().await;

@@ -1,16 +1,21 @@
-//! Deadlines for clients that start a request and do not complete it.
+//! Waits for the next request, with deadlines for clients that start one and do not complete it.
 //!
 //! A connection may be idle between requests for [`Timeouts::idle`]. The head of a request must be
 //! complete within [`Timeouts::head`]. After that, the client must send [`BODY_STEP`] bytes of the
 //! body in every [`BODY_PAUSE_MAX`], so a long upload may take any time.
 
+use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::task::Context;
+use std::task::{Context, Poll, ready};
 
-use tokio::time::Sleep;
+use bytes::{Buf as _, BytesMut};
+use http::StatusCode;
+use percent_encoding::percent_encode_byte;
+use tokio::time::{Sleep, sleep};
 use tribune_base::time::Duration;
+
+use super::head::{Head, TOO_LARGE};
+use super::socket::Socket;
 
 /// The configured time limits of a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -27,87 +32,119 @@ impl Default for Timeouts {
     }
 }
 
-/// The phase of one connection. Clones share it. All of them belong to the task of the connection,
-/// so relaxed memory ordering is sufficient.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Phase(Arc<AtomicU8>);
-
-/// No byte has arrived since the last response.
-const IDLE: u8 = 0;
-/// A part of a request's head has arrived.
-const RECEIVING_HEAD: u8 = 1;
-/// The head is complete, and the response is not sent yet.
-const RESPONDING: u8 = 2;
-/// Idle, and the deadline has not noticed the last response yet.
-const RESPONDED: u8 = 3;
-
-/// Marks the connection as busy with a response. Dropping it makes the connection idle.
-#[derive(Debug)]
-pub(super) struct ResponseGuard(Phase);
-
-/// The deadline for the head of a request.
-#[derive(Debug)]
-pub(super) struct HeadDeadline {
-    phase: Phase,
-    timeouts: Timeouts,
-    /// The phase whose time is limited, and its end.
-    timer: Option<(u8, Pin<Box<Sleep>>)>,
+/// Why a connection has no further request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum End {
+    #[error("one side has closed the connection between two requests")]
+    Closed,
+    #[error("the head of a request did not arrive in time")]
+    Late,
+    #[error("the head of a request was refused with {0}")]
+    Refused(StatusCode),
+    #[error(transparent)]
+    Broken(#[from] io::Error),
 }
 
-impl Phase {
-    /// Records that bytes have arrived.
-    pub(super) fn received(&self) {
-        if matches!(self.0.load(Ordering::Relaxed), IDLE | RESPONDED) {
-            self.0.store(RECEIVING_HEAD, Ordering::Relaxed);
+/// The head of a request while it arrives.
+#[derive(Default)]
+pub(super) struct NextHead {
+    /// The length of the empty lines before it.
+    skipped: usize,
+    /// The end of the head is not among so many bytes of the input.
+    searched: usize,
+    has_begun: bool,
+    deadline: Option<Pin<Box<Sleep>>>,
+}
+
+impl NextHead {
+    /// Returns the bytes for [`Head::parse`].
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &mut Socket<'_>,
+        (timeouts, len_max): (&Timeouts, usize),
+    ) -> Poll<Result<BytesMut, End>> {
+        loop {
+            if !socket.input.is_empty()
+                && let Some(head) = self.take(&mut socket.input, len_max).map_err(End::Refused)?
+            {
+                return Poll::Ready(Ok(head));
+            }
+            let is_idle = socket.input.is_empty();
+            match socket.poll_receive(cx, if is_idle { usize::MAX } else { 1 }) {
+                Poll::Ready(Ok(())) => socket.admit_input()?,
+                Poll::Ready(Err(error)) => {
+                    let is_closed = is_idle && error.kind() == io::ErrorKind::UnexpectedEof;
+                    return Poll::Ready(Err(if is_closed { End::Closed } else { error.into() }));
+                }
+                Poll::Pending => break,
+            }
         }
+        let limit = if self.has_begun { Some(timeouts.head) } else { timeouts.idle };
+        let Some(limit) = limit else { return Poll::Pending };
+        ready!(self.deadline.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+        Poll::Ready(Err(End::Late))
     }
 
-    /// Whether a part of a request's head has arrived, but not its end.
-    pub(super) fn is_in_head(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == RECEIVING_HEAD
-    }
-
-    /// Whether a request has its whole head, and its response is not sent yet.
-    pub(super) fn is_responding(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == RESPONDING
-    }
-
-    /// Records that the head of a request is complete.
-    pub(super) fn start_response(&self) -> ResponseGuard {
-        self.0.store(RESPONDING, Ordering::Relaxed);
-        ResponseGuard(self.clone())
-    }
-}
-
-impl Drop for ResponseGuard {
-    fn drop(&mut self) {
-        self.0.0.store(RESPONDED, Ordering::Relaxed);
-    }
-}
-
-impl HeadDeadline {
-    pub(super) const fn new(phase: Phase, timeouts: Timeouts) -> Self {
-        Self { phase, timeouts, timer: None }
-    }
-
-    /// Returns whether the client has exceeded the deadline. If not, wakes the task at the deadline. The task
-    /// must call this whenever its connection is pending.
-    pub(super) fn has_passed(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut phase = self.phase.0.load(Ordering::Relaxed);
-        self.timer.take_if(|it| it.0 != phase);
-        if phase == RESPONDED {
-            phase = IDLE;
-            self.phase.0.store(IDLE, Ordering::Relaxed);
+    /// Takes the head from the input, if it is complete.
+    fn take(
+        &mut self,
+        input: &mut BytesMut,
+        len_max: usize,
+    ) -> Result<Option<BytesMut>, StatusCode> {
+        while let Some(len) = empty_line_len(input) {
+            input.advance(len);
+            self.skipped += len;
         }
-        let limit = match (phase, self.timeouts.idle) {
-            (RECEIVING_HEAD, _) => self.timeouts.head,
-            (IDLE, Some(limit)) => limit,
-            _ => return false,
-        };
-        let (_, timer) =
-            self.timer.get_or_insert_with(|| (phase, Box::pin(tokio::time::sleep(limit))));
-        timer.as_mut().poll(cx).is_ready()
+        let mut lines =
+            memchr::memchr_iter(b'\n', &input[self.searched..]).map(|it| self.searched + it + 1);
+        if let Some(len) = lines.find_map(|at| Some(at + empty_line_len(&input[at..])?)) {
+            return Ok(Some(escaped(input.split_to(len))));
+        }
+        self.searched = input.len().saturating_sub("\n\r".len());
+        // Some clients send one empty line after each body.
+        if !self.has_begun && (!input.is_empty() || "\r\n".len() < self.skipped) {
+            (self.has_begun, self.deadline) = (true, None);
+            // A client that speaks another protocol, such as TLS, learns that at once.
+            Head::default().parse(&escaped(input.clone()))?;
+        }
+        if self.skipped + input.len() < len_max { Ok(None) } else { Err(TOO_LARGE) }
     }
+}
+
+const fn empty_line_len(bytes: &[u8]) -> Option<usize> {
+    match bytes {
+        [b'\n', ..] => Some(1),
+        [b'\r', b'\n', ..] => Some(2),
+        _ => None,
+    }
+}
+
+/// Escapes the characters of the request line that `curl` sends as they are: `?filter=Node=="n1"`.
+fn escaped(head: BytesMut) -> BytesMut {
+    let (line, rest) = head.split_at(memchr::memchr(b'\n', &head).unwrap_or(head.len()));
+    if !line.iter().fold(false, |any, it| any | needs_escape(*it)) {
+        return head;
+    }
+    let line = line.chunks(1).flat_map(|it| match needs_escape(it[0]) {
+        true => percent_encode_byte(it[0]).as_bytes(),
+        false => it,
+    });
+    line.chain(rest).collect()
+}
+
+/// Returns whether `byte` is invalid in a request target (RFC 3986, section 2), but some clients send it.
+const fn needs_escape(byte: u8) -> bool {
+    // A table needs no branch.
+    const TABLE: &[bool; 256] = &{
+        let (mut table, mut byte) = ([false; 256], 0);
+        while byte < table.len() {
+            table[byte] = matches!(byte as u8, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..);
+            byte += 1;
+        }
+        table
+    };
+    TABLE[byte as usize]
 }
 
 /// The default of [`Timeouts::head`].

@@ -4,11 +4,10 @@
 //!   body ──> [ thread: decompresses and verifies ] ──> chunks ──> one request each ──> commit
 //! ```
 
+use std::future::poll_fn;
 use std::io::{self, Read};
 
 use bytes::{Buf as _, Bytes};
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -18,12 +17,32 @@ use tribune_api::error::Error;
 use tribune_api::http::{Request, Response};
 use tribune_api::snapshot::{Upload, UploadAction};
 
+use super::framing::Framing;
 use super::receive::BODY_PAUSE_MAX;
+use super::socket::Socket;
 use super::{Api, answer};
 use crate::backup::archive::{self, Meta};
 
+/// A body while it arrives.
+pub(super) type Parts = mpsc::Receiver<io::Result<Bytes>>;
+
+/// Reads a body as fast as the receiver of `parts` takes it.
+pub(super) async fn pass_body(
+    socket: &mut Socket<'_>,
+    framing: &mut Framing,
+    parts: mpsc::Sender<io::Result<Bytes>>,
+) {
+    while let Ok(place) = parts.reserve().await {
+        match poll_fn(|cx| framing.poll_part(cx, socket)).await {
+            Ok(Some(part)) => place.send(Ok(part)),
+            Ok(None) => return,
+            Err(error) => return place.send(Err(io::Error::other(error))),
+        }
+    }
+}
+
 /// Restores the backup in `body`. `request` has the parameters and the token of the client.
-pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) -> Response {
+pub(super) async fn restore(request: &Request<'_>, body: Parts, api: &Api) -> Response {
     let request = request.to_owned(&api.agent.view().context.node);
     let (mut upload, mut action) = Upload::begin(api.agent.new_id(), request);
     let (mut body, mut archive) = (Some(body), None);
@@ -62,7 +81,7 @@ pub(super) async fn restore(request: &Request<'_>, body: Incoming, api: &Api) ->
 type Chunk = Result<Option<Bytes>, Error>;
 
 /// Reads the archive in a thread, until the receiver is dropped. The thread returns the rest of the body.
-fn read_archive(body: Incoming) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Incoming)>) {
+fn read_archive(body: Parts) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Meta>, Parts)>) {
     let (sender, chunks) = mpsc::channel(2);
     let mut body = BodyReader { body, rest: Bytes::new(), runtime: Handle::current() };
     let reading = tokio::task::spawn_blocking(move || {
@@ -76,13 +95,13 @@ fn read_archive(body: Incoming) -> (mpsc::Receiver<Chunk>, JoinHandle<(Option<Me
 }
 
 /// Many clients do not read the response before they have sent the whole body.
-async fn discard(mut body: Incoming) {
-    _ = timeout(BODY_PAUSE_MAX, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+async fn discard(mut body: Parts) {
+    _ = timeout(BODY_PAUSE_MAX, async { while let Some(Ok(_)) = body.recv().await {} }).await;
 }
 
 /// The body of a request, for a thread that may block.
 struct BodyReader {
-    body: Incoming,
+    body: Parts,
     rest: Bytes,
     runtime: Handle,
 }
@@ -91,11 +110,11 @@ impl Read for BodyReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
             let frame =
-                self.runtime.block_on(async { timeout(BODY_PAUSE_MAX, self.body.frame()).await });
+                self.runtime.block_on(async { timeout(BODY_PAUSE_MAX, self.body.recv()).await });
             let Some(frame) = frame.map_err(|_| io::Error::other(Error::BodyTooSlow))? else {
                 break;
             };
-            self.rest = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
+            self.rest = frame?;
         }
         (&mut self.rest).reader().read(buf)
     }

@@ -1,5 +1,8 @@
 //! Tests of slow clients and long responses.
 
+mod protocol;
+
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
@@ -12,6 +15,7 @@ use tribune_state::{self as state, Command, Store};
 use super::*;
 use crate::clock::Clock;
 use crate::entropy::Ids;
+use crate::handle::ToAgent;
 
 /// Returns a connection to an agent with an empty store.
 fn connect() -> DuplexStream {
@@ -21,13 +25,18 @@ fn connect() -> DuplexStream {
 /// Returns a connection to an agent that answers reads from a view of `store`. The agent itself does not run,
 /// so other requests get no response.
 fn connect_to(store: &Store) -> DuplexStream {
+    let (api, queue) = api(store);
+    open(api, 8 << 20, queue).0
+}
+
+fn api(store: &Store) -> (Api, mpsc::UnboundedReceiver<ToAgent>) {
     let lease_until = Some(tribune_base::time::Instant::NEVER);
     let freshness = Freshness { leads: true, lease_until, current_as_of: None };
     let context = Arc::new(Context::new("dc1", "n1"));
     let view = View::new(context);
     let view = View { is_server: true, snapshot: store.snapshot(), freshness, ..view };
     let (agent, queue) = AgentHandle::new(Clock::start(), Ids::seeded(1), view, Arc::default());
-    let api = Arc::new(Api {
+    let api = Api {
         agent,
         headers: Vec::new(),
         connections: Connections::new(0, 0),
@@ -38,16 +47,24 @@ fn connect_to(store: &Store) -> DuplexStream {
         join_port: 0,
         join_port_wan: 0,
         date: false,
-    });
-    let (client, server) = tokio::io::duplex(8 << 20);
-    let (stop_sender, stop) = watch::channel(false);
-    tokio::spawn(async move {
-        let remote = Remote { from: ([127, 0, 0, 1], 1).into(), is_spare: false };
-        serve(server, remote, api, stop).await;
-        drop((stop_sender, queue));
-    });
-    client
+    };
+    (api, queue)
 }
+
+/// Returns a connection that holds `room` bytes in each direction, and the means to stop it. `kept` lives as long.
+fn open(api: Api, room: usize, kept: impl Send + 'static) -> (DuplexStream, watch::Sender<bool>) {
+    let (client, server) = tokio::io::duplex(room);
+    let (stop_sender, stop) = watch::channel(false);
+    let kept = (kept, stop_sender.clone());
+    tokio::spawn(async move {
+        serve(Box::pin(server), REMOTE, api.into(), stop).await;
+        drop(kept);
+    });
+    (client, stop_sender)
+}
+
+const REMOTE: Remote =
+    Remote { from: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1), is_spare: false };
 
 /// Reads one short response.
 async fn response(client: &mut DuplexStream) -> String {
@@ -153,12 +170,9 @@ async fn other_tasks_run_while_a_long_list_is_sent() {
     assert!(3 << 20 < answer.len(), "the list is incomplete");
 }
 
-#[test]
-fn the_future_that_each_request_moves_is_small() {
-    fn len<'a, F>(
-        _: fn(hyper::Request<Incoming>, Remote, &'a Arc<Api>, ResponseGuard) -> F,
-    ) -> usize {
-        size_of::<F>()
-    }
-    assert!(len(handle) < 3 << 10, "{} bytes", len(handle));
+#[tokio::test]
+async fn the_task_of_a_connection_leaves_most_of_its_share_for_buffers() {
+    let (api, stream) = (api(&Store::default()).0.into(), Box::pin(tokio::io::empty()));
+    let len = size_of_val(&*serve(stream, REMOTE, api, watch::channel(false).1));
+    assert!(len < CONNECTION_LEN / 2, "{len} bytes");
 }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use hyper::header::{COOKIE, HeaderMap, HeaderValue};
 use tokio::task::JoinSet;
 use tribune_api::error::Error;
 use tribune_api::http::{Content, Method, Request, Response};
@@ -18,23 +17,32 @@ use tribune_api::ui::{self, Session, Submission, Task};
 use tribune_base::secret::Secret;
 use tribune_core::Answer;
 
-use super::{Api, convert};
+use super::Api;
+use super::head::RequestHeaders;
 use crate::edge::protection::{Origin, guard};
 
 /// Returns the token with which the user has signed in. It is valid only below `/ui/`.
-pub(super) fn token(path: &str, headers: &HeaderMap, body: &[u8], api: &Api) -> Option<Secret> {
+pub(super) fn token(
+    path: &str,
+    headers: &RequestHeaders<'_>,
+    body: &[u8],
+    api: &Api,
+) -> Option<Secret> {
     path.strip_prefix("/ui/")?;
     session(&api.agent.view().context.datacenter, headers).token(path, body)
 }
 
-fn session<'a>(datacenter: &'a str, headers: &'a HeaderMap) -> Session<'a> {
-    Session::new(datacenter, headers.get_all(COOKIE).into_iter().map(HeaderValue::as_bytes))
+fn session<'a>(datacenter: &'a str, headers: &'a RequestHeaders<'_>) -> Session<'a> {
+    Session::new(datacenter, headers.cookies.iter().copied())
 }
 
 /// Answers a request below `/ui/`. Every error becomes a page.
-pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc<Api>) -> Answer {
-    let (context, sender) =
-        (Arc::clone(&api.agent.view().context), convert::RequestHeaders::new(headers).sender);
+pub(super) async fn answer(
+    request: &Request<'_>,
+    headers: &RequestHeaders<'_>,
+    api: &Arc<Api>,
+) -> Answer {
+    let (context, sender) = (Arc::clone(&api.agent.view().context), headers.sender);
     let session = session(&context.datacenter, headers);
     let mut response = if let Err(error) = api.admission().admit_form(request, &sender) {
         error.into()
@@ -52,7 +60,7 @@ pub(super) async fn answer(request: &Request<'_>, headers: &HeaderMap, api: &Arc
     response = ui::explain(request, &context, response);
     session.personalise(request, &mut response);
     let is_whole = response.next.is_none();
-    if is_whole && COMPRESSED_LEN.contains(&response.body.len()) && convert::accepts_gzip(headers) {
+    if is_whole && COMPRESSED_LEN.contains(&response.body.len()) && headers.accepts_gzip() {
         response.body = compress(response.body);
         response.headers.push(("Content-Encoding", "gzip".to_owned()));
     }

@@ -1,0 +1,215 @@
+//! Tests of HTTP/1 itself: where messages end, and when connections do.
+
+use super::*;
+
+/// Returns an agent that answers each write of a key with its value. Its keys below `long/` are a long list.
+fn echo() -> Api {
+    let mut store = Store::default();
+    for n in 0..4 {
+        let (key, value) = (format!("long/{n}").into(), vec![b'x'; 500 << 10].into());
+        store.apply(
+            Index(n + 1),
+            &Command::Kv(state::kv::Command::Set { key, value, flags: 0 }).into(),
+        );
+    }
+    let (api, mut queue) = api(&store);
+    tokio::spawn(async move {
+        while let Some(ToAgent::Request { call: Call::Write(write), client, .. }) =
+            queue.recv().await
+            && let [Command::Kv(state::kv::Command::Set { key, value, .. })] =
+                &write.entry.commands[..]
+        {
+            let text = format!("({}={})", key.escape_ascii(), value.escape_ascii());
+            _ = client.send(Ok(Response::text(200, text).into()));
+        }
+    });
+    api
+}
+
+/// Sends `room` bytes at a time, and returns all that arrives. It ends with `…` if the connection stays open.
+async fn talk_to(api: Api, room: usize, requests: impl Into<Vec<u8>>) -> String {
+    let (mut reader, mut writer) = tokio::io::split(open(api, room, ()).0);
+    let (requests, mut text) = (requests.into(), Vec::new());
+    tokio::spawn(async move { writer.write_all(&requests).await });
+    let is_open = timeout(Duration::from_secs(1), reader.read_to_end(&mut text)).await.is_err();
+    String::from_utf8(text).unwrap() + if is_open { "…" } else { "" }
+}
+
+/// In both directions, `|` is the end of a line.
+async fn talk(requests: &str) -> String {
+    talk_to(echo(), 1 << 20, requests.replace('|', "\r\n")).await.replace("\r\n", "|")
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_mean_the_same_however_their_bytes_arrive() {
+    let requests = b"PUT /v1/kv/\"#<>`\xff HTTP/1.1\r\ncontent-LENGTH:  8 \r\n\r\n\r\n\r\nGET#\
+        \r\n\nPUT /v1/kv/b HTTP/1.1\nTransfer-Encoding: gzip, Chunked\n\n\
+        A ;x=\"\"\r\n0\r\n\r\n12345\r\n1\r\n6\r\n0\r\nA: b\r\nContent-Length: 9\r\n\r\n\
+        GET /v1/kv/a HTTP/1.1\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nPUT\
+        PUT http://x:1/v1/kv/c?flags=0 HTTP/1.1\r\n\r\n";
+    for room in 1..=requests.len() {
+        let text = talk_to(echo(), room, requests).await;
+        let bodies: Vec<_> = text.split(['(', ')']).skip(1).step_by(2).collect();
+        assert_eq!(bodies, [r##"\"#<>`\xff=\r\n\r\nGET#"##, r"b=0\r\n\r\n123456", "c="], "{room}");
+        assert!(text.contains("404 Not Found") && text.ends_with('…'), "{room}: {text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_request_follows_one_whose_end_is_in_doubt() {
+    let lengths = ["", "+1", "1, 1", "0x1", "1|Content-Length: 2", "18446744073709551616", "| 1"];
+    let codings = ["gzip", "", "xchunked", "chunked, gzip", "chunked|Transfer-Encoding: gzip"];
+    let (long, padded) =
+        ("x".repeat(17 << 10), format!("1;{}|a|", "x".repeat(999)).repeat(17) + "0|");
+    let chunks = [
+        "|",
+        ";a|",
+        "+1|a|0|",
+        "1\na|0|",
+        "1|a\n0|",
+        "1|ab|0|",
+        "1;\n|a|0|",
+        "1;\r|a|0|",
+        "0|\n",
+        "0|no header|",
+        "10000000000000000|",
+        &format!("0|A: {long}|"),
+        &format!("1;{long}|a|0|"),
+        &padded,
+    ];
+    let ends = (lengths.iter().map(|it| format!("1|Content-Length: {it}|")))
+        .chain(codings.map(|it| format!("1|Transfer-Encoding: {it}||0|")))
+        .chain(chunks.map(|it| format!("1|Transfer-Encoding: chunked||{it}")))
+        .chain(["0|Transfer-Encoding: chunked||0|", "1|Content-Length : 0|"].map(String::from));
+    let both = (200, "1|Content-Length: 1|Transfer-Encoding: chunked||0|".to_owned());
+    for (status, end) in ends.map(|it| (400, it)).chain([both]) {
+        let text = talk(&format!("PUT /v1/kv/a HTTP/1.{end}|PUT /v1/kv/b HTTP/1.1||")).await;
+        assert!(text.starts_with(&format!("HTTP/1.1 {status}")), "{end}: {text}");
+        assert!(
+            text.contains("|Connection: close|") && !text.contains("(b=") && !text.ends_with('…'),
+            "{end}: {text}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn heads_and_bodies_have_limits() {
+    let chunk = format!("10000|{}|", "x".repeat(64 << 10));
+    for (status, request) in [
+        (404, format!("GET /v1/kv/a HTTP/1.1|{}|", "A: b|".repeat(100))),
+        (431, format!("GET /v1/kv/a HTTP/1.1|{}|", "A: b|".repeat(101))),
+        (404, format!("GET /v1/kv/a HTTP/1.1|A: {}||", "b".repeat(399 << 10))),
+        (431, format!("GET /v1/kv/a HTTP/1.1|A: {}", "b".repeat(400 << 10))),
+        (431, "|".repeat(200 << 10)),
+        (414, format!("GET /{} HTTP/1.1||", "a".repeat(64 << 10))),
+        (413, format!("PUT /v1/kv/a HTTP/1.1|Transfer-Encoding: chunked||{}", chunk.repeat(9))),
+        (400, "GET v1/kv/a HTTP/1.1||".to_owned()),
+        (400, "\x16\x03\x01".to_owned()),
+    ] {
+        let text = talk(&request).await;
+        assert!(text.starts_with(&format!("HTTP/1.1 {status}")), "{request:.60}: {text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_version_the_method_and_the_options_decide_how_a_response_ends() {
+    for (request, version, end) in [
+        ("GET / HTTP/1.1", 1, "Content-Length: 12||Consul Agent…"),
+        ("HEAD / HTTP/1.1", 1, "|…"),
+        (
+            "GET / HTTP/1.1|Connection: x, Close",
+            1,
+            "Connection: close|Content-Length: 12||Consul Agent",
+        ),
+        ("GET http://x HTTP/1.0", 0, "Content-Length: 12||Consul Agent"),
+        ("HEAD / HTTP/1.0|Connection: Keep-Alive", 0, "Connection: keep-alive||…"),
+    ] {
+        let start = "200 OK|Content-Type: text/plain; charset=utf-8|Vary: Accept-Encoding";
+        assert_eq!(talk(&format!("{request}||")).await, format!("HTTP/1.{version} {start}|{end}"));
+    }
+    let list =
+        async |it| talk(&format!("GET /v1/kv/?recurse HTTP/1.{it}|Connection: keep-alive||")).await;
+    let (plain, chunked) = (list(0).await, list(1).await);
+    let chunks = chunked.split_once("|Transfer-Encoding: chunked||").unwrap().1;
+    let body: String =
+        chunks.strip_suffix("|0||…").unwrap().split('|').skip(1).step_by(2).collect();
+    assert!(plain.split_once("Lastcontact: 0||").unwrap().1 == body);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_expects_it_is_asked_for_a_body_that_is_not_too_long() {
+    let head =
+        |path, len| format!("PUT /v1/{path} HTTP/1.1|Expect: 100-Continue|Content-Length: {len}||");
+    assert_eq!(talk(&head("kv/a", 1)).await, "HTTP/1.1 100 Continue||…");
+    assert_eq!(talk(&head("snapshot", 1)).await, "HTTP/1.1 100 Continue||…");
+    assert!(talk(&(head("kv/a", 1) + "x")).await.ends_with("(a=x)…"));
+    assert!(talk(&head("kv/a", 1 << 20)).await.starts_with("HTTP/1.1 413"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn configured_headers_replace_others_but_cannot_break_a_response() {
+    let headers = [
+        ("VARY", "Origin"),
+        ("x-API-é", "1"),
+        ("x-API-2", "1"),
+        ("A", "\r\n"),
+        ("Content-Length", "1"),
+    ];
+    let headers = headers.map(|it| (it.0.to_owned(), it.1.to_owned())).into();
+    let text = talk_to(Api { headers, date: true, ..echo() }, 99, GET).await.replace("\r\n", "|");
+    let (start, date) = text.strip_suffix("||…").unwrap().split_once("|Date: ").unwrap();
+    assert!(
+        start.ends_with("|X-Consul-Lastcontact: 0|Vary: Origin|X-Api-2: 1|Content-Length: 0"),
+        "{text}"
+    );
+    assert!(!start.contains("Accept-Encoding"), "{text}");
+    assert!(httpdate::parse_http_date(date).unwrap().elapsed().unwrap() < Duration::from_hours(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_request_is_cancelled_when_its_client_goes_and_answered_when_the_server_stops() {
+    for stops in [false, true] {
+        let (api, mut queue) = api(&Store::default());
+        let (mut stream, stop) = open(api, 999, ());
+        stream.write_all(b"GET /v1/kv/a?index=9 HTTP/1.1\r\n\r\n").await.unwrap();
+        let Some(ToAgent::Request { mut client, .. }) = queue.recv().await else { panic!() };
+        if stops {
+            stop.send_replace(true);
+            client.send(Ok(Response::empty(304).into())).unwrap();
+            assert!(response(&mut stream).await.ends_with("\r\nConnection: close\r\n\r\n"));
+            assert_eq!(response(&mut stream).await, "");
+        } else {
+            drop(stream);
+            timeout(Duration::from_secs(1), client.closed()).await.unwrap();
+        }
+    }
+    let (mut idle, stop) = open(echo(), 999, ());
+    sleep(Duration::from_secs(1)).await;
+    stop.send_replace(true);
+    assert_eq!(timeout(Duration::from_secs(1), response(&mut idle)).await.unwrap(), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_account_has_a_long_head_until_its_response_and_a_stalled_reader_until_its_time_is_over()
+ {
+    let api = echo();
+    let account = api.agent.protection().account().clone();
+    let used_after = async |pause| {
+        sleep(pause).await;
+        account.read().0.used(Purpose::Connections)
+    };
+    let (mut client, second) = (open(api, 999, ()).0, Duration::from_secs(1));
+    client
+        .write_all(format!("GET / HTTP/1.1\r\nA: {}", "b".repeat(100_000)).as_bytes())
+        .await
+        .unwrap();
+    assert!(200_000 < used_after(second).await);
+    client.write_all(b"\r\n\r\n").await.unwrap();
+    assert_eq!(used_after(second).await, CONNECTION_LEN);
+    client.write_all(b"GET /v1/kv/long/0 HTTP/1.1\r\n\r\n").await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(used_after(crate::account::STALL_MAX - second).await, CONNECTION_LEN);
+        response(&mut client).await;
+    }
+    assert_eq!(used_after(crate::account::STALL_MAX + second).await, 0);
+}

@@ -46,6 +46,7 @@ pub use self::row::{
     Check, Mesh, Name, Node, Service, ServiceAddress, Status, StatusError, Weights, fold,
 };
 use crate::outcome::{Outcome, Reply};
+use crate::shared::Shared;
 use crate::table::{self, Snapshot, Tx};
 pub use needs::is_reserved_check;
 pub(crate) use write::Notified;
@@ -234,7 +235,7 @@ pub(crate) struct Table {
     /// The [size](crate::size) of the rows.
     size: usize,
     /// The checks with each status, by node and id.
-    by_status: [Tree<(Name, Name), ()>; 4],
+    by_status: Shared<[Tree<(Name, Name), ()>; 4]>,
     node_addresses: Tree<(IpAddr, Name), ()>,
     service_addresses: Tree<(IpAddr, Name, Name), ()>,
     /// The instances in the service mesh, by their destination, node and id.

@@ -17,6 +17,7 @@ use tribune_base::tree::Tree;
 use crate::catalog::{self, Check, Name, Status, fold};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
+use crate::shared::Shared;
 use crate::table::{self, Snapshot, Tx};
 
 /// A new event for the history. Changes of health need no command, because they follow from the catalog.
@@ -110,8 +111,10 @@ enum Owner {
     Service(Name),
 }
 
+pub(crate) type Table = Shared<Contents>;
+
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Table {
+pub(crate) struct Contents {
     times: Tree<Index, WallTime>,
     /// By number, in the order of the changes.
     health: Tree<u64, Arc<HealthChange>>,
@@ -121,7 +124,7 @@ pub(crate) struct Table {
     leaders: Tree<Term, Arc<Leadership>>,
 }
 
-impl Default for Table {
+impl Default for Contents {
     fn default() -> Self {
         Self {
             times: Tree::default(),

@@ -549,12 +549,14 @@ impl Table {
         let entry = Entry::new(&new);
         if is_change {
             effects.change_key(old.cloned(), Some(entry.clone()));
-            self.tombstones.remove(new.key);
+            if old.is_none() {
+                self.tombstones.remove(new.key);
+            }
             self.newest = effects.at;
         } else if new.modify == effects.at {
             effects.amend_key(&entry);
         }
-        self.rows.insert(entry);
+        self.rows.replace(old, entry);
     }
 
     fn remove_row(&mut self, entry: &Entry, effects: &mut Effects) {

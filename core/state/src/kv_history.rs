@@ -28,6 +28,7 @@ pub use self::read::{Gap, Keys, Moment};
 use crate::entry::Author;
 use crate::kv::{self, Entry};
 use crate::outcome::{Outcome, Reply};
+use crate::shared::Shared;
 use crate::size::Rows;
 use crate::table::{self, Snapshot, Tx};
 use crate::watch::ChangedTopic;
@@ -122,8 +123,10 @@ pub(crate) struct Scope {
     since: (Index, WallTime),
 }
 
+pub(crate) type Table = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Table {
+pub(crate) struct Contents {
     /// Invariant: sorted by prefix.
     scopes: Arc<Vec<Scope>>,
     /// By key and number. The versions of a key have consecutive numbers, and the first one had zero.

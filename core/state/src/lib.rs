@@ -73,6 +73,7 @@ mod reader;
 pub mod receipt;
 pub mod restore;
 pub mod session;
+mod shared;
 mod size;
 pub mod snapshot;
 pub mod store;

@@ -18,6 +18,7 @@ pub use self::entry::{
 pub use self::intention::{Intention, split_name};
 use crate::catalog::{Name, fold};
 use crate::outcome::{Outcome, Refusal};
+use crate::shared::Shared;
 use crate::size::Rows;
 use crate::table::{self, Snapshot, Tx};
 
@@ -86,8 +87,10 @@ pub(crate) enum Record {
     Intention(#[cbor(n(0), with = "cbor::shared")] Arc<Intention>),
 }
 
+pub(crate) type Table = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Table {
+pub(crate) struct Contents {
     /// By kind and name.
     entries: Rows<Key, ConfigEntry>,
     /// By source and destination.

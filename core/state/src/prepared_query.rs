@@ -20,6 +20,7 @@ use crate::catalog::{Name, fold};
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
 use crate::session;
+use crate::shared::Shared;
 use crate::size::Rows;
 use crate::table::{self, Effects, Snapshot, Tx};
 use crate::watch::shared_len;
@@ -177,8 +178,10 @@ impl PreparedQuery {
 }
 
 /// All prepared queries.
+pub(crate) type Table = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Table {
+pub(crate) struct Contents {
     rows: Rows<Uuid, PreparedQuery>,
     /// Invariant: the names of exactly those in `rows` that have one, in lower case.
     names: Tree<Name, Uuid>,

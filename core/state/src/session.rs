@@ -32,6 +32,7 @@ use crate::catalog::{self, Name, Status, fold};
 use crate::kv;
 use crate::outcome::{Outcome, Refusal, Reply};
 use crate::reader::Reader;
+use crate::shared::Shared;
 use crate::size::Rows;
 use crate::table::{self, Effects, Snapshot, Tx};
 
@@ -119,8 +120,10 @@ pub(crate) struct Record {
 }
 
 /// All sessions.
+pub(crate) type Table = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Table {
+pub(crate) struct Contents {
     rows: Rows<SessionId, Session>,
     /// The ends of the countdowns. Invariant: each belongs to a session with a TTL.
     countdowns: Tree<SessionId, LeaderTime>,

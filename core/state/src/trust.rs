@@ -26,6 +26,7 @@ use tribune_base::tree::Tree;
 
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
+use crate::shared::Shared;
 use crate::table::{self, Snapshot, Tx};
 
 /// Identifies a cluster key: the hash of the public key of the authority that is derived from it.
@@ -179,8 +180,10 @@ pub(crate) enum Record {
     Holder(#[n(0)] Row),
 }
 
+pub(crate) type Table = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Table {
+pub(crate) struct Contents {
     keys: Arc<Keys>,
     /// The join tokens, and when they expire.
     invitations: Tree<Digest, (Invitation, WallTime)>,

@@ -124,9 +124,17 @@ impl Blocks {
 impl Blocks {
     /// Returns whether the key is new.
     pub(super) fn insert(&mut self, entry: Entry) -> bool {
+        let old = self.get(entry.key()).cloned();
+        self.replace(old.as_ref(), entry);
+        old.is_none()
+    }
+
+    /// Like [`insert`](Self::insert), for a caller that has looked up the `old` row of the key.
+    pub(super) fn replace(&mut self, old: Option<&Entry>, entry: Entry) {
+        debug_assert_eq!(old, self.get(entry.key()));
         let (position, new) = (self.position(entry.key()), Totals::of(&entry));
         let block = Arc::make_mut(&mut Arc::make_mut(&mut self.blocks)[position]);
-        let old = block.get(entry.key()).map(Totals::of);
+        let old = old.map(Totals::of);
         for totals in [&mut self.totals, &mut block.totals] {
             *totals += new;
             *totals -= old.unwrap_or_default();
@@ -137,7 +145,6 @@ impl Blocks {
         if let Some(entry) = split_by {
             self.split(position, &entry);
         }
-        old.is_none()
     }
 
     /// Removes a row of this set.

@@ -137,7 +137,7 @@ impl Entry {
 
     /// A number that only clients interpret.
     pub fn flags(&self) -> u64 {
-        self.parts().flags
+        self.optional(FLAGS).map_or(0, |at| self.word(at))
     }
 
     /// When the key was created.
@@ -152,7 +152,7 @@ impl Entry {
 
     /// How many times sessions have locked the key.
     pub fn lock_index(&self) -> u64 {
-        self.parts().lock_index
+        self.optional(LOCK_INDEX).map_or(0, |at| self.word(at))
     }
 
     /// The session that holds the lock.
@@ -162,31 +162,21 @@ impl Entry {
 
     /// The lock, if a session holds it.
     pub fn lock(&self) -> Option<Lock> {
-        self.parts().lock
+        let at = self.optional(LOCK)?;
+        let (low, high) = (self.word(at), self.word(at + 8));
+        let session = SessionId(Uuid(u128::from(high) << 64 | u128::from(low)));
+        Some(Lock { session, acquired: Index(self.word(at + 16)) })
     }
 
     /// When the key expires, if it has a TTL.
     pub fn expiry(&self) -> Option<Expiry> {
-        self.parts().expiry
+        let at = self.optional(EXPIRY)?;
+        Some(Expiry { due: LeaderTime(self.word(at)), at: WallTime(self.word(at + 8)) })
     }
 
     pub(super) fn parts(&self) -> Parts<'_> {
-        let mut at = FIXED_LEN;
-        let mut next = |bit, len| {
-            let here = at;
-            let present = self.0[PRESENT] & bit != 0;
-            at += if present { len } else { 0 };
-            present.then_some(here)
-        };
-        let flags = next(FLAGS, 8).map_or(0, |at| self.word(at));
-        let lock_index = next(LOCK_INDEX, 8).map_or(0, |at| self.word(at));
-        let lock = next(LOCK, 24).map(|at| {
-            let (low, high) = (self.word(at), self.word(at + 8));
-            let session = SessionId(Uuid(u128::from(high) << 64 | u128::from(low)));
-            Lock { session, acquired: Index(self.word(at + 16)) }
-        });
-        let expiry = next(EXPIRY, 16)
-            .map(|at| Expiry { due: LeaderTime(self.word(at)), at: WallTime(self.word(at + 8)) });
+        let (flags, lock_index) = (self.flags(), self.lock_index());
+        let (lock, expiry) = (self.lock(), self.expiry());
         let (key, value) = (self.key(), self.value());
         let (create, modify) = (self.create(), self.modify());
         Parts { key, value, flags, create, modify, lock_index, lock, expiry }
@@ -200,6 +190,12 @@ impl Entry {
     /// The size in memory, in bytes.
     pub(super) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// The position of an optional field, if the entry has it.
+    fn optional(&self, bit: u8) -> Option<usize> {
+        let present = self.0[PRESENT];
+        (present & bit != 0).then(|| key_start(present & (bit - 1)))
     }
 
     fn key_start(&self) -> usize {
@@ -331,8 +327,10 @@ impl Keyed for SearchKey<'_> {
     }
 }
 
+#[inline(always)]
 fn order(a: &(impl Keyed + ?Sized), b: &(impl Keyed + ?Sized)) -> Ordering {
-    a.head().cmp(&b.head()).then_with(|| a.key().cmp(b.key()))
+    let number = |[high, low]: Head| u128::from(high) << 64 | u128::from(low);
+    number(a.head()).cmp(&number(b.head())).then_with(|| a.key().cmp(b.key()))
 }
 
 impl<'a> Borrow<dyn Keyed + 'a> for Row {
@@ -342,6 +340,7 @@ impl<'a> Borrow<dyn Keyed + 'a> for Row {
 }
 
 impl Ord for dyn Keyed + '_ {
+    #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
         order(self, other)
     }

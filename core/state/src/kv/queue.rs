@@ -28,6 +28,7 @@ use tribune_base::tree::{Key, Tree};
 use super::{Availability, Expiry, Lock, Record, Topic};
 use crate::outcome::{Outcome, Reply};
 use crate::reader::Reader;
+use crate::shared::Shared;
 use crate::size::Rows;
 use crate::table::{Effects, Snapshot, Tx};
 
@@ -82,8 +83,10 @@ pub enum Progress {
 }
 
 /// The queues of all locks. Invariant: after each log entry, a free lock has no waiters.
+pub(super) type Queues = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Queues {
+pub(super) struct Contents {
     pub(super) waiters: Rows<(Key, Index, SessionId), Waiter>,
     /// An index over `waiters`.
     by_session: Tree<(SessionId, Key), Index>,

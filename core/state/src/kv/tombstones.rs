@@ -5,11 +5,14 @@ use std::ops::Deref;
 use tribune_base::id::Index;
 use tribune_base::tree::{Key, Tree};
 
+use crate::shared::Shared;
 use crate::size;
 
 /// A map from keys to the indexes of their deletions, which is also ordered by index.
+pub(super) type Tombstones = Shared<Contents>;
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Tombstones {
+pub(super) struct Contents {
     by_key: Tree<Key, Index>,
     /// Invariant: the same pairs as `by_key`.
     by_index: Tree<(Index, Key), ()>,
@@ -32,7 +35,8 @@ impl Tombstones {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        if let Some(at) = self.by_key.remove(key) {
+        if let Some(&at) = self.by_key.get(key) {
+            self.by_key.remove(key);
             self.by_index.remove(&(at, key.into()));
             self.size -= size::of_key(key, b"");
         }
@@ -67,7 +71,7 @@ impl Tombstones {
     }
 }
 
-impl Deref for Tombstones {
+impl Deref for Contents {
     type Target = Tree<Key, Index>;
 
     fn deref(&self) -> &Self::Target {

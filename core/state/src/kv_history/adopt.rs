@@ -15,7 +15,8 @@ pub(crate) fn adopt(tx: &mut Tx<'_>, backup: &Snapshot) -> bool {
         return false;
     }
     let (index, clock, newest) = (tx.effects.at, tx.state.clock, saved.newest.max(tx.stamp));
-    let mut history = Table { scopes: saved.scopes.clone(), newest, ..Table::default() };
+    let mut history = Table::default();
+    (history.scopes, history.newest) = (saved.scopes.clone(), newest);
     // Each cluster has its own clock, so the ages of the versions begin again.
     for (id, version) in saved.versions.iter() {
         let version = Version { clock, ..Version::clone(version) };

@@ -266,7 +266,10 @@ impl Agent {
         let mut any = self.advance_writes();
         self.announce();
         while let Some(output) = self.server.as_mut().and_then(|it| it.poll_raft()) {
-            any = true;
+            // No component reacts to these, and most steps have no others.
+            let is_passed_on =
+                matches!(output, raft::Output::Persist(_) | raft::Output::Send { .. });
+            any |= !is_passed_on || self.leave.is_some();
             let Self { cx, membership, local, server, .. } = self;
             if let Some(server) = server {
                 server.on_raft(cx, membership, local, output);
@@ -610,22 +613,21 @@ impl Agent {
     /// A snapshot of the agent, from which other threads answer requests.
     pub fn view(&self) -> View {
         let config = self.cx.config();
-        let view = match &self.server {
+        let mut view = match &self.server {
             Some(server) => server.view(&self.cx),
             None => View {
                 local_views: self.lookups.shown(&self.cx),
                 ..View::new(Arc::clone(&config.context))
             },
         };
-        View {
-            is_leaving: self.leave.is_some(),
-            logged: self.news.logged().cloned(),
-            exclusion: self.news.exclusion(&self.cx, self.server.as_deref()),
-            started: config.started,
-            tls: self.cx.security().tls,
-            coordinates: Arc::clone(self.cx.directory.coordinates()),
-            ..view
+        view.is_leaving = self.leave.is_some();
+        if let Some(logged) = self.news.logged() {
+            view.logged = Some(logged.clone());
         }
+        view.exclusion = self.news.exclusion(&self.cx, self.server.as_deref());
+        (view.started, view.tls) = (config.started, self.cx.security().tls);
+        view.coordinates = Arc::clone(self.cx.directory.coordinates());
+        view
     }
 
     /// The agents whose connections the shell has to refuse.

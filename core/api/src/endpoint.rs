@@ -181,15 +181,16 @@ struct Route {
 
 /// Finds the endpoint of a path that is still percent-encoded.
 fn find(method: Method, path: &str) -> Result<Found<'_>, Error> {
-    let decoded = decode(path)?;
+    let is_plain = is_plain(path);
+    let decoded = if is_plain { path.as_bytes().into() } else { decode(path)? };
     // A body can give a row any name, and only a path can remove it.
     let removes =
         || method == Method::Delete || DEREGISTRATIONS.iter().any(|it| path.starts_with(it));
-    if !is_printable(&decoded) && !removes() {
+    if !is_plain && !is_printable(&decoded) && !removes() {
         return Err(Error::UnprintablePath);
     }
     // This uses the encoded path, so that keys can contain two slashes in a row, written as `%2F`.
-    if let Some(clean) = clean(path) {
+    if !is_plain && let Some(clean) = clean(path) {
         return Ok(Found::Moved(clean));
     }
     let module = module_of(&decoded);
@@ -207,11 +208,18 @@ fn find(method: Method, path: &str) -> Result<Found<'_>, Error> {
     }
 }
 
+/// Whether a path is printable ASCII without escapes, and no segment is empty or begins with a dot. Most paths are.
+fn is_plain(path: &str) -> bool {
+    let bytes = path.as_bytes();
+    bytes.iter().enumerate().all(|(at, it)| match it {
+        b'0'..=b'~' => true,
+        b'/' => !matches!(bytes.get(at + 1), Some(b'/' | b'.')),
+        _ => matches!(it, b' '..=b'.') && *it != b'%',
+    })
+}
+
 /// Replaces the escapes in a path.
 fn decode(path: &str) -> Result<Cow<'_, [u8]>, Error> {
-    if !path.contains('%') {
-        return Ok(Cow::Borrowed(path.as_bytes()));
-    }
     // A client with an invalid escape must get an error. Otherwise its mistake would become part of a key.
     match invalid_escape(path) {
         Some(escape) => Err(Error::bad(format!("invalid URL escape {escape:?}"))),
@@ -331,9 +339,6 @@ fn clean(path: &str) -> Option<String> {
 /// Whether `path` has no control characters, invisible characters or spaces other than `U+0020`.
 /// Invalid UTF-8 counts as printable.
 fn is_printable(path: &[u8]) -> bool {
-    if path.iter().all(|it| matches!(it, 0x20..0x7f)) {
-        return true;
-    }
     let unprintable = |it: char| match it {
         '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{feff}' => true,
         '\u{2060}'..='\u{206f}' | '\u{e000}'..='\u{f8ff}' => true,

@@ -290,6 +290,7 @@ impl WriteAnswer {
         };
         match self {
             Self::Lock => lock_response(done.then_some(index), pretty),
+            Self::Bool if !pretty => Response::json(200, if done { "true" } else { "false" }),
             Self::Bool => Json::of(&done).response(pretty),
             Self::EmptyObject => Response::json(200, "{}"),
             Self::Id(id) => Json::of(&object! { "ID": id }).response(pretty),

@@ -48,7 +48,20 @@ pub fn encode(value: &impl Encode<()>) -> Bytes {
 
 /// Appends the encoding of a value to `buf`.
 pub fn encode_to(buf: &mut Vec<u8>, value: &impl Encode<()>) {
-    minicbor::encode(value, buf).expect("writing to memory does not fail");
+    minicbor::encode(value, Appender(buf)).expect("writing to memory does not fail");
+}
+
+/// Most parts of an encoding are single bytes. The library's writer for a vector takes two calls for each.
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl minicbor::encode::Write for Appender<'_> {
+    type Error = std::convert::Infallible;
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// Reads a value that fills the whole input.

@@ -210,13 +210,14 @@ impl Pool {
     }
 
     /// The next output, or `None` when the caller may wait for the next input.
+    #[inline]
     pub fn poll_output(&mut self) -> Option<Output> {
-        let output = self.outputs.pop_front();
+        let output = self.outputs.pop_front()?;
         if self.outputs.is_empty() {
             // Frees the memory of the queue: simulations have thousands of idle members.
             self.outputs = VecDeque::new();
         }
-        output
+        Some(output)
     }
 
     /// Replaces the tags of this member. Has no effect after it has left.

@@ -99,7 +99,9 @@ impl Sender<'_> {
     fn is_browser(&self) -> bool {
         self.site.or(self.origin).is_some()
             || self.language.is_some() && self.mode.is_none()
-            || self.user_agent.is_some_and(|it| it.contains("Gecko"))
+            || self
+                .user_agent
+                .is_some_and(|it| it.as_bytes().array_windows().any(|it| it == b"Gecko"))
     }
 }
 

@@ -179,13 +179,19 @@ impl Json {
     }
 
     fn string(&mut self, text: &str) {
+        self.text(text.as_bytes());
+    }
+
+    fn text(&mut self, text: &[u8]) {
         // Most strings are names and addresses without a character to escape.
-        if !text.bytes().all(|it| PLAIN[usize::from(it)]) {
-            return json::string_into(text, &mut self.bytes);
+        if !text.iter().all(|it| PLAIN[usize::from(*it)]) {
+            let text =
+                str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::from);
+            return json::string_into(&text, &mut self.bytes);
         }
         self.bytes.reserve(text.len() + 2);
         self.bytes.push(b'"');
-        self.bytes.extend_from_slice(text.as_bytes());
+        self.bytes.extend_from_slice(text);
         self.bytes.push(b'"');
     }
 }
@@ -282,7 +288,7 @@ impl<T: AsRef<str>> Render for Raw<T> {
 
 impl Render for Text<'_> {
     fn render(&self, json: &mut Json) {
-        json.string(&String::from_utf8_lossy(self.0));
+        json.text(self.0);
     }
 }
 

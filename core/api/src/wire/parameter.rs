@@ -10,6 +10,9 @@ use super::http::{Method, Request};
 
 /// Decodes the parameters. Invalid escapes stand for themselves.
 pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
+    if query.is_empty() {
+        return Vec::new();
+    }
     pairs(query).map(|(name, value)| (decode(name), decode(value))).collect()
 }
 
@@ -45,7 +48,10 @@ pub(crate) fn waits_for_lock(request: &Request<'_>) -> bool {
 
 /// The parameters `queue` and `wait`, if the request is for a lock.
 pub(crate) fn lock_durations<'a>(request: &Request<'a>) -> Option<[Option<Cow<'a, str>>; 2]> {
-    if request.method != Method::Put || !request.path.starts_with("/v1/kv/") {
+    if request.query.is_empty()
+        || request.method != Method::Put
+        || !request.path.starts_with("/v1/kv/")
+    {
         return None;
     }
     let param = |name| pairs(request.query).find(|it| decode(it.0) == name).map(|it| decode(it.1));

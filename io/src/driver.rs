@@ -8,13 +8,15 @@
 
 mod render;
 mod snapshots;
+mod sources;
 mod upload;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -31,6 +33,7 @@ use tribune_raft::{Persist, PersistSeq, SnapshotMeta};
 use tribune_state::Snapshot;
 
 use snapshots::{SnapshotTask, Snapshots};
+use sources::Sources;
 use upload::UploadShare;
 
 pub use crate::disk::storage::Storage;
@@ -247,6 +250,8 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     async fn run_until_stopped(&mut self) -> Stopped {
         let mut requests = Vec::with_capacity(BATCH_MAX);
         let mut received = Vec::with_capacity(RECEIVED_MAX);
+        let (mut events, mut packets, mut results) = (Vec::new(), Vec::new(), Vec::new());
+        let mut sources = Sources::default();
         let (clock, mut deadline) = (self.clock, None);
         let mut timer = pin!(clock.sleep_until(Instant::NEVER));
         loop {
@@ -260,69 +265,54 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 tokio::task::yield_now().await;
             }
 
-            // Most inputs leave the next deadline as it is, so the timer is kept.
             let next = self.agent.poll_timeout();
-            if deadline.replace(next) != Some(next) {
-                timer.set(clock.sleep_until(next));
-            }
+            // Each turn takes from every queue, so that none starves. Requests that arrive together share one log batch.
+            let is_due = poll_fn(|cx| {
+                let [time, disk, gossip, calls, peers, clients] = sources.of(cx);
+                // Most inputs leave the next deadline as it is or delay it, so the timer is kept.
+                if deadline.is_none_or(|it| next < it) {
+                    deadline = Some(next);
+                    timer.set(clock.sleep_until(next));
+                    time.renew();
+                }
+                let is_due = time.take(|cx| timer.as_mut().poll(cx).map(|()| 1));
+                let has_input = disk
+                    .take(|cx| self.wal_events.poll_recv_many(cx, &mut events, usize::MAX))
+                    | peers
+                        .take(|cx| self.received.poll_recv_many(cx, &mut received, RECEIVED_MAX))
+                    | gossip.take(|cx| self.packets.poll_recv_many(cx, &mut packets, PACKETS_MAX))
+                    | calls.take(|cx| self.results.poll_recv_many(cx, &mut results, RESULTS_MAX))
+                    | clients.take(|cx| self.queue.poll_recv_many(cx, &mut requests, BATCH_MAX));
+                if is_due || has_input { Poll::Ready(is_due) } else { Poll::Pending }
+            })
+            .await;
 
-            // `biased` polls the branches in this order. Without it, tokio starts at a random branch, which
-            // does not follow from the seed of a simulation. The most urgent input comes first: a late
-            // heartbeat can cause an election.
-            tokio::select! {
-                biased;
-                () = &mut timer => {
-                    deadline = None;
-                    self.follow_clock();
-                    self.agent.handle_timeout(self.clock.now());
-                }
-                Some(event) = self.wal_events.recv() => {
-                    if let Err(error) = self.on_wal_event(event) {
-                        return Stopped::Log(error);
-                    }
-                }
-                _ = self.received.recv_many(&mut received, RECEIVED_MAX) => {}
-                Some(packet) = self.packets.recv() => self.on_packet(packet),
-                Some(result) = self.results.recv() => self.on_result(result),
-                _ = self.queue.recv_many(&mut requests, BATCH_MAX) => {}
+            // The most urgent input comes first: a late heartbeat can cause an election.
+            let now = self.follow_clock();
+            if is_due && (deadline.take() == Some(next) || next <= now) {
+                self.agent.handle_timeout(now);
             }
-            self.follow_clock();
-            // Drain every queue after each wake-up, so that none starves. Requests that arrive together
-            // share one log batch.
-            while let Ok(event) = self.wal_events.try_recv() {
-                if let Err(error) = self.on_wal_event(event) {
-                    return Stopped::Log(error);
-                }
+            if let Err(error) = events.drain(..).try_for_each(|it| self.on_wal_event(now, it)) {
+                return Stopped::Log(error);
             }
-            while let Ok(packet) = self.packets.try_recv() {
-                self.on_packet(packet);
-            }
-            while let Ok(result) = self.results.try_recv() {
-                self.on_result(result);
-            }
-            while received.len() < RECEIVED_MAX
-                && let Ok(it) = self.received.try_recv()
-            {
-                received.push(it);
-            }
-            while requests.len() < BATCH_MAX
-                && let Ok(it) = self.queue.try_recv()
-            {
-                requests.push(it);
-            }
+            packets.drain(..).for_each(|it| self.on_packet(it));
+            results.drain(..).for_each(|it| self.on_result(it));
             received.drain(..).for_each(|it| self.on_received(it));
-            requests.drain(..).for_each(|it| self.on_message(it));
+            if !requests.is_empty() {
+                let now = self.clock.now();
+                requests.drain(..).for_each(|it| self.on_message(now, it));
+            }
         }
     }
 
-    fn follow_clock(&mut self) {
-        if let Some((now, wall)) = self.clock.both() {
-            self.agent.follow_clock(now, wall);
-        }
+    /// Reports the wall-clock time. Returns the time of the agent.
+    fn follow_clock(&mut self) -> Instant {
+        let Some((now, wall)) = self.clock.both() else { return self.clock.now() };
+        self.agent.follow_clock(now, wall);
+        now
     }
 
-    fn on_wal_event(&mut self, event: wal::Event) -> io::Result<()> {
-        let now = self.clock.now();
+    fn on_wal_event(&mut self, now: Instant, event: wal::Event) -> io::Result<()> {
         match event {
             wal::Event::Persisted(seq) => {
                 self.raft_times.persisted(now, seq, self.handle.meter());
@@ -468,8 +458,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         }
     }
 
-    fn on_message(&mut self, message: ToAgent) {
-        let now = self.clock.now();
+    fn on_message(&mut self, now: Instant, message: ToAgent) {
         match message {
             ToAgent::Request { id, call, wait_max, client } => {
                 self.clients.insert(id, client);
@@ -510,7 +499,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let version = self.agent.version();
         if self.version != Some(version) {
             self.version = Some(version);
-            let view = self.agent.view();
+            let view = Arc::new(self.agent.view());
             self.upload.update(&view.snapshot, self.handle.protection().account());
             self.handle.publish(view);
             self.rpc.set_clusters(self.agent.clusters());
@@ -681,6 +670,9 @@ const CLOSE_MAX: Duration = Duration::from_millis(200);
 
 /// The maximum number of [`Received`] values that wait, and that the agent handles in one turn.
 const RECEIVED_MAX: usize = 64;
+
+/// The maximum number of results of calls that the agent handles in one turn.
+const RESULTS_MAX: usize = 4_096;
 
 /// The maximum number of gossip packets that wait. Further ones are dropped, which gossip tolerates.
 const PACKETS_MAX: usize = 4_096;

@@ -1,7 +1,9 @@
 //! Access to the agent from other tasks: a view for reads, and a queue for requests.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -97,13 +99,14 @@ impl AgentHandle {
     }
 
     /// Replaces the view.
-    pub(crate) fn publish(&self, view: View) {
+    pub(crate) fn publish(&self, view: impl Into<Arc<View>>) {
+        let view = view.into();
         let version = |it: &View| {
             let index = it.snapshot.index_of(&trust::Topic.into());
             (index, it.freshness.leads, it.freshness.current_as_of.is_some())
         };
         let (new_version, key_count) = (version(&view), view.snapshot.key_count());
-        let old = self.shared.view.swap(Arc::new(view));
+        let old = self.shared.view.swap(view);
         if new_version != version(&old) {
             self.shared.trust_changed.notify_one();
         }
@@ -161,27 +164,14 @@ impl AgentHandle {
         self.submit_within(call, None).await
     }
 
-    /// Submits a call like [`submit`](Self::submit). If another agent has forwarded the request, that agent
+    /// Submits a call like [`submit`](Self::submit), but at once. If another agent has forwarded the request, that agent
     /// waits for `wait_max`.
-    pub(crate) async fn submit_within(
-        &self,
-        call: Call,
-        wait_max: Option<Duration>,
-    ) -> Result<Reply, Error> {
+    pub(crate) fn submit_within(&self, call: Call, wait_max: Option<Duration>) -> Submitted<'_> {
         let id = RequestId(self.shared.next_id.fetch_add(1, Ordering::Relaxed));
-        // A write that is in progress when the agent stops may already be on the disk.
-        let (unsent, unanswered) = if call.changes() {
-            (Error::ShuttingDown, Error::LeadershipLost)
-        } else {
-            (Error::ReadInterrupted, Error::ReadInterrupted)
-        };
-        let (client, reply) = oneshot::channel();
-        let message = ToAgent::Request { id, call, wait_max, client };
-        self.shared.messages.send(message).map_err(|_| unsent)?;
-        let mut cancel = CancelOnDrop { shared: Some(&self.shared), id };
-        let result = reply.await.map_err(|_| unanswered)?;
-        cancel.shared = None;
-        result
+        let (changes, (client, reply)) = (call.changes(), oneshot::channel());
+        let is_sent =
+            self.shared.messages.send(ToAgent::Request { id, call, wait_max, client }).is_ok();
+        Submitted { shared: Some(&self.shared), id, reply, changes, is_sent }
     }
 
     /// Returns a different number for each call, to spread load. The numbers are predictable, so do
@@ -202,14 +192,33 @@ impl AgentHandle {
     }
 }
 
-/// Cancels a request when it is dropped, unless the agent has replied.
-struct CancelOnDrop<'a> {
+/// The reply to a call. Dropping it cancels the call, unless the agent has replied.
+pub(crate) struct Submitted<'a> {
     /// `None` after the reply.
     shared: Option<&'a Shared>,
     id: RequestId,
+    reply: oneshot::Receiver<Result<Reply, Error>>,
+    changes: bool,
+    is_sent: bool,
 }
 
-impl Drop for CancelOnDrop<'_> {
+impl Future for Submitted<'_> {
+    type Output = Result<Reply, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let reply = ready!(Pin::new(&mut self.reply).poll(cx));
+        self.shared = None;
+        Poll::Ready(match reply {
+            Ok(result) => result,
+            Err(_) if !self.changes => Err(Error::ReadInterrupted),
+            // A write that is in progress when the agent stops may already be on the disk.
+            Err(_) if self.is_sent => Err(Error::LeadershipLost),
+            Err(_) => Err(Error::ShuttingDown),
+        })
+    }
+}
+
+impl Drop for Submitted<'_> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared {
             let _ = shared.messages.send(ToAgent::Report(Input::Cancel(self.id)));

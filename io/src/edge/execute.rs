@@ -1,9 +1,10 @@
 //! Takes a request from its first step to its answer, for clients and for other agents.
 
-use std::pin::pin;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use tokio::time::Instant;
-use tribune_api::agent::Counter;
+use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::http::Request;
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose};
@@ -11,7 +12,7 @@ use tribune_api::operator::OperatorReply;
 use tribune_api::repeated::OwnHealth;
 use tribune_api::{acl, snapshot};
 use tribune_base::id::Index;
-use tribune_base::time::Duration;
+use tribune_base::time::{self, Duration};
 use tribune_core::rpc::Recipient;
 use tribune_core::{Answer, Arrival, Attempt, Call, Input, Reply, Step, Tracking, View};
 
@@ -22,7 +23,7 @@ use super::room::Room;
 use super::turns::Name;
 use crate::account::WAIT_MAX;
 use crate::backup::download;
-use crate::handle::{AgentHandle, ToAgent};
+use crate::handle::{AgentHandle, Submitted, ToAgent};
 use crate::observe::{meter, observer};
 
 impl AgentHandle {
@@ -51,34 +52,26 @@ impl AgentHandle {
                 Some(name) => Box::pin(room.turn(name)).await,
                 None => None,
             };
-            let executing = match self.step(&room, request, from, &mut attempt, name) {
-                _ if room.is_lacking() => None,
-                Step::Done(mut answer) => {
-                    if room.hold(&mut answer, request) {
-                        // Only answers from the replicated state have metadata.
-                        self.meter()
-                            .count(Counter::RpcQuery, answer.response.meta.is_some().into());
-                        attempt.finish(&mut answer.response);
-                        return Ok(answer);
-                    }
-                    None
+            let step = self.step(&room, request, from, &mut attempt, name);
+            if room.is_lacking() {
+                continue;
+            }
+            if let Step::Done(mut answer) = step {
+                if !room.hold(&mut answer, request) {
+                    continue;
                 }
-                step @ (Step::Submit(_)
-                | Step::Download(_)
-                | Step::Login(_)
-                | Step::Join { .. }) => {
-                    room.give_back();
-                    self.prepare(&room, &step, request);
-                    // Without the box, this future would double the one that each read from the view has to move.
-                    Some(Box::pin(execute(step)))
-                }
-            };
+                // Only answers from the replicated state have metadata.
+                self.meter().count(Counter::RpcQuery, answer.response.meta.is_some().into());
+                attempt.finish(&mut answer.response);
+                return Ok(answer);
+            }
+            room.give_back();
+            self.prepare(&room, &step, request);
             drop(turn);
             if room.is_lacking() {
                 Box::pin(room.wait()).await?;
             }
-            let Some(executing) = executing else { continue };
-            let mut answer = match executing.await {
+            let mut answer = match execute(step).await {
                 Ok(Reply::Restart(reason)) => {
                     attempt.restart(reason);
                     continue;
@@ -169,59 +162,107 @@ impl AgentHandle {
     }
 }
 
-/// Like [`execute`], with a share of the account for a call that can wait. A blocking query ends when others need it.
-pub(crate) async fn execute_counted(
-    agent: &AgentHandle,
-    (step, request): (Step, &Request<'_>),
-    wait_max: Option<Duration>,
-) -> Result<Reply, Error> {
-    let share = match &step {
-        Step::Submit(call) => agent.protection().share_for(call, request)?,
-        Step::Done(_) | Step::Download(_) | Step::Login(_) | Step::Join { .. } => None,
-    };
-    let executing = pin!(execute(agent, step, wait_max));
-    let is_blocking = || !request.changes() && memory::may_wait(request.path, request.query);
-    let Some(share) = share.as_ref().filter(|_| is_blocking()) else { return executing.await };
-    tokio::select! {
-        biased;
-        reply = executing => reply,
-        error = share.shed() => Err(error),
+/// A step in progress. Nested `async` functions would each keep and copy the step.
+pub(crate) enum Execution<'a> {
+    /// A call at the agent, with its timer and its start if it is a write.
+    Call(&'a AgentHandle, Submitted<'a>, Option<(Timer, time::Instant)>),
+    Other(Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>),
+}
+
+impl<'a> Execution<'a> {
+    pub(crate) fn of(work: impl Future<Output = Result<Reply, Error>> + Send + 'a) -> Self {
+        Self::Other(Box::pin(work))
+    }
+
+    pub(crate) fn failed(error: Error) -> Self {
+        Self::of(async { Err(error) })
+    }
+
+    /// Drops `guard` when the step ends.
+    pub(crate) fn keeping(self, guard: Option<impl Send + 'a>) -> Self {
+        let Some(guard) = guard else { return self };
+        Self::of(async move {
+            let _guard = guard;
+            self.await
+        })
     }
 }
 
-/// Executes a step, and measures it. Calls about the process are answered here, all others by the agent. If another
+impl Future for Execution<'_> {
+    type Output = Result<Reply, Error>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let (agent, submitted, timed) = match self.get_mut() {
+            Self::Call(agent, submitted, timed) => (agent, submitted, timed),
+            Self::Other(work) => return work.as_mut().poll(cx),
+        };
+        let mut reply = Pin::new(submitted).poll(cx);
+        if let Some((timer, start)) = timed.take_if(|_| reply.is_ready()) {
+            agent.meter().time(timer, agent.now().since(start));
+        }
+        if let Poll::Ready(Ok(Reply::Operator { reply: OperatorReply::Page(view), .. })) =
+            &mut reply
+        {
+            view.diagnosis = agent.observer().diagnosis();
+        }
+        reply
+    }
+}
+
+/// Like [`execute`], with a share of the account for a call that can wait. A blocking query ends when others need it.
+#[inline]
+pub(crate) fn execute_counted<'a>(
+    agent: &'a AgentHandle,
+    (step, request): (Step, &Request<'_>),
+    wait_max: Option<Duration>,
+) -> Execution<'a> {
+    let Step::Submit(call) = &step else { return execute(agent, step, wait_max) };
+    match agent.protection().share_for(call, request) {
+        Ok(Some(share)) if !request.changes() && memory::may_wait(request.path, request.query) => {
+            let executing = execute(agent, step, wait_max);
+            Execution::of(async move {
+                tokio::select! {
+                    biased;
+                    reply = executing => reply,
+                    error = share.shed() => Err(error),
+                }
+            })
+        }
+        Ok(share) => execute(agent, step, wait_max).keeping(share),
+        Err(error) => Execution::failed(error),
+    }
+}
+
+/// Starts a step, and measures it. Calls about the process are answered here, all others by the agent. If another
 /// agent has forwarded the request, that agent waits for `wait_max`.
-pub(crate) async fn execute(
+pub(crate) fn execute(
     agent: &AgentHandle,
     step: Step,
     wait_max: Option<Duration>,
-) -> Result<Reply, Error> {
-    let mut call = match step {
-        Step::Done(answer) => return Ok(answer.into()),
-        Step::Submit(call) => call,
-        Step::Login(step) => return Box::pin(login::answer(agent, &step, None)).await,
+) -> Execution<'_> {
+    match step {
+        Step::Submit(Call::Agent(mut call, caller)) => Execution::of(async move {
+            if let Some(response) =
+                Box::pin(observer::answer(agent, &mut call, caller.token)).await?
+            {
+                return Ok(response.into());
+            }
+            agent.submit_within(Call::Agent(call, caller), wait_max).await
+        }),
+        Step::Submit(call) => {
+            if matches!(call, Call::Read { .. }) {
+                agent.meter().count(Counter::RpcQuery, 1);
+            }
+            let timed = meter::write_timer(&call).map(|it| (it, agent.now()));
+            Execution::Call(agent, agent.submit_within(call, wait_max), timed)
+        }
+        Step::Done(answer) => Execution::of(async { Ok(answer.into()) }),
+        Step::Login(step) => Execution::of(async move { login::answer(agent, &step, None).await }),
         Step::Download(step) => {
-            return Box::pin(download::answer(agent, step)).await.map(Reply::Answer);
+            Execution::of(async { download::answer(agent, step).await.map(Reply::Answer) })
         }
         Step::Join { .. } => {
             unreachable!("the listener resolves addresses, and agents do not forward joins")
         }
-    };
-    if let Call::Agent(call, caller) = &mut call
-        && let Some(response) = Box::pin(observer::answer(agent, call, caller.token)).await?
-    {
-        return Ok(response.into());
     }
-    if matches!(call, Call::Read { .. }) {
-        agent.meter().count(Counter::RpcQuery, 1);
-    }
-    let timed = meter::write_timer(&call).map(|it| (it, agent.now()));
-    let mut reply = agent.submit_within(call, wait_max).await;
-    if let Some((timer, start)) = timed {
-        agent.meter().time(timer, agent.now().since(start));
-    }
-    if let Ok(Reply::Operator { reply: OperatorReply::Page(view), .. }) = &mut reply {
-        view.diagnosis = agent.observer().diagnosis();
-    }
-    reply
 }

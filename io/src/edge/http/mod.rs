@@ -39,7 +39,7 @@ use tribune_base::time::Duration;
 use tribune_core::{Answer, Call, PoolKind, Reply, Step};
 
 use crate::account::Share;
-use crate::edge::execute::execute_counted;
+use crate::edge::execute::{Execution, execute_counted};
 use crate::edge::protection::{self, Origin};
 use crate::handle::AgentHandle;
 use crate::join;
@@ -256,34 +256,40 @@ fn answer_in_pieces<'a>(
 }
 
 /// Applies what only clients of this process have to a step: limits, and access to its configuration and log.
-async fn admit(step: Step, request: &Request<'_>, api: &Api) -> Result<Reply, Error> {
-    let agent = &api.agent;
-    let step = match step {
+fn admit<'a>(step: Step, request: &Request<'_>, api: &'a Api) -> Execution<'a> {
+    let (agent, protection) = (&api.agent, api.agent.protection());
+    let parked = match step {
         Step::Submit(Call::Agent(AgentCall::Reload, _)) if api.reloads.is_some() => {
-            return reload(api).await.map(Reply::from);
+            return Execution::of(async { reload(api).await.map(Reply::from) });
         }
         Step::Submit(Call::Agent(AgentCall::Log(call), _)) if let Some(log) = &api.log => {
-            let (lines, last) = log.read(&call).await;
-            return Ok(call.response(lines, last).into());
+            return Execution::of(async move {
+                let (lines, last) = log.read(&call).await;
+                Ok(call.response(lines, last).into())
+            });
         }
         Step::Join { address, pool } => {
             let port = match pool {
                 PoolKind::Lan => api.join_port,
                 PoolKind::Wan => api.join_port_wan,
             };
-            Step::Submit(Call::Join { pool, addrs: join::resolve(&address, port).await? })
+            return Execution::of(async move {
+                let addrs = join::resolve(&address, port).await?;
+                agent.submit(Call::Join { pool, addrs }).await
+            });
         }
-        Step::Submit(_) | Step::Done(_) | Step::Login(_) | Step::Download(_) => step,
-    };
-    let _parked = if let Step::Submit(call) = &step {
-        if matches!(call, Call::Forward { .. }) {
-            agent.protection().rates.admit_forward(agent, request)?;
+        Step::Submit(Call::Forward { .. })
+            if let Err(error) = protection.rates.admit_forward(agent, request) =>
+        {
+            Err(error)
         }
-        agent.protection().park(call, request.remote)?
-    } else {
-        None
+        Step::Submit(ref call) => protection.park(call, request.remote),
+        Step::Done(_) | Step::Login(_) | Step::Download(_) => Ok(None),
     };
-    execute_counted(agent, (step, request), None).await
+    match parked {
+        Ok(parked) => execute_counted(agent, (step, request), None).keeping(parked),
+        Err(error) => Execution::failed(error),
+    }
 }
 
 /// Requests a reload of the configuration, and waits for the result.

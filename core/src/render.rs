@@ -114,6 +114,7 @@ impl RenderJob {
 }
 
 /// Makes the answer from the evaluation of a question. The body of a long list comes in pieces.
+#[inline]
 pub(crate) fn answer(
     view: &View,
     now: Instant,

@@ -87,6 +87,7 @@ pub struct ViewVersion {
 impl Freshness {
     /// Whether a response at `now` is as fresh as `consistency` requires. For stale reads, the state may be
     /// at most `max_stale` behind the leader, if that is set.
+    #[inline]
     pub fn satisfies(
         &self,
         now: Instant,
@@ -163,6 +164,7 @@ impl View {
     }
 
     /// As [`Freshness::satisfies`].
+    #[inline]
     pub fn satisfies(
         &self,
         now: Instant,
@@ -173,6 +175,7 @@ impl View {
     }
 
     /// The wall-clock time at `now`.
+    #[inline]
     pub fn wall(&self, now: Instant) -> WallTime {
         self.started + now.since_start()
     }

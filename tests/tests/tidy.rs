@@ -17,6 +17,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         &[
             "base64",
             "bytes",
+            "equivalent",
             "imbl",
             "minicbor",
             "rand_xoshiro",

@@ -57,6 +57,7 @@ impl HttpAdmission {
     ///
     /// The response, if the web interface has another path or is disabled.
     #[allow(clippy::result_large_err)] // The caller sends the response at once.
+    #[inline]
     pub fn locate<'a>(&self, path: &'a str) -> Result<Cow<'a, str>, Response> {
         let Some(root) = &self.ui else {
             let is_page = path == "/ui" || path.starts_with("/ui/");

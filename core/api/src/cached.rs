@@ -149,12 +149,19 @@ impl Key {
         let default = || Some(context.acl.token(&[AgentToken::Default])?.digest);
         let key = Self {
             token: request.token.map(|it| it.digest()).or_else(default),
-            target: parts.each_ref().map(|it| Digest::of(&[format!("{it:?}").as_bytes()])),
+            target: parts.each_ref().map(|it| digest(it)),
             client: request.forwarded_for.or(request.remote).filter(|_| is_execution(request.path)),
             shape: Shape::of(request.path),
         };
         (key, !parts[1].is_empty())
     }
+}
+
+/// The digest of a list of texts. Most lists of parameters are empty.
+fn digest(texts: &[&str]) -> Digest {
+    // No text has this byte.
+    let parts: Vec<&[u8]> = texts.iter().flat_map(|it| [it.as_bytes(), &[0xff]]).collect();
+    if parts.is_empty() { Digest::default() } else { Digest::of(&parts) }
 }
 
 impl Retraction {

@@ -210,12 +210,22 @@ fn find(method: Method, path: &str) -> Result<Found<'_>, Error> {
 
 /// Whether a path is printable ASCII without escapes, and no segment is empty or begins with a dot. Most paths are.
 fn is_plain(path: &str) -> bool {
-    let bytes = path.as_bytes();
-    bytes.iter().enumerate().all(|(at, it)| match it {
-        b'0'..=b'~' => true,
-        b'/' => !matches!(bytes.get(at + 1), Some(b'/' | b'.')),
-        _ => matches!(it, b' '..=b'.') && *it != b'%',
-    })
+    // Bit 0: the byte must not follow any byte. Bit 1: it must not follow a slash. Bits 2 and 3 select these for the next.
+    const CLASSES: &[u8; 256] = &{
+        let (mut classes, mut byte) = ([0b0101; 256], b' ');
+        while byte <= b'~' {
+            classes[byte as usize] = match byte {
+                b'%' => 0b0101,
+                b'/' => 0b1110,
+                b'.' => 0b0110,
+                _ => 0b0100,
+            };
+            byte += 1;
+        }
+        classes
+    };
+    let classes = path.bytes().map(|it| CLASSES[usize::from(it)]);
+    classes.fold((0, 0b01), |(found, forbidden), it| (found | it & forbidden, it >> 2)).0 == 0
 }
 
 /// Replaces the escapes in a path.

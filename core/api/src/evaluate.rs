@@ -214,6 +214,7 @@ impl Answer {
     }
 
     /// The type and the bytes of the body, with indented JSON if `pretty`. `None`: the request needs more room.
+    #[inline]
     pub(crate) fn finish(self, pretty: bool) -> Option<(Content, Bytes)> {
         let (indent, body) =
             (pretty && self.content == Content::Json, self.is_whole.then_some(self.body)?);
@@ -355,11 +356,11 @@ impl Query {
             (answer, Ok(())) => answer,
         };
         Some(match answer {
-            Ok(answer) => {
+            Ok(mut answer) => {
                 let index = answer.index.unwrap_or_else(|| module.index(snapshot.snapshot()));
                 let index = index.max(module.index_min(snapshot.snapshot()));
-                let (status, next, header) = (answer.status, answer.next.clone(), answer.header);
-                let (rest, (content, body)) = (answer.rest.clone(), answer.finish(pretty)?);
+                let (status, next, header) = (answer.status, answer.next.take(), answer.header);
+                let (rest, (content, body)) = (answer.rest.take(), answer.finish(pretty)?);
                 Evaluation {
                     index,
                     status,

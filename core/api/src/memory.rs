@@ -250,7 +250,7 @@ pub fn may_wait(path: &str, query: &str) -> bool {
 /// Whether a request is a read whose work can grow with the state. Such reads yield to all other requests.
 #[inline]
 pub fn may_be_costly(request: &Request<'_>) -> bool {
-    let has = |name| request.query.contains(name);
+    let has = |name| !request.query.is_empty() && request.query.contains(name);
     match request.path {
         it if it.starts_with("/v1/kv/") => !request.changes() && (has("recurse") || has("keys")),
         it => !request.changes() && !is_essential(it),

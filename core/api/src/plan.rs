@@ -323,12 +323,14 @@ impl Read {
     }
 
     /// The [signal](Query::signal) of a blocking query.
+    #[inline]
     pub fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {
         (self.min_index != Index(0)).then(|| self.query.signal(snapshot))?
     }
 
     /// Whether the query has to wait, because `snapshot` has nothing newer than what the client
     /// knows.
+    #[inline]
     pub fn waits(&self, snapshot: &Snapshot) -> bool {
         self.min_index != Index(0) && self.query.module().waits(snapshot, self.min_index)
     }

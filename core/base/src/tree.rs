@@ -1,10 +1,12 @@
 //! A persistent ordered map, from which the replicated state and its snapshots are built.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use equivalent::{Comparable, Equivalent};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
@@ -61,6 +63,11 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         K: Borrow<Q>,
     {
         self.0.get_key_value(key)
+    }
+
+    /// Finds a key without a value of its type. `order` compares the wanted key with one of the map.
+    pub fn find(&self, order: impl Fn(&K) -> Ordering) -> Option<(&K, &V)> {
+        self.0.get_key_value(&Wanted(order))
     }
 
     /// Whether the map contains `key`.
@@ -145,6 +152,22 @@ impl<V: Clone> Tree<Key, V> {
         let end = prefix_end(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         self.0.range::<_, [u8]>((Bound::Included(prefix), end))
+    }
+}
+
+/// The key of [`Tree::find`].
+struct Wanted<F>(F);
+
+impl<K, F: Fn(&K) -> Ordering> Equivalent<K> for Wanted<F> {
+    fn equivalent(&self, key: &K) -> bool {
+        self.0(key).is_eq()
+    }
+}
+
+impl<K, F: Fn(&K) -> Ordering> Comparable<K> for Wanted<F> {
+    #[inline(always)]
+    fn compare(&self, key: &K) -> Ordering {
+        self.0(key)
     }
 }
 

@@ -61,11 +61,9 @@ pub const fn has_failed(outcome: &Outcome) -> bool {
 }
 
 /// The outcome of an entry for a client that made one request: the first failure or row of access control.
-pub fn combine(outcomes: Vec<Outcome>) -> Outcome {
-    outcomes
-        .into_iter()
-        .find(|it| has_failed(it) || matches!(it, Ok(Reply::Acl(_))))
-        .unwrap_or(Ok(Reply::Done))
+pub fn combine(mut outcomes: Vec<Outcome>) -> Outcome {
+    let decisive = outcomes.iter().position(|it| has_failed(it) || matches!(it, Ok(Reply::Acl(_))));
+    decisive.map_or(Ok(Reply::Done), |at| outcomes.swap_remove(at))
 }
 
 impl Refusal {

@@ -56,6 +56,7 @@ impl HttpAdmission {
     }
 
     /// Adds the headers that a provider of feature flags needs in a page of the other origin.
+    #[inline]
     pub fn invite(&self, request: &Request<'_>, response: &mut Response) {
         let is_below = |path| request.path.starts_with(path);
         if self.other_origin.is_none() || !(is_below(flags::PROTOCOL) || is_below(flags::SETS)) {

@@ -125,3 +125,13 @@ fn an_invalid_escape_is_found() {
         assert_eq!(invalid_escape(path), want, "{path}");
     }
 }
+
+#[test]
+fn a_plain_path_needs_no_other_check() {
+    assert!(is_plain("/v1/kv/a b/c.d-e/"));
+    for (a, b) in ('\0'..='\u{ff}').flat_map(|a| ['/', '.', 'a'].map(|b| (a, b))) {
+        let path = format!("/v1/{a}{b}");
+        let is_final = is_printable(path.as_bytes()) && clean(&path).is_none() && a != '%';
+        assert!(is_final || !is_plain(&path), "{path}");
+    }
+}

@@ -215,6 +215,7 @@ fn set_and_name(path: &str) -> Option<(&str, &str)> {
 
 /// Adds an `ETag` to the answer for all flags of a set, and replaces the answer by the status 304 if `known`, the
 /// header `If-None-Match`, has that tag. The agent of the client does this, because agents forward no headers.
+#[inline]
 pub fn revalidate(request: &Request<'_>, known: &str, response: &mut Response) {
     let name = || set_and_name(request.path).map(|it| it.1);
     if !request.is_for_flags() || response.status != 200 || name() != Some("") {

@@ -224,10 +224,12 @@ fn put(ask: &Ask<'_>) -> Result<Plan, Error> {
         (.., Some(session)) => Command::Release { key, value, flags, session },
         (None, None, None) => Command::Set { key, value, flags },
     };
-    let commands = [command].into_iter().chain(limit).map(tribune_state::Command::from);
+    let mut commands = vec![tribune_state::Command::from(command)];
+    if let Some(limit) = limit {
+        commands.push(limit.into());
+    }
     // If the condition of the write does not hold, the key must keep its old lifetime.
-    let entry =
-        tribune_state::Entry { atomic: ttl.is_some(), ..commands.collect::<Vec<_>>().into() };
+    let entry = tribune_state::Entry { atomic: ttl.is_some(), ..commands.into() };
     let answer = if acquire.is_some() { WriteAnswer::Lock } else { WriteAnswer::Bool };
     Ok(ask.commit_in("", entry, answer))
 }
@@ -267,8 +269,10 @@ fn delete(ask: &Ask<'_>) -> Result<Plan, Error> {
 /// Refuses invalid parameters for reads. Writes have no use for them, but their client expects an
 /// effect.
 fn check_read_params(ask: &Ask<'_>) -> Result<(), Error> {
-    ask.freshness(false)?;
-    ask.waiting()?;
+    if !ask.request.query.is_empty() {
+        ask.freshness(false)?;
+        ask.waiting()?;
+    }
     Ok(())
 }
 

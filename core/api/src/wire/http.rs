@@ -247,11 +247,13 @@ impl<'a> Request<'a> {
     }
 
     /// Whether the request is for the evaluation of feature flags.
+    #[inline]
     pub fn is_for_flags(&self) -> bool {
         self.method == Method::Post && FLAG_PATHS.iter().any(|it| self.path.starts_with(it))
     }
 
     /// Whether the request may change something. The evaluation of flags is a read, although its method is `POST`.
+    #[inline]
     pub fn changes(&self) -> bool {
         self.method.changes() && !self.is_for_flags()
     }
@@ -319,6 +321,7 @@ impl Method {
 impl Response {
     /// Gives a redirect to the right form of a path the parameters that the client has sent. Those of a [`Request`]
     /// lack the token.
+    #[inline]
     pub fn redirect_with(&mut self, query: &str) {
         let locations = self.headers.iter_mut().filter(|it| it.0 == "Location");
         for (_, location) in locations.filter(|_| self.status == 301 && !query.is_empty()) {

@@ -416,6 +416,9 @@ impl Render for bool {
 
 impl Render for u64 {
     fn render(&self, json: &mut Json) {
+        if *self < 10 {
+            return json.bytes.push(b'0' + *self as u8);
+        }
         let (mut rest, mut digits) = (*self, [0; 20]);
         let mut at = digits.len();
         loop {

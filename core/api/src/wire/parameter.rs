@@ -9,6 +9,7 @@ use tribune_base::time::Duration;
 use super::http::{Method, Request};
 
 /// Decodes the parameters. Invalid escapes stand for themselves.
+#[inline]
 pub(crate) fn parse(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
     if query.is_empty() {
         return Vec::new();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tribune_base::id::Index;
 use tribune_base::tree::{Key, Tree};
 
-use super::entry::{Entry, Keyed, Row, SearchKey};
+use super::entry::{Entry, Row};
 use crate::size;
 
 /// A set of rows. The lists are separate, because every write copies the second one.
@@ -200,8 +200,7 @@ impl Blocks {
 
 impl Block {
     fn get(&self, key: &[u8]) -> Option<&Entry> {
-        let search_key: &dyn Keyed = &SearchKey::new(key);
-        self.rows.get_key_value(search_key).map(|(row, ())| &row.entry)
+        self.rows.find(Row::order_of(key)).map(|(row, ())| &row.entry)
     }
 
     fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
@@ -209,7 +208,7 @@ impl Block {
     }
 
     fn remove(&mut self, entry: &Entry) {
-        self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
+        self.rows.remove(&Row::new(entry.clone()));
         self.totals -= Totals::of(entry);
     }
 }

@@ -38,20 +38,6 @@ pub(super) struct Row {
 /// The first 16 bytes of a key as numbers with the same order. Shorter keys are padded with zeros.
 type Head = [u64; 2];
 
-/// The order of rows, which a [`SearchKey`] has too.
-pub(super) trait Keyed {
-    /// The first bytes of [`key`](Self::key).
-    fn head(&self) -> Head;
-    /// The whole key.
-    fn key(&self) -> &[u8];
-}
-
-/// A key to search for.
-pub(super) struct SearchKey<'a> {
-    head: Head,
-    key: &'a [u8],
-}
-
 /// The parts of an [`Entry`], and its format in snapshots.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
 pub(super) struct Parts<'a> {
@@ -125,42 +111,50 @@ impl Entry {
     }
 
     /// The key.
+    #[inline]
     pub fn key(&self) -> &[u8] {
         let start = self.key_start();
         &self.0[start..start + self.key_len()]
     }
 
     /// The value.
+    #[inline]
     pub fn value(&self) -> &[u8] {
         &self.0[self.key_start() + self.key_len()..]
     }
 
     /// A number that only clients interpret.
+    #[inline]
     pub fn flags(&self) -> u64 {
         self.optional(FLAGS).map_or(0, |at| self.word(at))
     }
 
     /// When the key was created.
+    #[inline]
     pub fn create(&self) -> Index {
         Index(self.word(CREATE))
     }
 
     /// When the key or its value was last changed.
+    #[inline]
     pub fn modify(&self) -> Index {
         Index(self.word(MODIFY))
     }
 
     /// How many times sessions have locked the key.
+    #[inline]
     pub fn lock_index(&self) -> u64 {
         self.optional(LOCK_INDEX).map_or(0, |at| self.word(at))
     }
 
     /// The session that holds the lock.
+    #[inline]
     pub fn session(&self) -> Option<SessionId> {
         self.lock().map(|it| it.session)
     }
 
     /// The lock, if a session holds it.
+    #[inline]
     pub fn lock(&self) -> Option<Lock> {
         let at = self.optional(LOCK)?;
         let (low, high) = (self.word(at), self.word(at + 8));
@@ -169,6 +163,7 @@ impl Entry {
     }
 
     /// When the key expires, if it has a TTL.
+    #[inline]
     pub fn expiry(&self) -> Option<Expiry> {
         let at = self.optional(EXPIRY)?;
         Some(Expiry { due: LeaderTime(self.word(at)), at: WallTime(self.word(at + 8)) })
@@ -193,20 +188,24 @@ impl Entry {
     }
 
     /// The position of an optional field, if the entry has it.
+    #[inline]
     fn optional(&self, bit: u8) -> Option<usize> {
         let present = self.0[PRESENT];
         (present & bit != 0).then(|| key_start(present & (bit - 1)))
     }
 
+    #[inline]
     fn key_start(&self) -> usize {
         key_start(self.0[PRESENT])
     }
 
+    #[inline]
     fn key_len(&self) -> usize {
         let bytes = self.0[KEY_LEN..PRESENT].try_into().expect("four bytes are a length");
         u32::from_le_bytes(bytes) as usize
     }
 
+    #[inline]
     fn word(&self, at: usize) -> u64 {
         let bytes = self.0[at..at + 8].try_into().expect("eight bytes are a word");
         u64::from_le_bytes(bytes)
@@ -214,6 +213,7 @@ impl Entry {
 }
 
 /// The position of the key after the optional fields that are `present`.
+#[inline]
 fn key_start(present: u8) -> usize {
     let len = |bit, len| if present & bit != 0 { len } else { 0 };
     FIXED_LEN + len(FLAGS, 8) + len(LOCK_INDEX, 8) + len(LOCK, 24) + len(EXPIRY, 16)
@@ -291,11 +291,17 @@ impl Row {
     pub(super) fn new(entry: Entry) -> Self {
         Self { head: head(entry.key()), entry }
     }
-}
 
-impl<'a> SearchKey<'a> {
-    pub(super) fn new(key: &'a [u8]) -> Self {
-        Self { head: head(key), key }
+    /// Returns a function that compares `key` with that of a row.
+    pub(super) fn order_of(key: &[u8]) -> impl Fn(&Self) -> Ordering {
+        let head = head(key);
+        move |row| if head == row.head { row.order_in_full(key) } else { order(head, row.head) }
+    }
+
+    /// This stays out of the loop of a search, which most heads decide.
+    #[inline(never)]
+    fn order_in_full(&self, key: &[u8]) -> Ordering {
+        key.cmp(self.entry.key())
     }
 }
 
@@ -307,58 +313,11 @@ fn head(key: &[u8]) -> Head {
     [first, second].map(|it| u64::from_be_bytes(it.expect("eight bytes are a word")))
 }
 
-impl Keyed for Row {
-    fn head(&self) -> Head {
-        self.head
-    }
-
-    fn key(&self) -> &[u8] {
-        self.entry.key()
-    }
-}
-
-impl Keyed for SearchKey<'_> {
-    fn head(&self) -> Head {
-        self.head
-    }
-
-    fn key(&self) -> &[u8] {
-        self.key
-    }
-}
-
-#[inline(always)]
-fn order(a: &(impl Keyed + ?Sized), b: &(impl Keyed + ?Sized)) -> Ordering {
+/// Compares two heads that differ.
+fn order(a: Head, b: Head) -> Ordering {
     let number = |[high, low]: Head| u128::from(high) << 64 | u128::from(low);
-    number(a.head()).cmp(&number(b.head())).then_with(|| a.key().cmp(b.key()))
+    if number(a) < number(b) { Ordering::Less } else { Ordering::Greater }
 }
-
-impl<'a> Borrow<dyn Keyed + 'a> for Row {
-    fn borrow(&self) -> &(dyn Keyed + 'a) {
-        self
-    }
-}
-
-impl Ord for dyn Keyed + '_ {
-    #[inline(always)]
-    fn cmp(&self, other: &Self) -> Ordering {
-        order(self, other)
-    }
-}
-
-impl PartialOrd for dyn Keyed + '_ {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for dyn Keyed + '_ {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for dyn Keyed + '_ {}
 
 impl Borrow<[u8]> for Row {
     fn borrow(&self) -> &[u8] {
@@ -367,8 +326,13 @@ impl Borrow<[u8]> for Row {
 }
 
 impl Ord for Row {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        order(self, other)
+        if self.head == other.head {
+            other.order_in_full(self.entry.key())
+        } else {
+            order(self.head, other.head)
+        }
     }
 }
 
@@ -422,6 +386,7 @@ fn rows_have_the_order_of_their_keys() {
     let row = |key| Row::new(Entry::new(&Parts::absent(key)));
     for (a, key) in keys.into_iter().enumerate() {
         for (b, other) in keys.into_iter().enumerate() {
+            assert_eq!(Row::order_of(key)(&row(other)), a.cmp(&b));
             assert_eq!(row(key).cmp(&row(other)), a.cmp(&b), "{key:?} and {other:?}");
         }
     }

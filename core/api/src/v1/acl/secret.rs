@@ -12,8 +12,9 @@ use crate::wire::parameter::decode;
 pub const HIDDEN: &str = "<hidden>";
 
 /// Splits the parameter `token` off the parameters of a request, so that no other code sees it.
+#[inline]
 pub fn split_token(query: &str) -> (Cow<'_, str>, Option<Secret>) {
-    if !query.contains("token") {
+    if query.is_empty() || !query.contains("token") {
         return (query.into(), None);
     }
     let (tokens, others): (Vec<_>, Vec<_>) =

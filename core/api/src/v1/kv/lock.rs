@@ -54,6 +54,7 @@ pub fn lock_response(token: Option<Index>, pretty: bool) -> Response {
 
 /// The parameters of a request for a lock, with the time for which it may queue in `wait`. `None`: they are right as
 /// they are.
+#[inline]
 pub fn lock_parameters(request: &Request<'_>, context: &Context) -> Option<String> {
     let [queue, wait] = lock_durations(request)?;
     if queue == wait || queue.is_none() && !context.acquire_ignores_wait {

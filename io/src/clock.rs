@@ -35,6 +35,7 @@ impl Clock {
     }
 
     /// Returns the current time of the core.
+    #[inline]
     pub fn now(&self) -> Instant {
         Instant::from_start(self.start.elapsed())
     }

@@ -252,7 +252,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let mut received = Vec::with_capacity(RECEIVED_MAX);
         let (mut events, mut packets, mut results) = (Vec::new(), Vec::new(), Vec::new());
         let mut sources = Sources::default();
-        let (clock, mut deadline) = (self.clock, None);
+        let (clock, mut now, mut deadline) = (self.clock, self.clock.now(), None);
         let mut timer = pin!(clock.sleep_until(Instant::NEVER));
         loop {
             // Execute all outputs before waiting. An output that stays behind would be delayed until the
@@ -260,12 +260,12 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             if self.execute_outputs() {
                 return Stopped::OnRequest;
             }
-            if self.has_peers {
-                // The tasks of the connections share this thread. They have frames to send now.
+            let next = self.agent.poll_timeout();
+            // The tasks of the connections share this thread, and have frames to send now. They also run while this one
+            // waits, which saves a system call.
+            if self.has_peers && (next <= now || self.has_input()) {
                 tokio::task::yield_now().await;
             }
-
-            let next = self.agent.poll_timeout();
             // Each turn takes from every queue, so that none starves. Requests that arrive together share one log batch.
             let is_due = poll_fn(|cx| {
                 let [time, disk, gossip, calls, peers, clients] = sources.of(cx);
@@ -288,7 +288,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             .await;
 
             // The most urgent input comes first: a late heartbeat can cause an election.
-            let now = self.follow_clock();
+            now = self.follow_clock();
             if is_due && (deadline.take() == Some(next) || next <= now) {
                 self.agent.handle_timeout(now);
             }
@@ -299,10 +299,18 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             results.drain(..).for_each(|it| self.on_result(it));
             received.drain(..).for_each(|it| self.on_received(it));
             if !requests.is_empty() {
-                let now = self.clock.now();
+                now = self.clock.now();
                 requests.drain(..).for_each(|it| self.on_message(now, it));
             }
         }
+    }
+
+    fn has_input(&self) -> bool {
+        !(self.queue.is_empty()
+            && self.wal_events.is_empty()
+            && self.received.is_empty()
+            && self.results.is_empty()
+            && self.packets.is_empty())
     }
 
     /// Reports the wall-clock time. Returns the time of the agent.

@@ -22,6 +22,7 @@ struct Signal {
 
 impl<const N: usize> Sources<N> {
     /// The sources, which wake the task of `cx`.
+    #[inline]
     pub(super) fn of(&mut self, cx: &Context<'_>) -> &[Source; N] {
         self.0.take_if(|it| !it[0].signal.task.will_wake(cx.waker()));
         self.0.get_or_insert_with(|| {

@@ -158,8 +158,9 @@ impl Connection<'_> {
             }
         }
         let (is_restore, mut framing) = (upload.is_some(), head.framing);
-        let mut answer = {
-            let mut responding = pin!(respond(head, body, backup, self.remote, api));
+        let mut outcome = None;
+        {
+            let mut responding = pin!(respond(head, body, backup, self.remote, api, &mut outcome));
             let mut closed = pin!(async {
                 if let Some(upload) = upload {
                     Box::pin(restore::pass_body(socket, &mut framing, upload)).await;
@@ -170,18 +171,19 @@ impl Connection<'_> {
                 .await
             });
             poll_fn(|cx| match responding.as_mut().poll(cx) {
-                Poll::Ready(answer) => Poll::Ready(Ok(answer)),
+                Poll::Ready(()) => Poll::Ready(Ok(())),
                 Poll::Pending => closed.as_mut().poll(cx).map(Err),
             })
-            .await?
-        };
+            .await?;
+        }
+        let answer = outcome.as_mut().expect("each request has a response");
         let has_failed = !matches!(answer.0.response.status, 200..300);
         let is_last = self.remote.is_spare
             || self.is_stopping.load(Ordering::Relaxed)
             || is_restore && has_failed;
         self.is_refused = has_body && has_failed;
         head.keeps_alive &= framing.has_ended() && !is_last;
-        Ok(response::begin(&mut socket.output, &mut answer, head, api))
+        Ok(response::begin(&mut socket.output, answer, head, api))
     }
 }
 

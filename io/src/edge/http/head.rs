@@ -58,11 +58,21 @@ impl<'a> Head<'a> {
         (self.path, self.query) = split_target(request.path.unwrap_or_default())?;
         self.method = request.method.unwrap_or_default();
         self.is_http_10 = request.version == Some(0);
-        self.take_headers(request.headers).ok_or(StatusCode::BAD_REQUEST)
+        self.take_headers(bytes, request.headers).ok_or(StatusCode::BAD_REQUEST)
     }
 
     /// `None`: the end of the body is in doubt.
-    fn take_headers(&mut self, headers: &[Header<'a>]) -> Option<()> {
+    fn take_headers(&mut self, head: &'a [u8], headers: &[Header<'a>]) -> Option<()> {
+        // Most heads are text as a whole, and one check of that is faster than one for each value.
+        let whole = ascii(head);
+        let text = |value: &'a [u8]| {
+            let part = || {
+                whole?
+                    .get(value.as_ptr().addr().checked_sub(head.as_ptr().addr())?..)?
+                    .get(..value.len())
+            };
+            part().or_else(|| ascii(value)).unwrap_or("?")
+        };
         let (mut len, mut coding, mut closes, mut stays) = (None, None, false, !self.is_http_10);
         for &Header { name, value } in headers {
             if is(name, "content-length") {
@@ -79,8 +89,10 @@ impl<'a> Head<'a> {
                 }
             } else if is(name, "expect") {
                 self.expects_continue = !self.is_http_10 && is(text(value), "100-continue");
-            } else {
-                self.headers.insert(name, value);
+            } else if is(name, "cookie") {
+                self.headers.cookies.push(value);
+            } else if let Some(field @ None) = self.headers.field(name) {
+                *field = Some(text(value));
             }
         }
         self.framing = match coding {
@@ -108,8 +120,8 @@ impl<'a> Head<'a> {
 }
 
 impl<'a> RequestHeaders<'a> {
-    fn insert(&mut self, name: &str, value: &'a [u8]) {
-        let field = match name {
+    fn field(&mut self, name: &str) -> Option<&mut Option<&'a str>> {
+        Some(match name {
             _ if is(name, "x-consul-token") => &mut self.token,
             _ if is(name, "authorization") => &mut self.authorization,
             _ if is(name, "x-api-key") => &mut self.api_key,
@@ -126,10 +138,8 @@ impl<'a> RequestHeaders<'a> {
             _ if is(name, "user-agent") => &mut self.sender.user_agent,
             _ if is(name, "accept-encoding") => &mut self.accept_encoding,
             _ if is(name, "cache-control") => &mut self.cache_control,
-            _ if is(name, "cookie") => return self.cookies.push(value),
-            _ => return,
-        };
-        field.get_or_insert_with(|| text(value));
+            _ => return None,
+        })
     }
 
     /// Returns the value of `X-Consul-Token`, or else the bearer token of `Authorization`. The name of the
@@ -184,15 +194,25 @@ fn split_target(target: &str) -> Result<(&str, &str), StatusCode> {
     Ok((start.strip_suffix(url.path()).map_or("/", |host| &start[host.len()..]), query))
 }
 
-/// Compares a text without control characters with a word of small letters, digits and hyphens, in any case.
+/// Compares a text without control characters with a word of four or more small letters, digits and hyphens, in any case.
 #[inline(always)]
 fn is(text: &str, word: &str) -> bool {
-    text.len() == word.len()
-        && text.bytes().zip(word.bytes()).fold(0, |all, (a, b)| all | ((a | 0x20) ^ b)) == 0
+    let (text, word) = (text.as_bytes(), word.as_bytes());
+    if text.len() != word.len() {
+        return false;
+    }
+    for start in 0..word.len().div_ceil(4) {
+        let at = (4 * start).min(word.len() - 4);
+        let four = |it: &[u8]| u32::from_le_bytes([it[at], it[at + 1], it[at + 2], it[at + 3]]);
+        if four(text) | 0x2020_2020 != four(word) {
+            return false;
+        }
+    }
+    true
 }
 
-fn text(value: &[u8]) -> &str {
-    str::from_utf8(value).ok().filter(|it| it.is_ascii()).unwrap_or("?")
+fn ascii(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|it| it.is_ascii())
 }
 
 /// Parses digits without a sign.

@@ -158,38 +158,46 @@ struct Remote {
     is_spare: bool,
 }
 
-/// Processes a request. Every error becomes a response. `backup` is the body of a restore, which is still to be read.
+/// Processes a request, and sets its `outcome`, which is too large to be returned through several futures. Every error
+/// becomes a response. `backup` is the body of a restore, which is still to be read.
 async fn respond(
     head: &Head<'_>,
     body: Result<Bytes, Error>,
     backup: Option<restore::Parts>,
     Remote { from, is_spare }: Remote,
     api: &Arc<Api>,
-) -> (Answer, Option<LaterPieces>) {
+    outcome: &mut Option<response::Outcome>,
+) {
     let path = match api.admission().locate(head.path) {
         Ok(path) => path,
-        Err(response) => return (response.into(), None),
+        Err(response) => return *outcome = Some((response.into(), None)),
     };
     let (method, sent, headers) = (head.method(), head.query, &head.headers);
     let (query, token) = acl::split_token(sent);
     let parameters = headers.parameters(&query);
     let token = ui::token(&path, headers, body.as_deref().unwrap_or_default(), api).or(token);
+    let (body, failure) = match body {
+        Ok(body) => (body, None),
+        Err(error) => (Bytes::new(), Some(Box::new(error))),
+    };
     let mut request = Request {
         token: token.as_ref().map(Secret::borrowed).or_else(|| headers.token().map(Secret)),
         remote: Some(from.ip()),
         forwarded_for: headers.forwarded_for(),
         wants_text: headers.wants_text(),
-        ..Request::new(method, &path, &parameters, body.clone().unwrap_or_default())
+        ..Request::new(method, &path, &parameters, body)
     };
     // Other endpoints ignore this header, because it may be meant for a proxy.
     if request.token.is_none() && request.is_for_flags() {
         request.token = headers.api_key.filter(|it| !it.is_empty()).map(Secret);
     }
-    let mut answer = {
+    let (answer, later) = {
         let answering = pin!(async {
             let lists = &api.agent.shared().edge.spare_lists;
             let _place = if is_spare { lists.admit(&request)? } else { None };
-            body?;
+            if let Some(error) = failure {
+                return Err(*error);
+            }
             api.admission().admit_sender(&request, &headers.sender)?;
             api.admission().admit(&request)?;
             if let Some(backup) = backup {
@@ -198,7 +206,7 @@ async fn respond(
             let start = api.agent.now();
             let answer = if path.starts_with("/ui/") {
                 Ok(Box::pin(ui::answer(&request, headers, api)).await)
-            } else if request.query.contains("cached") {
+            } else if !request.query.is_empty() && request.query.contains("cached") {
                 Box::pin(cached::answer(&request, headers.cache_control.unwrap_or_default(), api))
                     .await
             } else {
@@ -208,14 +216,15 @@ async fn respond(
             answer
         });
         let origin = Origin::Client(from, &headers.sender);
-        protection::guard(&api.agent, &request, origin, answering)
-            .await
-            .unwrap_or_else(Answer::from)
+        match protection::guard(&api.agent, &request, origin, answering).await {
+            Ok(answer) => outcome.insert((answer, None)),
+            Err(error) => outcome.insert((error.into(), None)),
+        }
     };
     if Retraction::may_follow(&request, &answer.response) {
         cached::retract(&request, &answer.response, &api.agent);
     }
-    let later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
+    *later = answer.response.next.take().map(|next| later_pieces(next, &request, api));
     answer.response.redirect_with(sent);
     flags::revalidate(&request, headers.if_none_match.unwrap_or_default(), &mut answer.response);
     api.admission().invite(&request, &mut answer.response);
@@ -224,7 +233,6 @@ async fn respond(
         api.agent.meter().count(Counter::HttpErrors, 1);
     }
     debug!(method = %head.method, path = head.path, status, "answered a request");
-    (answer, later)
 }
 
 /// Returns the pieces of a body after the first one. `next` has the parameters of the second piece.

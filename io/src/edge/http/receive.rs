@@ -6,10 +6,12 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
 use http::StatusCode;
+use memchr::memmem::Finder;
 use percent_encoding::percent_encode_byte;
 use tokio::time::{Sleep, sleep};
 use tribune_base::time::Duration;
@@ -96,10 +98,8 @@ impl NextHead {
             input.advance(len);
             self.skipped += len;
         }
-        let mut lines =
-            memchr::memchr_iter(b'\n', &input[self.searched..]).map(|it| self.searched + it + 1);
-        if let Some(len) = lines.find_map(|at| Some(at + empty_line_len(&input[at..])?)) {
-            return Ok(Some(escaped(input.split_to(len))));
+        if let Some(len) = head_len(&input[self.searched..]) {
+            return Ok(Some(escaped(input.split_to(self.searched + len))));
         }
         self.searched = input.len().saturating_sub("\n\r".len());
         // Some clients send one empty line after each body.
@@ -110,6 +110,15 @@ impl NextHead {
         }
         if self.skipped + input.len() < len_max { Ok(None) } else { Err(TOO_LARGE) }
     }
+}
+
+/// The length up to the end of the first empty line.
+fn head_len(bytes: &[u8]) -> Option<usize> {
+    static ENDS: LazyLock<[Finder<'static>; 2]> =
+        LazyLock::new(|| ["\n\r\n", "\n\n"].map(Finder::new));
+    let [usual, short] = &*ENDS;
+    let len = usual.find(bytes).map(|at| at + 3);
+    short.find(&bytes[..len.unwrap_or(bytes.len())]).map(|at| at + 2).or(len)
 }
 
 const fn empty_line_len(bytes: &[u8]) -> Option<usize> {

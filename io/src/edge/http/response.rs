@@ -18,6 +18,9 @@ use super::pieces::{Incomplete, LaterPieces};
 use super::socket::Socket;
 use crate::clock;
 
+/// An answer, and the further pieces of its body if they have to be requested.
+pub(super) type Outcome = (Answer, Option<LaterPieces>);
+
 /// The body of a response.
 pub(super) struct Body {
     pub(super) first: Bytes,
@@ -33,7 +36,7 @@ pub(super) enum Rest {
 /// Writes the head of the response to `request`, and takes its body. Clears `keeps_alive` if the connection has to end.
 pub(super) fn begin(
     out: &mut Vec<u8>,
-    (Answer { response, pieces }, later): &mut (Answer, Option<LaterPieces>),
+    (Answer { response, pieces }, later): &mut Outcome,
     request: &mut Head<'_>,
     api: &Api,
 ) -> Body {
@@ -134,6 +137,9 @@ struct Lines<'a>(&'a mut Vec<u8>);
 
 impl Lines<'_> {
     fn status(&mut self, status: u16, is_http_10: bool) {
+        if (status, is_http_10) == (200, false) {
+            return self.push("HTTP/1.1 200 OK\r\n");
+        }
         let status = StatusCode::from_u16(status).expect("the API uses known status codes");
         self.push(if is_http_10 { "HTTP/1.0 " } else { "HTTP/1.1 " });
         self.push(status.as_str());

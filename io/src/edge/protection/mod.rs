@@ -160,10 +160,14 @@ pub(crate) async fn guard(
         let accessor = accessor(agent, request);
         operation = Some(Box::pin(Operation::start(audit, request, origin, accessor)).await?);
     }
-    let result = match admitted {
-        Ok(()) => rates.count_refusal(agent, request, origin, execute).await,
+    let unfinished = if admitted.is_ok() { rates.begin(agent, request, origin) } else { None };
+    let mut result = match admitted {
+        Ok(()) => execute.await,
         Err(error) => Err(error),
     };
+    if let Some(unfinished) = unfinished {
+        rates.count_refusal(unfinished, request, &mut result);
+    }
     if let Some(operation) = operation {
         match &result {
             Ok(answer) => operation.complete(&answer.response),

@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -57,6 +57,8 @@ pub struct Rate {
 #[derive(Debug)]
 pub struct RateLimiter {
     rates: ArcSwap<Rates>,
+    /// Whether there has ever been a limit.
+    is_used: AtomicBool,
     /// Keeps clients from choosing another client's counter.
     salt: u64,
     counters: OnceLock<Box<[AtomicU64]>>,
@@ -91,12 +93,14 @@ impl Rate {
 impl RateLimiter {
     /// `salt` must be unpredictable.
     pub fn new(rates: Rates, salt: u64) -> Self {
-        let rates = ArcSwap::from_pointee(rates);
-        Self { rates, salt, counters: OnceLock::new(), throttle: LogThrottle::default() }
+        let (is_used, rates) =
+            (AtomicBool::new(rates != Rates::default()), ArcSwap::from_pointee(rates));
+        Self { rates, is_used, salt, counters: OnceLock::new(), throttle: LogThrottle::default() }
     }
 
     /// Changes the limits.
     pub fn set(&self, rates: Rates) {
+        self.is_used.fetch_or(rates != Rates::default(), Relaxed);
         if *self.rates.swap(Arc::new(rates)) != rates {
             self.counters.get().into_iter().flatten().for_each(|it| it.store(0, Relaxed));
         }
@@ -109,8 +113,7 @@ impl RateLimiter {
         request: &Request<'_>,
         origin: Origin<'_>,
     ) -> Result<(), Error> {
-        let rates = self.rates.load();
-        if *rates.as_ref() == Rates::default() || matches!(origin, Origin::Counted) {
+        if !self.is_used.load(Relaxed) || matches!(origin, Origin::Counted) {
             return Ok(());
         }
         // Otherwise a client could use up a limit to keep agents from learning that its token is revoked.
@@ -119,7 +122,7 @@ impl RateLimiter {
         {
             return Ok(());
         }
-        let is_write = request.changes();
+        let (rates, is_write) = (self.rates.load(), request.changes());
         let check = |name, limit: &Limit, key: Key<'_>, is_last_resort| {
             let Some(rate) = (if is_write { limit.writes } else { limit.reads }) else {
                 return Ok(());
@@ -167,29 +170,35 @@ impl RateLimiter {
         Ok(())
     }
 
-    /// Executes a request, and counts it if it has an unknown token or is a login that does not succeed.
-    pub(super) async fn count_refusal(
-        &self,
-        agent: &AgentHandle,
+    /// Returns what counts a login as failed until [`count_refusal`](Self::count_refusal) takes it, if the address of the
+    /// request is counted.
+    pub(super) fn begin<'a>(
+        &'a self,
+        agent: &'a AgentHandle,
         request: &Request<'_>,
         origin: Origin<'_>,
-        execute: impl Future<Output = Result<Answer, Error>>,
-    ) -> Result<Answer, Error> {
-        let Some(Source::Network(from)) = origin.source() else { return execute.await };
-        let is_login = is_login(request);
-        let mut unfinished =
-            Unfinished { limiter: self, agent, login_from: is_login.then_some(from) };
-        let result = execute.await;
-        unfinished.login_from = None;
-        let is_refused = match &result {
+    ) -> Option<Unfinished<'a>> {
+        let Source::Network(from) = origin.source()? else { return None };
+        Some(Unfinished { limiter: self, agent, from, is_login: is_login(request) })
+    }
+
+    /// Counts a request if it has an unknown token or is a login that has not succeeded.
+    pub(super) fn count_refusal(
+        &self,
+        mut unfinished: Unfinished<'_>,
+        request: &Request<'_>,
+        result: &mut Result<Answer, Error>,
+    ) {
+        let (agent, from) = (unfinished.agent, unfinished.from);
+        let is_login = std::mem::take(&mut unfinished.is_login);
+        let is_refused = match &*result {
             Ok(Answer { response, .. }) if is_login => response.status != 200,
             Ok(Answer { response, .. }) => response.status == 403 && response.accessor.is_none(),
             Err(error) => is_login || matches!(error, Error::UnknownToken | Error::Denied(_)),
         };
         if is_refused && let Some(wait) = self.take(agent, Key::Refused(from), REFUSALS) {
-            return Err(self.exceeded(agent, request, REFUSALS_NAME, wait, false));
+            *result = Err(self.exceeded(agent, request, REFUSALS_NAME, wait, false));
         }
-        result
     }
 
     /// Counts a request that this agent forwards, if it is a client agent.
@@ -236,16 +245,17 @@ impl RateLimiter {
 }
 
 /// Counts a login as failed if its client disconnects, because the issuer may have been asked already.
-struct Unfinished<'a> {
+pub(super) struct Unfinished<'a> {
     limiter: &'a RateLimiter,
     agent: &'a AgentHandle,
-    login_from: Option<IpAddr>,
+    from: IpAddr,
+    is_login: bool,
 }
 
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
-        if let Some(from) = self.login_from {
-            self.limiter.take(self.agent, Key::Refused(from), REFUSALS);
+        if self.is_login {
+            self.limiter.take(self.agent, Key::Refused(self.from), REFUSALS);
         }
     }
 }

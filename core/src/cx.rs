@@ -14,9 +14,11 @@ use tribune_base::id::ServerId;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::Format;
+use tribune_state::receipt::Mark;
 
 use crate::config::Config;
 use crate::event::Event;
+use crate::formats::Formats;
 use crate::message::ServerMessage;
 use crate::output::Output;
 use crate::pending::{Pending, PendingRequests, RequestId};
@@ -40,6 +42,7 @@ pub(crate) struct Cx {
     pub(crate) rng: Rng,
     pub(crate) pending: PendingRequests,
     pub(crate) directory: ServerDirectory,
+    pub(crate) formats: Formats,
     /// `None`: the shell has given no entropy for them.
     pub(crate) own_writes: Option<OwnWrites>,
     calls: Calls,
@@ -54,7 +57,13 @@ pub(crate) struct Cx {
 }
 
 impl Cx {
-    pub(crate) fn new(config: Config, rng: Rng, calls_rng: &mut Rng, now: Instant) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        formats: Formats,
+        rng: Rng,
+        calls_rng: &mut Rng,
+        now: Instant,
+    ) -> Self {
         Self {
             directory: ServerDirectory::new(&config.datacenter, now, calls_rng),
             calls: Calls::new(calls_rng.draw()),
@@ -64,6 +73,7 @@ impl Cx {
             denied_count: 0,
             is_evicted: false,
             config,
+            formats,
             now,
             is_unsettled: true,
             outputs: VecDeque::new(),
@@ -209,6 +219,14 @@ impl Cx {
         }
     }
 
+    /// The mark for the next changes of this client agent's own rows.
+    pub(crate) fn mark_sync(&mut self) -> Option<Mark> {
+        let knows_servers = self.directory.own_servers().any(|(_, it)| it.is_alive());
+        let wall =
+            (knows_servers && self.keeps_receipts(&Recipient::AnyServer)).then(|| self.wall())?;
+        self.own_writes.as_mut().map(|it| it.mark_sync(wall))
+    }
+
     /// The next thing that is due for a write of this agent's clients.
     pub(crate) fn poll_own_write(&mut self) -> Option<Next> {
         self.own_writes.as_ref().filter(|it| it.poll_timeout() <= self.now)?;
@@ -219,7 +237,7 @@ impl Cx {
     /// The newest format that this agent and all running servers of its datacenter support.
     pub(crate) fn announced_format(&self) -> Format {
         let running = self.directory.own_servers().filter(|(_, it)| it.is_alive());
-        running.map(|(_, it)| it.tags().format).fold(Format::NEWEST, Format::min)
+        running.map(|(_, it)| it.tags().format).fold(self.formats.max(), Format::min)
     }
 
     /// Whether the servers that a request goes to announce that they keep receipts.
@@ -393,7 +411,7 @@ impl Cx {
     pub(crate) fn is_busy(&self) -> bool {
         !self.pending.waiting(Pending::ends_soon).is_empty()
             || self.calls.has_client_write()
-            || self.own_writes.as_ref().is_some_and(|it| !it.is_empty())
+            || self.own_writes.as_ref().is_some_and(OwnWrites::is_recovering)
     }
 
     /// The leader has changed, or is no longer known.

@@ -34,15 +34,15 @@ impl Agent {
 
     /// Whether a call is a write that should ask for a receipt.
     fn gets_receipt(&self, call: &Call) -> bool {
-        if let Call::Forward {
-            forward: Forward { request: Request::Http(it), recipient }, ..
-        } = call
+        if let Call::Forward { forward: Forward { request: Request::Http(it), recipient }, wait } =
+            call
         {
-            return it.changes() && self.cx.keeps_receipts(recipient);
+            let waits_for_lock = !wait.is_zero() && it.as_request().changes();
+            return (it.changes() || waits_for_lock) && self.cx.keeps_receipts(recipient);
         }
         let (Call::Write(_), Some(server)) = (call, &self.server) else { return false };
-        // A lone voter fails only together with the connections of its clients.
-        !server.raft().configuration().is_lone_voter(server.raft().id())
+        // A single server fails only together with the connections of its clients.
+        !(server.raft().is_leader() && server.raft().configuration().members().nth(1).is_none())
             && (Format::SECOND <= server.store().view().format()
                 || Format::SECOND <= self.cx.announced_format())
     }

@@ -444,6 +444,10 @@ impl Writes {
         proposer: Proposer,
     ) -> Result<Option<Committed>, RpcError> {
         let (Envelope { mark, .. }, entry) = decode(&proposal.entry)?;
+        // No inquiry follows the rows of an agent, so they can do without their mark.
+        let mark = mark.filter(|it| {
+            proposal.sync.is_none() || !it.is_inquiry && Format::SECOND <= replica.view().format()
+        });
         if !can_propose(cx, consensus, (&entry, mark)) {
             return Err(RpcError::NotLeader);
         }
@@ -539,7 +543,7 @@ fn check_format(
 /// The format of this leader's entries: that of the state, or a newer one once all servers run and support it.
 fn usable_format(cx: &Cx, consensus: &Consensus, replica: &Replica) -> Format {
     let (format, raft) = (replica.view().format(), consensus.raft());
-    if Format::NEWEST <= format {
+    if cx.formats.max() <= format {
         return format;
     }
     let others = raft.configuration().members().filter(|it| *it != raft.id());

@@ -75,21 +75,21 @@ impl<'a> Head<'a> {
         };
         let (mut len, mut coding, mut closes, mut stays) = (None, None, false, !self.is_http_10);
         for &Header { name, value } in headers {
-            if is(name, "content-length") {
+            if is(name, b"content-length") {
                 let number = decimal(value)?;
                 if *len.get_or_insert(number) != number {
                     return None;
                 }
-            } else if is(name, "transfer-encoding") {
+            } else if is(name, b"transfer-encoding") {
                 coding = text(value).rsplit(',').next();
-            } else if is(name, "connection") {
+            } else if is(name, b"connection") {
                 for option in value.split(|it| *it == b',').map(<[u8]>::trim_ascii) {
                     closes |= option.eq_ignore_ascii_case(b"close");
                     stays = stays || option.eq_ignore_ascii_case(b"keep-alive");
                 }
-            } else if is(name, "expect") {
-                self.expects_continue = !self.is_http_10 && is(text(value), "100-continue");
-            } else if is(name, "cookie") {
+            } else if is(name, b"expect") {
+                self.expects_continue = !self.is_http_10 && is(text(value), b"100-continue");
+            } else if is(name, b"cookie") {
                 self.headers.cookies.push(value);
             } else if let Some(field @ None) = self.headers.field(name) {
                 *field = Some(text(value));
@@ -97,7 +97,7 @@ impl<'a> Head<'a> {
         }
         self.framing = match coding {
             None => Framing::of_len(len.unwrap_or(0)),
-            Some(last) if is(last.trim(), "chunked") && !self.is_http_10 => Framing::CHUNKED,
+            Some(last) if is(last.trim(), b"chunked") && !self.is_http_10 => Framing::CHUNKED,
             Some(_) => return None,
         };
         // With both headers, a proxy may see the next request at another place.
@@ -122,22 +122,22 @@ impl<'a> Head<'a> {
 impl<'a> RequestHeaders<'a> {
     fn field(&mut self, name: &str) -> Option<&mut Option<&'a str>> {
         Some(match name {
-            _ if is(name, "x-consul-token") => &mut self.token,
-            _ if is(name, "authorization") => &mut self.authorization,
-            _ if is(name, "x-api-key") => &mut self.api_key,
-            _ if is(name, "if-none-match") => &mut self.if_none_match,
-            _ if is(name, "accept") => &mut self.accept,
-            _ if is(name, "x-forwarded-for") => &mut self.forwarded_for,
-            _ if is(name, "last-event-id") => &mut self.last_event_id,
-            _ if is(name, "sec-fetch-site") => &mut self.sender.site,
-            _ if is(name, "sec-fetch-mode") => &mut self.sender.mode,
-            _ if is(name, "sec-fetch-dest") => &mut self.sender.destination,
-            _ if is(name, "origin") => &mut self.sender.origin,
-            _ if is(name, "host") => &mut self.sender.host,
-            _ if is(name, "accept-language") => &mut self.sender.language,
-            _ if is(name, "user-agent") => &mut self.sender.user_agent,
-            _ if is(name, "accept-encoding") => &mut self.accept_encoding,
-            _ if is(name, "cache-control") => &mut self.cache_control,
+            _ if is(name, b"x-consul-token") => &mut self.token,
+            _ if is(name, b"authorization") => &mut self.authorization,
+            _ if is(name, b"x-api-key") => &mut self.api_key,
+            _ if is(name, b"if-none-match") => &mut self.if_none_match,
+            _ if is(name, b"accept") => &mut self.accept,
+            _ if is(name, b"x-forwarded-for") => &mut self.forwarded_for,
+            _ if is(name, b"last-event-id") => &mut self.last_event_id,
+            _ if is(name, b"sec-fetch-site") => &mut self.sender.site,
+            _ if is(name, b"sec-fetch-mode") => &mut self.sender.mode,
+            _ if is(name, b"sec-fetch-dest") => &mut self.sender.destination,
+            _ if is(name, b"origin") => &mut self.sender.origin,
+            _ if is(name, b"host") => &mut self.sender.host,
+            _ if is(name, b"accept-language") => &mut self.sender.language,
+            _ if is(name, b"user-agent") => &mut self.sender.user_agent,
+            _ if is(name, b"accept-encoding") => &mut self.accept_encoding,
+            _ if is(name, b"cache-control") => &mut self.cache_control,
             _ => return None,
         })
     }
@@ -194,21 +194,12 @@ fn split_target(target: &str) -> Result<(&str, &str), StatusCode> {
     Ok((start.strip_suffix(url.path()).map_or("/", |host| &start[host.len()..]), query))
 }
 
-/// Compares a text without control characters with a word of four or more small letters, digits and hyphens, in any case.
+/// Compares a text without control characters with a word of small letters, digits and hyphens, in any case.
 #[inline(always)]
-fn is(text: &str, word: &str) -> bool {
-    let (text, word) = (text.as_bytes(), word.as_bytes());
-    if text.len() != word.len() {
-        return false;
-    }
-    for start in 0..word.len().div_ceil(4) {
-        let at = (4 * start).min(word.len() - 4);
-        let four = |it: &[u8]| u32::from_le_bytes([it[at], it[at + 1], it[at + 2], it[at + 3]]);
-        if four(text) | 0x2020_2020 != four(word) {
-            return false;
-        }
-    }
-    true
+fn is<const N: usize>(text: &str, word: &[u8; N]) -> bool {
+    let Ok(mut text) = <[u8; N]>::try_from(text.as_bytes()) else { return false };
+    text.iter_mut().for_each(|it| *it |= 0x20);
+    text == *word
 }
 
 fn ascii(bytes: &[u8]) -> Option<&str> {

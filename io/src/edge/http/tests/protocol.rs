@@ -1,18 +1,23 @@
 //! Tests of HTTP/1 itself: where messages end, and when connections do.
 
+use std::sync::LazyLock;
+
 use super::*;
 
 /// Returns an agent that answers each write of a key with its value. Its keys below `long/` are a long list.
 fn echo() -> Api {
-    let mut store = Store::default();
-    for n in 0..4 {
-        let (key, value) = (format!("long/{n}").into(), vec![b'x'; 500 << 10].into());
-        store.apply(
-            Index(n + 1),
-            &Command::Kv(state::kv::Command::Set { key, value, flags: 0 }).into(),
-        );
-    }
-    let (api, mut queue) = api(&store);
+    static STORE: LazyLock<Store> = LazyLock::new(|| {
+        let mut store = Store::default();
+        for n in 0..6 {
+            let (key, value) = (format!("long/{n}").into(), vec![b'x'; 500 << 10].into());
+            store.apply(
+                Index(n + 1),
+                &Command::Kv(state::kv::Command::Set { key, value, flags: 0 }).into(),
+            );
+        }
+        store
+    });
+    let (api, mut queue) = api(&STORE);
     tokio::spawn(async move {
         while let Some(ToAgent::Request { call: Call::Write(write), client, .. }) =
             queue.recv().await

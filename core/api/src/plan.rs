@@ -290,6 +290,7 @@ impl WriteAnswer {
         };
         match self {
             Self::Lock => lock_response(done.then_some(index), pretty),
+            Self::Bool if !pretty => Response::json(200, if done { "true" } else { "false" }),
             Self::Bool => Json::of(&done).response(pretty),
             Self::EmptyObject => Response::json(200, "{}"),
             Self::Id(id) => Json::of(&object! { "ID": id }).response(pretty),
@@ -322,12 +323,14 @@ impl Read {
     }
 
     /// The [signal](Query::signal) of a blocking query.
+    #[inline]
     pub fn signal(&self, snapshot: &Snapshot) -> Option<Topic> {
         (self.min_index != Index(0)).then(|| self.query.signal(snapshot))?
     }
 
     /// Whether the query has to wait, because `snapshot` has nothing newer than what the client
     /// knows.
+    #[inline]
     pub fn waits(&self, snapshot: &Snapshot) -> bool {
         self.min_index != Index(0) && self.query.module().waits(snapshot, self.min_index)
     }

@@ -56,6 +56,7 @@ impl HttpAdmission {
     }
 
     /// Adds the headers that a provider of feature flags needs in a page of the other origin.
+    #[inline]
     pub fn invite(&self, request: &Request<'_>, response: &mut Response) {
         let is_below = |path| request.path.starts_with(path);
         if self.other_origin.is_none() || !(is_below(flags::PROTOCOL) || is_below(flags::SETS)) {
@@ -99,7 +100,9 @@ impl Sender<'_> {
     fn is_browser(&self) -> bool {
         self.site.or(self.origin).is_some()
             || self.language.is_some() && self.mode.is_none()
-            || self.user_agent.is_some_and(|it| it.contains("Gecko"))
+            || self
+                .user_agent
+                .is_some_and(|it| it.as_bytes().array_windows().any(|it| it == b"Gecko"))
     }
 }
 

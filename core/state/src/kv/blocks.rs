@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tribune_base::id::Index;
 use tribune_base::tree::{Key, Tree};
 
-use super::entry::{Entry, Keyed, Row, SearchKey};
+use super::entry::{Entry, Row};
 use crate::size;
 
 /// A set of rows. The lists are separate, because every write copies the second one.
@@ -124,9 +124,17 @@ impl Blocks {
 impl Blocks {
     /// Returns whether the key is new.
     pub(super) fn insert(&mut self, entry: Entry) -> bool {
+        let old = self.get(entry.key()).cloned();
+        self.replace(old.as_ref(), entry);
+        old.is_none()
+    }
+
+    /// Like [`insert`](Self::insert), for a caller that has looked up the `old` row of the key.
+    pub(super) fn replace(&mut self, old: Option<&Entry>, entry: Entry) {
+        debug_assert_eq!(old, self.get(entry.key()));
         let (position, new) = (self.position(entry.key()), Totals::of(&entry));
         let block = Arc::make_mut(&mut Arc::make_mut(&mut self.blocks)[position]);
-        let old = block.get(entry.key()).map(Totals::of);
+        let old = old.map(Totals::of);
         for totals in [&mut self.totals, &mut block.totals] {
             *totals += new;
             *totals -= old.unwrap_or_default();
@@ -137,7 +145,6 @@ impl Blocks {
         if let Some(entry) = split_by {
             self.split(position, &entry);
         }
-        old.is_none()
     }
 
     /// Removes a row of this set.
@@ -193,8 +200,7 @@ impl Blocks {
 
 impl Block {
     fn get(&self, key: &[u8]) -> Option<&Entry> {
-        let search_key: &dyn Keyed = &SearchKey::new(key);
-        self.rows.get_key_value(search_key).map(|(row, ())| &row.entry)
+        self.rows.find(Row::order_of(key)).map(|(row, ())| &row.entry)
     }
 
     fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
@@ -202,7 +208,7 @@ impl Block {
     }
 
     fn remove(&mut self, entry: &Entry) {
-        self.rows.remove::<dyn Keyed>(&SearchKey::new(entry.key()));
+        self.rows.remove(&Row::new(entry.clone()));
         self.totals -= Totals::of(entry);
     }
 }

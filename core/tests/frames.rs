@@ -191,6 +191,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
     let mark = Mark { lane: Uuid(5), number: 6, is_inquiry: false };
     let tracking = decode(&encode(&(mark, Uuid(7)))).expect("a mark and a seed");
     let tracked = Request::Tracked(Box::new((request.clone(), tracking)));
+    let tracked = Forward { request: tracked, recipient: Recipient::AnyServer };
     let request = Request::Http(request);
     let forward = |recipient| Call::Forward(Forward { request: request.clone(), recipient });
     let question = ForwardedQuestion {
@@ -215,10 +216,7 @@ fn calls() -> impl Iterator<Item = (&'static str, Call)> {
         ("forward to the leader", forward(Recipient::Leader)),
         ("forward to an agent", forward(Recipient::Agent("c1".to_owned()))),
         ("forward to a datacenter", forward(Recipient::Datacenter("dc2".into()))),
-        (
-            "forward a tracked write",
-            Call::Forward(Forward { request: tracked, recipient: Recipient::AnyServer }),
-        ),
+        ("forward a tracked write", Call::Forward(tracked)),
         ("forward a DNS question", question),
         (
             "ask for a report",

@@ -222,7 +222,7 @@ impl Writes {
                     self.unapplied.insert((it.index, id), it.outcomes);
                 }
                 (_, Ok(it)) if it.index == Index(0) || bug!(V09) => {
-                    self.acknowledge(cx, proposer, it)
+                    self.acknowledge(cx, proposer, it);
                 }
                 (_, Ok(it)) => self.held.push_back((cx.now() + APPLY_MAX, proposer, it)),
                 (_, Err(error)) => self.fail(cx, consensus, local, proposer, error),

@@ -42,10 +42,7 @@ pub fn report(event: &Event) {
             );
         }
         Event::ForeignServer { id, address } => {
-            error!(
-                target: TARGET, %id, address,
-                "{OTHER_CLUSTER}"
-            );
+            error!(target: TARGET, %id, address, "{OTHER_CLUSTER}");
         }
         Event::OutdatedServer { name, format } => {
             error!(target: TARGET, name, %format, "a server is too old for this cluster: upgrade it, or raise its max_format");

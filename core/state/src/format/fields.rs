@@ -110,10 +110,10 @@ impl Rows for Entry {
                     rows.push(Arc::<Service>::make_mut(service));
                 }
                 Command::Txn(Put { row: catalog::Row::Check(it), .. }) => {
-                    rows.push(Arc::<Check>::make_mut(it))
+                    rows.push(Arc::<Check>::make_mut(it));
                 }
                 Command::PreparedQuery(Create(it) | Update(it)) => {
-                    rows.push(&mut it.service.failover)
+                    rows.push(&mut it.service.failover);
                 }
                 _ => {}
             }

@@ -48,7 +48,7 @@ pub(super) async fn collect(
     let (mut deadline, mut len_next) = (began + BODY_PAUSE_MAX, BODY_STEP as u64);
     while !body.has_ended() {
         let check = deadline.min(now + CROWDED_STALL);
-        let frame = timeout_at(check, poll_fn(|cx| body.poll_part(cx, socket))).await;
+        let frame = timeout_at(check, poll_fn(|cx| socket.poll_part(cx, body))).await;
         if !body.has_ended() {
             now = Instant::now();
             let is_slow = frame.is_err() || STALL / 5 <= now - began;

@@ -1,12 +1,9 @@
 //! Finds the body of a request among the bytes of its connection (RFC 9112, sections 6 and 7).
 
 use std::io;
-use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use httparse::{EMPTY_HEADER, Status};
-
-use super::socket::Socket;
 
 /// The position in a body.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,27 +34,26 @@ impl Framing {
         self.data_len == 0 && self.line.is_none()
     }
 
-    /// Returns the next part of the body, or `None` at its end.
-    pub(super) fn poll_part(
-        &mut self,
-        cx: &mut Context<'_>,
-        socket: &mut Socket<'_>,
-    ) -> Poll<io::Result<Option<Bytes>>> {
+    /// How many more bytes belong to the body, at most.
+    pub(super) fn rest_len(&self) -> usize {
+        usize::try_from(self.data_len).ok().filter(|_| self.line.is_none()).unwrap_or(usize::MAX)
+    }
+
+    /// Takes the next part of the body. `None`: it has ended, or needs more input.
+    pub(super) fn take_part(&mut self, input: &mut BytesMut) -> io::Result<Option<Bytes>> {
         let malformed = || io::Error::new(io::ErrorKind::InvalidData, "a chunk is malformed");
         while !self.has_ended() {
-            let input = &mut socket.input;
             if self.data_len != 0 && !input.is_empty() {
-                return Poll::Ready(Ok(Some(self.take_data(input))));
+                return Ok(Some(self.take_data(input)));
             } else if let Some(end) = memchr::memchr(b'\n', input) {
                 self.pass(&input.split_to(end + 1)).ok_or_else(malformed)?;
             } else if IGNORED_LEN_MAX < input.len() {
-                return Poll::Ready(Err(malformed()));
+                return Err(malformed());
             } else {
-                let rest = usize::try_from(self.data_len).ok().filter(|_| self.line.is_none());
-                ready!(socket.poll_receive(cx, rest.unwrap_or(usize::MAX)))?;
+                break;
             }
         }
-        Poll::Ready(Ok(None))
+        Ok(None)
     }
 
     /// Takes as much of [`data_len`](Self::data_len) as has arrived.
@@ -69,7 +65,7 @@ impl Framing {
 
     /// Goes on behind a line. `None`: it is malformed. A proxy may not take a lone line feed for its end.
     fn pass(&mut self, line: &[u8]) -> Option<()> {
-        let text = line.strip_suffix(b"\r\n")?;
+        let text = line.strip_suffix(b"\r\n").filter(|it| it.len() < IGNORED_LEN_MAX)?;
         self.line = match (self.line?, text) {
             (Line::ChunkSize, [first, ..]) if first.is_ascii_hexdigit() => {
                 let Ok(Status::Complete((_, len))) = httparse::parse_chunk_size(line) else {

@@ -33,7 +33,7 @@ pub(super) async fn pass_body(
     parts: mpsc::Sender<io::Result<Bytes>>,
 ) {
     while let Ok(place) = parts.reserve().await {
-        match poll_fn(|cx| framing.poll_part(cx, socket)).await {
+        match poll_fn(|cx| socket.poll_part(cx, framing)).await {
             Ok(Some(part)) => place.send(Ok(part)),
             Ok(None) => return,
             Err(error) => return place.send(Err(io::Error::other(error))),

@@ -5,12 +5,13 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use bytes::{BufMut as _, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, Sleep, sleep};
 use tribune_api::memory::{CONNECTION_LEN, Purpose, Rank};
 use tribune_base::time::Duration;
 
+use super::framing::Framing;
 use crate::account::{Account, Mark, Share};
 use crate::net::Stream;
 
@@ -64,6 +65,21 @@ impl<'a> Socket<'a> {
             self.growth().raise_to(2 * len);
         }
         Poll::Ready(if len == 0 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) })
+    }
+
+    /// Returns the next part of a body, or `None` at its end.
+    pub(super) fn poll_part(
+        &mut self,
+        cx: &mut Context<'_>,
+        body: &mut Framing,
+    ) -> Poll<io::Result<Option<Bytes>>> {
+        loop {
+            let part = body.take_part(&mut self.input)?;
+            if part.is_some() || body.has_ended() {
+                return Poll::Ready(Ok(part));
+            }
+            ready!(self.poll_receive(cx, body.rest_len()))?;
+        }
     }
 
     /// Asks the account for the memory of a long head. A body has a share of its own.

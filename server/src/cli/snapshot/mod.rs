@@ -87,8 +87,7 @@ fn path(args: &[String]) -> Result<&str, String> {
 fn open(args: &[String]) -> Result<File, String> {
     let path = path(args)?;
     let is_directory = Path::new(path).is_dir();
-    let file =
-        if is_directory { Err(io::ErrorKind::IsADirectory.into()) } else { File::open(path) };
+    let file = if is_directory { Err(ErrorKind::IsADirectory.into()) } else { File::open(path) };
     file.map_err(|it| format!("Error opening snapshot file: open {path}: {}", describe(&it)))
 }
 

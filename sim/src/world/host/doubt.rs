@@ -64,7 +64,7 @@ impl World {
         match result {
             Ok(_) => self.access.checks.count(("KV-4", "inquiries that find their write")),
             Err(Error::NotExecuted) => {
-                self.access.checks.count(("KV-4", "inquiries that come first"))
+                self.access.checks.count(("KV-4", "inquiries that come first"));
             }
             Err(_) => {}
         }

@@ -251,7 +251,7 @@ impl Worker<'_> {
         let (path, start) = (format!("/v1/{path}{separator}{}", self.load.query), Instant::now());
         let result = self.client.call(method, &path, body.as_bytes());
         self.load.record(|it| {
-            (it.requests, it.slowest) = (it.requests + 1, it.slowest.max(start.elapsed()))
+            (it.requests, it.slowest) = (it.requests + 1, it.slowest.max(start.elapsed()));
         });
         self.load.report(match result {
             Ok(it) if it.status == 200 || (method, it.status) == ("GET", 404) => return Some(it),

@@ -4,7 +4,14 @@ use crate::planted;
 
 /// The greatest value that a majority has reached. The default if `reached` is empty.
 pub fn committed<T: Copy + Default + Ord>(reached: impl IntoIterator<Item = T>) -> T {
-    let mut reached: Vec<_> = reached.into_iter().collect();
+    // A leader asks several times for each entry, so the usual groups need no allocation.
+    let (mut values, mut few) = (reached.into_iter().fuse(), [T::default(); 5]);
+    let len = few.iter_mut().zip(&mut values).fold(0, |len, (place, value)| {
+        *place = value;
+        len + 1
+    });
+    let mut many: Option<Vec<_>> = values.next().map(|it| values.chain([it]).chain(few).collect());
+    let reached = many.as_deref_mut().unwrap_or_else(|| &mut few[..len]);
     reached.sort_unstable_by(|a, b| b.cmp(a));
     // In descending order, at least n servers have reached the n-th value.
     reached.get(majority(reached.len()) - 1).copied().unwrap_or_default()
@@ -64,6 +71,7 @@ mod tests {
             ("the order does not matter", &[1, 7, 2], 2),
             ("half of four voters is not a majority", &[9, 9, 3, 1], 3),
             ("five voters with five positions", &[10, 8, 6, 4, 2], 6),
+            ("seven voters", &[7, 6, 5, 2, 1, 4, 3], 4),
         ];
         for &(name, matched, want) in cases {
             let got = committed(matched.iter().copied().map(Index));

@@ -125,9 +125,18 @@ fn writes_from_a_secondary_datacenter_do_so_too() {
     }
 }
 
-/// Each of the servers is frozen in turn, because one of them is that of the agent.
 #[test]
 fn a_server_that_wakes_up_does_not_pass_on_writes_that_another_one_has_executed() {
+    assert_eq!(rows_that_go_back(), [""; 0]);
+    #[cfg(feature = "planted-bugs")]
+    assert_eq!(tribune_base::bug::with(tribune_base::bug::Bug::X01, rows_that_go_back), ROWS);
+}
+
+const ROWS: [&str; 3] = ["kv/a?raw", "kv/b?raw", "catalog/node/c9"];
+
+/// Each of the servers is frozen in turn, because one of them is that of the agent.
+fn rows_that_go_back() -> Vec<&'static str> {
+    let mut rows = Vec::new();
     for frozen in ["n1", "n2", "n3"] {
         let mut world = cluster();
         let agent =
@@ -153,9 +162,9 @@ fn a_server_that_wakes_up_does_not_pass_on_writes_that_another_one_has_executed(
         }
         world.resume(frozen);
         world.run(secs(1));
-        for target in ["kv/a?raw", "kv/b?raw", "catalog/node/c9"] {
-            let response = world.get("c9", ROOT, target);
-            assert!(text(&response).contains(r#""Port":2"#), "{target}: {}", text(&response));
-        }
+        rows.extend(
+            ROWS.iter().filter(|it| !text(&world.get("c9", ROOT, it)).contains(r#""Port":2"#)),
+        );
     }
+    rows
 }

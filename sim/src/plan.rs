@@ -713,7 +713,7 @@ fn in_each_mode_every_kind_of_fault_is_in_some_plans_and_not_in_others() {
             }
         }
         assert!(counts.remove("Errand").is_some(), "{mode}");
-        assert_eq!(counts.len(), 20, "{mode}: {counts:?}");
+        assert_eq!(counts.len(), 21, "{mode}: {counts:?}");
         assert!(counts.values().all(|it| (5..285).contains(it)), "{mode}: {counts:?}");
     }
 }

@@ -7,7 +7,7 @@ use tribune_base::time::Duration;
 
 use super::datacenters::with_primary_servers;
 use super::{ROOT, cluster, text};
-use crate::world::{World, secs};
+use crate::world::{World, register_call, secs};
 
 /// A client of the agent `c9`. The agent `at` loses the responses to its calls, `after` the start of each write.
 struct Client<'a> {
@@ -152,9 +152,11 @@ fn rows_that_go_back() -> Vec<&'static str> {
         let lock = format!("kv/b?queue=1m&acquire={}", session["ID"].as_str().unwrap());
         world.run(secs(5));
         world.pause(frozen);
+        // The server will learn who leads before it finds the writes.
+        world.run(secs(2));
         for body in [r#"{"Name":"web","Port":1}"#, r#"{"Name":"web","Port":2}"#] {
-            let sent = ["agent/service/register", "kv/a", &lock]
-                .map(|it| world.begin("c9", ROOT, Put, it, body));
+            let [key, lock] = ["kv/a", &lock].map(|it| world.begin("c9", ROOT, Put, it, body));
+            let sent = [key, lock, world.call("c9", register_call(body))];
             world.run(secs(2));
             world.lose_responses("c9");
             assert_eq!(sent.map(|it| world.end(it).status), [200; 3]);

@@ -109,13 +109,15 @@ impl Connection<'_> {
         let short = Timeouts { head: SPARE_IDLE_MAX, idle: Some(SPARE_IDLE_MAX) };
         let timeouts = if self.remote.is_spare { short } else { self.api.timeouts };
         let limits = (&timeouts, self.api.head_len_max.clamp(*HEAD_LEN.start(), *HEAD_LEN.end()));
+        let mut is_new = true;
         loop {
             let (Body { first, rest }, has_chunks, keeps_alive) = {
                 let (mut next, socket, is_stopping) =
                     (NextHead::default(), &mut self.socket, self.is_stopping);
                 let bytes = poll_fn(move |cx| match is_stopping.load(Ordering::Relaxed) {
-                    true => Poll::Ready(Err(End::Closed)),
-                    false => next.poll(cx, socket, limits),
+                    // Clients repeat a request only if a connection breaks that they have used before.
+                    true if !is_new || socket.input.is_empty() => Poll::Ready(Err(End::Closed)),
+                    _ => next.poll(cx, socket, limits),
                 })
                 .await?;
                 let mut head = Head::default();
@@ -130,6 +132,7 @@ impl Connection<'_> {
                 return Err(End::Closed);
             }
             self.socket.shrink();
+            is_new = false;
         }
     }
 

@@ -68,7 +68,10 @@ impl Framing {
         let text = line.strip_suffix(b"\r\n").filter(|it| it.len() < IGNORED_LEN_MAX)?;
         self.line = match (self.line?, text) {
             (Line::ChunkSize, [first, ..]) if first.is_ascii_hexdigit() => {
-                let Ok(Status::Complete((_, len))) = httparse::parse_chunk_size(line) else {
+                // The parser takes 16 digits, also if they are zeros.
+                let zeros = line.windows(2).take_while(|it| *it == b"00").count();
+                let Ok(Status::Complete((_, len))) = httparse::parse_chunk_size(&line[zeros..])
+                else {
                     return None;
                 };
                 let extensions = text.iter().skip_while(|it| **it != b';').count();

@@ -104,10 +104,11 @@ impl<'a> Socket<'a> {
 
     /// Is ready when the client has gone. One that has sent its next request counts as present.
     pub(super) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        if self.input.is_empty()
-            && let Poll::Ready(Err(error)) = self.poll_receive(cx, 1)
-        {
-            return Poll::Ready(error);
+        // Some clients send one empty line after each body.
+        while matches!(&self.input[..], b"" | b"\r" | b"\n" | b"\r\n") {
+            if let Err(error) = ready!(self.poll_receive(cx, 1)) {
+                return Poll::Ready(error);
+            }
         }
         Poll::Pending
     }

@@ -49,7 +49,7 @@ async fn talk(requests: &str) -> String {
 async fn requests_mean_the_same_however_their_bytes_arrive() {
     let requests = b"PUT /v1/kv/\"#<>`\xff HTTP/1.1\r\ncontent-LENGTH:  8 \r\n\r\n\r\n\r\nGET#\
         \r\n\nPUT /v1/kv/b HTTP/1.1\nTransfer-Encoding: gzip, Chunked\n\n\
-        A ;x=\"\"\r\n0\r\n\r\n12345\r\n1\r\n6\r\n0\r\nA: b\r\nContent-Length: 9\r\n\r\n\
+        A ;x=\"\"\r\n0\r\n\r\n12345\r\n00000000000000000001\r\n6\r\n0\r\nA: b\r\nContent-Length: 9\r\n\r\n\
         GET /v1/kv/a HTTP/1.1\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nPUT\
         PUT http://x:1/v1/kv/c?flags=0 HTTP/1.1\r\n\r\n";
     for room in 1..=requests.len() {
@@ -184,10 +184,18 @@ async fn a_waiting_request_is_cancelled_when_its_client_goes_and_answered_when_t
             assert!(response(&mut stream).await.ends_with("\r\nConnection: close\r\n\r\n"));
             assert_eq!(response(&mut stream).await, "");
         } else {
+            stream.write_all(b"\r\n").await.unwrap();
             drop(stream);
             timeout(Duration::from_secs(1), client.closed()).await.unwrap();
         }
     }
+    let (mut begun, stop) = open(echo(), 999, ());
+    begun.write_all(b"GET / HT").await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    stop.send_replace(true);
+    begun.write_all(b"TP/1.1\r\n\r\n").await.unwrap();
+    assert!(response(&mut begun).await.starts_with("HTTP/1.1 200"));
+
     let (mut idle, stop) = open(echo(), 999, ());
     sleep(Duration::from_secs(1)).await;
     stop.send_replace(true);

@@ -134,6 +134,11 @@ impl Action {
         )
     }
 
+    /// Whether the request needs a log entry of its own.
+    pub(super) const fn is_logged(&self) -> bool {
+        self.is_write() || matches!(self, Self::Manage(_) | Self::Define(_))
+    }
+
     pub(super) const fn may_block(&self) -> bool {
         matches!(self, Self::Get(_) | Self::List(_) | Self::Health(_))
     }

@@ -143,7 +143,10 @@ impl Access {
             Verdict::Permitted(_) if request.consistency == "stale" => request.oldest.min(at_start),
             Verdict::Permitted(_) | Verdict::Denied => at_start,
         };
-        let is_source = |it: &Index| request.sources.is_empty() || request.sources.contains(it);
+        // Only the refusal of a write comes from a view. If that was lost, the write is sent again.
+        let is_from_log = request.action.is_logged() && matches!(verdict, Verdict::Permitted(_));
+        let is_source =
+            |it: &Index| is_from_log || request.sources.is_empty() || request.sources.contains(it);
         log.since(first).filter(is_source).collect()
     }
 
@@ -238,7 +241,7 @@ impl Access {
             || !self.is_calm
                 && response.status != 403
                 && request.token.is_some_and(may_have_ended)
-                && (request.action.is_write() || matches!(request.action, Action::Manage(_)))
+                && request.action.is_logged()
             || request.may_be_permissive
             || *verdict == Verdict::UnknownToken
             || matches!(request.action, Action::Dns(_));

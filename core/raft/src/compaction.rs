@@ -96,11 +96,16 @@ impl Node {
     pub(crate) fn snapshot_due_at(&self) -> Instant {
         let Config { snapshot_entries_min, snapshot_bytes_max, .. } = self.config;
         let Compaction { snapshot_len, log_len_min, snapshot_end, saved_at, .. } = self.compaction;
+        let entries = self.commit.0 - self.snapshot.last.index.0;
+        let bytes = self.log.end(self.commit) - snapshot_end;
         // A follower that receives the last snapshot would have to start again with a newer one. So the
         // next one waits until the log is four times as long as usual.
-        let factor = if self.is_sending_snapshot() { 4 } else { 1 };
-        let entries = (self.commit.0 - self.snapshot.last.index.0) / factor;
-        let bytes = (self.log.end(self.commit) - snapshot_end) / factor;
+        let is_long = snapshot_entries_min <= entries || snapshot_bytes_max <= bytes;
+        let (entries, bytes) = match is_long {
+            false => return Instant::NEVER,
+            true if self.is_sending_snapshot() => (entries / 4, bytes / 4),
+            true => (entries, bytes),
+        };
 
         let is_worthwhile =
             log_len_min <= bytes || snapshot_len <= self.config.small_snapshot_len_max;

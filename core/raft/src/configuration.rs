@@ -126,8 +126,8 @@ impl Configuration {
 
     /// The servers that count for the majority of `voters`.
     fn counted(&self) -> impl Iterator<Item = &ServerId> {
-        let non_voters = self.non_voters.keys().filter(|_| bug!(M07));
-        self.voters.keys().chain(non_voters)
+        let non_voters = bug!(M07).then(|| self.non_voters.keys());
+        self.voters.keys().chain(non_voters.into_iter().flatten())
     }
 }
 

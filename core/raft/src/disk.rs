@@ -131,6 +131,10 @@ impl Disk {
         while let Some(write) = self.in_flight.pop_front_if(|it| it.seq <= seq) {
             self.durable_index = self.durable_index.max(write.last);
         }
+        // A leader holds no messages.
+        if self.held.is_empty() {
+            return Vec::new();
+        }
         let later = self.held.split_off(&seq.next());
         std::mem::replace(&mut self.held, later).into_values().flatten().collect()
     }

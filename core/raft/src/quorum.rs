@@ -5,16 +5,26 @@ use crate::planted;
 /// The greatest value that a majority has reached. The default if `reached` is empty.
 pub fn committed<T: Copy + Default + Ord>(reached: impl IntoIterator<Item = T>) -> T {
     // A leader asks several times for each entry, so the usual groups need no allocation.
-    let (mut values, mut few) = (reached.into_iter().fuse(), [T::default(); 5]);
-    let len = few.iter_mut().zip(&mut values).fold(0, |len, (place, value)| {
-        *place = value;
-        len + 1
+    let (mut few, mut len, mut many) = ([T::default(); 5], 0, Vec::new());
+    reached.into_iter().for_each(|value| {
+        match few.get_mut(len) {
+            Some(place) => *place = value,
+            None => many.push(value),
+        }
+        len += 1;
     });
-    let mut many: Option<Vec<_>> = values.next().map(|it| values.chain([it]).chain(few).collect());
-    let reached = many.as_deref_mut().unwrap_or_else(|| &mut few[..len]);
+    let reached = match (few, len, majority(len)) {
+        ([only, ..], 1, 1) => return only,
+        ([a, b, c, ..], 3, 2) => return a.min(b).max(a.max(b).min(c)),
+        (_, ..=5, _) => &mut few[..len],
+        _ => {
+            many.extend(few);
+            &mut many
+        }
+    };
     reached.sort_unstable_by(|a, b| b.cmp(a));
     // In descending order, at least n servers have reached the n-th value.
-    reached.get(majority(reached.len()) - 1).copied().unwrap_or_default()
+    reached.get(majority(len) - 1).copied().unwrap_or_default()
 }
 
 /// The smallest number that is more than half of `n`.

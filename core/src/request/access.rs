@@ -5,7 +5,7 @@
 //! token only for its own endpoints. In both cases the request starts again afterwards. So does one whose
 //! permissions change while it waits.
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell};
 
 use tribune_acl::{Caller, Resource, Visibility};
 use tribune_api::acl::internal::TokenRules;
@@ -101,12 +101,13 @@ impl<A: Answers> Arrival<'_, A> {
         attempt: &mut Attempt,
         new_id: &mut dyn FnMut() -> Uuid,
     ) -> Step {
-        let (view, token) = (self.view, self.token(request));
+        // A client agent forwards most requests without a look at their token.
+        let (view, token) = (self.view, LazyCell::new(|| self.token(request)));
         let (state, context) = (&view.snapshot, &*view.context);
         let is_confirmed = self.is_confirmed(attempt);
-        let confirm = || Step::Submit(Call::Confirm(token));
+        let confirm = || Step::Submit(Call::Confirm(*token));
         let found = match view.is_server {
-            true => view.caller(token, self.now),
+            true => view.caller(*token, self.now),
             false => attempt.resolved.take().map(|it| *it),
         };
         if attempt.refusals != 0 {
@@ -117,12 +118,12 @@ impl<A: Answers> Arrival<'_, A> {
                 return Step::Done(refusal.into());
             }
         }
-        let (is_known, mut plan, mut caller) = self.plan_for(request, token, found, is_confirmed);
+        let (is_known, mut plan, mut caller) = self.plan_for(request, found, is_confirmed);
         attempt.accessor = caller.accessor;
         let is_local =
             plan.authority() == Authority::Agent || view.is_server && plan.is_for_outages();
         match plan.authority() {
-            _ if is_local && let Some(recovery) = context.acl.recovery(token, &context.node) => {
+            _ if is_local && let Some(recovery) = context.acl.recovery(*token, &context.node) => {
                 caller = recovery;
                 plan = self.plan(request, &caller);
             }
@@ -168,7 +169,7 @@ impl<A: Answers> Arrival<'_, A> {
         }
         // The servers show their own problems only to a token that may see them.
         if matches!(plan, Plan::Agent(AgentCall::Diagnose { .. })) && caller.accessor.is_some() {
-            caller.token = token;
+            caller.token = *token;
         }
         if attempt.has_waited {
             stop_waiting(&mut plan);
@@ -188,7 +189,6 @@ impl<A: Answers> Arrival<'_, A> {
     fn plan_for(
         &self,
         request: &Request<'_>,
-        token: Option<Digest>,
         found: Option<Caller>,
         is_confirmed: bool,
     ) -> (bool, Plan, Caller) {
@@ -203,7 +203,7 @@ impl<A: Answers> Arrival<'_, A> {
             if self.is_orphan()
                 && (plan.is_for_outages() || self.is_for_other_agent(request, &plan))
             {
-                return planned(self.logged_caller(token, &plan));
+                return planned(self.logged_caller(self.token(request), &plan));
             }
             if plan.authority() == Authority::Agent && view.context.acl.mode == acl::Mode::Enforcing
             {

@@ -11,14 +11,14 @@ use tribune_acl::Caller;
 use tribune_api::agent::{AgentCall, NodeFacts};
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
-use tribune_base::id::{ClusterId, ServerId};
+use tribune_base::id::{ClusterId, ServerId, Term};
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_gossip::{Change, Member, MemberEvent};
 use tribune_local::{CheckDefinition, LocalServices, PersistedFile, ServiceDefinition};
 use tribune_raft as raft;
 use tribune_state::receipt::Mark;
-use tribune_state::{Format, Store};
+use tribune_state::{Format, Snapshot, Store};
 
 use crate::call::Call;
 use crate::client::lookups::Lookups;
@@ -629,22 +629,28 @@ impl Agent {
 
     /// A snapshot of the agent, from which other threads answer requests.
     pub fn view(&self) -> View {
-        let config = self.cx.config();
-        let mut view = match &self.server {
-            Some(server) => server.view(&self.cx),
-            None => View {
-                local_views: self.lookups.shown(&self.cx),
-                ..View::new(Arc::clone(&config.context))
-            },
-        };
-        view.is_leaving = self.leave.is_some();
-        if let Some(logged) = self.news.logged() {
-            view.logged = Some(logged.clone());
+        let (cx, server) = (&self.cx, self.server.as_deref());
+        View {
+            context: Arc::clone(&cx.config().context),
+            is_server: server.is_some(),
+            is_leaving: self.leave.is_some(),
+            started: cx.config().started,
+            snapshot: server.map_or_else(Snapshot::default, |it| it.store().snapshot()),
+            logged: self.news.logged().cloned(),
+            local_views: if server.is_some() { None } else { self.lookups.shown(cx) },
+            freshness: server.map(Server::freshness).unwrap_or_default(),
+            tls: cx.security().tls,
+            exclusion: self.news.exclusion(cx, server),
+            term: server.map_or(Term(0), |it| it.raft().term()),
+            leader_addr: server.and_then(|it| it.leader_address(cx)),
+            peers: server.map_or_else(Arc::default, |_| cx.directory.voter_addresses()),
+            coordinates: Arc::clone(cx.directory.coordinates()),
         }
-        view.exclusion = self.news.exclusion(&self.cx, self.server.as_deref());
-        (view.started, view.tls) = (config.started, self.cx.security().tls);
-        view.coordinates = Arc::clone(self.cx.directory.coordinates());
-        view
+    }
+
+    /// The number of running agents in this datacenter.
+    pub fn pool_size(&self) -> usize {
+        self.membership.lan().live_count()
     }
 
     /// The agents whose connections the shell has to refuse.

@@ -1,6 +1,6 @@
 //! Requests that the agent has not replied to. Each gets exactly one reply.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_api::acl::Mode;
 use tribune_api::agent::{AgentCall, ServiceRead};
@@ -10,6 +10,7 @@ use tribune_api::operator::OperatorCall;
 use tribune_api::plan::{Read, Write, WriteAnswer};
 use tribune_api::query::Failover;
 use tribune_base::id::{Index, SessionId};
+use tribune_base::id_map::IdMap;
 use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, SyncId};
 use tribune_state::receipt::Mark;
@@ -18,7 +19,7 @@ use crate::reply::{Reply, Restart};
 use crate::rpc::IncomingId;
 
 /// Identifies a client's request until the agent has replied to it.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RequestId(pub u64);
 
 /// What a request waits for.
@@ -190,8 +191,8 @@ pub(crate) enum Proposer {
 /// All requests without a reply.
 #[derive(Debug, Default)]
 pub(crate) struct PendingRequests {
-    /// What each request waits for, and its deadline. The map moves its values often, so they are boxed.
-    pending: BTreeMap<RequestId, (Box<Pending>, Instant)>,
+    /// What each request waits for, and its deadline. The map has spare places, so the values are boxed.
+    pending: IdMap<RequestId, (Box<Pending>, Instant)>,
     /// Invariant: exactly the deadlines of `pending` that are not [`Instant::NEVER`].
     deadlines: BTreeSet<(Instant, RequestId)>,
     /// How many requests wait for `Pending::Apply`. With this, a commit costs nothing while there are none.
@@ -230,8 +231,10 @@ impl PendingRequests {
 
     /// Removes a request. `None`: its client has cancelled it.
     pub(crate) fn take(&mut self, id: RequestId) -> Option<Pending> {
-        let (pending, deadline) = self.pending.remove(&id)?;
-        self.deadlines.remove(&(deadline, id));
+        let (pending, deadline) = self.pending.remove(id)?;
+        if deadline != Instant::NEVER {
+            self.deadlines.remove(&(deadline, id));
+        }
         self.count(&pending, -1);
         Some(*pending)
     }
@@ -292,17 +295,17 @@ impl PendingRequests {
 
     /// The requests whose `Pending` is `wanted`, in the order of their arrival.
     pub(crate) fn waiting(&self, wanted: impl Fn(&Pending) -> bool) -> Vec<RequestId> {
-        self.pending.iter().filter(|(_, (it, _))| wanted(it)).map(|(id, _)| *id).collect()
+        self.pending.keys_where(|(it, _)| wanted(it))
     }
 
     /// Whether a request waits for a change of the state.
     pub(crate) fn is_parked(&self, id: RequestId) -> bool {
-        self.pending.get(&id).is_some_and(|(it, _)| matches!(**it, Pending::Change(_)))
+        self.pending.get(id).is_some_and(|(it, _)| matches!(**it, Pending::Change(_)))
     }
 
     /// Whether a request has no reply.
     pub(crate) fn is_waiting(&self, id: RequestId) -> bool {
-        self.pending.contains_key(&id)
+        self.pending.get(id).is_some()
     }
 
     /// The number of requests without a reply.
@@ -312,7 +315,7 @@ impl PendingRequests {
 
     /// The number of requests that wait for a change of the state.
     pub(crate) fn count_changes(&self) -> usize {
-        self.pending.values().filter(|(it, _)| matches!(**it, Pending::Change(_))).count()
+        self.waiting(|it| matches!(it, Pending::Change(_))).len()
     }
 
     /// The requests whose deadline has passed.

@@ -87,7 +87,7 @@ pub enum Frame {
 }
 
 /// Identifies a pending call. An agent does not use a number twice while it runs.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Encode, Decode)]
 #[cbor(transparent)]
 pub struct CallId(#[n(0)] pub u64);
 

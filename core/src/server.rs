@@ -45,7 +45,7 @@ use crate::pending::{Pending, Proposer, RequestId, ServerRequest};
 use crate::reply::Reply;
 use crate::rpc::calls::{CallResult, Origin};
 use crate::rpc::{self, Call, Committed, IncomingId, Peer, RpcError, SyncCaller};
-use crate::view::{View, ViewVersion};
+use crate::view::{Freshness, ViewVersion};
 use bootstrap::Bootstrap;
 use consensus::{Consensus, LeaderClock, is_transfer};
 use discovery::Discovery;
@@ -566,10 +566,12 @@ impl Server {
             self.replica.advance(entry.id.index);
             match entry.payload {
                 Payload::Command(commands) => {
+                    let proposed = self.writes.committed(entry.id);
+                    let proposer = proposed.as_ref().map(|it| it.proposer);
+                    let kept = proposed.and_then(|it| Some((it.envelope, it.entry?)));
                     // Only a proposer needs the rows of a transaction. They may have grown since its admission.
-                    let proposer = self.writes.committed(entry.id);
                     let results = proposer.map(|_| cx.config().context.limits.doubled().answer);
-                    let (fate, applied) = self.replica.apply(entry.id, &commands, results);
+                    let (fate, applied) = self.replica.apply(entry.id, (&commands, kept), results);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);
                         self.publisher.on_change(self.replica.view(), topic);
@@ -653,7 +655,7 @@ impl Server {
 
     /// Replies to the client that has changed the Raft configuration.
     fn on_configuration_committed(&mut self, cx: &mut Cx, at: LogId) {
-        if let Some(Proposer::Client(id)) = self.writes.committed(at)
+        if let Some(Proposer::Client(id)) = self.writes.committed(at).map(|it| it.proposer)
             && let Some(Pending::ConfigurationChange) = cx.pending.take(id)
         {
             cx.reply(id, Reply::Operator { reply: OperatorReply::PeerRemoved, pretty: false });
@@ -730,7 +732,7 @@ impl Server {
         self.replica.applied()
     }
 
-    /// The version of the [view](Self::view).
+    /// The part of the version of a view that only a server has.
     pub(crate) fn version(&self) -> ViewVersion {
         let raft = self.consensus.raft();
         ViewVersion {
@@ -744,17 +746,14 @@ impl Server {
         }
     }
 
-    /// The part of the agent's view that only a server has.
-    pub(crate) fn view(&self, cx: &Cx) -> View {
-        let raft = self.consensus.raft();
-        View {
-            is_server: true,
-            term: raft.term(),
-            freshness: self.consensus.freshness(),
-            leader_addr: raft.leader().and_then(|it| cx.directory.member_address(it)),
-            peers: cx.directory.voter_addresses(),
-            ..View::of(Arc::clone(&cx.config().context), self.replica.snapshot())
-        }
+    /// The address of the leader, if it is known.
+    pub(crate) fn leader_address(&self, cx: &Cx) -> Option<Arc<str>> {
+        self.consensus.raft().leader().and_then(|it| cx.directory.member_address(it))
+    }
+
+    /// How fresh the state of this server is.
+    pub(crate) fn freshness(&self) -> Freshness {
+        self.consensus.freshness()
     }
 
     pub(crate) fn check_invariants(&self, cx: &Cx) {

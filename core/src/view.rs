@@ -135,17 +135,12 @@ impl Freshness {
 impl View {
     /// The view of an agent without replicated state.
     pub fn new(context: Arc<Context>) -> Self {
-        Self::of(context, Snapshot::default())
-    }
-
-    /// Like [`new`](Self::new), with this state.
-    pub(crate) fn of(context: Arc<Context>, snapshot: Snapshot) -> Self {
         Self {
             context,
             is_server: false,
             is_leaving: false,
             started: WallTime::default(),
-            snapshot,
+            snapshot: Snapshot::default(),
             logged: None,
             local_views: None,
             freshness: Freshness::default(),

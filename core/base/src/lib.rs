@@ -14,6 +14,7 @@ pub mod duration;
 pub mod hash;
 pub mod hcl;
 pub mod id;
+pub mod id_map;
 pub mod json;
 pub mod rng;
 pub mod secret;

@@ -41,8 +41,9 @@ impl Agent {
             return (it.changes() || waits_for_lock) && self.cx.keeps_receipts(recipient);
         }
         let (Call::Write(_), Some(server)) = (call, &self.server) else { return false };
+        let (raft, all) = (server.raft(), server.raft().configuration());
         // A single server fails only together with the connections of its clients.
-        !(server.raft().is_leader() && server.raft().configuration().members().nth(1).is_none())
+        !(raft.is_leader() && all.is_lone_voter(raft.id()) && all.non_voters.is_empty())
             && (Format::SECOND <= server.store().view().format()
                 || Format::SECOND <= self.cx.announced_format())
     }

@@ -3,12 +3,13 @@
 //! One rule decides about retries: a call that failed goes to the next server if it may be executed
 //! twice, or if the first server has certainly not executed it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tribune_base::bug;
 use tribune_base::id::{Index, ServerId, Term};
+use tribune_base::id_map::IdMap;
 use tribune_base::rng::Rng;
 use tribune_base::time::{Duration, Instant};
 use tribune_gossip::ExchangeId;
@@ -24,11 +25,11 @@ use crate::pool_kind::PoolKind;
 /// Calls to other agents. Each ends with exactly one [`CallResult`], unless it is cancelled.
 #[derive(Debug)]
 pub(crate) struct Calls {
-    pending: BTreeMap<CallId, PendingCall>,
+    pending: IdMap<CallId, Box<PendingCall>>,
     /// Invariant: for each pending call, when it is retried or fails.
     deadlines: BTreeSet<(Instant, CallId)>,
     /// Invariant: the pending calls whose result goes to a client.
-    of_clients: BTreeMap<RequestId, CallId>,
+    of_clients: IdMap<RequestId, CallId>,
     last_id: u64,
     rng: Rng,
     outputs: VecDeque<Output>,
@@ -119,9 +120,9 @@ pub(crate) struct CallResult {
 impl Calls {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            pending: BTreeMap::new(),
+            pending: IdMap::default(),
             deadlines: BTreeSet::new(),
-            of_clients: BTreeMap::new(),
+            of_clients: IdMap::default(),
             last_id: 0,
             rng: Rng::stream(seed, "calls"),
             outputs: VecDeque::new(),
@@ -153,7 +154,7 @@ impl Calls {
             wait: (!wait.is_zero() && !bug!(K17)).then(|| (wait, now + wait)),
             retry_at: now,
         };
-        self.send(now, servers, pending);
+        self.send(now, servers, Box::new(pending));
     }
 
     /// The other agent has answered, or the shell knows that it will not.
@@ -178,7 +179,7 @@ impl Calls {
                     Some(it) => servers.mark_reachable(it),
                     None => {}
                 }
-                self.finish(pending, Ok(reply));
+                self.finish(*pending, Ok(reply));
             }
             Err(error) => {
                 let is_silent = matches!(error, RpcError::Unsent | RpcError::ConnectionLost);
@@ -207,14 +208,12 @@ impl Calls {
 
     /// The leader hands its leadership over. It is alive, so it will report whether it has executed its calls.
     pub(crate) fn on_leader_transfer(&mut self) {
-        for pending in self.pending.values_mut() {
-            pending.outlives_leader = !pending.call.is_repeatable();
-        }
+        self.pending.update_all(|it| it.outlives_leader = !it.call.is_repeatable());
     }
 
     /// Whether a client waits for a call that must not be executed twice.
     pub(crate) fn has_client_write(&self) -> bool {
-        self.of_clients.values().any(|id| !self.pending[id].call.is_repeatable())
+        self.pending.any(|it| it.origin.client().is_some() && !it.call.is_repeatable())
     }
 
     /// The leader has changed. The previous one can no longer commit its pending proposals.
@@ -242,8 +241,7 @@ impl Calls {
         error: RpcError,
         which: impl Fn(&PendingCall) -> bool,
     ) {
-        let ids = self.pending.iter().filter(|(_, it)| which(it)).map(|(id, _)| *id);
-        for id in ids.collect::<Vec<_>>() {
+        for id in self.pending.keys_where(|it| which(it)) {
             if let Some(pending) = self.remove(id) {
                 self.cancel_attempt(id, &pending);
                 self.retry(now, servers, pending, error);
@@ -253,9 +251,7 @@ impl Calls {
 
     /// A server has joined: calls that wait for one go there.
     pub(crate) fn on_server_joined(&mut self, now: Instant, servers: &ServerDirectory) {
-        let waits = |it: &PendingCall| it.sent_to.is_none();
-        let ids = self.pending.iter().filter(|(_, it)| waits(it)).map(|(id, _)| *id);
-        for id in ids.collect::<Vec<_>>() {
+        for id in self.pending.keys_where(|it| it.sent_to.is_none()) {
             if let Some(pending) = self.remove(id) {
                 self.send(now, servers, pending);
             }
@@ -264,7 +260,7 @@ impl Calls {
 
     /// The client no longer needs its result.
     pub(crate) fn cancel(&mut self, client: RequestId) {
-        let Some(id) = self.of_clients.get(&client).copied() else { return };
+        let Some(id) = self.of_clients.get(client).copied() else { return };
         if let Some(pending) = self.remove(id) {
             self.cancel_attempt(id, &pending);
         }
@@ -289,7 +285,7 @@ impl Calls {
                 }
                 None => pending.error,
             };
-            self.finish(pending, Err(error));
+            self.finish(*pending, Err(error));
         }
     }
 
@@ -308,7 +304,7 @@ impl Calls {
 
     /// What the shell has to do.
     pub(crate) fn take_outputs(&mut self) -> impl Iterator<Item = Output> + '_ {
-        self.outputs.drain(..)
+        std::iter::from_fn(|| self.outputs.pop_front())
     }
 
     /// The only place that decides whether a call is sent again.
@@ -316,14 +312,14 @@ impl Calls {
         &mut self,
         now: Instant,
         servers: &ServerDirectory,
-        mut pending: PendingCall,
+        mut pending: Box<PendingCall>,
         error: RpcError,
     ) {
         let repeatable = pending.call.is_repeatable() || !error.maybe_executed();
         // If two servers in a row know no leader, there is none.
         let leaderless = (pending.error, error) == (RpcError::NoLeader, RpcError::NoLeader);
         if !repeatable || leaderless || error.is_final() {
-            return self.finish(pending, Err(error));
+            return self.finish(*pending, Err(error));
         }
         pending.error = error;
         if let Call::Forward(Forward { request: Request::Tracked(it), recipient }) =
@@ -345,7 +341,7 @@ impl Calls {
     }
 
     /// Sends a call to the best server that has not failed yet.
-    fn send(&mut self, now: Instant, servers: &ServerDirectory, mut pending: PendingCall) {
+    fn send(&mut self, now: Instant, servers: &ServerDirectory, mut pending: Box<PendingCall>) {
         pending.outlives_leader = false;
         if matches!(pending.call, Call::Forward(Forward { request: Request::Dns(_), .. }))
             && pending.target == Target::AnyServer
@@ -357,7 +353,7 @@ impl Calls {
         if pending.sent_to.is_none() {
             if pending.target != Target::AnyServer {
                 let error = pending.error;
-                return self.finish(pending, Err(error));
+                return self.finish(*pending, Err(error));
             }
             pending.tried.clear();
             let pause = if pending.error == RpcError::NotLeader { ELECTION_PAUSE } else { RETRY };
@@ -394,11 +390,11 @@ impl Calls {
         self.results.push_back(CallResult { origin, target, result });
     }
 
-    fn remove(&mut self, id: CallId) -> Option<PendingCall> {
-        let pending = self.pending.remove(&id)?;
+    fn remove(&mut self, id: CallId) -> Option<Box<PendingCall>> {
+        let pending = self.pending.remove(id)?;
         self.deadlines.remove(&(pending.wake_at(), id));
         if let Some(client) = pending.origin.client() {
-            self.of_clients.remove(&client);
+            self.of_clients.remove(client);
         }
         Some(pending)
     }

@@ -182,20 +182,22 @@ impl Consensus {
         self.freshness().satisfies(now, Consistency::Default, None)
     }
 
-    /// Appends an entry to the log, with the current time.
+    /// Appends an entry to the log, with the current time. Also returns its length.
     pub(crate) fn propose(
         &mut self,
         cx: &Cx,
-        permit: Permit<'_>,
+        permit: &mut Permit<'_>,
         envelope: Envelope,
-    ) -> Result<LogId, ProposeError> {
+    ) -> Result<(LogId, usize), ProposeError> {
         if self.is_resigning {
             return Err(ProposeError::Transferring);
         }
-        let entry = permit.into_entry();
+        let entry = permit.entry_mut();
         entry.stamp = cx.wall();
         entry.clock = self.clock.map_or(LeaderTime(0), |it| it.time(cx.now()));
-        self.raft.propose(cx.now(), envelope.encode(entry))
+        let bytes = envelope.encode(entry);
+        let len = bytes.len();
+        Ok((self.raft.propose(cx.now(), bytes)?, len))
     }
 
     /// Refuses further proposals, and transfers the leadership once the earlier ones are committed: their

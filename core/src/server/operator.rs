@@ -111,7 +111,8 @@ impl Server {
 
     /// The data for a page of the web interface.
     fn view_for(&self, cx: &Cx, membership: &Membership, page: LeaderPage) -> LeaderView {
-        let (now, raft, snapshot) = (cx.now(), self.consensus.raft(), self.replica.snapshot());
+        let (now, raft, snapshot) =
+            (cx.now(), self.consensus.raft(), self.replica.store().snapshot());
         let leadership = self.leadership.as_ref();
         let expiry = leadership.map(Leadership::expiry);
         let remaining = page
@@ -215,7 +216,7 @@ impl Server {
         }
         match self.propose_removal(cx, server) {
             Ok(at) => {
-                self.writes.add(at, Proposer::Client(id), None);
+                self.writes.add(at, Proposer::Client(id));
                 let deadline = cx.now() + cx.config().write_max;
                 cx.pending.wait(id, Pending::ConfigurationChange, deadline);
             }
@@ -325,7 +326,7 @@ impl Server {
             is_disk_full: self.consensus.is_disk_full(),
             blocked: self.reads.parked_count(),
             autopilot: autopilot.map(|it| (it.is_healthy(), it.failure_tolerance())),
-            state: self.replica.snapshot(),
+            state: self.replica.store().snapshot(),
             state_max: cx.config().context.state_max,
         }
     }

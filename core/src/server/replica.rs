@@ -34,6 +34,7 @@ impl Replica {
     }
 
     /// Executes the commands of the entry `at`. `results` limits the rows in the outcomes. `None`: they have none.
+    /// `proposed` is what this leader has kept of the entry.
     ///
     /// # Panics
     ///
@@ -41,11 +42,12 @@ impl Replica {
     pub(crate) fn apply(
         &mut self,
         at: LogId,
-        entry: &Bytes,
+        (bytes, proposed): (&Bytes, Option<(Envelope, Entry)>),
         results: Option<Limit>,
     ) -> (Fate, Applied) {
-        let (envelope, entry) =
-            Envelope::decode(entry).unwrap_or_else(|error| panic!("entry {at}: {error}"));
+        let decode = || Envelope::decode(bytes).unwrap_or_else(|it| panic!("entry {at}: {it}"));
+        debug_assert!(proposed.as_ref().is_none_or(|it| *it == decode()));
+        let (envelope, entry) = proposed.unwrap_or_else(decode);
         self.store.apply_logged(at.index, (envelope, &entry), results)
     }
 
@@ -109,10 +111,5 @@ impl Replica {
     /// The rows.
     pub(crate) fn view(&self) -> &Snapshot {
         self.store.view()
-    }
-
-    /// A copy of the rows, in constant time.
-    pub(crate) fn snapshot(&self) -> Snapshot {
-        self.store.snapshot()
     }
 }

@@ -1,7 +1,7 @@
 //! Writes: from a client or another agent to the log, directly or through the leader, and back.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::slice;
+use std::{mem, slice};
 
 use bytes::Bytes;
 use tribune_api::config::intentions::needs_expansion;
@@ -13,6 +13,7 @@ use tribune_base::time::{Duration, Instant};
 use tribune_local::{SyncFailed, SyncId};
 use tribune_raft::ProposeError;
 use tribune_state::entry::Envelope;
+use tribune_state::kv::Command::{Cas, Set};
 use tribune_state::quota::Quota;
 use tribune_state::receipt::Mark;
 use tribune_state::{Command, Entry, Format, Outcome, Permit, Refusal, acl, catalog};
@@ -32,9 +33,9 @@ use crate::rpc::{self, Call, Committed, IncomingId, Proposal, RpcError, SyncCall
 /// The log entries without a result, by where they are.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
-    /// In the log of this leader, uncommitted. Invariant: each client among the proposers is pending, or has
-    /// cancelled its request.
-    proposed: BTreeMap<LogId, (Proposer, Option<Mark>)>,
+    /// In the log of this leader, uncommitted. Invariants: in the order of the log, and each client among the proposers
+    /// is pending, or has cancelled its request.
+    proposed: VecDeque<Proposed>,
     /// For the leader, but not sent yet. Those of one step share a call.
     unsent: VecDeque<(Proposer, Proposal)>,
     /// The length of all entries that the leader has received and not answered.
@@ -50,6 +51,16 @@ pub(crate) struct Writes {
     lock_results: VecDeque<(RequestId, CommandResult)>,
     quota: Quota,
     mesh: intentions::Unapplied,
+}
+
+/// An uncommitted entry of this leader.
+#[derive(Debug)]
+pub(crate) struct Proposed {
+    at: LogId,
+    pub(crate) proposer: Proposer,
+    pub(crate) envelope: Envelope,
+    /// The entry, if it is a short one for keys. The leader then need not decode it again.
+    pub(crate) entry: Option<Entry>,
 }
 
 impl Writes {
@@ -126,17 +137,23 @@ impl Writes {
             && !mark.is_some_and(|it| self.is_late(replica, it));
         let of_mesh = changes_mesh.then(|| permit.entry_mut().clone());
         let envelope = Envelope { format: usable_format(cx, consensus, replica), mark };
-        let at = consensus.propose(cx, permit, envelope)?;
+        let (at, len) = consensus.propose(cx, &mut permit, envelope)?;
         if let Some(entry) = of_mesh {
             self.mesh.push(at.index, Entry { stamp: cx.wall(), ..entry });
         }
-        self.add(at, proposer, mark);
+        let entry = permit.into_entry();
+        let envelope = Envelope { format: envelope.format_of(entry), mark };
+        let is_kept = len <= KEPT_LEN_MAX
+            && self.proposed.len() < KEPT_MAX
+            && matches!(entry.commands[..], [Command::Kv(Set { .. } | Cas { .. })]);
+        let entry = is_kept.then(|| mem::replace(entry, Vec::new().into()));
+        self.push(Proposed { at, proposer, envelope, entry });
         Ok(at.index)
     }
 
     /// Whether the next entry will be skipped if it has this mark. O(uncommitted entries).
     fn is_late(&self, replica: &Replica, mark: Mark) -> bool {
-        let mut earlier = self.proposed.values().filter_map(|it| it.1);
+        let mut earlier = self.proposed.iter().filter_map(|it| it.envelope.mark);
         replica.store().is_late(mark)
             || earlier.any(|it| it.lane == mark.lane && mark.number <= it.number)
     }
@@ -158,15 +175,20 @@ impl Writes {
         self.quota.admit(replica.view(), cx.config().context.state_max, entry, at)
     }
 
-    /// Stores the proposer of the entry `at`.
-    pub(crate) fn add(&mut self, at: LogId, proposer: Proposer, mark: Option<Mark>) {
-        let before = self.proposed.insert(at, (proposer, mark));
-        assert!(before.is_none(), "{at} was proposed twice");
+    /// Stores the proposer of the configuration `at`.
+    pub(crate) fn add(&mut self, at: LogId, proposer: Proposer) {
+        self.push(Proposed { at, proposer, envelope: Envelope::default(), entry: None });
     }
 
-    /// Removes and returns the proposer of the entry `at`, which is committed. `None`: another server.
-    pub(crate) fn committed(&mut self, at: LogId) -> Option<Proposer> {
-        self.proposed.remove(&at).map(|it| it.0)
+    fn push(&mut self, proposed: Proposed) {
+        let at = proposed.at;
+        assert!(self.proposed.back().is_none_or(|it| it.at < at), "{at} was proposed twice");
+        self.proposed.push_back(proposed);
+    }
+
+    /// Removes and returns the entry `at`, which is committed. `None`: another server has proposed it.
+    pub(crate) fn committed(&mut self, at: LogId) -> Option<Proposed> {
+        self.proposed.pop_front_if(|it| it.at == at)
     }
 
     /// Queues an encoded entry for the leader.
@@ -315,7 +337,7 @@ impl Writes {
         consensus: &mut Consensus,
         local: &mut LocalSync,
     ) {
-        for (proposer, _) in std::mem::take(&mut self.unsent) {
+        for (proposer, _) in mem::take(&mut self.unsent) {
             self.fail(cx, consensus, local, proposer, RpcError::NotLeader);
         }
         cx.on_leader_changed(consensus.raft().leader());
@@ -329,7 +351,7 @@ impl Writes {
         local: &mut LocalSync,
     ) {
         self.mesh = intentions::Unapplied::default();
-        for (proposer, _) in std::mem::take(&mut self.proposed).into_values() {
+        for Proposed { proposer, .. } in mem::take(&mut self.proposed) {
             self.fail(cx, consensus, local, proposer, RpcError::LeadershipLost);
         }
     }
@@ -533,7 +555,7 @@ fn check_format(
     (entry, mark): (&Entry, Option<Mark>),
 ) -> Result<(), RpcError> {
     let format = Envelope { mark, ..Envelope::default() }.format_of(entry);
-    if format <= usable_format(cx, consensus, replica) {
+    if format <= replica.view().format() || format <= usable_format(cx, consensus, replica) {
         Ok(())
     } else {
         Err(RpcError::Unsupported)
@@ -576,6 +598,10 @@ fn check_sync(node: &str, entry: &[u8]) -> Result<(), RpcError> {
 
 /// How long a follower delays the result of a committed write. One that lags further must not stop its writers.
 const APPLY_MAX: Duration = Duration::from_secs(1);
+
+/// A leader keeps so many entries of at most this length decoded. Each may keep the buffer of its connection.
+const KEPT_MAX: usize = 256;
+const KEPT_LEN_MAX: usize = 1 << 10;
 
 /// The maximum length of entries that were sent to the leader and have no result. More entries wait.
 const IN_FLIGHT_MAX: usize = 4 << 20;

@@ -1,11 +1,12 @@
 //! The writes that this agent has taken, until their clients have a reply.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_api::error::Error;
 use tribune_api::plan::Write;
 use tribune_base::bug;
 use tribune_base::id::Uuid;
+use tribune_base::id_map::IdMap;
 use tribune_base::secret::Secret;
 use tribune_base::time::{Duration, Instant, WallTime};
 use tribune_state::receipt::{INQUIRY_MAX, Mark};
@@ -25,7 +26,7 @@ pub(crate) struct OwnWrites {
     /// Invariant: the positions of the lanes without a write.
     free: Vec<usize>,
     /// Invariant: the position of each write, by the id of its client and by that of its call.
-    positions: BTreeMap<RequestId, usize>,
+    positions: IdMap<RequestId, usize>,
     /// Invariant: the `wake_at` of each write that has one.
     timers: BTreeSet<(Instant, usize)>,
     /// The lane of the agent's own services and checks.
@@ -75,7 +76,7 @@ impl OwnWrites {
         Self {
             lanes: Vec::new(),
             free: Vec::new(),
-            positions: BTreeMap::new(),
+            positions: IdMap::default(),
             timers: BTreeSet::new(),
             sync_lane: ratchet(&mut entropy),
             entropy: Secret(entropy),
@@ -148,7 +149,7 @@ impl OwnWrites {
         id: RequestId,
         result: &mut Result<Reply, Error>,
     ) -> Option<RequestId> {
-        let Some(at) = self.positions.get(&id).copied() else { return Some(id) };
+        let Some(at) = self.positions.get(id).copied() else { return Some(id) };
         let write = self.lanes[at].1.as_mut().expect("a position belongs to a write");
         let client = write.client;
         let Some(pause) = write.on_result(wall, result) else {
@@ -156,7 +157,7 @@ impl OwnWrites {
             return Some(client);
         };
         if id != client {
-            self.positions.remove(&id);
+            self.positions.remove(id);
         }
         self.timers.remove(&(write.wake_at, at));
         (write.call, write.wake_at) = (None, write.deadline.min(now + pause));
@@ -191,11 +192,11 @@ impl OwnWrites {
 
     /// Forgets the write of a client. Returns the id of its call, if that is another one.
     pub(crate) fn remove(&mut self, client: RequestId) -> Option<RequestId> {
-        let at = self.positions.remove(&client)?;
+        let at = self.positions.remove(client)?;
         let write = self.lanes[at].1.take()?;
         self.free.push(at);
         self.timers.remove(&(write.wake_at, at));
-        write.call.filter(|it| *it != client).inspect(|it| _ = self.positions.remove(it))
+        write.call.filter(|it| *it != client).inspect(|it| _ = self.positions.remove(*it))
     }
 
     /// Whether a write has needed more than one call, and has no result yet.

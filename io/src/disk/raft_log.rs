@@ -20,9 +20,9 @@ pub fn batch(persist: &Persist) -> Batch {
     if let Some(from) = persist.truncate_from {
         records.push(Record::Truncate { from });
     }
-    for Entry { id, payload } in &persist.entries {
-        let payload = encode(payload);
-        records.push(Record::Entry(tribune_wal::Entry { index: id.index, term: id.term, payload }));
+    // Short entries share a buffer, because the writer's thread takes long to free memory of this one.
+    for entries in persist.entries.chunk_by(|a, b| len_max(a).max(len_max(b)) <= SHORT_LEN_MAX) {
+        entries.chunks(SHARING_MAX).for_each(|it| encode(it, &mut records));
     }
     Batch { seq: persist.seq.0, records }
 }
@@ -51,12 +51,25 @@ pub fn restored(
     })
 }
 
-/// Encodes a payload. A command needs only one allocation.
-fn encode(payload: &Payload) -> Bytes {
-    let len = if let Payload::Command(command) = payload { command.len() } else { 0 };
-    let mut buffer = Vec::with_capacity(PREFIX_LEN_MAX + len);
-    cbor::encode_to(&mut buffer, payload);
-    buffer.into()
+/// Appends the records of `entries`, with all their payloads in one allocation.
+fn encode(entries: &[Entry], records: &mut Vec<Record>) {
+    let mut buffer = Vec::with_capacity(entries.iter().map(len_max).sum());
+    let mut lens = [0; SHARING_MAX];
+    for (entry, len) in entries.iter().zip(&mut lens) {
+        let start = buffer.len();
+        cbor::encode_to(&mut buffer, &entry.payload);
+        *len = buffer.len() - start;
+    }
+    let mut buffer = Bytes::from(buffer);
+    records.extend(entries.iter().zip(lens).map(|(Entry { id, .. }, len)| {
+        let payload = buffer.split_to(len);
+        Record::Entry(tribune_wal::Entry { index: id.index, term: id.term, payload })
+    }));
+}
+
+/// The longest encoding of an entry's payload, unless that is a configuration.
+fn len_max(entry: &Entry) -> usize {
+    PREFIX_LEN_MAX + if let Payload::Command(command) = &entry.payload { command.len() } else { 0 }
 }
 
 /// Decodes a payload. A command shares the memory of `bytes`, so that a restart holds the log only once.
@@ -72,6 +85,10 @@ fn decode(bytes: &Bytes) -> Result<Payload, Malformed> {
 
 /// The maximum number of bytes before the command in a payload.
 const PREFIX_LEN_MAX: usize = 16;
+
+/// So many entries of at most this length share a buffer.
+const SHARING_MAX: usize = 16;
+const SHORT_LEN_MAX: usize = 2 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -213,6 +230,24 @@ mod tests {
         let restarted = self::restored(&recovered, Some(meta()), 0).unwrap();
         let node = Node::new(ServerId(2), Config::lan(1), restarted, 7, Instant::START);
         assert_eq!(node.last(), LAST);
+    }
+
+    #[test]
+    fn short_and_long_entries_of_one_batch_keep_their_payloads() {
+        let lens = [0, 1, 3_000, 3_000, 2, SHORT_LEN_MAX].into_iter().chain(0..40);
+        let command = |(index, len)| {
+            let payload = Payload::Command(vec![index as u8; len].into());
+            Entry { payload, ..entry(1, index) }
+        };
+        let (mut log, entries) = (Log::new(1, 0), Vec::from_iter((1..).zip(lens).map(command)));
+        let seq = tribune_raft::PersistSeq(2);
+        log.write(&Persist {
+            seq,
+            hard_state: None,
+            truncate_from: None,
+            entries: entries.clone(),
+        });
+        assert_eq!(restored(&log.recover(), None, 0).unwrap().entries, entries);
     }
 
     #[test]

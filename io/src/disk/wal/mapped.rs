@@ -163,8 +163,13 @@ impl MappedWal {
 
 impl Wal for MappedWal {
     fn submit(&mut self, batch: Batch) {
-        self.shared.lock().queue.push_back(batch);
-        self.shared.writer.notify_one();
+        let mut state = self.shared.lock();
+        state.queue.push_back(batch);
+        // Each notification is a system call. A busy writer looks at the queue after its flush.
+        if std::mem::take(&mut state.is_writer_idle) {
+            drop(state);
+            self.shared.writer.notify_one();
+        }
     }
 
     fn forget(&mut self, through: Index) {

@@ -29,6 +29,8 @@ pub(super) struct Shared {
 pub(super) struct State {
     /// For the writer: the submitted batches, in order.
     pub(super) queue: VecDeque<Batch>,
+    /// Whether the writer has to be notified of the next batch.
+    pub(super) is_writer_idle: bool,
     /// For the writer: the next segment, if it exists.
     pub(super) prepared: Option<Box<dyn Segment>>,
     /// For the allocator: the segment to create, and its length.

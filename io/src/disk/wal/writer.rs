@@ -130,7 +130,8 @@ impl Writer {
             }
             self.pending.append(&mut state.queue);
             let is_waiting = self.needs_segment && state.prepared.is_none();
-            if !self.pending.is_empty() && !is_waiting {
+            state.is_writer_idle = self.pending.is_empty() || is_waiting;
+            if !state.is_writer_idle {
                 return Task::Flush;
             }
             if self.is_confirmed {

@@ -25,6 +25,7 @@ use tracing::error;
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
 use tribune_api::keyring::KeyringOperation;
+use tribune_base::id_map::IdMap;
 use tribune_base::time::{Duration, Instant};
 use tribune_core::rpc::{self as calls, Call, CallId, Channel, Frame, IncomingId, RpcError};
 use tribune_core::{Agent, Event, Input, Output, PoolKind, RequestId, ViewVersion};
@@ -103,7 +104,7 @@ pub struct Driver<W, S, C, N: Net> {
     /// One permit for each answer that may be rendered at the same time.
     render_jobs: Arc<Semaphore>,
     /// The clients that wait for a reply.
-    clients: BTreeMap<RequestId, Client>,
+    clients: IdMap<RequestId, Client>,
     outputs: VecDeque<Output>,
     /// The version of the published view.
     version: Option<ViewVersion>,
@@ -209,7 +210,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             has_peers: false,
             edge,
             render_jobs: Arc::new(Semaphore::new(render::JOBS_MAX)),
-            clients: BTreeMap::new(),
+            clients: IdMap::default(),
             outputs: VecDeque::new(),
             version: None,
             upload: UploadShare::default(),
@@ -257,7 +258,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         loop {
             // Execute all outputs before waiting. An output that stays behind would be delayed until the
             // next input.
-            if self.execute_outputs() {
+            if self.execute_outputs(now) {
                 return Stopped::OnRequest;
             }
             let next = self.agent.poll_timeout();
@@ -478,14 +479,16 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             ToAgent::Report(input) => {
                 if let Input::Cancel(id) = &input {
-                    self.clients.remove(id);
+                    self.clients.remove(*id);
                 }
                 self.agent.handle(now, input);
             }
             ToAgent::Unchanged { clients, index } => {
                 let ids = clients.iter().map(|(id, _)| *id).collect();
                 // A client that has disconnected in the meantime has already cancelled its request.
-                self.clients.extend(clients.into_iter().filter(|(_, it)| !it.is_closed()));
+                for (id, client) in clients.into_iter().filter(|(_, it)| !it.is_closed()) {
+                    self.clients.insert(id, client);
+                }
                 self.agent.handle(now, Input::Unchanged { ids, index });
             }
             ToAgent::Stop => self.agent.handle(now, Input::Stop),
@@ -493,11 +496,11 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     }
 
     /// Executes all outputs of the agent. Returns whether the agent stops.
-    fn execute_outputs(&mut self) -> bool {
+    fn execute_outputs(&mut self, now: Instant) -> bool {
         while let Some(output) = self.agent.poll_output() {
             // The disk takes the most time, so it starts first.
             if let Output::Persist(batch) = &output {
-                self.measure(batch);
+                self.measure(now, batch);
                 self.wal.submit(raft_log::batch(batch));
             } else {
                 self.outputs.push_back(output);
@@ -518,13 +521,13 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         let mut stop = false;
         while let Some(output) = self.outputs.pop_front() {
             stop |= matches!(output, Output::Stop);
-            self.execute(output);
+            self.execute(now, output);
         }
         stop
     }
 
     /// Starts to measure how long the batch takes.
-    fn measure(&mut self, batch: &Persist) {
+    fn measure(&mut self, now: Instant, batch: &Persist) {
         self.handle
             .protection()
             .account()
@@ -534,10 +537,10 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
         if proposed.is_some() {
             self.handle.meter().count(Counter::RaftApply, batch.entries.len() as u64);
         }
-        self.raft_times.persist(self.clock.now(), batch.seq.0, proposed, self.handle.meter());
+        self.raft_times.persist(now, batch.seq.0, proposed, self.handle.meter());
     }
 
-    fn execute(&mut self, output: Output) {
+    fn execute(&mut self, now: Instant, output: Output) {
         match output {
             Output::Persist(_) => unreachable!("batches are submitted to the log first"),
             Output::Send { to, message } => {
@@ -568,7 +571,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             }
             Output::InstallSnapshot(meta) => self.snapshots.add(SnapshotTask::Install(meta)),
             Output::Reply { id, result } => self.reply(id, result),
-            Output::Render(job) => self.render(job),
+            Output::Render(job) => self.render(now, job),
             Output::SaveSnapshot { meta, snapshot } => self.save_snapshot(meta, *snapshot),
             Output::ForgetLog { through } => self.wal.forget(through),
             Output::RunCheck { run, spec, timeout } => self.run_check(run, spec, timeout),
@@ -594,6 +597,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
                 if event == Event::LogRepaired {
                     self.delete(format!("raft/wal/{}", wal::INCOMPLETE));
                 }
+                self.rpc.set_pool_size(self.agent.pool_size());
                 self.handle.meter().event(&event);
                 self.handle.observer().on_event(self.clock.now(), &event);
                 self.handle.protection().audit.on_event(&event);
@@ -614,7 +618,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
     }
 
     fn reply(&mut self, id: RequestId, result: Result<tribune_core::Reply, Error>) {
-        if let Some(client) = self.clients.remove(&id) {
+        if let Some(client) = self.clients.remove(id) {
             // This fails if the client has disconnected.
             let _ = client.send(result);
         }

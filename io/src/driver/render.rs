@@ -1,10 +1,13 @@
 //! Renders the answer of a blocking query once, and sends it to all clients that wait for it.
 
 use std::sync::Arc;
+use std::task::{Context, Waker};
 
 use tribune_api::agent::{Counter, Timer};
 use tribune_api::error::Error;
+use tribune_api::kv;
 use tribune_api::plan::Query;
+use tribune_base::time::{Duration, Instant};
 use tribune_core::{Answer, Input, RenderJob, Rendered, RequestId, View};
 
 use super::{Checks, Driver};
@@ -16,17 +19,21 @@ use crate::handle::{Client, ToAgent};
 use crate::net::Net;
 
 impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
-    /// Renders the answer for all clients that wait for it, in a task of the `edge` runtime.
-    pub(super) fn render(&mut self, job: RenderJob) {
+    /// Renders the answer for all clients that wait for it, in a task of the `edge` runtime. The current turn of the
+    /// driver has begun at `began`.
+    pub(super) fn render(&mut self, began: Instant, job: RenderJob) {
         let clients: Vec<_> = job
             .ids
             .iter()
-            .filter_map(|id| self.clients.remove(id).map(|client| (*id, client)))
+            .filter_map(|id| self.clients.remove(*id).map(|client| (*id, client)))
             .collect();
         let view = self.handle.shared().view.load_full();
         let (now, handle, messages) = (self.clock.now(), self.handle.clone(), self.messages());
         let jobs = Arc::clone(&self.render_jobs);
-        self.edge.spawn(async move {
+        // Each default read at a follower comes here. One key takes less time than the switch to another thread.
+        let is_short = matches!((&job.query, &*clients), (Query::Kv(kv::Query::One { .. }), [_]))
+            && now.since(began) < OWN_TIME_MAX;
+        let mut rendering = Box::pin(async move {
             let (mut room, mut at) = (Room::new(&handle), (view, now));
             let (turns, name) = (&handle.shared().edge.http_turns, name_of(&job.query, &at.0));
             let (rendered, _permit) = loop {
@@ -68,8 +75,16 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             room.pass_to(&mut answer);
             answer_all(clients, &answer).await;
         });
+        let _timers_of_edge = self.edge.enter();
+        let at_once = &mut Context::from_waker(Waker::noop());
+        if !is_short || rendering.as_mut().poll(at_once).is_pending() {
+            self.edge.spawn(rendering);
+        }
     }
 }
+
+/// The driver renders no answer itself after a turn has taken this long, so that large values delay no heartbeat.
+const OWN_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// The name under which a query takes its turns. `None`: it reads a single row.
 fn name_of(query: &Query, view: &View) -> Option<Name> {

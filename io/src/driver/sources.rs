@@ -24,7 +24,8 @@ impl<const N: usize> Sources<N> {
     /// The sources, which wake the task of `cx`.
     #[inline]
     pub(super) fn of(&mut self, cx: &Context<'_>) -> &[Source; N] {
-        self.0.take_if(|it| !it[0].signal.task.will_wake(cx.waker()));
+        // `will_wake` also compares tables of functions, and some builds have two copies of tokio's.
+        self.0.take_if(|it| it[0].signal.task.data() != cx.waker().data());
         self.0.get_or_insert_with(|| {
             array::from_fn(|_| {
                 let signal =

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::task::{Context, Waker};
 
 use bytes::BytesMut;
 use tokio::runtime::Handle;
@@ -23,7 +24,7 @@ use tribune_base::time::Duration;
 use tribune_core::rpc::{
     CallId, Forward, IncomingId, Peer, RESPONSE_LEN_MAX, Recipient, Reply, Request, RpcError,
 };
-use tribune_core::{Answer, Attempt, Call, Step, Tracking};
+use tribune_core::{Answer, Attempt, Call, Pieces, Step, Tracking};
 
 use crate::account::{Share, WAIT_MAX};
 use crate::edge::dns::{self, Settings};
@@ -72,24 +73,25 @@ impl ForwardedRequests {
                 self.remove(id);
             }
         }
-        let count = self.counts.entry(from).or_default();
-        if PER_AGENT_MAX <= *count {
+        if self.counts.get(&from).is_some_and(|it| PER_AGENT_MAX <= *it) {
             return responses.send(id.call, Err(RpcError::Overloaded));
         }
-        *count += 1;
         let (request, tracking) = forward.request.detach();
         let forward = Forward { request, ..forward };
-        // The agent executes changes on this thread. Planning writes of keys here saves two thread switches.
-        // Other requests can take long to parse or to render, and would delay heartbeats.
-        let is_cheap = matches!(&forward.request, Request::Http(it) if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000);
         let changes = forward.request.changes();
         let may_refuse = !changes
             && matches!(&forward.request, Request::Http(it) if !memory::is_essential(&it.path));
         let takes_turns = may_refuse
             && matches!(&forward.request, Request::Http(it) if memory::may_be_costly(&it.as_request()));
-        let runtime = if is_cheap && changes { Handle::current() } else { self.edge.clone() };
+        // This thread executes changes and sends responses, so a request for one key saves two thread switches here.
+        // Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
+        let is_short_read = |it: &http::OwnedRequest| {
+            !takes_turns && !memory::may_wait(&it.path, &it.query) && !responses.has_backlog()
+        };
+        let is_cheap = matches!(&forward.request, Request::Http(it)
+            if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000 && (changes || is_short_read(it)));
         let (agent, dns, responses) = (self.agent.clone(), self.dns.clone(), responses.clone());
-        let answer = async move {
+        let mut answer = Box::pin(async move {
             let answering = pin!(async {
                 let mut result =
                     answer(&agent, &dns, (from, &peer), (forward, tracking), wait).await;
@@ -105,8 +107,15 @@ impl ForwardedRequests {
             };
             responses.send(id.call, result);
             id
-        };
-        let task = self.tasks.spawn_on(answer, &runtime);
+        });
+        // Most reads need no task. One that has to wait gets its waker when the task first runs.
+        let at_once = &mut Context::from_waker(Waker::noop());
+        if is_cheap && !changes && answer.as_mut().poll(at_once).is_ready() {
+            return;
+        }
+        let runtime = if is_cheap { &Handle::current() } else { &self.edge };
+        let task = self.tasks.spawn_on(answer, runtime);
+        *self.counts.entry(from).or_default() += 1;
         self.running.insert(id, (from, task));
     }
 
@@ -155,16 +164,19 @@ async fn answer(
                 .await
         }
         Request::Tracked(_) => unreachable!("the tracking is detached"),
-        Request::Query(query) => answer_query(agent, &query, wait).await,
+        Request::Query(query) => Box::pin(answer_query(agent, &query, wait)).await,
         Request::Report => Box::pin(answer_report(agent, peer, None)).await,
         Request::ReportFor(token) => Box::pin(answer_report(agent, peer, Some(token))).await,
         Request::Dns(question) => {
-            let response = dns::answer_forwarded(agent, dns, *question, &recipient).await;
+            let response = Box::pin(dns::answer_forwarded(agent, dns, *question, &recipient)).await;
             return Reply::to_forward(Ok(response));
         }
     };
     let result = match answer {
-        Ok(answer) => render_all(agent, answer).await,
+        Ok(Answer { response, pieces: None }) => Ok(response),
+        Ok(Answer { response, pieces: Some(pieces) }) => {
+            Box::pin(render_all(agent, response, pieces)).await
+        }
         Err(error) => Err(error),
     };
     if let Some(it) = tracking { it.to_forward(result) } else { Reply::to_forward(result) }
@@ -286,8 +298,11 @@ async fn answer_query(
 
 /// Renders the whole body for an agent that does not fetch pieces, and yields to other tasks after each piece. Stops
 /// once the body is too long to be forwarded.
-async fn render_all(agent: &AgentHandle, answer: Answer) -> Result<Response, Error> {
-    let Answer { mut response, pieces: Some(pieces) } = answer else { return Ok(answer.response) };
+async fn render_all(
+    agent: &AgentHandle,
+    mut response: Response,
+    pieces: Pieces,
+) -> Result<Response, Error> {
     let account = agent.protection().account();
     let (mut body, mut share) = (BytesMut::new(), account.record(Purpose::Answers, 0));
     for piece in pieces {

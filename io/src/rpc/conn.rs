@@ -1,7 +1,7 @@
 //! An outgoing connection to another agent. It carries requests and messages to the peer, and responses
 //! back. It is opened when there is a frame to send.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,13 +11,15 @@ use bytes::BytesMut;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use tribune_base::cbor;
+use tribune_base::id_map::IdMap;
 use tribune_base::rng::Rng;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Group, Peer, Reply, Role, RpcError};
 
+use super::alarm::Alarm;
 use super::duplex::{Duplex, Progress};
 use super::frame;
 use super::handshake::{Policy, Remote, Session};
@@ -40,7 +42,7 @@ pub(super) struct Conn<N> {
     /// Frames that were taken from `queue` and are not sent yet.
     waiting: VecDeque<Queued>,
     /// Requests that were sent and have no response yet, and whether each is a poll.
-    pending: BTreeMap<CallId, bool>,
+    pending: IdMap<CallId, bool>,
     /// Whether the peer has promised in the last handshake to answer probes.
     pub(super) answers_probes: Arc<AtomicBool>,
     /// Whether any handshake has succeeded.
@@ -75,7 +77,7 @@ impl<N: Net> Conn<N> {
         (queue, results): (mpsc::Receiver<Queued>, mpsc::UnboundedSender<CallResult>),
         rng: Rng,
     ) -> Self {
-        let (waiting, pending) = (VecDeque::new(), BTreeMap::new());
+        let (waiting, pending) = (VecDeque::new(), IdMap::default());
         Self {
             net,
             rpc,
@@ -146,7 +148,7 @@ impl<N: Net> Conn<N> {
     }
 
     fn fail_pending(&mut self) {
-        for id in std::mem::take(&mut self.pending).into_keys() {
+        for id in std::mem::take(&mut self.pending).keys_where(|_| true) {
             self.report(id, RpcError::ConnectionLost);
         }
     }
@@ -237,7 +239,8 @@ impl<N: Net> Conn<N> {
     /// The longest time without a frame while responses are expected.
     fn keepalive_max(&self, probes: bool) -> Duration {
         let max = self.rpc.0.limits.keepalive_max;
-        let is_urgent = probes && self.pending.values().any(|is_poll| !is_poll);
+        let is_pool_small = self.rpc.0.is_pool_small.load(Ordering::Relaxed);
+        let is_urgent = probes && (is_pool_small || self.pending.any(|is_poll| !is_poll));
         if is_urgent { max.min(URGENT_KEEPALIVE) } else { max }
     }
 
@@ -273,7 +276,7 @@ impl<N: Net> Conn<N> {
         let may_probe =
             self.rpc.0.probes.load(Ordering::Relaxed) && remote.preamble.answers_probes();
         // The task that probes the silent peer, and ends to give it up.
-        let mut probing = JoinSet::new();
+        let (mut probing, mut alarm) = (JoinSet::new(), Alarm::default());
         loop {
             match self.receive(&mut duplex.incoming, remote, &account) {
                 Ok(true) => account.let_arrivals_pass().await,
@@ -320,7 +323,7 @@ impl<N: Net> Conn<N> {
                     let Some(frame) = frame else { return Ended::Done };
                     self.waiting.push_back(frame);
                 }
-                () = sleep_until(deadline), if probing.is_empty() => match silent_since {
+                () = alarm.at(deadline), if probing.is_empty() => match silent_since {
                     Some(_) if probes => {
                         let (net, address) = (self.net.clone(), Arc::clone(&self.address));
                         probing.spawn(probe::outwait(net, address, self.patience()));
@@ -349,7 +352,7 @@ impl<N: Net> Conn<N> {
                     if let Ok(Reply::Response(response)) = &mut result {
                         is_long |= account.on_arrival(&mut response.body);
                     }
-                    if self.pending.remove(&id).is_some() {
+                    if self.pending.remove(id).is_some() {
                         // Only the handshake of a server tells this agent that it is evicted.
                         let result = result.map_err(|it| {
                             if it == RpcError::Evicted { RpcError::Denied } else { it }
@@ -380,7 +383,7 @@ impl<N: Net> Conn<N> {
             }
             match queued.kind {
                 Kind::Request(id) => _ = self.pending.insert(id, queued.is_poll),
-                Kind::Cancel(id) => _ = self.pending.remove(&id),
+                Kind::Cancel(id) => _ = self.pending.remove(id),
                 Kind::Message if queued.is_late(now, &limits) => {
                     self.rpc.counts().dropped_late.add(1);
                     continue;

@@ -43,8 +43,8 @@
 //! detect that a peer has crashed.
 //!
 //! [With probes](Rpc::with_probes), a dialer that waits for responses asks a silent server for a sign of life
-//! instead, if the server's preamble promises one. It also sends its keepalives more often, unless it waits only
-//! for a poll, as thousands of idle agents do.
+//! instead, if the server's preamble promises one. It also sends its keepalives more often, unless it is one of
+//! thousands of agents and waits only for a poll.
 //!
 //! # Damaged and malicious input
 //!
@@ -59,6 +59,7 @@
 //! Every queue and every wait has a limit in [`Limits`]. Messages that exceed a limit are dropped and counted
 //! in [`Counts`].
 
+mod alarm;
 mod budget;
 mod conn;
 mod duplex;
@@ -114,6 +115,8 @@ struct Shared {
     refusals: refusal::Refusals,
     /// Whether connections probe a server that owes an answer.
     probes: AtomicBool,
+    /// Whether the servers have so few agents that each can send frequent keepalives.
+    is_pool_small: AtomicBool,
 }
 
 impl Rpc {
@@ -132,6 +135,7 @@ impl Rpc {
             protection,
             refusals,
             probes: AtomicBool::new(false),
+            is_pool_small: AtomicBool::new(false),
         }))
     }
 
@@ -140,6 +144,11 @@ impl Rpc {
     pub fn with_probes(self, probes: bool) -> Self {
         self.0.probes.store(probes, Ordering::Relaxed);
         self
+    }
+
+    /// Sets the number of agents in this datacenter.
+    pub(crate) fn set_pool_size(&self, members: usize) {
+        self.0.is_pool_small.store(members <= SMALL_POOL_MAX, Ordering::Relaxed);
     }
 
     /// Changes the settings of TLS, also for existing connections.
@@ -192,6 +201,9 @@ impl Rpc {
         &self.0.counts
     }
 }
+
+/// The most agents that all send frequent keepalives. A server then gets up to 2,000 in a second.
+const SMALL_POOL_MAX: usize = 1_000;
 
 /// The limits of connections between agents.
 #[derive(Clone, Copy, Debug)]

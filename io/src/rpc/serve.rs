@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 use tribune_api::memory::{self, CONNECTION_LEN, Purpose, Rank};
 use tribune_base::cbor;
@@ -17,6 +17,7 @@ use tribune_base::id::ServerId;
 use tribune_base::time::Duration;
 use tribune_core::rpc::{CallId, Channel, Frame, Peer, Reply, RpcError};
 
+use super::alarm::Alarm;
 use super::budget::{Budget, Reserved};
 use super::duplex::{Duplex, Progress, READ_LEN};
 use super::frame::{self, FrameError, Payload};
@@ -137,6 +138,11 @@ impl Responses {
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
         // This fails if the connection is closed.
         let _ = self.queue.send(Queued::Payload(payload, share.unwrap_or_default()));
+    }
+
+    /// Whether more responses wait than a read of the peer takes.
+    pub(crate) fn has_backlog(&self) -> bool {
+        READ_LEN < self.waiting.load(Ordering::Relaxed)
     }
 
     /// Waits until all responses are written, or the connection is closed.
@@ -288,7 +294,7 @@ impl Server {
         };
         let mut sending = Sending::default();
         let mut arriving = Arriving::default();
-        let mut timers = Timers::new(limits);
+        let (mut timers, mut alarm) = (Timers::new(limits), Alarm::default());
         let mut rechecked = pin!(self.rpc.rechecked(remote.clone()));
         loop {
             let before = duplex.incoming.len();
@@ -332,7 +338,7 @@ impl Server {
                 Some(queued) = queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
                     sending.begin(queued, &mut duplex.outgoing, &responses);
                 }
-                () = sleep_until(timers.next(&arriving)) => timers.check(&arriving)?,
+                () = alarm.at(timers.next(&arriving)) => timers.check(&arriving)?,
             }
         }
     }

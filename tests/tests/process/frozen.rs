@@ -14,6 +14,7 @@ use tribune_tests::in_both_modes;
 in_both_modes!(
     a_frozen_leader_is_found_unreachable_and_replaced,
     a_blocking_query_leaves_a_frozen_server,
+    a_view_leaves_a_frozen_server,
     #[cfg_attr(lacks = "strace", ignore = "needs strace, and the right to attach it")]
     a_leader_whose_main_thread_is_busy_keeps_its_followers_and_its_calls,
 );
@@ -31,10 +32,18 @@ fn a_frozen_leader_is_found_unreachable_and_replaced(mode: Mode) {
 }
 
 fn a_blocking_query_leaves_a_frozen_server(mode: Mode) {
+    watch_while_the_server_freezes(mode, "/v1/kv/a?raw");
+}
+
+fn a_view_leaves_a_frozen_server(mode: Mode) {
+    watch_while_the_server_freezes(mode, "/v1/kv/a?raw&stale");
+}
+
+fn watch_while_the_server_freezes(mode: Mode, path: &str) {
     let all = Datacenter::start_with(mode, patient);
     let (leader, server) = (all.leader(), all.server_of_client());
     assert_eq!(all.client.put("/v1/kv/a", "old").text(), "true");
-    let path = format!("/v1/kv/a?raw&index={}", all.client.get("/v1/kv/a").index());
+    let path = format!("{path}&index={}", all.client.get(path).index());
     thread::scope(|scope| {
         let query = scope.spawn(|| all.client.get(&path));
         sleep(Duration::from_millis(550));

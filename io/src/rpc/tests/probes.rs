@@ -85,10 +85,25 @@ async fn probes_are_answered_while_other_connections_exceed_the_limit() {
 
 #[tokio::test]
 async fn a_call_that_blocks_leaves_a_server_that_freezes_later() {
+    assert_eq!(seconds_until_left(&propose(1, 10), 5_000).await, 1);
+}
+
+#[tokio::test]
+async fn a_poll_leaves_it_as_soon_in_a_small_pool() {
+    assert_eq!(seconds_until_left(&request(1, Call::Poll(Box::default())), 1_000).await, 1);
+}
+
+#[tokio::test]
+async fn a_poll_in_a_large_pool_has_few_keepalives() {
+    assert_eq!(seconds_until_left(&request(1, Call::Poll(Box::default())), 1_001).await, 6);
+}
+
+/// Calls a server that confirms the call and then freezes.
+async fn seconds_until_left(call: &Frame, members: usize) -> u64 {
     ignore_stalls();
     let ((port, to), (mut pool, rpc, mut results)) = (port(true).await, pool(Limits::default()));
-    let _rpc = rpc.with_probes(true);
-    send_to(&mut pool, &to, &propose(1, 10));
+    rpc.with_probes(true).set_pool_size(members);
+    send_to(&mut pool, &to, call);
     let ((mut stream, _), mut bytes) = (port.accept().await.unwrap(), BytesMut::new());
     stream.write_all(&preamble().answering_probes().encode()).await.unwrap();
     Preamble::read(&mut stream, &mut bytes).await.unwrap();
@@ -96,5 +111,5 @@ async fn a_call_that_blocks_leaves_a_server_that_freezes_later() {
     frame::write(&mut stream, &cbor::encode(&Frame::Keepalive)).await.unwrap();
     let start = Instant::now();
     assert_eq!(result(&mut results).await, (CallId(1), Err(RpcError::ConnectionLost)));
-    assert_eq!(start.elapsed().as_secs(), 1);
+    start.elapsed().as_secs()
 }

@@ -9,11 +9,13 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, mem, thread};
 
-use tribune_tests::agent::{Agent, WAIT_MAX, eventually, parse};
+use tribune_tests::agent::{Agent, WAIT_MAX, eventually, parse, root};
 use tribune_tests::secure::secret;
 
 fn main() {
-    assert!(env::var_os("TRIBUNE_BINARY").is_some(), "set TRIBUNE_BINARY to an optimised build");
+    if env::var_os("TRIBUNE_BINARY").is_none() {
+        return build_and_measure();
+    }
     let words: Vec<_> = env::args().skip(1).filter(|it| !it.starts_with('-')).collect();
     let is_wanted = |name| words.is_empty() || words.iter().any(|it| it == name);
     if is_wanted("open") {
@@ -43,6 +45,17 @@ fn main() {
         measure("client", &client);
         assert_eq!(leader.get("/v1/status/leader").json(), leader.server.to_string());
     }
+}
+
+/// Builds the binary as for a package, and runs this program again with it.
+fn build_and_measure() {
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--profile=dist", "-p", "tribune-server"]).current_dir(root());
+    assert!(build.status().unwrap().success(), "the binary does not build");
+    let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("dist").join("tribune");
+    let mut again = Command::new(env::current_exe().unwrap());
+    again.args(env::args_os().skip(1)).env("TRIBUNE_BINARY", binary);
+    assert!(again.status().unwrap().success(), "the benchmark has failed");
 }
 
 /// Starts the first server of a secure cluster.

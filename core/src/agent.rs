@@ -223,8 +223,7 @@ impl Agent {
         membership.handle_timeout(cx);
         self.claims.handle_timeout(cx, membership);
         cx.handle_timeout();
-        for id in cx.pending.overdue(now) {
-            let pending = cx.pending.take(id).expect("a deadline belongs to a request");
+        while let Some((id, pending)) = cx.pending.take_overdue(now) {
             if local.save_error.is_none() && pending.waits_for_disk(local.services(), now) {
                 cx.pending.wait(id, pending, now + cx.config().settle_max);
             } else {

@@ -445,11 +445,10 @@ impl Cx {
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
-        let pending = self.pending.poll_timeout().unwrap_or(Instant::NEVER);
         self.calls
             .poll_timeout()
             .min(self.directory.poll_timeout())
-            .min(pending)
+            .min(self.pending.poll_timeout())
             .min(self.own_writes.as_ref().map_or(Instant::NEVER, OwnWrites::poll_timeout))
             .min(self.tolerated.poll_timeout())
     }

@@ -52,6 +52,7 @@ mod call;
 mod client;
 pub mod config;
 mod cx;
+mod deadlines;
 pub mod event;
 mod formats;
 pub mod input;

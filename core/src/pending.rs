@@ -1,7 +1,5 @@
 //! Requests that the agent has not replied to. Each gets exactly one reply.
 
-use std::collections::BTreeSet;
-
 use tribune_api::acl::Mode;
 use tribune_api::agent::{AgentCall, ServiceRead};
 use tribune_api::error::Error;
@@ -15,6 +13,7 @@ use tribune_base::time::Instant;
 use tribune_local::{ChangeSeq, LocalServices, SyncId};
 use tribune_state::receipt::Mark;
 
+use crate::deadlines::Deadlines;
 use crate::reply::{Reply, Restart};
 use crate::rpc::IncomingId;
 
@@ -194,7 +193,7 @@ pub(crate) struct PendingRequests {
     /// What each request waits for, and its deadline. The map has spare places, so the values are boxed.
     pending: IdMap<RequestId, (Box<Pending>, Instant)>,
     /// Invariant: exactly the deadlines of `pending` that are not [`Instant::NEVER`].
-    deadlines: BTreeSet<(Instant, RequestId)>,
+    deadlines: Deadlines<RequestId>,
     /// How many requests wait for `Pending::Apply`. With this, a commit costs nothing while there are none.
     applying: usize,
     /// How many requests wait for this agent's own services.
@@ -208,7 +207,7 @@ impl PendingRequests {
         let before = self.pending.insert(id, (Box::new(pending), deadline));
         assert!(before.is_none(), "{id:?} waits for two things");
         if deadline != Instant::NEVER {
-            self.deadlines.insert((deadline, id));
+            self.deadlines.insert(deadline, id);
         }
     }
 
@@ -233,7 +232,7 @@ impl PendingRequests {
     pub(crate) fn take(&mut self, id: RequestId) -> Option<Pending> {
         let (pending, deadline) = self.pending.remove(id)?;
         if deadline != Instant::NEVER {
-            self.deadlines.remove(&(deadline, id));
+            self.deadlines.remove(deadline, id);
         }
         self.count(&pending, -1);
         Some(*pending)
@@ -318,13 +317,14 @@ impl PendingRequests {
         self.waiting(|it| matches!(it, Pending::Change(_))).len()
     }
 
-    /// The requests whose deadline has passed.
-    pub(crate) fn overdue(&self, now: Instant) -> Vec<RequestId> {
-        self.deadlines.iter().take_while(|(at, _)| *at <= now).map(|(_, id)| *id).collect()
+    /// Removes the first request whose deadline has passed.
+    pub(crate) fn take_overdue(&mut self, now: Instant) -> Option<(RequestId, Pending)> {
+        let id = self.deadlines.first_due(now)?;
+        Some((id, self.take(id).expect("a deadline belongs to a request")))
     }
 
     /// The earliest deadline.
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at)
+    pub(crate) fn poll_timeout(&self) -> Instant {
+        self.deadlines.first()
     }
 }

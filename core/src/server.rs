@@ -562,6 +562,7 @@ impl Server {
         let restored_at = self.replica.view().restored_at();
         let (had_acl, revised) =
             (self.replica.view().has_acl(), self.replica.view().acl_status().revised);
+        let answer_max = cx.config().context.limits.doubled().answer;
         for entry in entries {
             self.replica.advance(entry.id.index);
             match entry.payload {
@@ -570,7 +571,7 @@ impl Server {
                     let proposer = proposed.as_ref().map(|it| it.proposer);
                     let kept = proposed.and_then(|it| Some((it.envelope, it.entry?)));
                     // Only a proposer needs the rows of a transaction. They may have grown since its admission.
-                    let results = proposer.map(|_| cx.config().context.limits.doubled().answer);
+                    let results = proposer.map(|_| answer_max);
                     let (fate, applied) = self.replica.apply(entry.id, (&commands, kept), results);
                     for topic in &applied.touched {
                         self.reads.on_change(cx, &self.replica, topic);

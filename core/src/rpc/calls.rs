@@ -18,6 +18,7 @@ use tribune_local::SyncId;
 use super::directory::{LAG_MAX, ServerDirectory};
 use super::{Call, CallId, Forward, Reply, Request, RpcError};
 use crate::client::tokens;
+use crate::deadlines::Deadlines;
 use crate::output::Output;
 use crate::pending::{Proposer, RequestId};
 use crate::pool_kind::PoolKind;
@@ -27,7 +28,7 @@ use crate::pool_kind::PoolKind;
 pub(crate) struct Calls {
     pending: IdMap<CallId, Box<PendingCall>>,
     /// Invariant: for each pending call, when it is retried or fails.
-    deadlines: BTreeSet<(Instant, CallId)>,
+    deadlines: Deadlines<CallId>,
     /// Invariant: the pending calls whose result goes to a client.
     of_clients: IdMap<RequestId, CallId>,
     last_id: u64,
@@ -121,7 +122,7 @@ impl Calls {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             pending: IdMap::default(),
-            deadlines: BTreeSet::new(),
+            deadlines: Deadlines::default(),
             of_clients: IdMap::default(),
             last_id: 0,
             rng: Rng::stream(seed, "calls"),
@@ -268,9 +269,7 @@ impl Calls {
 
     /// Retries the calls whose pause has ended, and fails those whose deadline has passed.
     pub(crate) fn handle_timeout(&mut self, now: Instant, servers: &mut ServerDirectory) {
-        while let Some((at, id)) = self.deadlines.first().copied()
-            && at <= now
-        {
+        while let Some(id) = self.deadlines.first_due(now) {
             let pending = self.remove(id).expect("a deadline belongs to a pending call");
             if now < pending.deadline {
                 self.send(now, servers, pending);
@@ -290,7 +289,7 @@ impl Calls {
     }
 
     pub(crate) fn poll_timeout(&self) -> Instant {
-        self.deadlines.first().map_or(Instant::NEVER, |(at, _)| *at)
+        self.deadlines.first()
     }
 
     pub(crate) fn has_result(&self) -> bool {
@@ -369,7 +368,7 @@ impl Calls {
         if let Some(client) = pending.origin.client() {
             self.of_clients.insert(client, id);
         }
-        self.deadlines.insert((pending.wake_at(), id));
+        self.deadlines.insert(pending.wake_at(), id);
         self.pending.insert(id, pending);
     }
 
@@ -392,7 +391,7 @@ impl Calls {
 
     fn remove(&mut self, id: CallId) -> Option<Box<PendingCall>> {
         let pending = self.pending.remove(id)?;
-        self.deadlines.remove(&(pending.wake_at(), id));
+        self.deadlines.remove(pending.wake_at(), id);
         if let Some(client) = pending.origin.client() {
             self.of_clients.remove(client);
         }

@@ -119,7 +119,17 @@ impl Quota {
 
 /// About how much an entry adds if all its rows are new. This is much faster than a [`trial`].
 fn estimate(state: &Snapshot, entry: &Entry) -> usize {
-    entry.commands.iter().filter(|it| !is_exempt(state, it)).map(|it| 2 * size::of_row(it)).sum()
+    let size = |command: &Command| {
+        if let Command::Kv(
+            kv::Command::Set { key, value, .. } | kv::Command::Cas { key, value, .. },
+        ) = command
+        {
+            size::ROW + size::of_key(key, value)
+        } else {
+            size::of_row(command)
+        }
+    };
+    entry.commands.iter().filter(|it| !is_exempt(state, it)).map(|it| 2 * size(it)).sum()
 }
 
 fn trial(state: &Snapshot, entry: &Entry) -> usize {

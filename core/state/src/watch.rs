@@ -73,6 +73,7 @@ impl Watches {
     pub fn touch(&mut self, changed: &ChangedTopic) -> Vec<WatchId> {
         let mut woken = Vec::new();
         match changed {
+            _ if self.parked.is_empty() => {}
             ChangedTopic::Topic(topic) => {
                 woken.extend(self.by_topic.remove(topic).into_iter().flatten());
             }

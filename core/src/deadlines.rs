@@ -61,7 +61,7 @@ fn deadlines_pass_in_the_order_of_a_sorted_set() {
     let (mut deadlines, mut sorted) = (Deadlines::default(), BTreeSet::new());
     for id in 0..6_000_u64 {
         let jitter = if id < 3_000 { 1 } else { 5_000 };
-        let at = Instant::START + Duration::from_millis(id / 2 + rng.below(jitter));
+        let at = Instant::START + Duration::from_millis(1 + id / 2 + rng.below(jitter));
         deadlines.insert(at, id);
         sorted.insert((at, id));
         if id % 3 == 0 {
@@ -72,10 +72,7 @@ fn deadlines_pass_in_the_order_of_a_sorted_set() {
     }
     for (at, id) in sorted {
         assert_eq!((deadlines.first(), deadlines.first_due(at)), (at, Some(id)));
-        assert_eq!(
-            deadlines.first_due(at - Duration::from_nanos(1)).filter(|_| at != Instant::START),
-            None
-        );
+        assert_eq!(deadlines.first_due(at - Duration::from_nanos(1)), None);
         deadlines.remove(at, id);
     }
     assert_eq!(deadlines.first(), Instant::NEVER);

@@ -227,6 +227,8 @@ impl OwnWrite {
                 *result = Err(doubt);
                 return None;
             }
+            // The next inquiry waits for the new leader, so it needs no pause.
+            (doubt @ Some(_), Err(Error::LeadershipLost)) => self.doubt = doubt,
             (Some(doubt), Err(_)) => {
                 self.doubt = Some(doubt);
                 return Some(INQUIRY_PAUSE);
@@ -264,3 +266,21 @@ impl Original {
 
 /// The pause after an inquiry that has failed.
 const INQUIRY_PAUSE: Duration = Duration::from_millis(100);
+
+#[test]
+fn an_inquiry_pauses_after_an_error_but_not_after_a_change_of_leader() {
+    let (mut writes, now) = (OwnWrites::new(Uuid(1)), (Instant::START, WallTime(0)));
+    let (mut id, write) =
+        (RequestId(1), inquiry::entry(tribune_api::plan::WriteAnswer::Bool, false));
+    writes.begin(id, write, (now.1, Instant::NEVER));
+    for error in [Error::ServerLost, Error::LeadershipLost] {
+        assert_eq!(writes.on_result(now, id, &mut Err(error)), None);
+        let Some(Next::Execute(next, Call::Tracked(_, mark))) = writes.poll(now) else {
+            panic!("no call follows at once")
+        };
+        assert!(mark.is_inquiry);
+        id = next;
+    }
+    assert_eq!(writes.on_result(now, id, &mut Err(Error::Overloaded)), None);
+    assert_eq!(writes.poll_timeout(), Instant::START + INQUIRY_PAUSE);
+}

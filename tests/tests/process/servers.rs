@@ -113,6 +113,10 @@ fn servers_replace_one_that_is_dead_and_one_that_has_lost_its_disk(mode: Mode) {
         listed.contains(id.trim()) && peers(&all.client) == running(&all)
     });
 
+    // The list has the vote before the change is committed, and until then the cluster survives no failure. The change
+    // has two entries, and each write commits one.
+    (0..2).for_each(|it| assert_eq!(all.client.put("/v1/kv/voted", it.to_string()).text(), "true"));
+
     // Each further write needs a new server.
     let leader = all.leader();
     all.servers[leader].kill();

@@ -1,7 +1,6 @@
 //! An outgoing connection to another agent. It carries requests and messages to the peer, and responses
 //! back. It is opened when there is a frame to send.
 
-use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use super::alarm::Alarm;
 use super::duplex::{Duplex, Progress};
 use super::frame;
 use super::handshake::{Policy, Remote, Session};
+use super::outbox::Outbox;
 use super::pool::{CallResult, Kind, Queued};
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::{Limits, Rpc, probe};
@@ -40,7 +40,7 @@ pub(super) struct Conn<N> {
     queue: mpsc::Receiver<Queued>,
     results: mpsc::UnboundedSender<CallResult>,
     /// Frames that were taken from `queue` and are not sent yet.
-    waiting: VecDeque<Queued>,
+    waiting: Outbox<Queued>,
     /// Requests that were sent and have no response yet, and whether each is a poll.
     pending: IdMap<CallId, bool>,
     /// Whether the peer has promised in the last handshake to answer probes.
@@ -77,7 +77,7 @@ impl<N: Net> Conn<N> {
         (queue, results): (mpsc::Receiver<Queued>, mpsc::UnboundedSender<CallResult>),
         rng: Rng,
     ) -> Self {
-        let (waiting, pending) = (VecDeque::new(), IdMap::default());
+        let (waiting, pending) = (Outbox::default(), IdMap::default());
         Self {
             net,
             rpc,
@@ -100,9 +100,9 @@ impl<N: Net> Conn<N> {
     pub(super) async fn run(mut self) {
         let mut failures = 0;
         loop {
-            if self.waiting.is_empty() {
+            if self.waiting.len() == 0 {
                 let Some(first) = self.queue.recv().await else { return };
-                self.waiting.push_back(first);
+                self.add(first);
             }
             match self.connect().await {
                 Ok(Session { stream, incoming, remote }) => {
@@ -321,7 +321,7 @@ impl<N: Net> Conn<N> {
                 }
                 frame = self.queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
                     let Some(frame) = frame else { return Ended::Done };
-                    self.waiting.push_back(frame);
+                    self.add(frame);
                 }
                 () = alarm.at(deadline), if probing.is_empty() => match silent_since {
                     Some(_) if probes => {
@@ -371,13 +371,35 @@ impl<N: Net> Conn<N> {
         Ok(is_long)
     }
 
+    fn add(&mut self, queued: Queued) {
+        let len = queued.payload.len();
+        match queued.kind {
+            Kind::Request(_) if self.channel != Channel::Control && !queued.is_poll => {
+                self.waiting.push(len, queued);
+            }
+            // The cancellation would pass its request.
+            Kind::Cancel(id)
+                if self.waiting.remove_long(|it| it.kind == Kind::Request(id)).is_some() => {}
+            Kind::Request(_) | Kind::Cancel(_) | Kind::Message => {
+                self.waiting.push_in_order(len, queued);
+            }
+        }
+    }
+
+    fn take_queued(&mut self) {
+        for _ in self.waiting.len()..self.rpc.0.limits.queue_len_max {
+            let Ok(queued) = self.queue.try_recv() else { return };
+            self.add(queued);
+        }
+    }
+
     /// Moves waiting frames to `outgoing`, up to a limit. Returns whether there were any.
     fn fill(&mut self, outgoing: &mut BytesMut, peer: &Peer) -> bool {
         let (limits, now) = (self.rpc.0.limits, Instant::now());
         let mut filled = false;
+        self.take_queued();
         while outgoing.is_empty() || outgoing.len() < limits.write_len_max {
-            let next = self.waiting.pop_front().or_else(|| self.queue.try_recv().ok());
-            let Some(mut queued) = next else { break };
+            let Some(mut queued) = self.waiting.pop() else { break };
             if !self.may_receive(peer, &queued) {
                 continue;
             }
@@ -417,15 +439,14 @@ impl<N: Net> Conn<N> {
     /// Reports why the waiting requests are not sent, so that their callers can try another agent.
     fn fail_requests(&mut self, reason: RpcError) {
         while let Ok(queued) = self.queue.try_recv() {
-            self.waiting.push_back(queued);
+            self.add(queued);
         }
-        for queued in std::mem::take(&mut self.waiting) {
-            match queued.kind {
-                Kind::Request(id) => self.report(id, reason),
-                Kind::Cancel(_) => {}
-                Kind::Message => self.waiting.push_back(queued),
+        for queued in self.waiting.iter() {
+            if let Kind::Request(id) = queued.kind {
+                self.report(id, reason);
             }
         }
+        self.waiting.retain(|it| it.kind == Kind::Message);
     }
 
     /// Drops messages that have waited for too long, because newer ones have replaced them.

@@ -9,7 +9,8 @@
 //! An agent opens a connection when it has a frame to send, and the responses to its calls return over
 //! the same connection. So the caller knows which calls are lost when the connection breaks, and the other
 //! agent knows which results are no longer needed. There are up to three connections to a peer, one for
-//! each [`Channel`](tribune_core::rpc::Channel), so that a long message does not delay a heartbeat.
+//! each [`Channel`](tribune_core::rpc::Channel), so that a long message does not delay a heartbeat. On a full connection,
+//! short calls and responses pass long ones. Messages, polls and all frames to the control channel stay in order.
 //!
 //! # The format
 //!
@@ -65,6 +66,7 @@ mod conn;
 mod duplex;
 pub mod frame;
 mod handshake;
+mod outbox;
 mod pool;
 pub mod preamble;
 mod probe;

@@ -22,6 +22,7 @@ use super::budget::{Budget, Reserved};
 use super::duplex::{Duplex, Progress, READ_LEN};
 use super::frame::{self, FrameError, Payload};
 use super::handshake::{Accepted, Remote, Session};
+use super::outbox::Outbox;
 use super::preamble::{HandshakeError, HandshakeRefusal};
 use super::strangers::Strangers;
 use super::{Limits, Rpc};
@@ -67,8 +68,8 @@ pub struct Responses {
 /// An item in the queue of a connection.
 #[derive(Debug)]
 enum Queued {
-    Payload(Payload, Option<Share>),
-    /// Requests a confirmation when all earlier payloads are written.
+    Response(CallId, Payload, Option<Share>),
+    /// Requests a confirmation when all responses are written.
     Flush(oneshot::Sender<()>),
 }
 
@@ -137,7 +138,7 @@ impl Responses {
         }
         self.waiting.fetch_add(payload.len(), Ordering::Relaxed);
         // This fails if the connection is closed.
-        let _ = self.queue.send(Queued::Payload(payload, share.unwrap_or_default()));
+        let _ = self.queue.send(Queued::Response(id, payload, share.unwrap_or_default()));
     }
 
     /// Whether more responses wait than a read of the peer takes.
@@ -303,17 +304,15 @@ impl Server {
                 return Err(Ended::Outside);
             }
             arriving.update(&self.budget, ip, &duplex.incoming, before, limits)?;
+            std::iter::from_fn(|| queue.try_recv().ok()).for_each(|it| sending.add(it));
+            frames.iter().for_each(|it| sending.on_frame(it, &responses));
             if !frames.is_empty() {
                 let (from, peer, responses) =
                     (remote.preamble.server, remote.peer.clone(), responses.clone());
                 let received = Received::Frames { connection, from, peer, frames, responses };
                 self.received.send(received).await.map_err(|_| Ended::Stopped)?;
             }
-            while sending.fill(&mut duplex.outgoing, limits.write_len_max)
-                && let Ok(queued) = queue.try_recv()
-            {
-                sending.begin(queued, &mut duplex.outgoing, &responses);
-            }
+            sending.fill(&mut duplex.outgoing, limits.write_len_max, &responses);
             if duplex.outgoing.is_empty()
                 && let Some(written) = sending.flush.take()
             {
@@ -335,9 +334,7 @@ impl Server {
                     Progress::Read => timers.on_read(),
                     Progress::Closed => return Err(Ended::Closed),
                 },
-                Some(queued) = queue.recv(), if duplex.outgoing.len() < limits.write_len_max => {
-                    sending.begin(queued, &mut duplex.outgoing, &responses);
-                }
+                Some(queued) = queue.recv() => sending.add(queued),
                 () = alarm.at(timers.next(&arriving)) => timers.check(&arriving)?,
             }
         }
@@ -394,30 +391,40 @@ impl Server {
 /// What a connection has taken from its queue. A long payload is copied part by part, so that it exists only once.
 #[derive(Default)]
 struct Sending {
+    waiting: Outbox<(CallId, Payload, Option<Share>)>,
     /// The part of a payload that is not in the buffer yet.
     rest: Option<(Payload, Option<Share>)>,
     flush: Option<oneshot::Sender<()>>,
 }
 
 impl Sending {
-    /// Call this only after [`fill`](Self::fill) has returned true.
-    fn begin(&mut self, queued: Queued, outgoing: &mut BytesMut, responses: &Responses) {
+    fn add(&mut self, queued: Queued) {
         match queued {
-            Queued::Payload(payload, share) => {
-                responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
-                payload.put_header(outgoing);
-                self.rest = Some((payload, share));
-            }
+            Queued::Response(id, it, share) => self.waiting.push(it.len(), (id, it, share)),
             Queued::Flush(it) => self.flush = Some(it),
         }
     }
 
-    /// Fills `outgoing` until it has `len_max` bytes. Returns whether there is room for the next payload.
-    fn fill(&mut self, outgoing: &mut BytesMut, len_max: usize) -> bool {
-        while outgoing.len() < len_max && self.rest.is_some() {
+    /// Drops a response that the caller has given up. On a full link, it would make the next ones late too.
+    fn on_frame(&mut self, frame: &Frame, responses: &Responses) {
+        if let Frame::Cancel(id) = frame
+            && let Some((_, payload, _)) = self.waiting.remove_long(|it| it.0 == *id)
+        {
+            responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
+        }
+    }
+
+    /// Fills `outgoing` until it has `len_max` bytes.
+    fn fill(&mut self, outgoing: &mut BytesMut, len_max: usize, responses: &Responses) {
+        while outgoing.len() < len_max {
+            if self.rest.is_none() {
+                let Some((_, payload, share)) = self.waiting.pop() else { return };
+                responses.waiting.fetch_sub(payload.len(), Ordering::Relaxed);
+                payload.put_header(outgoing);
+                self.rest = Some((payload, share));
+            }
             self.rest.take_if(|it| it.0.put_part(outgoing));
         }
-        outgoing.len() < len_max
     }
 }
 

@@ -213,6 +213,50 @@ async fn responses_return_in_any_order_over_the_same_connection() {
     }
 }
 
+#[tokio::test]
+async fn a_short_call_passes_long_ones_in_both_directions() {
+    let mut peer = Listener::start(Limits::default()).await;
+    let (mut pool, _, mut results) = pool(Limits::default());
+    let len = |id| if id == 60 { 10 } else { 500_000 };
+    (1..=60).for_each(|id| send(&mut pool, &peer, &exchange(id, len(id))));
+    assert_eq!(peer.receive(60).await[0], exchange(60, 10));
+    (1..=60).for_each(|id| peer.respond(id, reply(len(id))));
+    assert_eq!(result(&mut results).await, (CallId(60), reply(10)));
+    for id in 1..60 {
+        assert_eq!(result(&mut results).await.0, CallId(id));
+    }
+}
+
+#[tokio::test]
+async fn long_requests_and_responses_are_not_sent_once_they_are_cancelled() {
+    let mut peer = Listener::start(Limits::default()).await;
+    let (mut pool, ..) = pool(Limits::default());
+    send(&mut pool, &peer, &exchange(1, 500_000));
+    pool.send(&peer.address(), Channel::Bulk, &Frame::Cancel(CallId(1)));
+    send(&mut pool, &peer, &exchange(2, 500_000));
+    assert_eq!(peer.receive(1).await, [exchange(2, 500_000)]);
+
+    let mut bytes = BytesMut::from(&Preamble::new(ServerId(1), "dc1").encode()[..]);
+    frame::put(&cbor::encode(&exchange(1, 10)), &mut bytes);
+    let mut stream = dial(peer.addr, &bytes).await;
+    peer.receive(1).await;
+    (1..=100).for_each(|id| peer.respond(id, reply(1 << 20)));
+    bytes.clear();
+    (1..100).for_each(|id| frame::put(&cbor::encode(&Frame::Cancel(CallId(id))), &mut bytes));
+    stream.write_all(&bytes).await.unwrap();
+    peer.receive(99).await;
+    stream.read_exact(&mut [0; MAGIC.len()]).await.unwrap();
+    let (mut incoming, mut count) = (BytesMut::new(), 0);
+    loop {
+        let payload = frame::read(&mut stream, &mut incoming, usize::MAX).await.unwrap();
+        if let Ok(Frame::Response { id: CallId(100), .. }) = cbor::decode(&payload) {
+            break;
+        }
+        count += 1;
+    }
+    assert!(count < 50, "{count} frames came first");
+}
+
 /// The messages are longer than the buffers of the kernel.
 #[tokio::test]
 async fn long_messages_travel_in_both_directions_at_once() {

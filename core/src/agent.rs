@@ -225,7 +225,8 @@ impl Agent {
         cx.handle_timeout();
         while let Some((id, pending)) = cx.pending.take_overdue(now) {
             if local.save_error.is_none() && pending.waits_for_disk(local.services(), now) {
-                cx.pending.wait(id, pending, now + cx.config().settle_max);
+                let pause = cx.config().settle_max.max(Duration::from_millis(1));
+                cx.pending.wait(id, pending, now + pause);
             } else {
                 cx.finish(id, pending.expire(local.services(), local.save_error.as_deref()));
             }
@@ -467,10 +468,10 @@ impl Agent {
     }
 
     /// A call to another agent has ended.
-    fn on_call_result(&mut self, CallResult { origin, target, result }: CallResult) {
+    fn on_call_result(&mut self, CallResult { origin, target, result, was_slow }: CallResult) {
         let Self { cx, membership, local, leave, server, .. } = self;
         match (origin, server) {
-            (Origin::Client(id), _) => self.on_forwarded(id, &target, result),
+            (Origin::Client(id), _) => self.on_forwarded(id, (&target, was_slow), result),
             (Origin::Exchange(pool, id), _) => {
                 membership.exchanged(cx.now(), pool, id, result.ok());
             }
@@ -514,7 +515,8 @@ impl Agent {
                 self.advance_leave();
             }
             (origin, Some(server)) => {
-                server.on_call_result(cx, membership, local, CallResult { origin, target, result });
+                let ended = CallResult { origin, target, result, was_slow };
+                server.on_call_result(cx, membership, local, ended);
             }
             (origin, None) => unreachable!("a client agent has made a server's call: {origin:?}"),
         }

@@ -349,7 +349,7 @@ impl Server {
         cx: &mut Cx,
         membership: &mut Membership,
         local: &mut LocalSync,
-        CallResult { origin, target, result }: CallResult,
+        CallResult { origin, target, result, .. }: CallResult,
     ) {
         let Self { consensus, replica, writes, .. } = self;
         match origin {

@@ -1,5 +1,6 @@
 //! The requests of clients that other agents answer.
 
+use tribune_api::error::Error;
 use tribune_api::http::Response;
 use tribune_base::time::{Duration, Instant};
 
@@ -35,11 +36,12 @@ impl Agent {
         }
     }
 
-    /// Another agent has answered the call in the name of a client's request, or the call has failed.
+    /// Another agent has answered the call in the name of a client's request, or the call has failed. The flag says
+    /// whether it was a read that was too slow.
     pub(super) fn on_forwarded(
         &mut self,
         id: RequestId,
-        target: &Target,
+        call @ (target, _): (&Target, bool),
         result: Result<Reply, RpcError>,
     ) {
         let mut result = result.and_then(Reply::into_response);
@@ -52,29 +54,30 @@ impl Agent {
             (None, meta) => self.lookups.on_answer(meta.map(|it| it.index)),
         }
         let Some(mut batch) = self.shared_queries.on_result(&mut self.cx, id) else {
-            return self.pass_on(id, target, result);
+            return self.pass_on(id, call, result);
         };
         // The later pieces of a long list belong to one client.
         let is_shared = !result.as_ref().is_ok_and(|it| it.next.is_some());
         let first = batch.members.pop_first();
         for &id in &batch.members {
             if is_shared {
-                self.pass_on(id, target, result.clone());
+                self.pass_on(id, call, result.clone());
             } else {
                 batch.send(&mut self.cx, id);
             }
         }
         if let Some(id) = first {
-            self.pass_on(id, target, result);
+            self.pass_on(id, call, result);
         }
     }
 
-    fn pass_on(&mut self, id: RequestId, target: &Target, result: Result<Response, RpcError>) {
+    fn pass_on(&mut self, id: RequestId, (target, was_slow): (&Target, bool), result: Result<Response, RpcError>) {
         let Self { cx, server, .. } = self;
         // The client may have cancelled its request.
         let Some(pending) = cx.pending.take(id) else { return };
         match (result, pending, server) {
             (Ok(response), ..) => cx.reply(id, response),
+            (Err(_), ..) if was_slow => cx.fail(id, Error::ReadTimeout),
             // The next leader may answer.
             (Err(error), Pending::ForwardedOperatorCall(call), Some(server))
                 if !error.maybe_executed() && !error.is_final() =>

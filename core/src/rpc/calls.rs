@@ -56,6 +56,8 @@ struct PendingCall {
     deadline: Instant,
     /// The wait that the forwarded request asks for, and its end. `None`: the request does not block.
     wait: Option<(Duration, Instant)>,
+    /// When the last attempt has begun.
+    sent_at: Instant,
     /// When to look for a server, if none has the call.
     retry_at: Instant,
 }
@@ -116,6 +118,8 @@ pub(crate) struct CallResult {
     pub(crate) origin: Origin,
     pub(crate) target: Target,
     pub(crate) result: Result<Reply, RpcError>,
+    /// Whether the call is a read that has failed only because its server or its connection was too slow.
+    pub(crate) was_slow: bool,
 }
 
 impl Calls {
@@ -153,6 +157,7 @@ impl Calls {
             error: RpcError::Unsent,
             deadline,
             wait: (!wait.is_zero() && !bug!(K17)).then(|| (wait, now + wait)),
+            sent_at: now,
             retry_at: now,
         };
         self.send(now, servers, Box::new(pending));
@@ -341,7 +346,7 @@ impl Calls {
 
     /// Sends a call to the best server that has not failed yet.
     fn send(&mut self, now: Instant, servers: &ServerDirectory, mut pending: Box<PendingCall>) {
-        pending.outlives_leader = false;
+        (pending.outlives_leader, pending.sent_at) = (false, now);
         if matches!(pending.call, Call::Forward(Forward { request: Request::Dns(_), .. }))
             && pending.target == Target::AnyServer
             && servers.are_all_silent()
@@ -380,13 +385,14 @@ impl Calls {
     }
 
     fn finish(&mut self, pending: PendingCall, result: Result<Reply, RpcError>) {
+        let was_slow = result == Err(RpcError::DeadlineExceeded) && pending.is_slow_read();
         let PendingCall { call, origin, target, .. } = pending;
         // For a repeatable call, it does not matter whether an attempt was executed.
         let simplify = |it: RpcError| {
             if it.maybe_executed() && call.is_repeatable() { RpcError::Unsent } else { it }
         };
         let result = result.map_err(simplify);
-        self.results.push_back(CallResult { origin, target, result });
+        self.results.push_back(CallResult { origin, target, result, was_slow });
     }
 
     fn remove(&mut self, id: CallId) -> Option<Box<PendingCall>> {
@@ -449,6 +455,14 @@ impl PendingCall {
             && matches!(error, DeadlineExceeded | LeadershipLost | NotExecuted | Unsupported)
     }
 
+    /// Whether this is a read whose last server had it for so long that a lack of a leader or of a connection would
+    /// have shown. A blocking query learns of a missing leader only at its end, so its lateness proves nothing.
+    fn is_slow_read(&self) -> bool {
+        matches!(&self.call, Call::Forward(Forward { request: Request::Http(it), .. }) if !it.changes())
+            && self.wait.is_none()
+            && self.sent_at + SLOW_MIN <= self.deadline
+    }
+
     fn transfers_leadership(&self) -> bool {
         let Call::Forward(Forward { request: Request::Http(request), .. }) = &self.call else {
             return false;
@@ -483,6 +497,9 @@ const TRANSFER_LEADER: &str = "/raft/transfer-leader";
 
 /// The minimum pause after all servers have failed. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(50);
+
+/// With the default settings, a connection reports a silent server sooner, and a server that it knows no leader.
+const SLOW_MIN: Duration = Duration::from_secs(5);
 
 /// The minimum pause if the servers know no leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);

@@ -205,7 +205,8 @@ fn an_unanswered_write_is_reported_as_having_an_unknown_outcome() {
     let written = world.ask("c1", Put, "/v1/kv/a", "1");
     let read = world.ask("c1", Get, "/v1/kv/a", "");
     world.run(secs(11));
-    assert_eq!(&world.reply(read).body[..], b"No cluster leader");
+    let read = world.reply(read);
+    assert!(read.body.ends_with(b"too busy to answer this read"), "{read:?}");
     world.run(secs(23));
     let written = world.reply(written);
     assert!(written.body.ends_with(b"read back before repeating it"), "{written:?}");

@@ -75,7 +75,7 @@ impl<W: Wal, S: Storage, C: Checks, N: Net> Driver<W, S, C, N> {
             room.pass_to(&mut answer);
             answer_all(clients, &answer).await;
         });
-        let _timers_of_edge = self.edge.enter();
+        let _timers_of_edge = is_short.then(|| self.edge.enter());
         let at_once = &mut Context::from_waker(Waker::noop());
         if !is_short || rendering.as_mut().poll(at_once).is_pending() {
             self.edge.spawn(rendering);

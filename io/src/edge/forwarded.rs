@@ -86,7 +86,9 @@ impl ForwardedRequests {
         // This thread executes changes and sends responses, so a request for one key saves two thread switches here.
         // Other requests can take long to parse or to render, or end by the thousand, and would delay heartbeats.
         let is_short_read = |it: &http::OwnedRequest| {
-            !takes_turns && !memory::may_wait(&it.path, &it.query) && !responses.has_backlog()
+            // A request that may be repeated although its method changes something waits for a lock.
+            let may_wait = it.method.changes() || memory::may_wait(&it.path, &it.query);
+            !takes_turns && !may_wait && !responses.has_backlog()
         };
         let is_cheap = matches!(&forward.request, Request::Http(it)
             if it.path.starts_with("/v1/kv/") && it.query.len() < 1_000 && (changes || is_short_read(it)));

@@ -278,6 +278,12 @@ pub enum Error {
     )]
     Timeout,
 
+    /// A server has accepted a read, but its answer has not arrived in time. Nothing changed. Retry.
+    #[error(
+        "rpc error: deadline exceeded; the server or the network to it is too busy to answer this read"
+    )]
+    ReadTimeout,
+
     /// A server does not know the request or its format. Nothing changed.
     #[error("this request needs a later release: all servers must be upgraded and running")]
     NeedsUpgrade,
@@ -369,6 +375,7 @@ impl Error {
             | Self::AgentUnreachable
             | Self::LeadershipLost
             | Self::Timeout
+            | Self::ReadTimeout
             | Self::NotExecuted
             | Self::ReadInterrupted
             | Self::NotReady => 500,

@@ -120,6 +120,17 @@ fn a_call_that_all_servers_refused_is_tried_again_after_a_pause() {
 }
 
 #[test]
+fn a_read_counts_as_slow_only_if_its_last_server_had_time_to_report_another_cause() {
+    for (failure_after, was_slow) in [(1, true), (7, false)] {
+        let mut setup = Setup::start(request(Method::Get), Target::AnyServer);
+        setup.wait(SECOND * failure_after);
+        setup.respond(1, Err(RpcError::NoLeader));
+        setup.wait(SECOND * 10);
+        assert_eq!(setup.calls.poll_result().map(|it| it.was_slow), Some(was_slow));
+    }
+}
+
+#[test]
 fn a_dns_question_fails_soon_if_all_servers_are_silent() {
     let question = ForwardedQuestion {
         packet: Bytes::new(),

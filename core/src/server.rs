@@ -608,6 +608,10 @@ impl Server {
         self.lead(cx, membership, |leadership, leader| {
             leadership.on_applied(leader, has_configuration, has_new_term);
         });
+        // A new leader refuses most requests until it has applied this entry too.
+        if has_new_term && self.consensus.other_leader().is_some() {
+            self.release(cx, membership);
+        }
     }
 
     /// Passes the outcomes of an entry to its proposer.
@@ -696,6 +700,7 @@ impl Server {
         }
         let clock = LeaderClock::new(self.replica.view().clock(), cx.now());
         self.consensus.establish(clock);
+        self.consensus.update(cx, |raft, _| raft.announce_commit());
         self.leadership = Some(Leadership::new(cx, &self.consensus, &self.replica, clock));
         cx.event(Event::Established { term });
         self.lead(cx, membership, Leadership::begin);

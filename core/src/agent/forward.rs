@@ -71,7 +71,12 @@ impl Agent {
         }
     }
 
-    fn pass_on(&mut self, id: RequestId, (target, was_slow): (&Target, bool), result: Result<Response, RpcError>) {
+    fn pass_on(
+        &mut self,
+        id: RequestId,
+        (target, was_slow): (&Target, bool),
+        result: Result<Response, RpcError>,
+    ) {
         let Self { cx, server, .. } = self;
         // The client may have cancelled its request.
         let Some(pending) = cx.pending.take(id) else { return };

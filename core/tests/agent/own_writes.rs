@@ -105,3 +105,21 @@ fn a_write_ends_the_answers_of_an_agent_that_was_cut_off() {
     world.losses.messages = None;
     assert!(world.sees_own_write("c1", "new"));
 }
+
+/// A new leader refuses a write with a receipt until it has applied all earlier entries.
+#[test]
+fn a_write_that_waits_at_a_follower_is_answered_as_soon_as_the_new_leader_is_ready() {
+    let mut world = cluster();
+    let old = world.leader().unwrap();
+    world.stop(&old);
+    world.run(Duration::from_millis(10));
+    let others = ["n1", "n2", "n3"].into_iter().filter(|it| *it != old);
+    let sent: Vec<_> = others.map(|it| world.ask(it, Put, "/v1/kv/k", "1")).collect();
+    while !sent.iter().any(|it| world.is_answered(it)) {
+        world.run(Duration::from_millis(1));
+    }
+    world.run(Duration::from_millis(25));
+    for it in sent {
+        assert_eq!(world.reply(it).status, 200);
+    }
+}

@@ -23,6 +23,7 @@ const NEEDS: &[(&str, &str)] = &[
     ("faketime", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"),
     ("haproxy", "command -v haproxy"),
     ("mdbook", "command -v mdbook"),
+    ("moto", "test -d ../target/moto/moto"),
     ("nginx", "command -v nginx"),
     ("openssl", "command -v openssl"),
     ("python3", "command -v python3"),

@@ -34,6 +34,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ("core/state", &["acl", "base"], &["bytes", "minicbor", "serde", "thiserror"]),
     ("core/ui", &["acl", "base"], &["maud", "percent-encoding", "similar"]),
     ("core/local", &["base", "state"], &["bytes", "chrono", "serde", "serde_json", "thiserror"]),
+    ("core/kubernetes", &["base", "local"], &["serde", "serde_json"]),
     (
         "core/api",
         &["acl", "base", "local", "raft", "state", "ui"],
@@ -131,8 +132,25 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
         ],
     ),
     (
+        "server/cloud",
+        &["api", "base", "client", "io", "kubernetes"],
+        &[
+            "aws-lc-rs",
+            "chrono",
+            "hyper",
+            "percent-encoding",
+            "roxmltree",
+            "serde",
+            "serde_json",
+            "tokio",
+        ],
+    ),
+    (
         "server/agent",
-        &["acl", "api", "base", "client", "core", "gossip", "io", "local", "raft", "state"],
+        &[
+            "acl", "api", "base", "client", "cloud", "core", "gossip", "io", "local", "raft",
+            "state",
+        ],
         &[
             "bytes",
             "gotmpl",
@@ -187,7 +205,10 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "server",
-        &["agent", "api", "base", "client", "core", "delivery", "import", "io", "local", "state"],
+        &[
+            "agent", "api", "base", "client", "cloud", "core", "delivery", "import", "io", "local",
+            "state",
+        ],
         &[
             "bytes",
             "clap",

@@ -213,6 +213,24 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 impl super::Connector {
+    /// Returns a connector that trusts these authorities, or else the system's, and presents this chain with its key.
+    ///
+    /// # Errors
+    ///
+    /// A text is not in PEM format, or the key does not belong to the certificate.
+    pub fn from_pem(trusted: Option<&str>, identity: Option<(&str, &str)>) -> Result<Self, String> {
+        let parse = |trusted, identity| {
+            Material::from_pem(trusted, identity)
+                .ok_or("a certificate or a key is not in PEM format")
+        };
+        let own = identity.map(|it| parse(it.0, identity)).transpose()?.unwrap_or_default();
+        let own =
+            own.presenter().map_err(|_| "the key does not belong to the client certificate")?;
+        let trusted =
+            trusted.map(|it| parse(it, None)).transpose()?.map_or_else(system, |it| it.trusted);
+        Ok(Self { configs: Some(Configs::new(trusted, own).into()) })
+    }
+
     /// Returns a connector that trusts these certificates in DER, or the system's if there are none.
     pub(crate) fn trusting(certificates: &[Vec<u8>]) -> Self {
         let configs = (!certificates.is_empty()).then(|| {

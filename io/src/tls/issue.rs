@@ -10,7 +10,8 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use tribune_acl::ClusterKey;
+use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_base::id::Uuid;
 use tribune_base::json;
 use tribune_base::secret::{Digest, Secret};
 use tribune_base::time::{Duration, WallTime};
@@ -167,6 +168,24 @@ pub fn derive_secret(key: &ClusterKey, purpose: &str) -> [u8; 32] {
         .and_then(|it| it.fill(&mut secret))
         .expect("the secret has the length of the hash");
     secret
+}
+
+/// Derives the secret of an ACL token for one purpose from a cluster key.
+pub fn derive_token(key: &ClusterKey, purpose: &str) -> Uuid {
+    let bits = derive_secret(key, purpose);
+    Uuid::from_entropy(u128::from_be_bytes(*bits.first_chunk().expect("the secret has 32 bytes")))
+}
+
+/// The first management token of a datacenter with this cluster key.
+pub fn management_token(key: &ClusterKey, datacenter: &str) -> Uuid {
+    derive_token(key, &format!("management token {datacenter}"))
+}
+
+/// Parses a text that has one cluster key in base64 on each line, and at least one.
+pub fn parse_keys(text: &str) -> Option<ClusterKeys> {
+    let parse = |line| json::base64_decode(line).ok()?.try_into().ok().map(ClusterKey);
+    let keys = text.split_whitespace().map(parse).collect::<Option<_>>().map(ClusterKeys);
+    keys.filter(|it| !it.0.is_empty())
 }
 
 fn params(name: &str, now: WallTime, lifetime: Duration) -> CertificateParams {

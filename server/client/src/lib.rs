@@ -25,7 +25,7 @@ use std::fmt::Write as _;
 use std::io;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, Response};
@@ -87,6 +87,10 @@ pub struct Reply {
     pub denies_by_default: bool,
     pub body: Bytes,
 }
+
+/// The body of a response. Dropping it closes its connection.
+#[derive(Debug)]
+pub struct Stream(Incoming);
 
 /// The reason why a request has no usable response.
 #[derive(Debug, thiserror::Error)]
@@ -167,20 +171,34 @@ impl ApiClient {
         query: &[(&str, &str)],
         mut out: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<bool, RequestError> {
-        let target = self.target(path, query);
-        let response = self.send(&Method::GET, &target, Full::<Bytes>::default()).await;
-        let response = response.map_err(|reason| self.failed(&Method::GET, &target, reason))?;
-        if response.status() != 200 {
-            let reply = Reply::read(response).await;
-            return reply.map_err(|it| self.failed(&Method::GET, &target, it))?.ok().map(|_| true);
-        }
-        let mut body = response.into_body();
-        while let Some(frame) = body.frame().await {
-            if !frame.is_ok_and(|it| it.data_ref().is_none_or(|it| out(it).is_ok())) {
-                return Ok(false);
+        let mut body = self.stream(&Method::GET, path, query, Bytes::new()).await?;
+        loop {
+            match body.next().await {
+                Ok(Some(piece)) if out(&piece).is_ok() => {}
+                end => return Ok(end == Ok(None)),
             }
         }
-        Ok(true)
+    }
+
+    /// Sends a request, and returns the body of a response with a status of success while it still arrives.
+    pub async fn stream(
+        &self,
+        method: &Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<Stream, RequestError> {
+        let target = self.target(path, query);
+        let failed = |reason| self.failed(method, &target, reason);
+        let response = self.send(method, &target, Full::new(body)).await.map_err(failed)?;
+        let (status, body) = (response.status(), Stream(response.into_body()));
+        if status.is_success() {
+            return Ok(body);
+        }
+        let body = String::from_utf8_lossy(&body.collect(1 << 20).await.map_err(failed)?)
+            .trim_end()
+            .to_owned();
+        Err(RequestError::Status { status: status.as_u16(), body })
     }
 
     fn target(&self, path: &str, query: &[(&str, &str)]) -> String {
@@ -229,6 +247,19 @@ impl ApiClient {
                 handshake(UnixStream::connect(path).await.map_err(failed)?).await
             }
         }
+    }
+}
+
+impl Stream {
+    /// Returns the next piece, or `None` at the end of a complete body.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
+        let frame = self.0.frame().await.transpose().map_err(|it| it.to_string())?;
+        Ok(frame.map(|it| it.into_data().unwrap_or_default()))
+    }
+
+    /// Returns the whole body, unless it is longer than `len_max`.
+    pub async fn collect(self, len_max: usize) -> Result<Bytes, String> {
+        Ok(Limited::new(self.0, len_max).collect().await.map_err(|it| it.to_string())?.to_bytes())
     }
 }
 

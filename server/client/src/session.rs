@@ -39,6 +39,15 @@ struct Created {
 
 impl Session {
     pub async fn create(api: &ApiClient, settings: &Settings) -> Result<Self, RequestError> {
+        Self::create_on(api, settings, None).await
+    }
+
+    /// Like [`create`](Self::create). The session belongs to `node` instead of the agent's node.
+    pub async fn create_on(
+        api: &ApiClient,
+        settings: &Settings,
+        node: Option<&str>,
+    ) -> Result<Self, RequestError> {
         let mut body = json!({
             "Name": settings.name,
             "TTL": duration::format(settings.ttl),
@@ -47,8 +56,10 @@ impl Session {
             "Behavior": if settings.deletes_keys { "delete" } else { "release" },
             "NodeChecks": [],
         });
-        // Another datacenter does not know the node of this agent, so the session belongs to a server there.
-        if api.shared.iter().any(|it| it.0 == "dc") {
+        if let Some(node) = node {
+            body["Node"] = json!(node);
+        } else if api.shared.iter().any(|it| it.0 == "dc") {
+            // Another datacenter does not know the node of this agent, so the session belongs to a server there.
             let servers =
                 api.request(&Method::GET, "/v1/catalog/service/consul", &[], Bytes::new());
             body["Node"] = servers.await?.json::<Value>()?[0]["Node"].clone();

@@ -6,6 +6,7 @@ mod agent;
 mod authority;
 mod bench;
 mod catalog;
+mod chart;
 mod completion;
 mod config;
 mod containers;
@@ -42,6 +43,7 @@ mod service;
 mod shell;
 mod shim;
 mod snapshot;
+mod sync;
 mod tls;
 mod unknown;
 mod validate;
@@ -77,6 +79,9 @@ enum Command {
     /// List datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Catalog),
+    /// The steps that the Helm chart runs in its pods
+    #[command(subcommand)]
+    Chart(chart::Chart),
     /// Replace the key behind the certificates and secrets of the cluster
     #[command(subcommand)]
     ClusterKey(authority::ClusterKey),
@@ -133,6 +138,9 @@ enum Command {
     /// Save, restore and inspect backups of the servers' state
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
+    /// Copy the Services of Kubernetes to the catalog
+    #[command(subcommand)]
+    Sync(sync::Sync),
     Template(delivery::Template),
     /// Create a certificate authority and certificates
     #[command(subcommand)]
@@ -214,6 +222,7 @@ impl Command {
             Self::Agent(command) => return command.run(terminal),
             Self::Bench(command) => command.run(terminal),
             Self::Catalog(command) => command.run(terminal),
+            Self::Chart(command) => command.run(terminal),
             Self::ClusterKey(command) => command.run(terminal),
             Self::Completion(command) => command.run(terminal),
             Self::Config(command) => command.run(terminal),
@@ -249,6 +258,7 @@ impl Command {
             Self::Rtt(command) => command.run(terminal),
             Self::Services(command) => command.run(terminal),
             Self::Snapshot(command) => command.run(terminal),
+            Self::Sync(command) => command.run(terminal),
             Self::Template(command) => return command.run(terminal),
             Self::Tls(command) => command.run(terminal),
             Self::Validate(command) => command.run(terminal),

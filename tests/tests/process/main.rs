@@ -9,6 +9,7 @@ mod bench;
 mod certificates;
 mod checks;
 mod clocks;
+mod clouds;
 mod cluster;
 mod compat;
 mod containers;

@@ -26,7 +26,7 @@ use tribune_base::time::{Duration, WallTime};
 use crate::wire::http::Response;
 use crate::wire::json::{Json, object};
 
-pub use bridge::{BRIDGE_SESSION, COPY_MARK};
+pub use bridge::{BRIDGE_SESSION, COPY_MARK, SYNC_MARK};
 pub use cluster::{Contact, contacts, diagnose};
 pub use journal::{Exclusion, Incident, Journal};
 pub use lasting::Lasting;

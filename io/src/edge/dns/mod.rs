@@ -17,6 +17,7 @@ mod costly;
 mod encode;
 mod recursor;
 mod repeat;
+pub mod srv;
 mod tcp;
 mod udp;
 mod wire;

@@ -195,17 +195,28 @@ impl Recursion {
         recursors: &Recursors,
     ) -> Option<Vec<Record>> {
         let kind = if kind == RecordType::AAAA { kind } else { RecordType::A };
+        let mut records = self.look_up(host, kind, transport, recursors).await?;
+        records.retain(|it| matches!(it.data, RData::A(_) | RData::AAAA(_) | RData::CNAME(_)));
+        Some(records)
+    }
+
+    /// Returns the records in the answer to a question. `None`: no recursor has answered.
+    pub(super) async fn look_up(
+        &self,
+        name: Name,
+        kind: RecordType,
+        transport: Transport,
+        recursors: &Recursors,
+    ) -> Option<Vec<Record>> {
         let mut question = Message::new(0, MessageType::Query, OpCode::Query);
         question.metadata.recursion_desired = true;
-        question.add_query(Query::query(host, kind));
+        question.add_query(Query::query(name, kind));
         let packet = question.to_vec().ok()?;
         let mut response = self.ask(&packet, transport, recursors).await?;
         if response[2] & TRUNCATED != 0 {
             response = self.ask(&packet, Transport::Tcp, recursors).await.unwrap_or(response);
         }
-        let mut records = Message::from_vec(&response).ok()?.answers;
-        records.retain(|it| matches!(it.data, RData::A(_) | RData::AAAA(_) | RData::CNAME(_)));
-        Some(records)
+        Some(Message::from_vec(&response).ok()?.answers)
     }
 
     /// Returns the recursors' response to `packet`, unless they have recently failed to answer it.

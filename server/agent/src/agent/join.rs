@@ -141,12 +141,16 @@ async fn all_addresses(sources: &[JoinSource], port: u16) -> Result<Vec<SocketAd
 
 /// Returns the addresses that `source` currently stands for.
 async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, String> {
-    let line = match source {
-        JoinSource::Address(address) => {
-            return resolve(address, port).await.map_err(|error| error.to_string());
+    match source {
+        JoinSource::Address(address) => resolve(address, port).await.map_err(|it| it.to_string()),
+        JoinSource::Command(line) => of_command(line, port).await,
+        JoinSource::Provider(provider) => {
+            resolve_all(&Box::pin(provider.addresses()).await?, port).await
         }
-        JoinSource::Command(line) => line,
-    };
+    }
+}
+
+async fn of_command(line: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     // Arguments and variables may be credentials, which must not be in the log.
     let program = line.split_whitespace().find(|it| !it.contains('=')).unwrap_or_default();
     let failed = |why: &str| format!("exec={program}: {why}");
@@ -159,18 +163,23 @@ async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, St
         let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(failed(&format!("{}: {}", output.status, stderr.trim())));
     }
+    let printed = String::from_utf8_lossy(&output.stdout);
+    match printed.split_whitespace().map(str::to_owned).collect::<Vec<_>>() {
+        all if all.is_empty() => Err(failed("the command printed no address")),
+        all => resolve_all(&all, port).await.map_err(|it| failed(&it)),
+    }
+}
+
+/// Returns the addresses of all names that have one, or else their errors.
+async fn resolve_all(names: &[String], port: u16) -> Result<Vec<SocketAddr>, String> {
     let (mut found, mut errors) = (Vec::new(), Vec::new());
-    for address in String::from_utf8_lossy(&output.stdout).split_whitespace() {
-        match resolve(address, port).await {
+    for name in names {
+        match resolve(name, port).await {
             Ok(addrs) => found.extend(addrs),
             Err(error) => errors.push(error.to_string()),
         }
     }
-    match (found.is_empty(), errors.is_empty()) {
-        (false, _) => Ok(found),
-        (true, true) => Err(failed("the command printed no address")),
-        (true, false) => Err(failed(&errors.join("; "))),
-    }
+    if found.is_empty() { Err(errors.join("; ")) } else { Ok(found) }
 }
 
 /// Joins the pools concurrently, and joins a pool again when its members are missing. Returns an error if

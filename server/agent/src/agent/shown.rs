@@ -70,6 +70,7 @@ fn cluster(config: &Config) -> Rows {
     let source = |it: &JoinSource| match it {
         JoinSource::Address(address) => json!(address),
         JoinSource::Command(_) => json!("exec=hidden"),
+        JoinSource::Provider(provider) => json!(provider.to_string()),
     };
     vec![
         ("AutopilotCleanupDeadServers", json!(autopilot.cleanup_dead_servers)),

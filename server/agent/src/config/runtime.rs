@@ -221,6 +221,8 @@ pub enum JoinSource {
     Address(String),
     /// `exec=COMMAND`: a shell command that prints addresses.
     Command(String),
+    /// `provider=NAME ...`: a cloud, Kubernetes or SRV records.
+    Provider(tribune_cloud::join::Provider),
 }
 
 /// The members to join, for both gossip pools.

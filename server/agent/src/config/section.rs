@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tribune_api::admission::{HttpAdmission, Network};
 use tribune_base::secret::Secret;
+use tribune_cloud::join::Provider;
 use tribune_core::config::KvReplication;
 use tribune_io::backup::file::Schedule;
 use tribune_io::http::Timeouts;
@@ -50,7 +51,6 @@ impl Checker<'_> {
     fn join_sources(&mut self, path: &str) -> Vec<JoinSource> {
         let mut sources = Vec::new();
         for text in self.settings.texts(path) {
-            let provider = text.split_whitespace().find_map(|it| it.strip_prefix("provider="));
             if let Some(command) = text.strip_prefix("exec=") {
                 if command.trim().is_empty() {
                     self.report(
@@ -59,13 +59,11 @@ impl Checker<'_> {
                     );
                 }
                 sources.push(JoinSource::Command(command.to_owned()));
-            } else if let Some(provider) = provider {
-                let message = format!(
-                    "{path}: provider={provider} is not supported. Use a DNS name that has the \
-                     addresses of all servers, or exec=COMMAND with a command that prints them, such \
-                     as the provider's own command line"
-                );
-                self.report(path, message);
+            } else if Provider::is_named_in(&text) {
+                match Provider::parse(&text) {
+                    Ok(provider) => sources.push(JoinSource::Provider(provider)),
+                    Err(error) => self.report(path, format!("{path}: {error}")),
+                }
             } else {
                 sources.push(JoinSource::Address(text));
             }

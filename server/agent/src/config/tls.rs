@@ -28,7 +28,7 @@ pub struct Tls {
     pub join_token: Option<JoinToken>,
     /// The file with the first cluster key of this server.
     pub cluster_key_file: Option<PathBuf>,
-    /// Further names and addresses for the certificate of `auto_encrypt`.
+    /// Further names and addresses for the certificate of `auto_encrypt`, or for that of a secure server.
     pub auto_encrypt_names: Vec<String>,
 }
 

@@ -29,6 +29,7 @@ impl Journal {
                 findings.extend(lagging(server, process.time));
                 findings.extend(self.backup(node));
                 findings.extend(bridge::abandoned_copies(&server.state));
+                findings.extend(bridge::abandoned_clusters(&server.state));
             }
         }
         findings.extend(self.refused(now, node));

@@ -63,8 +63,14 @@ impl Credentials {
             Issuance::Off => None,
             Issuance::AutoEncrypt => Material::from_pem(&trusted, None),
             Issuance::Secure => {
-                let subject =
+                let mut subject =
                     Subject::of_node(&self.node, config.advertise_addr, &config.dns.domain);
+                for name in &config.tls.auto_encrypt_names {
+                    match name.parse() {
+                        Ok(address) => subject.addresses.push(address),
+                        Err(_) => subject.names.push(name.clone()),
+                    }
+                }
                 let key = Key::generate();
                 let chain = authorities
                     .issue(&subject, &key.public)

@@ -16,7 +16,7 @@ use tribune_io::gossip::{Key, Keyring, file};
 use tribune_io::handle::AgentHandle;
 use tribune_io::tls::certificate::Node;
 use tribune_io::tls::enroll::{EnrollError, JoinToken};
-use tribune_io::tls::issue::derive_secret;
+use tribune_io::tls::issue::{derive_secret, management_token};
 use tribune_io::{clock, entropy};
 use tribune_state::trust::{Command, Invitation};
 
@@ -101,10 +101,9 @@ fn found(config: &Config, store: &Store) -> Result<(), Failed> {
     if config.primary_datacenter != config.datacenter || config.acl.initial_management.is_some() {
         return Ok(());
     }
-    let bits = derive_secret(&keys.0[0], &format!("management token {}", config.datacenter));
-    let bits = u128::from_be_bytes(*bits.first_chunk().expect("the secret has 32 bytes"));
     info!(file = %store.path(MANAGEMENT_TOKEN).display(), "Saved the management token");
-    store.write(MANAGEMENT_TOKEN, &format!("{}\n", Uuid::from_entropy(bits)))
+    store
+        .write(MANAGEMENT_TOKEN, &format!("{}\n", management_token(&keys.0[0], &config.datacenter)))
 }
 
 /// Asks the servers for a certificate and the keys until one answers.

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tribune_acl::{ClusterKey, ClusterKeys};
+use tribune_acl::ClusterKeys;
 use tribune_base::json;
 use tribune_core::security::renewal::Standing;
 use tribune_io::storage;
 use tribune_io::tls::Material;
+use tribune_io::tls::issue::parse_keys;
 
 use crate::agent::{Failed, read_optional};
 use crate::config::Config;
@@ -87,9 +88,7 @@ impl Identity {
 
 /// Reads a file that has one key in base64 on each line.
 pub(super) fn read_keys(path: &Path) -> Result<ClusterKeys, Failed> {
-    let parse = |line| json::base64_decode(line).ok()?.try_into().ok().map(ClusterKey);
-    let keys = read(path)?.split_whitespace().map(parse).collect::<Option<_>>().map(ClusterKeys);
-    keys.filter(|it| !it.0.is_empty()).ok_or_else(|| {
+    parse_keys(&read(path)?).ok_or_else(|| {
         Failed::new(path.display(), "a cluster key has 32 bytes in base64, as `keygen` prints them")
     })
 }

@@ -131,9 +131,7 @@ fn problems_with_addresses_limits_and_definitions_are_reported() {
         ),
         (
             "retry_join = [\"a\", \"provider=aws tag_key=b\"]",
-            "retry_join: provider=aws is not supported. Use a DNS name that has the addresses of all \
-             servers, or exec=COMMAND with a command that prints them, such as the provider's own \
-             command line",
+            "retry_join: provider=aws: the key tag_value needs a value",
         ),
         (
             "retry_join_wan = [\"exec=\"]",

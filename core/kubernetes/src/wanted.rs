@@ -1,0 +1,99 @@
+//! The instances that a Service stands for.
+
+use std::collections::BTreeMap;
+
+use crate::annotations::{Annotations, PortChoice};
+use crate::objects::{Endpoint, Port, Service, Slice};
+use crate::rows::{Instance, id_prefix};
+
+#[derive(Debug, Default)]
+pub(crate) struct Wanted {
+    /// By the id of the instance.
+    pub(crate) targets: BTreeMap<String, Target>,
+    pub(crate) problems: Vec<String>,
+}
+
+/// A pod, a node or a load balancer.
+#[derive(Debug)]
+pub(crate) struct Target {
+    /// `None`: it is not known for now. If the catalog has the instance, it stays, and only its health changes.
+    pub(crate) instance: Option<Instance>,
+    pub(crate) is_passing: bool,
+}
+
+impl Wanted {
+    pub(crate) fn of<'a>(
+        service: &Service,
+        slices: &[&Slice],
+        address_of: impl Fn(&str) -> Option<&'a str>,
+        is_synced_by_default: bool,
+    ) -> Self {
+        let Annotations { is_synced, template, problems } =
+            Annotations::of(service, is_synced_by_default);
+        let Service { metadata, spec, status } = service;
+        if !is_synced || spec.kind == "ExternalName" {
+            return Self::default();
+        }
+        let mut this = Self { targets: BTreeMap::new(), problems };
+        let prefix = id_prefix(&(metadata.namespace.clone(), metadata.name.clone()));
+        let at = |address: &str, number: &dyn Fn(&Port) -> Option<u16>| {
+            let (template, choice) = template.as_ref()?;
+            let port = match *choice {
+                PortChoice::Of(port) => number(port)?,
+                PortChoice::Number(it) => it,
+            };
+            Some(Instance { address: address.to_owned(), port: port.into(), ..template.clone() })
+        };
+        let endpoints =
+            || slices.iter().flat_map(|slice| slice.endpoints.iter().map(move |it| (slice, it)));
+        if spec.kind == "LoadBalancer" || !spec.external_ips.is_empty() {
+            let is_passing = endpoints().any(|it| it.1.conditions.is_passing());
+            let ingress =
+                status.load_balancer.ingress.iter().filter(|_| spec.external_ips.is_empty());
+            let ingress = ingress.filter_map(|it| it.ip.as_ref().or(it.hostname.as_ref()));
+            for address in spec.external_ips.iter().chain(ingress) {
+                this.add((&prefix, address), at(address, &|it| it.port), is_passing);
+            }
+            if this.targets.is_empty() {
+                this.problems.push("its load balancer has no address yet".to_owned());
+            }
+            return this;
+        }
+        for (slice, endpoint) in endpoints() {
+            let is_passing = endpoint.conditions.is_passing();
+            if spec.kind == "NodePort" {
+                let Some(node) = &endpoint.node_name else { continue };
+                let instance = address_of(node).and_then(|it| at(it, &|it| it.node_port));
+                this.add((&prefix, node), instance, is_passing);
+            } else if let Some(address) = endpoint.addresses.first() {
+                // After a port is renamed, the slices have its old name for a moment.
+                let number = |port: &Port| slice.ports.iter().find(|it| it.name == port.name)?.port;
+                let instance = at(address, &number).map(|it| of_endpoint(it, endpoint));
+                this.add((&prefix, address), instance, is_passing);
+            }
+        }
+        this
+    }
+
+    /// Several endpoints can have one target: pods on one node, or a pod that moves between slices.
+    fn add(&mut self, (prefix, name): (&str, &str), instance: Option<Instance>, is_passing: bool) {
+        let id = format!("{prefix}{}", name.to_lowercase());
+        let new =
+            Target { instance: instance.map(|it| Instance { id: id.clone(), ..it }), is_passing };
+        let rank = |it: &Target| (it.is_passing, it.instance.is_some());
+        if self.targets.get(&id).is_none_or(|old| rank(old) < rank(&new)) {
+            self.targets.insert(id, new);
+        }
+    }
+}
+
+fn of_endpoint(mut instance: Instance, endpoint: &Endpoint) -> Instance {
+    let reference = endpoint.target_ref.iter();
+    let pairs = reference.flat_map(|it| [("ref-kind", &it.kind), ("ref-name", &it.name)]);
+    for (key, value) in pairs.chain(endpoint.node_name.iter().map(|it| ("node-name", it))) {
+        let value =
+            &value[..value.floor_char_boundary(tribune_local::definition::META_VALUE_LEN_MAX)];
+        instance.meta.insert(format!("external-k8s-{key}"), value.to_owned());
+    }
+    instance
+}

@@ -1,0 +1,96 @@
+//! A model of the rows of one node, with transactions, a lock and a token.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use tribune_base::time::Instant;
+use tribune_kubernetes::{Lock, Mirror, Selection};
+
+#[derive(Clone, Default)]
+pub(crate) struct Catalog {
+    /// Each instance, with its check.
+    pub(crate) rows: BTreeMap<String, (Value, Option<Value>)>,
+    /// The number of transactions that have taken effect.
+    pub(crate) index: u64,
+    session: u64,
+}
+
+impl Catalog {
+    /// Gives the lock to a new session.
+    pub(crate) fn new_mirror(&mut self, selection: Selection) -> Mirror {
+        self.session += 1;
+        let lock = Lock { node: "k".into(), key: "lock".into(), session: self.session.to_string() };
+        Mirror::new(lock, selection)
+    }
+
+    pub(crate) fn read_into(&self, mirror: &mut Mirror, now: Instant) {
+        let services = json!({ "Services": Vec::from_iter(self.rows.values().map(|it| &it.0)) });
+        let checks = json!(Vec::from_iter(self.rows.values().filter_map(|it| it.1.as_ref())));
+        mirror
+            .on_rows(now, services.to_string().as_bytes(), checks.to_string().as_bytes())
+            .unwrap();
+    }
+
+    /// Returns the status and the body of the response. The token may not write the service `secret`.
+    pub(crate) fn transact(&mut self, body: &str) -> (u16, Vec<u8>) {
+        let operations: Vec<Value> = serde_json::from_str(body).unwrap();
+        assert!(operations.len() <= 128 && body.len() <= 512 << 10);
+        let (mut next, mut results) = (Self { index: self.index + 1, ..self.clone() }, Vec::new());
+        for (at, operation) in operations.iter().enumerate() {
+            match next.execute(operation) {
+                Ok(result) => results.push(result),
+                Err(what) => {
+                    return (
+                        409,
+                        json!({ "Errors": [{ "OpIndex": at, "What": what }] }).to_string().into(),
+                    );
+                }
+            }
+        }
+        *self = next;
+        (200, json!({ "Results": results }).to_string().into())
+    }
+
+    fn execute(&mut self, operation: &Value) -> Result<Value, &'static str> {
+        if let Some(session) = operation["KV"]["Session"].as_str() {
+            return (session == self.session.to_string())
+                .then_some(Value::Null)
+                .ok_or("failed session check");
+        }
+        let check = &operation["Check"]["Check"];
+        if let Some(id) = check["ServiceID"].as_str() {
+            self.rows.get_mut(id).ok_or("Missing service registration")?.1 = Some(check.clone());
+            return Ok(json!({ "Check": check }));
+        }
+        let mut row = operation["Service"]["Service"].clone();
+        let id = row["ID"].as_str().unwrap().to_owned();
+        if row["Service"] == "secret" {
+            return Err("Permission denied");
+        }
+        let old = self.rows.remove(&id);
+        if row["ModifyIndex"]
+            != old.as_ref().map_or_else(|| json!(0), |it| it.0["ModifyIndex"].clone())
+        {
+            return Err("index is stale");
+        }
+        row["ModifyIndex"] = json!(self.index);
+        if operation["Service"]["Verb"] == "cas" {
+            self.rows.insert(id, (row.clone(), old.and_then(|it| it.1)));
+        }
+        Ok(json!({ "Service": row }))
+    }
+
+    pub(crate) fn is_passing(&self, id: &str) -> Option<bool> {
+        Some(self.rows.get(id)?.1.as_ref()?["Status"] == "passing")
+    }
+
+    /// A line for each instance: its name, its address and its health.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let line = |(row, check): &(Value, Option<Value>)| {
+            let status = check.as_ref().map_or(&Value::Null, |it| &it["Status"]);
+            format!("{} {}:{} {status}", row["Service"], row["Address"], row["Port"])
+                .replace('"', "")
+        };
+        self.rows.values().map(line).collect()
+    }
+}

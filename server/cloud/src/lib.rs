@@ -1,0 +1,24 @@
+//! All that talks to Kubernetes or to a cloud. This crate is a part of the binary `tribune`.
+//!
+//! [`join`] finds the agents to join. [`sync`] copies the Services of Kubernetes to the catalog, and [`chart`] has the
+//! steps that the Helm chart runs.
+
+#![forbid(unsafe_code)]
+#![allow(clippy::missing_errors_doc)] // Each error is a text for the operator.
+
+pub mod chart;
+pub mod join;
+mod kubernetes;
+pub mod sync;
+
+/// The value of an environment variable, unless it is empty.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|it| !it.is_empty())
+}
+
+/// The text of a file, without surrounding space.
+fn read(path: impl AsRef<std::path::Path>) -> Result<String, String> {
+    let path = path.as_ref();
+    let failed = |it| format!("{}: {}", path.display(), tribune_client::describe(&it));
+    Ok(tribune_client::text::read(path).map_err(failed)?.trim().to_owned())
+}

@@ -1,0 +1,93 @@
+//! What a sync says about itself in the value of its lock.
+
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use tribune_api::v1::diagnosis::SYNC_MARK;
+use tribune_client::ApiClient;
+use tribune_kubernetes::Mirror;
+
+use super::{call, lock};
+
+/// The state of a running sync. It has no counts, so it changes rarely.
+#[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Status {
+    /// Why the sync does not follow Kubernetes. Empty: it does.
+    pub obstacle: String,
+    /// At most 200.
+    pub problems: Vec<Problem>,
+}
+
+/// Why the catalog lacks something that a Service asks for.
+#[derive(Debug, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Problem {
+    /// `NAMESPACE/NAME`
+    pub service: String,
+    /// The cause and the effect.
+    pub text: String,
+}
+
+/// The node of a Kubernetes cluster.
+#[derive(Debug)]
+pub struct Report {
+    /// Its name.
+    pub node: String,
+    /// The number of its instances, and of those that pass.
+    pub counts: (usize, usize),
+    /// `None`: no sync is running.
+    pub status: Option<Status>,
+}
+
+impl Status {
+    pub(super) fn starting() -> Self {
+        Self { obstacle: "the first lists are not complete".to_owned(), problems: Vec::new() }
+    }
+
+    pub(super) fn of(mirror: &Mirror, error: Option<&String>) -> Self {
+        let problems =
+            mirror.problems().map(|(service, text)| Problem { service, text: text.to_owned() });
+        match error {
+            None if !mirror.source.is_complete() => Self::starting(),
+            _ => Self {
+                obstacle: error.cloned().unwrap_or_default(),
+                problems: problems.take(200).collect(),
+            },
+        }
+    }
+
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let state = match self.obstacle.as_str() {
+            "" => "The sync follows Kubernetes.".to_owned(),
+            obstacle => format!("The sync waits: {obstacle}"),
+        };
+        [state]
+            .into_iter()
+            .chain(self.problems.iter().map(|it| format!("{}: {}", it.service, it.text)))
+    }
+}
+
+/// Describes all nodes that syncs have created.
+pub async fn reports(api: &ApiClient) -> Result<Vec<Report>, String> {
+    let nodes = call(
+        api,
+        &Method::GET,
+        "/v1/catalog/nodes",
+        &[("node-meta", "external-source:kubernetes")],
+        "",
+    )
+    .await?;
+    let marked =
+        nodes.as_array().into_iter().flatten().filter(|it| it["Meta"][SYNC_MARK].is_string());
+    let mut reports = Vec::new();
+    for node in marked.filter_map(|it| it["Node"].as_str()) {
+        let checks = call(api, &Method::GET, &format!("/v1/health/node/{node}"), &[], "").await?;
+        let checks = checks.as_array().map(Vec::as_slice).unwrap_or_default();
+        let counts = (checks.len(), checks.iter().filter(|it| it["Status"] == "passing").count());
+        let held = lock::read(api, node, 0).await?.1.filter(|it| it.session.is_some());
+        let status = held
+            .map(|it| serde_json::from_slice(&it.value()).unwrap_or_else(|_| Status::starting()));
+        reports.push(Report { node: node.to_owned(), counts, status });
+    }
+    Ok(reports)
+}

@@ -1,0 +1,88 @@
+//! `tribune chart`
+
+use std::cell::RefCell;
+
+use clap::{Args, Subcommand};
+use tribune_cloud::{chart, sync};
+
+use super::client::Client;
+use super::target::Target;
+use super::terminal::{Failure, Terminal};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Chart {
+    /// Create the tokens for DNS and for the sync, and the auth method
+    Configure(Configure),
+    /// Store the cluster key, the tokens and the authority in Kubernetes
+    Prepare(Prepare),
+    /// Wait until a server gets no more requests, and make it leave if its StatefulSet has shrunk
+    Stop(Stop),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Configure {
+    /// The directory with the secrets of the tokens, and the credentials for reviewing service accounts.
+    #[arg(long, value_name = "path")]
+    files: String,
+    /// The name of the Kubernetes cluster, if it has a sync.
+    #[arg(long, value_name = "name")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Prepare {
+    #[command(flatten)]
+    release: Release,
+    /// The datacenter of the servers.
+    #[arg(long, value_name = "name")]
+    datacenter: String,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Stop {
+    #[command(flatten)]
+    release: Release,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args, Debug)]
+struct Release {
+    /// The name of the StatefulSet.
+    #[arg(long, value_name = "name")]
+    name: String,
+    /// Its namespace in Kubernetes.
+    #[arg(long, value_name = "name")]
+    kubernetes_namespace: String,
+}
+
+impl Chart {
+    pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
+        let target = match self {
+            Self::Configure(Configure { target, .. }) | Self::Stop(Stop { target, .. }) => target,
+            Self::Prepare(_) => &Target::default(),
+        };
+        let Client { api, runtime, .. } =
+            Client::new(target, terminal).map_err(|it| it.to_string())?;
+        let terminal = RefCell::new(terminal);
+        Ok(runtime.block_on(async {
+            match self {
+                Self::Configure(Configure { files, cluster, .. }) => {
+                    let node = cluster.as_deref().map(sync::node_name).transpose()?;
+                    let note = |text: &str| terminal.borrow_mut().note(text);
+                    chart::configure(&api, files, node.as_deref(), &note).await
+                }
+                Self::Prepare(it) => it.release.parts().prepare(&it.datacenter).await,
+                Self::Stop(it) => it.release.parts().stop(&api).await,
+            }
+        })?)
+    }
+}
+
+impl Release {
+    fn parts(&self) -> chart::Release {
+        chart::Release { name: self.name.clone(), namespace: self.kubernetes_namespace.clone() }
+    }
+}

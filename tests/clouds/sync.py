@@ -1,0 +1,142 @@
+"""`tribune sync kubernetes` between a stand-in for the API server, and a client agent of three secure servers."""
+
+import signal
+from common import *
+
+require_own_network()
+history, oldest, is_down, cluster_id, changed = [], 0, False, "first", threading.Condition()
+
+
+def put(kind, name, annotations={}, **fields):
+    metadata = {"namespace": "shop", "name": name, "labels": {"kubernetes.io/service-name": name},
+                "annotations": {f"consul.hashicorp.com/service-{key}": it for key, it in annotations.items()}}
+    with changed:
+        history.append((kind, {"metadata": metadata | {"resourceVersion": str(len(history) + 1)}, **fields}))
+        changed.notify_all()
+
+
+def service(name, /, **annotations):
+    put("services", name, annotations, spec={"ports": [{"port": 80}]})
+
+
+def pods(name, ready, starting=()):
+    put("endpointslices", name, ports=[{"name": "", "port": 8080}], endpoints=[
+        {"addresses": [f"10.0.0.{n}"], "conditions": {"serving": n in ready}} for n in [*ready, *starting]])
+
+
+def events(kind, sent):
+    if sent < oldest:
+        yield json.dumps({"type": "ERROR", "object": {"code": 410, "message": "too old resource version"}}) + "\n"
+        return
+    while not is_down:
+        with changed:
+            new = history[sent:] or changed.wait(0.1) and []
+        sent += len(new or [])
+        yield "".join(json.dumps({"type": "MODIFIED", "object": it}) + "\n" for of, it in new or [] if of == kind)
+    raise OSError
+
+
+def api(it):
+    kind = it.route.split("/")[-1]
+    if is_down:
+        return 503, "the API server is down"
+    if kind == "kube-system":
+        return 200, json.dumps({"metadata": {"uid": cluster_id}})
+    if "watch" in it.query:
+        return 200, events(kind, int(it.query["resourceVersion"]))
+    with changed:
+        items = {it["metadata"]["name"]: it for of, it in history if of == kind}
+        return 200, json.dumps({"metadata": {"resourceVersion": str(len(history))}, "items": list(items.values())})
+
+
+servers = secure_servers(*(f"-retry-join=127.0.1.{n}" for n in (1, 2, 3)))
+agent("c1", "127.0.0.1", "-retry-join=127.0.1.1", f"-join-token={tribune('join-token', 'create')}",
+      f'-hcl=acl {{ tokens {{ dns = "{new_token("-templated-policy=builtin/dns")}" }} }}')
+tribune("acl", "policy", "create", "-name=sync", """-rules=
+    service_prefix "" { policy = "write" }
+    service "secret" { policy = "read" }
+    node "kubernetes-prod" { policy = "write" }
+    session "kubernetes-prod" { policy = "write" }
+    key "tribune/sync/kubernetes-prod" { policy = "write" }""")
+os.environ["CONSUL_HTTP_ADDR"] = "127.0.0.1:8500"
+command = BINARY, "sync", "kubernetes", "-cluster=prod", f"-kubeconfig={kubeconfig(serve(api))}", f"-token={new_token('-policy-name=sync', '-http-addr=127.0.1.1:8500')}"
+
+
+def found(name):
+    return {int(it.split(".")[-1]) for it in resolve(("127.0.0.1", 8600), f"{name}.service.consul")}
+
+
+def follows(ready, starting=()):
+    pods("web", ready, starting)
+    eventually(f"DNS has {ready}", lambda: found("web-shop") == ready)
+
+
+def get(path):
+    body, headers = request(f"http://127.0.0.1:8500/v1/{path}", headers={"X-Consul-Token": os.environ["CONSUL_HTTP_TOKEN"]})
+    return json.loads(body), headers["X-Consul-Index"]
+
+
+def status(code, text):
+    eventually(text, lambda: (result := attempt(BINARY, "sync", "status"))[0] == code and text in result[1])
+
+
+print("instances follow their pods")
+service("web", tags="a,b", weight="3")
+first = start("first", *command)
+follows({1, 2}, [3])
+follows({1, 3}, [2])
+steady = lambda: get("catalog/service/web-shop?filter=ServiceAddress==%2210.0.0.1%22")[0][0]
+row = steady()
+assert (row["ServiceTags"], row["ServiceWeights"]["Passing"], row["ServicePort"]) == (["k8s", "a", "b"], 3, 8080), row
+status(0, "kubernetes-prod  3          2        following")
+
+print("a bad annotation and a refused name affect only their Services")
+for name, annotations in ("db", {"port": "sql"}), ("vault", {"name": "secret"}):
+    pods(name, {9})
+    service(name, **annotations)
+status(0, 'shop/db: consul.hashicorp.com/service-port: "sql" is no number')
+status(0, "shop/vault: the servers refuse its instances: Permission denied")
+follows({1, 4})
+service("db"), service("vault", name="safe")
+eventually("both are added", lambda: found("db-shop") == found("safe") == {9})
+service("vault", name="renamed")
+eventually("the name changes", lambda: found("renamed") == {9} and not found("safe"))
+
+print("an outage of Kubernetes removes nothing")
+is_down = True
+status(2, "waiting: Kubernetes")
+pods("web", {1, 5})
+oldest = len(history)
+assert found("web-shop") == {1, 4}
+is_down = False
+eventually("the sync lists again", lambda: found("web-shop") == {1, 5})
+
+print("a new sync takes over, and a frozen one can no longer write")
+first.send_signal(signal.SIGSTOP)
+pods("web", {1, 6})
+second = start("second", *command)
+follows({1, 7})
+first.send_signal(signal.SIGCONT)
+eventually("the first one notices", lambda: "stands by" in read("first.log"))
+assert found("web-shop") == {1, 7}
+second.kill()
+follows({1, 8})
+
+print("the loss of the leader")
+leader = next(it.split()[0] for it in tribune("operator", "raft", "list-peers").splitlines() if " leader " in it)
+servers[int(leader[1]) - 1].kill()
+follows({1, 9})
+assert steady()["ModifyIndex"] == row["ModifyIndex"]
+
+print("another cluster cannot take the node")
+cluster_id = "second"
+code, output = attempt(*command)
+assert code == 1 and "another Kubernetes cluster" in output, output
+assert "Stop it first" in attempt(BINARY, "sync", "remove", "-cluster=prod")[1]
+first.terminate()
+assert first.wait(10) == 0
+status(2, "not running")
+eventually("the diagnosis reports it", lambda: "sync_gone" in attempt(BINARY, "operator", "diagnose")[1])
+assert found("web-shop") == {1, 9}
+tribune("sync", "remove", "-cluster=prod")
+eventually("the instances are gone", lambda: not found("web-shop"))

@@ -1,5 +1,5 @@
 # The first step of build-deb and build-image: puts the binary in $1, or a new one, into the temporary
-# directory $stage, and sets $version.
+# directory $stage, and sets $version and $architecture.
 umask 022
 binary=${1:-$("$here/build-binary")}
 stage=$(mktemp -d)
@@ -7,8 +7,21 @@ trap 'rm -rf "$stage"' EXIT
 chmod 755 "$stage"
 tribune=$stage/usr/bin/tribune
 install -D "$binary" "$tribune"
-# Backtraces and profiles need the names of functions.
-strip --strip-debug --remove-section=.comment "$tribune"
-version=${VERSION:-$("$tribune" version | sed -n 's/^Tribune v//p')}
 
 is_static() { [[ $(readelf --program-headers "$tribune") != *INTERP* ]]; }
+
+case $(readelf --file-header "$tribune") in
+    *AArch64*) arch=aarch64 architecture=arm64 ;;
+    *X86-64*) arch=x86_64 architecture=amd64 ;;
+    *) arch=$(uname -m) architecture=$(dpkg --print-architecture) ;;
+esac
+strip=strip emulator=()
+if [ "$arch" != "$(uname -m)" ]; then
+    is_static || { echo "A binary for another architecture must be static." >&2; exit 1; }
+    strip=$arch-linux-gnu-strip emulator=("qemu-$arch")
+fi
+run() { "${emulator[@]}" "$tribune" "$@"; }
+
+# Backtraces and profiles need the names of functions.
+"$strip" --strip-debug --remove-section=.comment "$tribune"
+version=${VERSION:-$(run version | sed -n 's/^Tribune v//p')}

@@ -11,7 +11,8 @@ use super::terminal::{Failure, Terminal};
 /// Succeed if the agent has a leader and answers with current data
 #[derive(Args, Debug)]
 pub(crate) struct Ready {
-    /// Also require that the agent is a server with a vote. This needs a token with `agent:read`.
+    /// Also require that the agent is a server with a vote. This needs a token with `agent:read`, such as its
+    /// recovery token.
     #[arg(long)]
     voter: bool,
     #[command(flatten)]
@@ -20,7 +21,7 @@ pub(crate) struct Ready {
 
 impl Ready {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<(), Failure> {
-        let client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
+        let mut client = Client::new(&self.target, terminal).map_err(|it| it.to_string())?;
         let not_ready = |error| format!("Not ready: {error}");
         let leader: String =
             client.get("/v1/status/leader", &[]).and_then(|it| it.json()).map_err(not_ready)?;
@@ -30,6 +31,8 @@ impl Ready {
         if self.voter && !has_vote(&client).map_err(not_ready)? {
             return Err(Failure::new("Not ready: the agent has no vote"));
         }
+        // The servers do not know a recovery token.
+        client.api.headers.retain(|it| !self.voter || it.0 != "X-Consul-Token");
         // A server answers this when it has applied all committed entries. It needs no token, because access
         // control only filters the rows.
         client

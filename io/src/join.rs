@@ -79,9 +79,18 @@ pub async fn join(
     pool: PoolKind,
     addrs: Result<Vec<SocketAddr>, String>,
 ) -> Result<(), String> {
-    let addrs = Some(addrs?).filter(|it| !it.is_empty()).ok_or(NO_ADDRESS)?;
-    agent.submit(Call::Join { pool, addrs }).await.map(drop).map_err(|it| it.to_string())
+    let mut error = NO_ADDRESS.to_owned();
+    for addrs in addrs?.chunks(AT_ONCE_MAX) {
+        match agent.submit(Call::Join { pool, addrs: addrs.to_vec() }).await {
+            Ok(_) => return Ok(()),
+            Err(it) => error = it.to_string(),
+        }
+    }
+    Err(error)
 }
+
+/// Gossip has room for twice as many exchanges. Further addresses are tried if none of these answers.
+const AT_ONCE_MAX: usize = 32;
 
 const NO_ADDRESS: &str = "no address to join";
 

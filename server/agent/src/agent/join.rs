@@ -133,10 +133,16 @@ async fn all_addresses(sources: &[JoinSource], port: u16) -> Result<Vec<SocketAd
     for source in sources {
         match addresses(source, port).await {
             Ok(found) => addrs.extend(found),
-            Err(error) => errors.push(error),
+            Err(error) => errors.push((source, error)),
         }
     }
-    if addrs.is_empty() { Err(errors.join("; ")) } else { Ok(addrs) }
+    if addrs.is_empty() {
+        return Err(errors.into_iter().map(|it| it.1).collect::<Vec<_>>().join("; "));
+    }
+    // The name of a stopped server may have no address, but a provider that fails needs attention.
+    let of_providers = errors.iter().filter(|it| matches!(it.0, JoinSource::Provider(_)));
+    of_providers.for_each(|it| warn!("{}", it.1));
+    Ok(addrs)
 }
 
 /// Returns the addresses that `source` currently stands for.

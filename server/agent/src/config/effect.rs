@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 use tribune_base::duration;
+use tribune_cloud::join::Provider;
 
 use super::key::{self, Support};
 use super::merge::Settings;
@@ -85,7 +86,13 @@ impl fmt::Display for KeyUse {
 /// Returns a value without secrets. Blocks are hidden completely, because they can have secrets anywhere.
 pub(super) fn shown(path: &str, setting: &Setting) -> Value {
     let is_secret = SECRET_WORDS.iter().any(|it| path.contains(it)) && !path.ends_with("_file");
-    let item = |it: &String| if it.starts_with("exec=") { json!("exec=hidden") } else { json!(it) };
+    let item = |it: &String| match it {
+        _ if it.starts_with("exec=") => json!("exec=hidden"),
+        _ if Provider::is_named_in(it) => {
+            json!(Provider::parse(it).map_or_else(|_| "hidden".to_owned(), |it| it.to_string()))
+        }
+        _ => json!(it),
+    };
     match setting {
         Setting::Bool(it) => json!(it),
         Setting::Int(it) => json!(it),

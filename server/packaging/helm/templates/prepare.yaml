@@ -1,0 +1,54 @@
+{{- $name := .Release.Name }}
+{{- $hook := `helm.sh/hook: "pre-install,pre-upgrade", helm.sh/hook-delete-policy: "before-hook-creation,hook-succeeded"` }}
+# The job creates the Secrets NAME and NAME-tokens and the ConfigMap NAME-ca. Like the volumes, they outlive the release.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}-prepare
+  annotations: { {{ $hook }}, helm.sh/hook-weight: "-1" }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-prepare
+  annotations: { {{ $hook }}, helm.sh/hook-weight: "-1" }
+rules:
+  - { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
+  - { apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}], verbs: [get] }
+  - { apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-tokens], verbs: [get, patch] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-ca], verbs: [get, patch] }
+  - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-prepare
+  annotations: { {{ $hook }}, helm.sh/hook-weight: "-1" }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-prepare }
+subjects:
+  - { kind: ServiceAccount, name: {{ $name }}-prepare, namespace: {{ quote .Release.Namespace }} }
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-prepare
+  annotations: { {{ $hook }} }
+spec:
+  backoffLimit: 2
+  template:
+    metadata:
+      labels: {{ include "tribune.labels" (list . "prepare") }}
+    spec:
+      {{- include "tribune.pod" . | nindent 6 }}
+      serviceAccountName: {{ $name }}-prepare
+      restartPolicy: Never
+      containers:
+        - name: prepare
+          {{- include "tribune.container" . | nindent 10 }}
+          args:
+            - chart
+            - prepare
+            - -name={{ $name }}
+            - -kubernetes-namespace={{ .Release.Namespace }}
+            - -datacenter={{ .Values.datacenter }}
+          resources: { requests: { cpu: 10m, memory: 32Mi }, limits: { memory: 128Mi } }

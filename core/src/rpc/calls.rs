@@ -459,6 +459,7 @@ impl PendingCall {
     /// have shown. A blocking query learns of a missing leader only at its end, so its lateness proves nothing.
     fn is_slow_read(&self) -> bool {
         matches!(&self.call, Call::Forward(Forward { request: Request::Http(it), .. }) if !it.changes())
+            && self.target == Target::AnyServer
             && self.wait.is_none()
             && self.sent_at + SLOW_MIN <= self.deadline
     }

@@ -70,7 +70,8 @@ pub(super) fn form(parameters: &[(&str, &str)]) -> String {
     pairs
         .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)))
         .collect::<Vec<_>>()
-        .join("&").replace("%20", "+")
+        .join("&")
+        .replace("%20", "+")
 }
 
 /// Returns the body of a response with the status 200. A `POST` has a [form] as its body.

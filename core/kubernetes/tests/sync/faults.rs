@@ -181,6 +181,11 @@ impl World {
         }
     }
 
+    fn assert_current(&self, seed: u64) {
+        let health = |id: &String| (id.clone(), self.catalog.is_passing(id).unwrap());
+        assert_eq!(self.wanted(), self.catalog.rows.keys().map(health).collect(), "seed {seed}");
+    }
+
     fn run(&mut self, steps: u32, seed: u64) {
         for _ in 0..steps {
             let before = self.catalog.rows.keys().cloned().collect();
@@ -199,14 +204,12 @@ fn no_ready_pod_leaves_the_catalog_and_no_ended_one_stays() {
         let mut world = World::new(seed);
         world.run(400, seed);
         world.has_faults = false;
-        if seed % 2 == 0 {
-            // Another program removes an instance.
-            world.catalog.rows.pop_first().inspect(|it| _ = world.settled.remove(&it.0));
-        }
-        world.run(500, seed);
-        let ids = world.catalog.rows.keys();
-        let found = ids.map(|it| (it.clone(), world.catalog.is_passing(it).unwrap())).collect();
-        assert_eq!(world.wanted(), found, "seed {seed}");
+        world.run(100, seed);
+        world.assert_current(seed);
+        // Another program removes an instance.
+        world.catalog.rows.pop_first().inspect(|it| _ = world.settled.remove(&it.0));
+        world.run(400, seed);
+        world.assert_current(seed);
         let index = world.catalog.index;
         world.run(400, seed);
         assert_eq!(world.catalog.index, index, "seed {seed}: an idle sync has written");

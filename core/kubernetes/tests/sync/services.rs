@@ -188,6 +188,16 @@ fn pods_stay_while_the_slices_have_the_old_name_of_a_port() {
 }
 
 #[test]
+fn a_new_list_removes_what_was_deleted_since_the_last_event() {
+    let mut setup = Setup::new(Selection::default());
+    setup.put(Services, service("web", &[]));
+    setup.api.delete(EndpointSlices, "shop", "web-a");
+    setup.mirror.source.on_refusal(EndpointSlices, 410);
+    assert_eq!(setup.settle(), PODS);
+    assert_eq!(setup.put(Services, service("db", &[])), [""; 0]);
+}
+
+#[test]
 fn instances_of_other_programs_stay_as_they_are() {
     let mut setup = Setup::new(Selection::default());
     for id in ["shop.web.10.0.0.1", "shop.web.other", "other"] {

@@ -1,6 +1,6 @@
 """Auto-join. moto stands in for EC2, STS and IAM, and checks signatures and policies."""
 
-import itertools, logging
+import itertools, logging, signal
 from common import *
 
 require_own_network()
@@ -34,6 +34,7 @@ image = "ami-12345678"
 for n in range(1, 102):
     instance(f"127.0.9.{n}", "late")
 instance("127.0.1.2", "late")
+instance("127.0.3.3", "dc3")
 for n in 1, 2, 3:
     instance(f"127.0.1.{n}", "server&co")
 ec2.stop_instances(InstanceIds=[instance("127.0.1.1", "stopped")["InstanceId"]])
@@ -133,10 +134,21 @@ throttled = 1000
 fails(AWS, "503 RequestLimitExceeded")
 throttled = 0
 
-print("the WAN pool")
-agent("w1", "127.0.3.1", "-server", "-bootstrap", "-datacenter=dc2", "-secure", "-cluster-key-file=cluster.key",
-      '-hcl=primary_datacenter = "dc1"', f"-retry-join-wan={AWS}")
+print("a reload does not end an agent that waits for its certificate")
+name, waiting = try_join(AWS.replace("server&co", "none"))
+eventually("it waits", lambda: "cannot get a certificate" in read(f"{name}.log"))
+waiting.send_signal(signal.SIGHUP)
+count = read(f"{name}.log").count("\n")
+eventually("it tries again", lambda: count + 2 < read(f"{name}.log").count("\n"))
+waiting.kill()
+
+print("the WAN pool, with a datacenter that starts late")
+other = lambda n, *flags: agent(f"w{n}", f"127.0.3.{n}", "-server", "-bootstrap", f"-datacenter=dc{n}", "-secure",
+                                "-cluster-key-file=cluster.key", '-hcl=primary_datacenter = "dc1"', *flags)
+other(2, f"-retry-join-wan={AWS}", f"-retry-join-wan={AWS.replace('server&co', 'dc3')}", "-retry-interval-wan=1s")
 eventually("the datacenters know each other", lambda: "dc2" in tribune("catalog", "datacenters"))
+other(3)
+eventually("the third one is joined too", lambda: "dc3" in tribune("catalog", "datacenters"))
 
 
 def pods(it):

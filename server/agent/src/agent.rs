@@ -61,7 +61,7 @@ use tribune_io::wal::{MemoryWal, Wal};
 use crate::config::Config;
 use crate::log;
 use crate::pid::PidFile;
-use crate::signal::{Signal, Signals};
+use crate::signal::{self, Signal, Signals};
 use checks::Checks;
 use edge::Edge;
 use files::OpenFiles;
@@ -158,7 +158,10 @@ fn run_agent<W: Wal + 'static, S: Storage>(
     storage: S,
     edge: &Runtime,
 ) -> Result<(), Failed> {
-    let config = edge.block_on(security::prepare(config, &loader, found.node_id))?;
+    let config = edge.block_on(async {
+        signal::ignore_hangup().map_err(|it| Failed::new("signals", it))?;
+        security::prepare(config, &loader, found.node_id).await
+    })?;
     let files = OpenFiles::raise();
     let no_entropy = |it| Failed::new("no entropy", it);
     let seed = entropy::draw().map_err(no_entropy)? as u64;

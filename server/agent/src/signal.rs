@@ -101,6 +101,11 @@ impl StopSignals {
     }
 }
 
+/// Ignores HUP until there are [`Signals`], so that a reload does not end an agent that waits for its certificate.
+pub(crate) fn ignore_hangup() -> io::Result<()> {
+    signal(SignalKind::hangup()).map(drop)
+}
+
 /// Ignores Ctrl-Z (TSTP). It would suspend the holder of a lock, while its command continues in another process
 /// group.
 pub fn ignore_suspend() -> io::Result<()> {

@@ -23,19 +23,27 @@ enum Kind {
 }
 
 impl Provider {
-    /// Whether a value of `retry_join` is meant for [`parse`](Self::parse).
+    /// Whether a value of `retry_join` is meant for [`parse`](Self::parse). No address has an equal sign, so this includes
+    /// misspelt ones, whose secrets would otherwise be logged as names of hosts.
     pub fn is_named_in(text: &str) -> bool {
-        text.split_whitespace().collect::<String>().contains("provider=")
+        text.contains('=') && !text.starts_with("{{")
     }
 
     /// Checks a text without contacting anything.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut settings = words::parse(text)?;
-        let name = settings.remove("provider").ok_or("the key provider is missing")?;
+        let name = settings
+            .remove("provider")
+            .ok_or("this is no address, and the key provider is missing")?;
         let (kind, required, optional): (_, &[&str], &[&str]) = match name.as_str() {
             "aws" => (Kind::Aws, &["tag_key", "tag_value"], &aws::KEYS),
             "k8s" => (Kind::Kubernetes, &[], &pods::KEYS),
             "srv" => (Kind::Srv, &["service", "domain"], &["proto"]),
+            _ if !name.bytes().all(|it| it.is_ascii_alphanumeric()) => {
+                return Err(
+                    "the value of provider is no name. Separate the keys by spaces".to_owned()
+                );
+            }
             _ => {
                 return Err(format!(
                     "provider={name} is not supported, only aws, k8s and srv are. Use a DNS name that has the \
@@ -71,7 +79,9 @@ impl Provider {
                     let [service, proto, domain] =
                         ["service", "proto", "domain"].map(|it| self.get(it));
                     let (service, domain) = service.zip(domain).unwrap_or_default();
-                    let name = format!("_{service}._{}.{domain}", proto.unwrap_or("tcp"));
+                    let [service, proto] =
+                        [service, proto.unwrap_or("tcp")].map(|it| it.trim_start_matches('_'));
+                    let name = format!("_{service}._{proto}.{domain}");
                     tribune_io::edge::dns::srv::targets(&name).await
                 }
             }
@@ -146,6 +156,10 @@ fn a_text_is_checked_and_shown_without_its_secrets() {
         ("provider=k8s host_network=yes".into(), "host_network must be true or false"),
         ("provider=k8s namespace=a/b".into(), "namespace is no valid name"),
         ("provider=srv service=a".into(), "the key domain needs a value"),
+        ("provder=aws secret_access_key=S3".into(), "the key provider is missing"),
+        ("provider=aws,secret_access_key=S3".into(), "Separate the keys by spaces"),
+        ("\"provider=aws secret_access_key=S3\"".into(), "Remove the quotes around the whole text"),
+        (format!("{aws} endpoint=http://u:S3@h"), "endpoint must not contain credentials"),
         ("provider=gce credentials_file=S3".into(), "provider=gce is not supported"),
     ];
     for (text, want) in cases {

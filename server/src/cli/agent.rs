@@ -46,7 +46,15 @@ impl From<Language> for Format {
 impl Agent {
     pub(crate) fn run(&self, terminal: &mut Terminal<'_>) -> Result<ExitCode, Failure> {
         if !self.args.is_empty() {
-            return Err(format!("==> Unexpected extra arguments: {:?}", self.args).into());
+            // The words of a provider without quotes may include a secret.
+            let hide = |it: &String| match it.split_once('=') {
+                Some((key, _)) if key.contains("secret") || key.contains("token") => {
+                    format!("{key}=hidden")
+                }
+                Some(_) | None => it.clone(),
+            };
+            let words: Vec<_> = self.args.iter().map(hide).collect();
+            return Err(format!("==> Unexpected extra arguments: {words:?}").into());
         }
         let config = self.read().map_err(|error| format!("==> {error}"))?;
         _ = terminal.out.flush();

@@ -25,6 +25,11 @@ impl Join {
             let message = "At least one address to join must be specified.";
             return Err(Failure::new(message).with_usage(Usage::Err));
         }
+        if self.args.iter().any(|it| tribune_cloud::join::Provider::is_named_in(it)) {
+            return Err(Failure::new(
+                "This command takes only addresses. Put providers into retry_join.",
+            ));
+        }
         let client = Client::new(&self.target, terminal)
             .map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let query: &[_] = if self.wan { &[("wan", "1")] } else { &[] };

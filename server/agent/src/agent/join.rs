@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 
 use tokio::process::Command;
-use tokio::time::timeout;
-use tracing::warn;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
 use tribune_base::time::Duration;
 use tribune_core::PoolKind;
 use tribune_core::join::{RetryPolicy, Settings, Source};
@@ -114,8 +115,32 @@ impl Pool {
                 tokio::spawn(systemd::ready(agent.clone()));
             }
         };
+        let _others = self.join_each_datacenter(agent);
         let why = stay_joined(agent, (self.pool, settings), addresses, on_ready).await;
         Failed::new(format!("{}: max join retry exhausted", self.key("retry_join")), why)
+    }
+
+    /// In the WAN, each provider may stand for a datacenter that no other one knows. So each is tried until it has
+    /// succeeded once. Dropping the result stops that.
+    fn join_each_datacenter(&self, agent: &AgentHandle) -> JoinSet<()> {
+        let (pool, port, pause) = (self.pool, self.port, self.retry_policy.interval);
+        let providers = self.retry.iter().filter(|it| matches!(it, JoinSource::Provider(_)));
+        let until_joined = |source: &JoinSource| {
+            let (agent, source) = (agent.clone(), source.clone());
+            async move {
+                loop {
+                    sleep(pause).await;
+                    let Err(why) = join(&agent, pool, addresses(&source, port).await).await else {
+                        return;
+                    };
+                    warn!(pool = pool.name(), retry_in = ?pause, "no member could be joined: {why}");
+                }
+            }
+        };
+        providers
+            .filter(|_| pool == PoolKind::Wan && 1 < self.retry.len())
+            .map(until_joined)
+            .collect()
     }
 
     /// Returns the name of a configuration key for this pool.
@@ -151,7 +176,9 @@ async fn addresses(source: &JoinSource, port: u16) -> Result<Vec<SocketAddr>, St
         JoinSource::Address(address) => resolve(address, port).await.map_err(|it| it.to_string()),
         JoinSource::Command(line) => of_command(line, port).await,
         JoinSource::Provider(provider) => {
-            resolve_all(&Box::pin(provider.addresses()).await?, port).await
+            let found = Box::pin(provider.addresses()).await?;
+            info!(count = found.len(), first = ?&found[..found.len().min(10)], "{provider} has found addresses");
+            resolve_all(&found, port).await
         }
     }
 }
@@ -185,7 +212,11 @@ async fn resolve_all(names: &[String], port: u16) -> Result<Vec<SocketAddr>, Str
             Err(error) => errors.push(error.to_string()),
         }
     }
-    if found.is_empty() { Err(errors.join("; ")) } else { Ok(found) }
+    if found.is_empty() {
+        return Err(errors.join("; "));
+    }
+    errors.first().inspect(|it| warn!("{it}"));
+    Ok(found)
 }
 
 /// Joins the pools concurrently, and joins a pool again when its members are missing. Returns an error if

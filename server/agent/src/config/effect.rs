@@ -88,7 +88,7 @@ pub(super) fn shown(path: &str, setting: &Setting) -> Value {
     let is_secret = SECRET_WORDS.iter().any(|it| path.contains(it)) && !path.ends_with("_file");
     let item = |it: &String| match it {
         _ if it.starts_with("exec=") => json!("exec=hidden"),
-        _ if Provider::is_named_in(it) => {
+        _ if path.contains("_join") && Provider::is_named_in(it) => {
             json!(Provider::parse(it).map_or_else(|_| "hidden".to_owned(), |it| it.to_string()))
         }
         _ => json!(it),

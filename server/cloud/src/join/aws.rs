@@ -31,6 +31,8 @@ pub(super) fn check(provider: &Provider) -> Result<(), String> {
         "access_key_id and secret_access_key belong together, and session_token needs both"
     } else if provider.get("service").is_some_and(|it| it != "ec2") {
         "only service=ec2 is supported"
+    } else if provider.get("endpoint").is_some_and(|it| it.contains('@')) {
+        "endpoint must not contain credentials"
     } else if address_path(provider).is_none() {
         "addr_type must be private_v4, public_v4 or public_v6"
     } else {

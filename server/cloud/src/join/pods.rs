@@ -24,7 +24,11 @@ pub(super) fn check(provider: &Provider) -> Result<(), String> {
 }
 
 pub(super) async fn addresses(provider: &Provider) -> Result<Vec<String>, String> {
-    let kubernetes = Kubernetes { kubeconfig: provider.get("kubeconfig").map(Into::into) };
+    let expand = |path: &str| match path.strip_prefix("~/").zip(std::env::home_dir()) {
+        Some((rest, home)) => home.join(rest),
+        None => path.into(),
+    };
+    let kubernetes = Kubernetes { kubeconfig: provider.get("kubeconfig").map(expand) };
     let namespace = provider.get("namespace").unwrap_or("default");
     let path = format!("/api/v1/namespaces/{namespace}/pods");
     let is_of_host = provider.get("host_network").and_then(parse_bool) == Some(true);

@@ -5,18 +5,21 @@ use std::collections::BTreeMap;
 /// An error shows no value, because it may be a secret.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let (mut settings, mut rest) = (BTreeMap::new(), text.trim());
+    if rest.starts_with("\"provider=") || rest.starts_with("'provider=") {
+        return Err(
+            "the text begins with a quote. Remove the quotes around the whole text".to_owned()
+        );
+    }
     while !rest.is_empty() {
-        let is_key =
-            |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
-        let Some((spaced, after)) = rest.split_once('=').filter(|it| is_key(it.0.trim_end()))
-        else {
+        let (spaced, after) = rest.split_once('=').unwrap_or_default();
+        let key = spaced.trim_end().trim_matches('"');
+        if key.is_empty() || !key.bytes().all(|it| it.is_ascii_lowercase() || it == b'_') {
             let number = settings.len() + 1;
             return Err(format!(
-                "word {number} is not key=value. Put a value with spaces in double quotes"
+                "word {number} is not key=value with a key in lower case. Put a value with spaces in double quotes"
             ));
-        };
-        let key = spaced.trim_end();
-        let after = if key == spaced { after } else { after.trim_start() };
+        }
+        let after = if spaced.ends_with(char::is_whitespace) { after.trim_start() } else { after };
         let (value, after) = match after.strip_prefix('"') {
             Some(it) => {
                 unquote(it).ok_or_else(|| format!("the value of {key} lacks its closing quote"))?
@@ -48,7 +51,7 @@ fn unquote(text: &str) -> Option<(String, &str)> {
 
 #[test]
 fn values_may_have_quotes_and_equal_signs() {
-    let parsed = parse(" a=b=c\td=\"e \\\" \\\\\"\n f = g h= i=\"\" ").unwrap();
+    let parsed = parse(" a=b=c\td=\"e \\\" \\\\\"\n f = g h= \"i\"=\"\" ").unwrap();
     let pairs: Vec<_> = parsed.iter().map(|it| (&**it.0, &**it.1)).collect();
     assert_eq!(pairs, [("a", "b=c"), ("d", "e \" \\"), ("f", "g"), ("h", ""), ("i", "")]);
     for text in ["a", "=b", "a=\"b", "a=\"b\\", "a=1 a=2", "a=b c d=e"] {

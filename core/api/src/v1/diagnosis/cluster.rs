@@ -111,6 +111,12 @@ impl Servers<'_> {
         self.all.iter().flat_map(|it| &it.report)
     }
 
+    /// The server at an address. Gossip may still list the one that it has replaced.
+    fn at(&self, address: &SocketAddr) -> Option<&Contact> {
+        let there = self.all.iter().copied().filter(|it| it.server.address == *address);
+        there.min_by_key(|it| (it.report.is_none(), !it.server.is_alive))
+    }
+
     /// Whether there is a leader, and enough servers to elect the next one.
     fn availability(&self) -> Vec<Finding> {
         // A server speaks for itself. A client agent uses any server that works.
@@ -123,8 +129,7 @@ impl Servers<'_> {
         if voters.is_empty() {
             return vec![self.no_cluster()];
         }
-        let at = |address: &SocketAddr| self.all.iter().find(|it| it.server.address == *address);
-        let describe = |address| match at(address) {
+        let describe = |address| match self.at(address) {
             Some(it) if it.report.is_some() && it.closed != Some(*address) => None,
             Some(it) => Some(place(&it.server)),
             None => Some(address.to_string()),
@@ -161,7 +166,7 @@ impl Servers<'_> {
 
     /// The servers that a working cluster misses. `tolerance`: how many more may fail.
     fn reserve(&self, voters: &[SocketAddr], tolerance: usize) -> Vec<Finding> {
-        let down = |it: &&Contact| {
+        let down = |it: &Contact| {
             let effect =
                 if tolerance == 0 { "One more failure stops" } else { "Further failures can stop" };
             let problem =
@@ -175,8 +180,7 @@ impl Servers<'_> {
             };
             Warning.finding("server_down", &it.server.name, problem, advice)
         };
-        let silent =
-            self.all.iter().filter(|it| it.report.is_none() && voters.contains(&it.server.address));
+        let silent = voters.iter().filter_map(|it| self.at(it)).filter(|it| it.report.is_none());
         let mut findings: Vec<_> = silent.map(down).collect();
         let expected = self.all.iter().map(|it| it.server.expect).max().unwrap_or_default();
         let (count, wanted) = (voters.len(), expected.max(if voters.len() == 2 { 3 } else { 1 }));

@@ -292,6 +292,15 @@ fn a_server_at_the_address_of_a_stopped_one_does_not_answer_for_it() {
 }
 
 #[test]
+fn a_server_that_was_replaced_at_its_address_is_not_missed() {
+    let mut world = World::new();
+    let mut old = Contact { report: None, ..world.others[0].clone() };
+    (old.server.name, old.server.is_alive) = ("old".into(), false);
+    world.others.insert(0, old);
+    world.finds(&[]);
+}
+
+#[test]
 fn a_follower_without_progress_and_an_incomplete_log_are_reported() {
     let mut world = World::new();
     world.server().commit = Index(2);

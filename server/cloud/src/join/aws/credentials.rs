@@ -95,6 +95,11 @@ fn of_shared_file() -> Option<(Result<Parts, String>, String)> {
     };
     let parts = match found {
         Ok(keys) if keys.is_empty() && named.is_none() => return None,
+        Ok(keys) if keys.is_empty() => Err("the file has no such profile".to_owned()),
+        Ok(keys) if !keys.contains_key("aws_access_key_id") => Err(
+            "it has no aws_access_key_id. Profiles with a role, SSO or a process are not supported"
+                .to_owned(),
+        ),
         Ok(mut keys) => Ok(["aws_access_key_id", "aws_secret_access_key", "aws_session_token"]
             .map(|it| keys.remove(it))),
         Err(error) => Err(error),
@@ -109,7 +114,7 @@ fn section(text: &str, name: &str) -> BTreeMap<String, String> {
         if let Some((title, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
             is_inside = title.trim() == name;
         } else if let Some((key, value)) =
-            line.split_once('=').filter(|_| is_inside && !line.starts_with(['#', ';']))
+            line.split_once(['=', ':']).filter(|_| is_inside && !line.starts_with(['#', ';']))
         {
             // No credential has a space, so all that follows one is a comment.
             let value = value.split_whitespace().next().map(|it| it.trim_matches('"').to_owned());

@@ -40,7 +40,8 @@ impl Refusal {
     /// Describes the failure without any of these secrets.
     pub(super) fn without(&self, secrets: &[&str]) -> String {
         let Self { host, status, code, message } = self;
-        let secrets = secrets.iter().filter(|it| !it.is_empty());
+        // Shorter ones are placeholders, which occur in ordinary words too.
+        let secrets = secrets.iter().filter(|it| 8 <= it.len());
         let message = secrets.fold(message.clone(), |text, it| text.replace(it, "hidden"));
         let message = format!("{:.300}", message.trim().trim_end_matches('.'));
         match status {

@@ -143,7 +143,35 @@ def usage():
     run(BINARY, "services", "register", "-name=db", "-address=192.0.2.7", f"-token={token}")
     eventually("CoreDNS forwards", lambda: "192.0.2.7" in attempt("busybox", "nslookup", "-type=a", "db.service.consul", NODE)[1])
     assert "192.0.2.7" in finish("resolver", {"image": "localhost/box:1", "command": ["nslookup", "-type=a", "db.service.consul."]})
-    eventually("there is a backup", lambda: run("sh", "-c", "ls /var/lib/volume*/backups/*.snap"), 90)
+
+
+def backups():
+    leader = next(it.split()[0] for it in admin("operator", "raft", "list-peers").splitlines() if " leader " in it)
+    kubectl("-n", "t", "debug", leader, "-c=files", "--image=localhost/box:1", "--target=tribune", "--profile=restricted", "--", "sleep", "600")
+    files, folder = f"kubectl -n t exec {leader} -c files --", "/var/lib/tribune/backups"
+    name = eventually("there is a backup", lambda: run("sh", "-c", f"{files} ls /proc/1/root{folder}").split(), 90)[0]
+    run("sh", "-c", f"{files} cat /proc/1/root{folder}/{name} > copy.snap")
+    tribune("snapshot", "inspect", "copy.snap")
+    assert "Dry run" in kubectl("-n", "t", "exec", leader, "-c", "tribune", "--", "tribune", "snapshot", "restore", "-dry-run", f"{folder}/{name}")
+
+
+def outage():
+    """Follows `usage`. CoreDNS answers without a quorum."""
+    kubectl("cordon", "n1")
+    kubectl("-n", "t", "delete", "pod", "tribune-1", "tribune-2")
+    eventually("no server is ready", lambda: "true" not in kubectl("-n", "t", "get", "pod", "tribune-0", "-o=jsonpath={..ready}"))
+    time.sleep(3)
+    assert "192.0.2.7" in run("busybox", "nslookup", "-type=a", "db.service.consul", NODE)
+    kubectl("uncordon", "n1")
+    helm()
+
+
+def mistakes():
+    for setting, text in ('config=log_levle = "debug"', "log_levle"), ("datacenter=other", "must stay dc1"):
+        code, _ = attempt("helm", "upgrade", "tribune", f"{HERE}/helm", "-n", "t", "--reuse-values", f"--set={setting}")
+        assert code != 0 and text in attempt("kubectl", "-n", "t", "logs", "job/tribune-prepare", "--all-containers", "--ignore-errors")[1]
+        assert "log_levle" not in kubectl("-n", "t", "get", "configmap/tribune-config", "-o=yaml")
+    helm()
 
 
 def faults():
@@ -182,6 +210,14 @@ def scaling():
             eventually(f"there are {count} pods", lambda: len(pods()) == count, 120)
             peers = admin("operator", "raft", "list-peers")
             assert (len(peers.splitlines()), peers.count(" true ")) == (count + 1, count), peers
+    kubectl("cordon", "n1")
+    kubectl("-n", "t", "delete", "pod", "tribune-2")
+    kubectl("-n", "t", "scale", "statefulset/tribune", "--replicas=1")
+    kubectl("uncordon", "n1")
+    eventually("one pod is left", lambda: len(pods()) == 1, 120)
+    admin("kv", "put", "a", "b")
+    kubectl("-n", "t", "scale", "statefulset/tribune", "--replicas=3")
+    helm()
 
 
 def latency():
@@ -253,7 +289,7 @@ try:
     apply(service("web", selector={"app": "web"}), {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
           "spec": {"replicas": 4, "selector": {"matchLabels": {"app": "web"}}, "template": template("web")}})
     catches_up()
-    for part in usage, latency, faults, upgrade, scaling, size, reinstallation, manifest:
+    for part in usage, backups, outage, mistakes, latency, faults, upgrade, scaling, size, reinstallation, manifest:
         if part.__name__ in sys.argv[1:] or not sys.argv[1:]:
             print(time.strftime("%X"), part.__name__)
             part()

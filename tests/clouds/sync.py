@@ -121,6 +121,15 @@ eventually("the first one notices", lambda: "stands by" in read("first.log"))
 assert found("web-shop") == {1, 7}
 second.kill()
 follows({1, 8})
+assert steady()["ModifyIndex"] == row["ModifyIndex"]
+
+print("a restore is undone at once")
+tribune("snapshot", "save", "old.snap")
+follows({1, 10})
+tribune("snapshot", "restore", "old.snap")
+ready = lambda: {it["Service"]["Address"] for it in get("health/service/web-shop?consistent")[0]}
+eventually("the sync reads the catalog again", lambda: ready() == {"10.0.0.1", "10.0.0.10"}, 30)
+row = steady()
 
 print("the loss of the leader")
 leader = next(it.split()[0] for it in tribune("operator", "raft", "list-peers").splitlines() if " leader " in it)

@@ -36,6 +36,11 @@ impl<'a> Annotations<'a> {
         }
         let default = format!("{}-{}", service.metadata.name, service.metadata.namespace);
         let name = reader.require("name", default, parse_name);
+        if let Some(name) = name.as_ref().filter(|it| 63 < it.len() || it.contains('.')) {
+            reader.problems.push(format!(
+                "DNS cannot resolve {name}: it has a dot, or more than 63 characters"
+            ));
+        }
         let first = service.spec.ports.first().map_or(PortChoice::Number(0), PortChoice::Of);
         let port = reader.require("port", first, |text| {
             let named = service.spec.ports.iter().find(|it| it.name == text && !text.is_empty());

@@ -62,6 +62,7 @@ struct Refusal {
     retry_at: Option<Instant>,
     /// Whether changes of health and removals also wait for that.
     is_blocked: bool,
+    was_blocked: bool,
 }
 
 impl Mirror {
@@ -119,6 +120,11 @@ impl Mirror {
         let all: Vec<_> = known.chain(self.source.service_names().cloned()).collect();
         self.source.changed.extend(all);
         Ok(())
+    }
+
+    /// The catalog may have changed, as by a restore.
+    pub const fn read_again(&mut self) {
+        self.read_at = Instant::START;
     }
 
     /// Takes the response to a transaction.
@@ -259,8 +265,14 @@ impl Mirror {
     fn refuse(&mut self, now: Instant, name: Name, text: &str) {
         let refusal = self.refusals.entry(name).or_default();
         refusal.count += 1;
-        refusal.text = format!("the servers refuse its instances: {text:.300}");
         refusal.is_blocked = refusal.retry_at.is_some();
+        refusal.was_blocked |= refusal.is_blocked;
+        let effect = if refusal.was_blocked {
+            ". The existing ones stay, with their last health"
+        } else {
+            ""
+        };
+        refusal.text = format!("the servers refuse its instances: {text:.300}{effect}");
         if 1 < refusal.count {
             let pause = Duration::from_secs(1 << (refusal.count - 2).min(4));
             refusal.retry_at.get_or_insert(now + pause);
@@ -268,7 +280,7 @@ impl Mirror {
     }
 }
 
-/// How often the catalog is read, to undo the changes of other programs and of restores.
+/// How often the catalog is read, to undo the changes of other programs.
 const READ_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Shorter than the second for which a rate limit saves unused requests.

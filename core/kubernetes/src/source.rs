@@ -9,7 +9,7 @@ use crate::wanted::Wanted;
 /// Which Services belong into the catalog.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// Only these namespaces. Empty: all except those of Kubernetes itself.
+    /// Only these namespaces. Empty or `*`: all except those of Kubernetes itself.
     pub allowed: Vec<String>,
     /// None of these namespaces.
     pub denied: Vec<String>,
@@ -95,11 +95,12 @@ impl Source {
     /// The instances that a Service needs.
     pub(crate) fn wanted(&self, name: &Name) -> Wanted {
         let Selection { allowed, denied, needs_annotation } = &self.selection;
-        let is_allowed = match allowed.as_slice() {
-            [] => !["kube-system", "kube-public"].contains(&name.0.as_str()),
-            allowed => allowed.contains(&name.0),
-        };
-        let service = self.services.get(name).filter(|_| is_allowed && !denied.contains(&name.0));
+        let has_all = |list: &[String]| list.iter().any(|it| it == "*");
+        let is_system = ["kube-system", "kube-public"].contains(&name.0.as_str());
+        let is_allowed =
+            allowed.contains(&name.0) || !is_system && (allowed.is_empty() || has_all(allowed));
+        let is_denied = denied.contains(&name.0) || has_all(denied);
+        let service = self.services.get(name).filter(|_| is_allowed && !is_denied);
         let Some(service) = service else { return Wanted::default() };
         let slices = self.slices_of.get(name).into_iter().flatten();
         let slices: Vec<_> = slices.filter_map(|it| self.slices.get(it)).collect();

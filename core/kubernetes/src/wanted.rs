@@ -55,14 +55,17 @@ impl Wanted {
                 this.add((&prefix, address), at(address, &|it| it.port), is_passing);
             }
             if this.targets.is_empty() {
-                this.problems.push("its load balancer has no address yet".to_owned());
+                this.report("its load balancer has no address yet");
             }
             return this;
         }
         for (slice, endpoint) in endpoints() {
             let is_passing = endpoint.conditions.is_passing();
             if spec.kind == "NodePort" {
-                let Some(node) = &endpoint.node_name else { continue };
+                let Some(node) = &endpoint.node_name else {
+                    this.report("an endpoint names no node, so it has no instance");
+                    continue;
+                };
                 let instance = address_of(node).and_then(|it| at(it, &|it| it.node_port));
                 this.add((&prefix, node), instance, is_passing);
             } else if let Some(address) = endpoint.addresses.first() {
@@ -72,7 +75,18 @@ impl Wanted {
                 this.add((&prefix, address), instance, is_passing);
             }
         }
+        if template.is_some() && this.targets.values().any(|it| it.instance.is_none()) {
+            this.report(
+                "an endpoint lacks the port, or its node an address, so it gets no instance",
+            );
+        }
         this
+    }
+
+    fn report(&mut self, text: &str) {
+        if !self.problems.iter().any(|it| it == text) {
+            self.problems.push(text.to_owned());
+        }
     }
 
     /// Several endpoints can have one target: pods on one node, or a pod that moves between slices.
@@ -80,6 +94,13 @@ impl Wanted {
         let id = format!("{prefix}{}", name.to_lowercase());
         let new =
             Target { instance: instance.map(|it| Instance { id: id.clone(), ..it }), is_passing };
+        let port = |it: &Target| it.instance.as_ref().map(|it| it.port);
+        if self.targets.get(&id).and_then(port).zip(port(&new)).is_some_and(|(old, new)| old != new)
+        {
+            self.report(
+                "an address has several ports in different slices, and gets only one instance",
+            );
+        }
         let rank = |it: &Target| (it.is_passing, it.instance.is_some());
         if self.targets.get(&id).is_none_or(|old| rank(old) < rank(&new)) {
             self.targets.insert(id, new);

@@ -12,7 +12,7 @@ use tribune_client::ApiClient;
 use tribune_io::tls::issue::{Authority, derive_token, management_token, parse_keys};
 use tribune_io::{entropy, join};
 
-use crate::kubernetes::Kubernetes;
+use crate::kubernetes::{self, Kubernetes};
 use crate::sync::{self, call};
 use crate::{read, variable};
 
@@ -54,6 +54,17 @@ impl Release {
             format!("the Secret {namespace}/{name} needs a cluster.key from `tribune keygen`")
         })?;
         let key = &keys.0[0];
+        let old = kubernetes
+            .find(&format!("{}/{name}-tokens", self.path("secrets")))
+            .await?
+            .unwrap_or_default();
+        if let Some(old) =
+            old["metadata"]["annotations"][DATACENTER].as_str().filter(|it| *it != datacenter)
+        {
+            return Err(format!(
+                "the datacenter must stay {old}. For a new cluster, delete the volumes and the Secret {name}-tokens"
+            ));
+        }
         let [dns, sync] =
             ["dns", "sync"].map(|it| derive_token(key, &format!("{it} token {datacenter}")));
         let tokens = BTreeMap::from([
@@ -62,7 +73,7 @@ impl Release {
             ("dns.hcl", format!("acl {{ tokens {{ dns = \"{dns}\" }} }}\n")),
             ("sync.token", sync.to_string()),
         ]);
-        self.store("secrets", "tokens", json!({ "stringData": tokens }), &Value::Null).await?;
+        self.store("secrets", "tokens", json!({ "metadata": { "annotations": { DATACENTER: datacenter } }, "stringData": tokens }), &Value::Null).await?;
         // Each derived certificate has another serial number, so one for the same key is kept.
         let authority = Authority::derive(key);
         let annotations = json!({ "tribune/authority": authority.id.to_string() });
@@ -82,29 +93,50 @@ impl Release {
             .ok_or("POD_NAME ends in no number")?;
         let deadline = Instant::now() + Duration::from_secs(45);
         loop {
-            let Some(set) = self.stateful_set().await? else { return Ok(()) };
-            // With no servers at all, the cluster is only stopped.
-            let is_surplus =
-                set["spec"]["replicas"].as_u64().is_some_and(|it| (1..=number).contains(&it));
-            if !is_surplus || !set["metadata"]["deletionTimestamp"].is_null() {
-                return Ok(());
-            }
-            match call(api, &Method::PUT, "/v1/agent/leave", &[], "").await {
+            match self.leave_if_surplus(api, number).await {
                 Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
-                result => return result.map(drop),
+                result => return result,
             }
         }
+    }
+
+    async fn leave_if_surplus(&self, api: &ApiClient, number: u64) -> Result<(), String> {
+        let set = match self.stateful_set().await {
+            // An uninstallation removes the permission first.
+            Ok(None) | Err(kubernetes::Error { status: Some(401 | 403), .. }) => return Ok(()),
+            result => result?.unwrap_or_default(),
+        };
+        // With no servers at all, the cluster is only stopped.
+        let is_surplus =
+            |n| set["spec"]["replicas"].as_u64().is_some_and(|it| (1..=n).contains(&it));
+        if !is_surplus(number) || !set["metadata"]["deletionTimestamp"].is_null() {
+            return Ok(());
+        }
+        // A surplus server that is down cannot leave, and this one may be needed for a quorum until it is removed.
+        let members = call(api, &Method::GET, "/v1/agent/members", &[], "").await?;
+        for member in members.as_array().into_iter().flatten().filter(|it| it["Status"] != ALIVE) {
+            let suffix = member["Name"]
+                .as_str()
+                .and_then(|it| it.strip_prefix(&self.name)?.strip_prefix('-'));
+            if let Some(id) = member["Tags"]["id"].as_str()
+                && suffix.and_then(|it| it.parse().ok()).is_some_and(is_surplus)
+            {
+                // This fails if it is no longer a peer.
+                _ = call(api, &Method::DELETE, "/v1/operator/raft/peer", &[("id", id)], "").await;
+            }
+        }
+        call(api, &Method::PUT, "/v1/agent/leave", &[], "").await.map(drop)
     }
 
     fn path(&self, kind: &str) -> String {
         format!("/api/v1/namespaces/{}/{kind}", self.namespace)
     }
 
-    async fn stateful_set(&self) -> Result<Option<Value>, String> {
+    async fn stateful_set(&self) -> Result<Option<Value>, kubernetes::Error> {
         let Self { name, namespace } = self;
-        Ok(Kubernetes::default()
+        Kubernetes::default()
             .find(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"))
-            .await?)
+            .await
     }
 
     /// Creates or updates an object, unless it has this `authority` already.
@@ -215,5 +247,10 @@ async fn exists(api: &ApiClient, list: &str, name: &str) -> Result<bool, String>
 async fn put(api: &ApiClient, path: &str, row: &Value) -> Result<(), String> {
     call(api, &Method::PUT, &format!("/v1/acl/{path}"), &[], &row.to_string()).await.map(drop)
 }
+
+const DATACENTER: &str = "tribune/datacenter";
+
+/// The status of a member.
+const ALIVE: u8 = 1;
 
 const PAUSE: Duration = Duration::from_secs(1);

@@ -110,6 +110,7 @@ impl Sync<'_> {
             never = term.follow(Kind::EndpointSlices) => Ok(never),
             never = term.follow(Kind::Nodes) => Ok(never),
             never = term.publish() => Ok(never),
+            why = term.watch_lock() => Err(why.into()),
             ended = term.write() => Ok(ended.map_err(|LockLost(why)| why)?),
         }
     }
@@ -178,6 +179,28 @@ impl Term<'_> {
                     _ = timeout(until.since(now()).min(REMINDER), self.changed.notified()).await
                 }
             }
+        }
+    }
+
+    /// Returns once the session has lost the lock. A restore changes the index of the lock too.
+    async fn watch_lock(&self) -> String {
+        let mut index = 0;
+        loop {
+            match lock::read(self.sync.api, &self.sync.settings.node, index).await {
+                Ok((_, pair))
+                    if pair.as_ref().and_then(|it| it.session.as_ref())
+                        != Some(&self.session.id) =>
+                {
+                    return "it has lost the lock".to_owned();
+                }
+                Ok((newest, _)) if newest != index => {
+                    index = newest;
+                    self.mirror.borrow_mut().read_again();
+                    self.changed.notify_one();
+                }
+                Ok(_) | Err(_) => {}
+            }
+            sleep(PAUSE).await;
         }
     }
 

@@ -20,8 +20,9 @@ service:
   type: ClusterIP
   annotations: {}
 dns:
-  # A fixed address, so that the configuration of CoreDNS outlives the release.
+  # Fixed addresses for the two Services, so that the configuration of CoreDNS outlives the release.
   clusterIP: ""
+  anyClusterIP: ""
 
 backups:
   interval: 1h

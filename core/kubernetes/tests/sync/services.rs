@@ -119,6 +119,9 @@ fn the_selection_limits_namespaces_and_can_require_the_annotation() {
         ("kube-system", "", "", false, 0),
         ("kube-system", "kube-system", "", false, 2),
         ("shop", "a b", "", false, 0),
+        ("shop", "*", "", false, 2),
+        ("kube-system", "*", "", false, 0),
+        ("shop", "", "*", false, 0),
         ("shop", "shop", "shop", false, 0),
         ("shop", "", "", true, 0),
     ];
@@ -185,6 +188,7 @@ fn pods_stay_while_the_slices_have_the_old_name_of_a_port() {
     setup.put(Services, web.clone());
     web["spec"]["ports"][0]["name"] = json!("new");
     assert_eq!(setup.put(Services, web), PODS);
+    assert!(setup.problems()[0].contains("lacks the port"));
 }
 
 #[test]

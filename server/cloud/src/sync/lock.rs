@@ -38,7 +38,7 @@ pub(crate) fn key(node: &str) -> String {
 /// Removes a node with all its instances, unless a sync is writing it.
 pub async fn remove(api: &ApiClient, node: &str) -> Result<(), String> {
     if cluster_of(api, node).await?.flatten().is_none() {
-        return Err(format!("no sync has created a node {node}"));
+        return Err(format!("the token sees no node {node} that a sync has created"));
     }
     if read(api, node, 0).await?.1.is_some_and(|it| it.session.is_some()) {
         return Err(format!("a sync is writing the node {node}. Stop it first"));

@@ -28,13 +28,23 @@ roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-pr
 subjects:
   - { kind: ServiceAccount, name: {{ $name }}-prepare, namespace: {{ quote .Release.Namespace }} }
 ---
+# The job also checks the new configuration, before any server can restart with it.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-prepare
+  annotations: { {{ $hook }}, helm.sh/hook-weight: "-1" }
+data:
+  server.hcl: {{ include "tribune.config" . | quote }}
+  own.hcl: {{ quote .Values.config }}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-prepare
   annotations: { {{ $hook }} }
 spec:
-  backoffLimit: 2
+  backoffLimit: 1
   template:
     metadata:
       labels: {{ include "tribune.labels" (list . "prepare") }}
@@ -42,6 +52,15 @@ spec:
       {{- include "tribune.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}-prepare
       restartPolicy: Never
+      volumes:
+        - { name: files, configMap: { name: {{ $name }}-prepare } }
+      initContainers:
+        - name: validate
+          {{- include "tribune.container" . | nindent 10 }}
+          args: [validate, /etc/tribune/server.hcl, /etc/tribune/own.hcl]
+          resources: { requests: { cpu: 10m, memory: 32Mi }, limits: { memory: 128Mi } }
+          volumeMounts:
+            - { name: files, mountPath: /etc/tribune, readOnly: true }
       containers:
         - name: prepare
           {{- include "tribune.container" . | nindent 10 }}

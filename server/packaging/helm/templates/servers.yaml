@@ -1,8 +1,7 @@
 {{- $name := .Release.Name }}
 {{- $labels := include "tribune.labels" (list . "server") }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $old := dig "metadata" "annotations" "tribune/datacenter" $.Values.datacenter . }}
-{{- if ne $old $.Values.datacenter }}{{ fail (printf "The datacenter cannot be changed: it is %s" $old) }}{{ end }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]*$" $name) }}
+{{- fail "The name of the release names Services too, so it must begin with a letter and have no dots" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -53,7 +52,6 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{ $labels }}
-  annotations: { tribune/datacenter: {{ quote .Values.datacenter }} }
 spec:
   replicas: {{ .Values.servers }}
   serviceName: {{ $name }}-servers

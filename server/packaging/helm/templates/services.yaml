@@ -28,18 +28,22 @@ spec:
   selector: {{ $labels }}
   ports:
     - { name: https, port: 8501 }
+{{- range $suffix, $address := dict "dns" .Values.dns.clusterIP "dns-any" .Values.dns.anyClusterIP }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-dns
+  name: {{ $name }}-{{ $suffix }}
   labels: {{ $labels }}
   annotations: {{ toJson $unsynced }}
 spec:
-  {{- with .Values.dns.clusterIP }}
+  {{- with $address }}
   clusterIP: {{ quote . }}
   {{- end }}
+  # Without a quorum, no server is ready, but each one still answers from its own state.
+  publishNotReadyAddresses: {{ eq $suffix "dns-any" }}
   selector: {{ $labels }}
   ports:
     - { name: dns-tcp, port: 53, targetPort: 8600 }
     - { name: dns-udp, port: 53, targetPort: 8600, protocol: UDP }
+{{- end }}

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use tribune_base::id::Uuid;
 use tribune_base::json::{base64, base64_decode};
 use tribune_client::ApiClient;
+use tribune_io::entropy;
 use tribune_io::tls::issue::{Authority, derive_token, management_token, parse_keys};
-use tribune_io::{entropy, join};
 
 use crate::kubernetes::{self, Kubernetes};
 use crate::sync::{self, call};
@@ -204,10 +204,9 @@ async fn try_configure(api: &ApiClient, files: &str, node: Option<&str>) -> Resu
         let links = json!({ "Policies": [{ "Name": name }] });
         put_token(api, &file("sync.token")?, "Sync of the Helm chart", links).await?;
     }
-    let host = variable("KUBERNETES_SERVICE_HOST").ok_or("this is no pod")?;
-    let port = variable("KUBERNETES_SERVICE_PORT").and_then(|it| it.parse().ok()).unwrap_or(443);
+    let address = kubernetes::address_in_pod().ok_or("this is no pod")?;
     let config = json!({
-        "Host": format!("https://{}", join::with_port(&host, port)),
+        "Host": format!("https://{address}"),
         "CACert": file("reviewer.crt")?,
         "ServiceAccountJWT": file("reviewer.jwt")?,
     });

@@ -82,6 +82,13 @@ impl Kubernetes {
     }
 }
 
+/// The API server as `host:port`, if this process is in a pod.
+pub(crate) fn address_in_pod() -> Option<String> {
+    let port =
+        crate::variable("KUBERNETES_SERVICE_PORT").and_then(|it| it.parse().ok()).unwrap_or(443);
+    Some(tribune_io::join::with_port(&crate::variable("KUBERNETES_SERVICE_HOST")?, port))
+}
+
 impl From<String> for Error {
     fn from(text: String) -> Self {
         Self { status: None, text }

@@ -176,7 +176,7 @@ impl Term<'_> {
                     self.mirror.borrow_mut().on_response(now(), reply.status, &reply.body)?;
                 }
                 Step::Wait(until) => {
-                    _ = timeout(until.since(now()).min(REMINDER), self.changed.notified()).await
+                    _ = timeout(until.since(now()).min(REMINDER), self.changed.notified()).await;
                 }
             }
         }

@@ -49,7 +49,7 @@ fn plan(name: &str, settings: &str) -> (Vec<IpAddr>, Vec<String>) {
         let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace();
         match words.next() {
             Some("nameserver") => {
-                servers.extend(words.next().and_then(|it| it.parse::<IpAddr>().ok()))
+                servers.extend(words.next().and_then(|it| it.parse::<IpAddr>().ok()));
             }
             Some("search" | "domain") if !name.ends_with('.') => domains = words.collect(),
             Some(_) | None => {}

@@ -25,10 +25,8 @@ pub(super) fn load(kubeconfig: Option<&Path>) -> Result<(ApiClient, String), Str
 }
 
 fn of_pod() -> Result<(ApiClient, String), String> {
-    let host =
-        variable("KUBERNETES_SERVICE_HOST").ok_or("there is no kubeconfig, and this is no pod")?;
-    let port = variable("KUBERNETES_SERVICE_PORT").and_then(|it| it.parse().ok()).unwrap_or(443);
-    let mut api = ApiClient::new(Endpoint::Tls(tribune_io::join::with_port(&host, port)));
+    let address = super::address_in_pod().ok_or("there is no kubeconfig, and this is no pod")?;
+    let mut api = ApiClient::new(Endpoint::Tls(address));
     let file = |name| {
         read(format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}"))
             .map_err(|it| format!("{it}. Is automountServiceAccountToken off?"))

@@ -69,7 +69,7 @@ impl Sync<'_> {
                     break;
                 }
                 (Some(_), _) if !is_standby => {
-                    (self.log)("Another sync writes the node. This one stands by.")
+                    (self.log)("Another sync writes the node. This one stands by.");
                 }
                 (Some(_), _) => {}
             }

@@ -206,7 +206,7 @@ impl Term<'_> {
 
     /// Logs what is new in the status, and stores it as the value of the lock.
     async fn publish(&self) -> Infallible {
-        let (mut stored, mut logged) = (Status::default(), BTreeSet::new());
+        let (mut stored, mut logged) = (Status::starting(), BTreeSet::new());
         loop {
             let status = Status::of(&self.mirror.borrow(), self.errors.borrow().values().next());
             let lines: BTreeSet<_> = status.lines().collect();
